@@ -27,8 +27,8 @@ type system struct {
 	// module is the folder of the Go module, beside this one, in which source is built.
 	module, source string
 	// flags returns those of a node whose number is given, from 0. All others are at their defaults.
-	flags func(node int, dir string, port func(node, service int) string) []string
-	open  func(endpoints []string) (store, error)
+	flags func(node int, dir string, port func(node, service int) string, e *encryption) []string
+	open  func(endpoints []string, e *encryption) (store, error)
 }
 
 // store is a cluster as a client of its official library shows it.
@@ -52,7 +52,7 @@ type cluster struct {
 }
 
 // start starts the nodes. The cluster must be ended also when it fails.
-func start(s system, binary string, firstPort int) (*cluster, error) {
+func start(s system, binary string, firstPort int, e *encryption) (*cluster, error) {
 	c := &cluster{system: s, dir: binary + "-data"}
 	port := func(node, service int) string { return freeport.Address(firstPort + node*10 + service) }
 	for i := range nodes {
@@ -60,14 +60,14 @@ func start(s system, binary string, firstPort int) (*cluster, error) {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return c, err
 		}
-		n, err := startNode(binary, s.flags(i, filepath.Join(dir, "data"), port), filepath.Join(dir, "log"))
+		n, err := startNode(binary, s.flags(i, filepath.Join(dir, "data"), port, e), filepath.Join(dir, "log"))
 		if err != nil {
 			return c, err
 		}
 		c.nodes, c.endpoints = append(c.nodes, n), append(c.endpoints, port(i, 0))
 	}
 	for range clients {
-		k, err := s.open(c.endpoints)
+		k, err := s.open(c.endpoints, e)
 		if err != nil {
 			return c, err
 		}

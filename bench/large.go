@@ -26,7 +26,7 @@ func large(ctx context.Context, o options, dir string, port int, r *results) err
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
 	for i, s := range systems {
-		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100)
+		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100, nil)
 		if err == nil {
 			err = c.ready(ctx)
 		}

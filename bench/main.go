@@ -77,9 +77,16 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	defer release()
 	var r results
+	e, err := newEncryption(filepath.Join(dir, "certs"))
+	if err != nil {
+		return err
+	}
 	for i := range o.rounds {
 		say("round %d of %d", i+1, o.rounds)
-		if err := round(ctx, o, dir, port, &r); err != nil {
+		if err := round(ctx, steps(o), nil, dir, port, &r); err != nil {
+			return err
+		}
+		if err := round(ctx, encrypted(o), e, dir, port, &r); err != nil {
 			return err
 		}
 	}

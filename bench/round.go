@@ -17,7 +17,7 @@ const (
 )
 
 // round starts a cluster of each system, measures them in turn, and ends them.
-func round(ctx context.Context, o options, dir string, port int, r *results) (err error) {
+func round(ctx context.Context, steps []step, e *encryption, dir string, port int, r *results) (err error) {
 	var clusters []*cluster
 	defer func() {
 		for _, c := range clusters {
@@ -25,7 +25,7 @@ func round(ctx context.Context, o options, dir string, port int, r *results) (er
 		}
 	}()
 	for i, s := range systems {
-		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100)
+		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100, e)
 		clusters = append(clusters, c)
 		if err == nil {
 			err = c.ready(ctx)
@@ -34,7 +34,7 @@ func round(ctx context.Context, o options, dir string, port int, r *results) (er
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 	}
-	for _, step := range steps(o) {
+	for _, step := range steps {
 		for i, c := range clusters {
 			if err := step(ctx, c, func(name, unit string, value float64) { r.add(name, unit, i, value) }); err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
@@ -46,6 +46,30 @@ func round(ctx context.Context, o options, dir string, port int, r *results) (er
 
 // step measures something on one cluster.
 type step func(ctx context.Context, c *cluster, add func(name, unit string, value float64)) error
+
+// encrypted are the steps that are made over TLS, beside plain text.
+func encrypted(o options) []step {
+	return []step{
+		everyKey,
+		measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.each}),
+		measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.each}),
+		measure("linearizable reads over TLS", (*cluster).get, load{inFlight: 256, duration: o.each}),
+	}
+}
+
+// everyKey writes what reads ask for.
+func everyKey(ctx context.Context, c *cluster, _ func(string, string, float64)) error {
+	return writeKeys(ctx, c, keys)
+}
+
+// writeKeys writes the keys in turn.
+func writeKeys(ctx context.Context, c *cluster, writes int64) error {
+	done, err := load{inFlight: 256, duration: patience, requests: writes}.run(ctx, c.put)
+	if n := int64(len(done.took)); err == nil && n < writes {
+		err = fmt.Errorf("only %d of %d writes in %v", n, writes, patience)
+	}
+	return err
+}
 
 func steps(o options) []step {
 	list := []step{fill(o.fill)}
@@ -61,13 +85,8 @@ func steps(o options) []step {
 // fill writes every key, and measures the memory after that: both systems have been given the same.
 func fill(writes int64) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
-		l := load{inFlight: 256, duration: patience, requests: writes}
-		done, err := l.run(ctx, c.put)
-		if err != nil {
+		if err := writeKeys(ctx, c, writes); err != nil {
 			return err
-		}
-		if n := int64(len(done.took)); n < writes {
-			return fmt.Errorf("only %d of %d writes in %v", n, writes, patience)
 		}
 		bytes, err := c.memory(ctx)
 		add(fmt.Sprintf("a node's memory after %d writes", writes), "MiB", bytes/(1<<20))

@@ -33,22 +33,39 @@ func members(scheme string, port func(node, service int) string) string {
 	return strings.Join(list, ",")
 }
 
-func kvonceFlags(node int, dir string, port func(node, service int) string) []string {
-	return []string{fmt.Sprintf("--id=n%d", node), "--data-dir=" + dir, "--initial-cluster=" + members("", port),
+func kvonceFlags(node int, dir string, port func(node, service int) string, e *encryption) []string {
+	flags := []string{fmt.Sprintf("--id=n%d", node), "--data-dir=" + dir, "--initial-cluster=" + members("", port),
 		"--listen-client=" + port(node, 0), "--listen-raft=" + port(node, 1), "--listen-http=" + port(node, 2)}
+	if e != nil {
+		flags = append(flags, "--tls-cert="+e.certificate, "--tls-key="+e.key, "--tls-ca="+e.authority)
+	}
+	return flags
 }
 
-func etcdFlags(node int, dir string, port func(node, service int) string) []string {
-	forClients, forPeers := "http://"+port(node, 0), "http://"+port(node, 1)
-	return []string{fmt.Sprintf("--name=n%d", node), "--data-dir=" + dir, "--initial-cluster=" + members("http://", port),
+func etcdFlags(node int, dir string, port func(node, service int) string, e *encryption) []string {
+	scheme := "http://"
+	if e != nil {
+		scheme = "https://"
+	}
+	forClients, forPeers := scheme+port(node, 0), scheme+port(node, 1)
+	flags := []string{fmt.Sprintf("--name=n%d", node), "--data-dir=" + dir, "--initial-cluster=" + members(scheme, port),
 		"--listen-client-urls=" + forClients, "--advertise-client-urls=" + forClients,
 		"--listen-peer-urls=" + forPeers, "--initial-advertise-peer-urls=" + forPeers}
+	if e != nil {
+		flags = append(flags, "--cert-file="+e.certificate, "--key-file="+e.key,
+			"--peer-cert-file="+e.certificate, "--peer-key-file="+e.key, "--peer-trusted-ca-file="+e.authority, "--peer-client-cert-auth")
+	}
+	return flags
 }
 
 type kvonce struct{ *client.Client }
 
-func openKvonce(endpoints []string) (store, error) {
-	c, err := client.Open(context.Background(), client.WithEndpoints(endpoints...), client.WithLogger(slog.New(slog.DiscardHandler)))
+func openKvonce(endpoints []string, e *encryption) (store, error) {
+	options := []client.Option{client.WithEndpoints(endpoints...), client.WithLogger(slog.New(slog.DiscardHandler))}
+	if e != nil {
+		options = append(options, client.WithTLS(e.client))
+	}
+	c, err := client.Open(context.Background(), options...)
 	return kvonce{c}, err
 }
 
@@ -97,8 +114,12 @@ func (k kvonce) close() {
 
 type etcd struct{ *clientv3.Client }
 
-func openEtcd(endpoints []string) (store, error) {
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
+func openEtcd(endpoints []string, e *encryption) (store, error) {
+	config := clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}
+	if e != nil {
+		config.TLS = e.client
+	}
+	c, err := clientv3.New(config)
 	return etcd{c}, err
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -26,6 +27,9 @@ func (c *Client) Status(ctx context.Context, endpoint string) (*kvoncev1.StatusR
 	})
 	if err != nil {
 		return nil, askError(ctx, "status", err)
+	}
+	if r.GetRestricted() {
+		return nil, &Error{Op: "status", Code: wireCode(kvoncev1.Code_NOT_ALLOWED), Outcome: NotApplied, Message: "the status is for users with the right to operate"}
 	}
 	return r, nil
 }
@@ -67,6 +71,15 @@ func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 func (c *Client) AddMember(ctx context.Context, id, raftAddress string) error {
 	return c.changeMembers(ctx, "add member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
 		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress})
+		return err
+	})
+}
+
+// UpdateMember says where a member is from now on; raftAddress is host:port of its raft port. It fails with ErrRefused when the node doesn't
+// answer there. Repeating it is no error. Members that still reach one of the others need no call: they say themselves where they are.
+func (c *Client) UpdateMember(ctx context.Context, id, raftAddress string) error {
+	return c.changeMembers(ctx, "update member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
+		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Moves: true})
 		return err
 	})
 }
@@ -115,7 +128,7 @@ func (c *Client) changeMembers(ctx context.Context, op string, change func(conte
 // didNothing tells whether a status proves that the node did nothing.
 func didNothing(code codes.Code) bool {
 	switch code {
-	case codes.FailedPrecondition, codes.Aborted, codes.InvalidArgument, codes.Unimplemented:
+	case codes.FailedPrecondition, codes.Aborted, codes.InvalidArgument, codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied:
 		return true
 	}
 	return false
@@ -156,7 +169,12 @@ func (c *Client) foreign(incarnation []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := c.engine.incarnation
-	return len(own) > 0 && len(incarnation) > 0 && !bytes.Equal(own, incarnation)
+	foreign := len(own) > 0 && len(incarnation) > 0 && !bytes.Equal(own, incarnation)
+	if foreign {
+		c.engine.doubtful = true
+		c.wakeLocked()
+	}
+	return foreign
 }
 
 // ask asks one node.
@@ -175,6 +193,12 @@ func ask[R any](ctx context.Context, c *Client, addr string, question func(conte
 
 // askAny asks one node after the other until one answers, ctx ends, or one says that the question is invalid.
 func askAny[R any](ctx context.Context, c *Client, op string, question func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
+	return eachNode(ctx, c, op, []codes.Code{codes.InvalidArgument}, func(addr string) (R, error) { return askBriefly(ctx, c, addr, question) })
+}
+
+// eachNode tries one node after the other until one answers, ctx ends, or one fails in a way that another would too: with one of these codes, or
+// because of who asks.
+func eachNode[R any](ctx context.Context, c *Client, op string, final []codes.Code, try func(addr string) (R, error)) (R, error) {
 	var none R
 	err := errors.New("no node was asked")
 	for n := 0; ; n++ {
@@ -183,10 +207,10 @@ func askAny[R any](ctx context.Context, c *Client, op string, question func(cont
 				return none, c.askEnded(ctx, op, err)
 			}
 			var r R
-			if r, err = askBriefly(ctx, c, addr, question); err == nil {
+			if r, err = try(addr); err == nil {
 				return r, nil
 			}
-			if status.Code(err) == codes.InvalidArgument {
+			if code := status.Code(err); code == codes.Unauthenticated || code == codes.PermissionDenied || slices.Contains(final, code) {
 				return none, askError(ctx, op, err)
 			}
 		}
@@ -232,7 +256,7 @@ func (c *Client) askEnded(ctx context.Context, op string, last error) error {
 // askError makes the error for a question that wasn't answered. Questions change nothing.
 func askError(ctx context.Context, op string, err error) *Error {
 	code := status.Code(err)
-	out := &Error{Op: op, Code: clusterCode(code), Outcome: NotApplied, Message: status.Convert(err).Message()}
+	out := &Error{Op: op, Code: clusterCode(code), Outcome: NotApplied, Message: reasonIn(status.Convert(err).Message())}
 	if errors.Is(err, ErrClosed) {
 		out.Code, out.Message = CodeClosed, ""
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"container/list"
 	"time"
 
@@ -35,6 +36,8 @@ type call struct {
 	conditional bool
 	// size is about what a copy takes in a frame, in bytes.
 	size int
+	// trace is the place of the call in a trace, nil for none.
+	trace []byte
 
 	// done is closed when no more will be learned.
 	done     chan struct{}
@@ -57,6 +60,8 @@ type call struct {
 	cluster []byte
 	// abandoned tells that the caller was told that the outcome is unknown.
 	abandoned bool
+	// disowned tells that nobody wants the grant that the call may bring.
+	disowned bool
 	// cancelling tells that a cancel is sent instead of the request.
 	cancelling bool
 	// reissues counts the registrations under which the call was sent and not applied.
@@ -83,14 +88,24 @@ func newCall(k kind, op string) *call {
 	return &call{kind: k, op: op, size: frameOverhead, done: make(chan struct{}), index: -1}
 }
 
+// newCommand copies what callers may change: a command may be sent after its caller was told that the outcome is unknown, who then uses the bytes for
+// something else.
 func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
-	c.command, c.conditional = cmd.pb, cmd.conditional
-	c.size += proto.Size(cmd.pb)
+	c.command, c.conditional = owned(cmd.pb), cmd.conditional
+	c.size += proto.Size(c.command)
 	if k == kindWrite {
 		c.salt = drawSalt()
 	}
 	return c
+}
+
+func owned(c *kvoncev1.Command) *kvoncev1.Command {
+	if k, ok := c.GetKind().(*kvoncev1.Command_Put); ok { // the rest of it was made for this call
+		k.Put.Value = bytes.Clone(k.Put.Value)
+		return c
+	}
+	return proto.CloneOf(c)
 }
 
 func newRead(op string, r *kvoncev1.Read) *call {

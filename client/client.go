@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,8 +41,9 @@ type Client struct {
 	labels map[string]chan struct{}
 }
 
-// Open makes a client and starts it. It fails on invalid options and, with WithEagerRegistration, when the
-// registration fails or ctx ends before it is done; otherwise it doesn't wait for the cluster. Ctx bounds Open alone.
+// Open makes a client and starts it. It fails on invalid options, when the journal can't be opened and, with
+// WithEagerRegistration, when the registration fails or ctx ends before it is done; otherwise it doesn't wait for the
+// cluster. Ctx bounds Open alone.
 // The client must be closed.
 func Open(ctx context.Context, options ...Option) (*Client, error) {
 	config, err := configOf(options)
@@ -57,7 +57,7 @@ func Open(ctx context.Context, options ...Option) (*Client, error) {
 	if config.journal != "" {
 		if err := c.openJournal(); err != nil {
 			c.cancel()
-			return nil, fmt.Errorf("client: journal %w", err)
+			return nil, journalError(err)
 		}
 	}
 	c.engine.register(time.Now())
@@ -135,8 +135,8 @@ func (c *Client) writeUnregistered(ctx context.Context, cmd command) (Result, er
 	return x.result(c.do(ctx, x))
 }
 
-// do runs a call until it is finished or ctx ends.
-func (c *Client) do(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
+// await runs a call until it is finished or ctx ends.
+func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
 	if err := c.begin(ctx, x); err != nil {
 		return nil, err
 	}

@@ -85,6 +85,7 @@ func (c *Client) awaitDrained(ctx context.Context) {
 // leaveCluster ends all calls that are still open and queues the close of the client, if there is one to close.
 func (e *engine) leaveCluster() (farewell *call, unresolved *UnresolvedError) {
 	e.last = true
+	e.refuseWaiting(CodeClosed, "") // a grant that came late
 	// The client of a journal lives on while something is unresolved, for the next process to find out.
 	goesOn := e.recorder != nil && (e.stopped != nil || e.id != nil && (e.id.resumed || e.id.window.unresolved > 0))
 	if id := e.id; id != nil && !id.ended && !goesOn {

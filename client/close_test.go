@@ -170,3 +170,33 @@ func TestOptionsAreChecked(t *testing.T) {
 		require.Error(t, err, name)
 	}
 }
+
+// A client that has expired and is closed before all verdicts have come leaves the rest to the next process: a label whose command has run
+// doesn't run again (G10).
+func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
+	f, path := newFakeCluster(t, 1), journalPath(t)
+	f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+		if r.GetWrite().GetSequence() == 1 {
+			return swallow
+		}
+		return serve
+	})
+	c := f.open(WithJournal(path))
+	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+	id := c.ClientID()
+	f.registry.expire()
+	go func() { _ = c.put(soon(t), "k") }() // brings that the client is gone
+	require.Eventually(t, func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.engine.id.ended
+	}, patience, time.Millisecond)
+	var unresolved *UnresolvedError
+	require.ErrorAs(t, c.Close(within(t, 50*time.Millisecond)), &unresolved)
+	require.Equal(t, id, unresolved.ClientID)
+
+	f.does(nil)
+	_, err := f.open(WithJournal(path)).incr(soon(t), "a")
+	require.ErrorIs(t, err, ErrAnswerGone)
+	require.Equal(t, "1", string(f.registry.view().keys["n"]))
+}

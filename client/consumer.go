@@ -161,7 +161,7 @@ func (c *Consumer) ask(ctx context.Context, cmd command) (inboxResponse, *Error)
 		}
 		if !again {
 			if cmd.pb.GetInbox().GetBegin() != nil {
-				c.client.withdraw(x) // nobody would hold the grant, and external work would be uncertain though it never began
+				c.client.disown(x)
 			}
 			return inboxResponse{}, err
 		}

@@ -148,7 +148,7 @@ func TestBeginIsOneAttempt(t *testing.T) {
 	})
 }
 
-// A replayed grant whose lease is over is none: another attempt takes over.
+// A replayed grant whose lease is over is none: it is given back, so that external work isn't uncertain, and another attempt takes over.
 func TestGrantThatIsOverIsNone(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	var n atomic.Int32
@@ -158,13 +158,18 @@ func TestGrantThatIsOverIsNone(t *testing.T) {
 		}
 		return granted(61_000, 121_000)
 	}))
-	g, done, err := f.open().Consumer("payments").Begin(soon(t), payment)
+	var log bytes.Buffer
+	g, done, err := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, nil)))).Consumer("payments").Begin(soon(t), payment)
 	require.NoError(t, err)
 	require.Nil(t, done)
 	require.NoError(t, g.Context().Err())
-	sent := owners(f)
-	require.Len(t, sent, 2)
-	require.NotEqual(t, sent[0], sent[1])
+	require.Contains(t, log.String(), "over before its grant came")
+	sent := f.requests(isWrite)
+	require.Len(t, sent, 3)
+	back := sent[1].request.GetWrite().GetCommand().GetInbox().GetAbandon()
+	require.EqualValues(t, 7, back.GetFence())
+	require.True(t, back.GetNotSent())
+	require.NotEqual(t, owners(f)[0], owners(f)[2])
 }
 
 // Nobody would hold a grant whose worker has given up: no later copy of the Begin brings one.
@@ -180,6 +185,52 @@ func TestBeginOfAWorkerThatGaveUp(t *testing.T) {
 		require.NoError(t, k.Close(soon(t)), "it is resolved")
 		require.Empty(t, f.registry.view().effects)
 	})
+}
+
+func (c *Client) isClosing() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.engine.closing
+}
+
+// A grant that comes after its worker has given up is given back, also by a client that closes: the message needn't wait for the lease, nor for
+// an operator.
+func TestGrantThatComesTooLateIsGivenBack(t *testing.T) {
+	for name, closes := range map[string]bool{"goes on": false, "closes": true} {
+		t.Run(name, func(t *testing.T) {
+			f, late := newFakeCluster(t, 1), make(chan struct{})
+			f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+				if r.GetWrite().GetCommand().GetInbox().GetBegin() == nil && r.GetCancel() == nil {
+					return serve
+				}
+				a := granted(1000, 3_600_000)
+				a.until = late
+				return a
+			})
+			c := f.open(WithMaxUnresolved(1))
+			err := f.interruptAt(isWrite, func(ctx context.Context) error {
+				_, _, err := c.Consumer("payments", WithExternal(0)).Begin(ctx, payment)
+				return err
+			})
+			require.Equal(t, Unknown, OutcomeOf(err))
+			closed := make(chan error, 1)
+			if closes {
+				go func() { closed <- c.Close(soon(t)) }()
+				require.Eventually(t, c.isClosing, patience, time.Millisecond)
+			}
+			close(late)
+			isAbandon := func(r *kvoncev1.Request) bool { return r.GetWrite().GetCommand().GetInbox().GetAbandon() != nil }
+			require.Eventually(t, func() bool { return len(f.requests(isAbandon)) == 1 }, patience, time.Millisecond)
+			back := f.requests(isAbandon)[0].request.GetWrite().GetCommand().GetInbox()
+			require.Equal(t, payment.Key, string(back.GetMessageKey()))
+			require.Equal(t, "payments", string(back.GetConsumer()))
+			require.EqualValues(t, 7, back.GetAbandon().GetFence())
+			require.True(t, back.GetAbandon().GetNotSent())
+			if closes {
+				require.NoError(t, <-closed)
+			}
+		})
+	}
 }
 
 func TestGrantEndsWithItsLease(t *testing.T) {

@@ -28,6 +28,8 @@ type engine struct {
 	eager bool
 	// incarnation of the cluster that the client has settled on; nil while it knows none.
 	incarnation []byte
+	// doubtful tells that a node said to belong to another cluster, so that a connection must find out.
+	doubtful bool
 
 	// link is where new requests go, nil without a connection; links has those too that are left but not gone.
 	link  *link
@@ -61,9 +63,9 @@ type engine struct {
 	recorder *recorder
 	// secret is that of a registration of which the journal doesn't know whether it was made.
 	secret []byte
-	// stopped is why the client takes no more calls, nil when it does. When it is mute it sends nothing either.
+	// stopped is why the client takes no more calls, nil when it does. Mute is why it sends nothing either: what the journal failed with.
 	stopped *Error
-	mute    bool
+	mute    error
 }
 
 func newEngine(c *config) *engine {
@@ -110,7 +112,7 @@ func (e *engine) queueOf(c *call) *resendQueue {
 
 // wanted reports whether there is something to do on a connection.
 func (e *engine) wanted() bool {
-	return !e.mute && (e.id != nil || e.needsIdentity() || e.others.Len() > 0 || e.retries.Len() > 0)
+	return e.mute == nil && (e.id != nil || e.doubtful || e.needsIdentity() || e.others.Len() > 0 || e.retries.Len() > 0)
 }
 
 func (e *engine) needsIdentity() bool {
@@ -131,6 +133,7 @@ func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, held int) {
 	if c.abandoned {
 		e.abandoned--
 		e.kept.add(c)
+		e.giveBack(c)
 	}
 	if c.kind != kindRegister && c.kind != kindClose {
 		e.open--
@@ -139,9 +142,9 @@ func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, held int) {
 }
 
 // settle lets go of an identity that has ended once the last of its requests is resolved, and notes when a closing
-// client has nothing left.
+// client has nothing left. What a closing client gives up isn't resolved: its identity stays in the journal.
 func (e *engine) settle() {
-	if e.id != nil && e.id.ended && !e.id.resumed && e.id.window.unresolved == 0 {
+	if e.id != nil && e.id.ended && !e.id.resumed && !e.last && e.id.window.unresolved == 0 {
 		e.config.log.Warn("client is gone; the next write registers anew", "client", e.id.id)
 		e.id = nil
 		e.recorder.note(journal.Ended())
@@ -169,7 +172,20 @@ func (e *engine) again(c *call, l *link, now time.Time) {
 		wish := min(time.Duration(after)*time.Millisecond, e.config.timing.maxRetry)
 		due = now.Add(max(wish, due.Sub(now)))
 	}
-	e.queueOf(c).add(c, due)
+	e.resend(c, due)
+}
+
+// resend has another copy of a call sent when it is due. A mute client can't: the call ends, unless an earlier copy may yet be answered.
+func (e *engine) resend(c *call, due time.Time) {
+	switch {
+	case e.mute == nil:
+		e.queueOf(c).add(c, due)
+	case c.copies.flying > 0:
+	case c.kind == kindRead || c.copies.harmless():
+		e.finish(c, nil, c.fail(CodeJournalFailed, NotApplied, e.mute.Error()), 0)
+	default:
+		e.finish(c, nil, c.fail(CodeJournalFailed, Unknown, e.mute.Error()), keep)
+	}
 }
 
 // giveUp ends a call for its caller. It returns the error with the folded outcome, or nil when the call was finished
@@ -199,23 +215,36 @@ func (e *engine) giveUp(c *call, cause error) *Error {
 func (e *engine) reason(c *call) *Error {
 	switch {
 	case c.copies.flying > 0 || c.copies.lost:
-		return c.fail(CodeUnanswered, Unknown, "the request was sent and not answered")
+		return c.unanswered("the request was sent and not answered")
 	case c.refusal != nil:
 		return e.refusedBy(c, c.refusal)
+	case e.unregistered(c):
+		err := e.refusedBy(c, e.registering.refusal)
+		err.Message = "registration: " + err.Message
+		return err
 	case e.link == nil && e.trouble == nil:
 		return c.fail(CodeUnavailable, NotApplied, "no connection to "+strings.Join(slices.Concat(e.endpoints.configured, e.endpoints.learned), ", "))
 	case e.link == nil && errors.Is(e.trouble, errWrongCluster):
 		return c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, e.trouble.Error())
 	case e.link == nil:
-		return c.fail(CodeUnavailable, NotApplied, "no connection: "+e.trouble.Error())
-	case e.id == nil && c.kind == kindWrite && e.registering != nil && e.registering.refusal != nil:
-		err := e.refusedBy(c, e.registering.refusal)
-		err.Message = "registration: " + err.Message
-		return err
+		return c.fail(CodeUnavailable, NotApplied, "no connection: "+reasonIn(e.trouble.Error()))
 	case e.id != nil && c.kind == kindWrite && !e.hasRoom():
 		return c.fail(CodeWindowFull, NotApplied, "too many earlier requests are unresolved")
 	}
 	return c.fail(CodeNotSent, NotApplied, "")
+}
+
+// unregistered tells whether a write waits because nodes that could be reached refused to register the client.
+func (e *engine) unregistered(c *call) bool {
+	return c.kind == kindWrite && e.id == nil && e.registering != nil && e.registering.refusal != nil && (e.link != nil || e.trouble == nil)
+}
+
+// unanswered makes the error of a call of which nobody knows whether it ran, and says what keeps the client from finding out.
+func (c *call) unanswered(message string) *Error {
+	if concernsCaller(c.refusal.GetCode()) {
+		message += ", and now the cluster refuses to tell: " + c.refusal.GetMessage()
+	}
+	return c.fail(CodeUnanswered, Unknown, message)
 }
 
 // refusedBy makes the error of a call of which every copy was refused. The node may have named a leader that can't be reached from
@@ -225,6 +254,8 @@ func (e *engine) refusedBy(c *call, r *kvoncev1.Response) *Error {
 	addr := r.GetLeader().GetClientAddress()
 	if _, unreached := e.endpoints.failures[addr]; unreached {
 		err.Message += fmt.Sprintf("; the leader advertises %s, where no node could be reached", addr)
+	} else if r.GetCode() == kvoncev1.Code_NOT_LEADER && addr == "" {
+		err.Message += " and knows of no leader"
 	}
 	return err
 }
@@ -242,7 +273,7 @@ func (e *engine) cancel(c *call, now time.Time) {
 	}
 	c.cancelling = true
 	c.attempts = 0
-	e.resends.add(c, now)
+	e.resend(c, now)
 }
 
 // reissue prepares a call, of which the log said that it never ran under its identity, to be sent under the next one:
@@ -279,16 +310,9 @@ func (e *engine) giveUpIdentity() {
 	}
 	id.ended, id.forgotten = true, true
 	e.config.log.Warn("the cluster of this client is gone", "client", id.id)
-	waiting := slices.Clone(e.resends.calls)
-	for _, c := range waiting {
-		switch {
-		case c.copies.harmless() && !e.closing:
-			e.reissue(c)
-		case c.copies.harmless():
-			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
-		default:
-			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keep)
-		}
+	e.releaseHarmless()
+	for _, c := range slices.Clone(e.resends.calls) {
+		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keep)
 	}
 	e.settle()
 }

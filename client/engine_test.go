@@ -51,6 +51,7 @@ type storied struct {
 func newHistory(t *rapid.T, ordered bool) *history {
 	config := &config{endpoints: []string{"a"}, ordered: ordered, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)}
 	h := &history{t: t, registry: newFakeRegistry(), engine: newEngine(config), now: time.Unix(1, 0)}
+	config.maxUnresolved = rapid.IntRange(0, 2).Draw(t, "maxUnresolved")
 	h.registry.window = rapid.Uint64Range(1, 4).Draw(t, "window")
 	h.registry.answerCap = rapid.SampledFrom([]int{1, 400, 1 << 20}).Draw(t, "answerCap")
 	return h
@@ -64,9 +65,13 @@ func (h *history) add() {
 	h.calls = append(h.calls, s)
 }
 
-// connect gives the engine a link, as its hello says.
+// connect gives the engine a link, as its hello says. A client of an earlier cluster hears first which one took its place.
 func (h *history) connect() {
-	id, _ := h.engine.hello()
+	id, hello := h.engine.hello()
+	if len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(h.registry.incarnation) {
+		h.engine.follow(hello, &kvoncev1.Welcome{Incarnation: h.registry.incarnation, Succession: h.registry.last})
+		id, _ = h.engine.hello()
+	}
 	h.link = newLink("a", "n", id)
 	h.engine.install(h.link, h.registry.incarnation)
 }
@@ -267,9 +272,18 @@ func (h *history) around() map[string]func(*rapid.T) {
 			case 3:
 				h.registry.wipe()
 				h.wiped = true
+			case 4:
+				h.succeed()
 			}
 		},
 	}
+}
+
+// succeed makes another cluster take the place of this one. What is on its way reaches neither.
+func (h *history) succeed() {
+	h.drop()
+	h.transit, h.answers, h.wiped = nil, nil, true
+	h.registry.succeed(fmt.Sprintf("cluster %d", h.registry.index))
 }
 
 // Whatever the network, the nodes and the callers do: a request takes effect at most once (G1) and under one identity
@@ -291,4 +305,28 @@ func TestEngineHistories(t *testing.T) {
 			})
 		})
 	}
+}
+
+// What is due on a link without room waits for an answer, not for the clock: the sender would look again and again.
+func TestFullLinkHasNothingDue(t *testing.T) {
+	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)})
+	e.id = newIdentity(nil, &kvoncev1.Registered{ClientId: 1, TtlMs: 300_000, Window: 1024})
+	l, now := newLink("a", "n", e.id), time.Unix(1, 0)
+	e.lastEntry = now
+	e.install(l, nil)
+	for range 8 {
+		put := &kvoncev1.Put{Key: []byte("k"), Value: make([]byte, 1<<20)}
+		require.Nil(t, e.add(newCommand(kindWrite, command{op: "put", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: put}}})))
+	}
+	sent := e.collect(l, now)
+	busy := refusal(kvoncev1.Code_BUSY)
+	busy.Tag = sent[0].GetTag()
+	e.receive(l, busy, now)
+	for len(sent) > 0 {
+		sent = e.collect(l, now)
+	}
+	now = now.Add(time.Second)
+	require.Empty(t, e.collect(l, now))
+	next := e.next(l)
+	require.True(t, next.IsZero() || next.After(now), "%v", next)
 }

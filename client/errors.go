@@ -97,7 +97,11 @@ var (
 	ErrClientExpired = named("ErrClientExpired", "client expired")
 	// ErrUnknownClient means that the cluster knows nothing of this client, not even that it expired.
 	ErrUnknownClient = named("ErrUnknownClient", "client unknown")
-	ErrWrongCluster  = named("ErrWrongCluster", "another cluster")
+	// ErrUnauthenticated means that the cluster has users, and that the token or certificate isn't that of one, or has ended.
+	ErrUnauthenticated = named("ErrUnauthenticated", "not a user")
+	// ErrNotAllowed means that the user lacks a right, which the message names.
+	ErrNotAllowed   = named("ErrNotAllowed", "not allowed")
+	ErrWrongCluster = named("ErrWrongCluster", "another cluster")
 	// ErrUnavailable means that the cluster didn't take the request before the context ended.
 	ErrUnavailable = named("ErrUnavailable", "not available")
 	// ErrRefused means that a change of the cluster can't be made as it is now.

@@ -21,6 +21,9 @@ type frame struct {
 
 // collect returns the requests to send on a link in one frame, none if there are none.
 func (e *engine) collect(l *link, now time.Time) []*kvoncev1.Request {
+	if e.behind(e.id) {
+		e.releaseHarmless()
+	}
 	if l.retired || l.identity != e.id {
 		return nil
 	}
@@ -34,10 +37,11 @@ func (e *engine) collect(l *link, now time.Time) []*kvoncev1.Request {
 	return f.requests
 }
 
-// next returns when there may be something to send on a link though nothing else happens; zero for never.
+// next returns when there may be something to send on a link though nothing else happens; zero for never. What has no room waits for an
+// answer, which wakes the sender.
 func (e *engine) next(l *link) time.Time {
 	var next time.Time
-	for _, t := range []time.Time{e.retries.next(), e.resends.next(), e.touchDue(l)} {
+	for _, t := range []time.Time{e.retries.next(l), e.resends.next(l), e.touchDue(l)} {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
 			next = t
 		}
@@ -45,14 +49,17 @@ func (e *engine) next(l *link) time.Time {
 	return next
 }
 
-func (q *resendQueue) next() time.Time {
-	_, due := q.head()
+func (q *resendQueue) next(l *link) time.Time {
+	c, due := q.head()
+	if c == nil || !l.room(c.size) {
+		return time.Time{}
+	}
 	return due
 }
 
 // touchDue returns when a touch is to be sent, zero for not at all.
 func (e *engine) touchDue(l *link) time.Time {
-	if e.id == nil || e.id.ended || e.touching || e.last || l.identity != e.id {
+	if e.id == nil || e.id.ended || e.touching || e.last || l.identity != e.id || !l.room(frameOverhead) {
 		return time.Time{}
 	}
 	due := e.lastEntry.Add(e.touchInterval())
@@ -171,7 +178,7 @@ func (f *frame) number(c *call) {
 
 // send sends a copy of a call.
 func (f *frame) send(c *call) {
-	r := &kvoncev1.Request{}
+	r := &kvoncev1.Request{Trace: c.trace}
 	k := c.kind
 	switch {
 	case c.cancelling:

@@ -49,10 +49,13 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 			r := a.receipt()
 			return nil, &r, nil
 		}
-		if end := a.sent.Add(a.left()); time.Now().Before(end) {
-			return c.grant(ctx, &m, &a, end), nil, nil
+		end := a.sent.Add(a.left())
+		g := c.grant(ctx, &m, &a, end)
+		if time.Now().Before(end) {
+			return g, nil, nil
 		}
-		// The answer came so late that the grant is none: another attempt follows.
+		c.client.config.log.Warn("the lease on a message was over before its grant came: it is begun again", "consumer", c.name, "key", m.Key, "lease", a.left())
+		_ = g.Abandon(ctx, NotSent(ErrLeaseOver)) // the next attempt finds out
 	}
 }
 
@@ -64,6 +67,31 @@ func (c *Consumer) begin(ctx context.Context, m *Message) (inboxResponse, error)
 	return c.call(ctx, "begin", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{
 		Delivery: m.delivery(), Owner: random(ownerBytes), LeaseMs: c.lease,
 		External: c.external, SpanMs: c.span}}})
+}
+
+// disown has a Begin cancelled whose caller has given up, or the grant given back that it brings: nobody would hold it, and external work would be
+// uncertain though it never began.
+func (c *Client) disown(begin *call) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	begin.disowned = true
+	c.engine.cancel(begin, time.Now())
+	c.engine.giveBack(begin)
+	c.wakeLocked()
+}
+
+// giveBack returns the grant of a Begin that was disowned, once it has come.
+func (e *engine) giveBack(begin *call) {
+	i := begin.response.GetCommand().GetInbox()
+	if !begin.disowned || i.GetStatus() != kvoncev1.InboxResult_GRANTED || e.stopped != nil {
+		return
+	}
+	message := begin.command.GetInbox()
+	back := newCommand(kindWrite, command{op: "abandon", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{
+		Consumer: message.GetConsumer(), MessageKey: message.GetMessageKey(),
+		Kind: &kvoncev1.InboxCall_Abandon{Abandon: &kvoncev1.Abandon{Fence: i.GetFence(), NotSent: true}}}}}})
+	e.open++
+	back.wait(&e.writes)
 }
 
 // grant counts the lease on this machine's monotonic clock, from the first send: cluster time never runs faster, so that

@@ -87,7 +87,7 @@ func (x Inbox) Messages(ctx context.Context, consumer string, s MessageState, mi
 	state, ok := kvoncev1.MessageRecord_State_value[strings.ToUpper(string(s))]
 	if !ok || state == 0 {
 		return func(yield func(MessageRecord, error) bool) {
-			yield(MessageRecord{}, invalidField(op, fmt.Sprintf("there is no state %q", s)))
+			yield(MessageRecord{}, invalidField(op, fmt.Sprintf("there is no state %q, only %q", s, MessageStates())))
 		}
 	}
 	age, err := milliseconds("the age", minAge)

@@ -2,6 +2,7 @@ package client
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -75,6 +76,14 @@ func (c *Client) openJournal() error {
 	return nil
 }
 
+// journalError is why a client with a journal can't be opened. What has run under a label nobody knows without the file.
+func journalError(err error) error {
+	if errors.Is(err, ErrJournalLocked) || errors.Is(err, errOrdered) {
+		return fmt.Errorf("client: journal %w", err)
+	}
+	return &Error{Op: "open", Code: CodeJournalFailed, Outcome: Unknown, Cause: err}
+}
+
 // restore takes on what a journal holds. What was in flight is cancelled under its own sequence: it has run, and then
 // the cancel brings its answer, or it never will.
 func (e *engine) restore(s *journal.State) error {
@@ -90,7 +99,7 @@ func (e *engine) restore(s *journal.State) error {
 		return errOrdered
 	}
 	e.id, e.secret, e.eager = newIdentity(s.Secret, s.Registered), nil, false
-	e.id.resumed = true
+	e.id.resumed, e.id.ended = true, e.behind(e.id)
 	e.id.window.restore(s)
 	for _, r := range s.Requests {
 		e.restoreCall(r)
@@ -208,17 +217,18 @@ func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	e := s.c.engine
-	e.mute = true
+	e.mute = err
 	e.stop(CodeJournalFailed, err.Error())
+	unsent := slices.Concat(e.resends.calls, e.retries.calls)
 	for _, r := range frame {
-		f, ok := s.link.take(r.GetTag(), time.Now())
-		if !ok || f.call == nil || f.call.finished {
-			continue
+		if f, ok := s.link.take(r.GetTag(), time.Now()); ok && f.call != nil && !f.call.finished {
+			f.call.copies.refuse()
+			unsent = append(unsent, f.call)
 		}
-		f.call.copies.refuse()
-		if f.call.copies.harmless() {
-			e.finish(f.call, nil, f.call.fail(CodeJournalFailed, NotApplied, err.Error()), 0)
-		}
+	}
+	for _, c := range unsent {
+		e.dequeue(c)
+		e.resend(c, time.Time{})
 	}
 }
 

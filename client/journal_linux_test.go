@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -61,5 +62,38 @@ func TestJournalOnFullDisk(t *testing.T) {
 		_, err = f.open(WithJournal(path)).incr(soon(t), "a")
 		require.NoError(t, err, "there is room again")
 		require.Nil(t, f.registry.view().keys["k"])
+	})
+}
+
+// A request of which a copy was lost can't be sent again when the journal fails. Its caller doesn't wait for ever, and isn't told more than is
+// known.
+func TestJournalFailureEndsWhatCannotBeResolved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, path := newFakeCluster(t, 1), journalPath(t)
+		f.does(writes(always(swallow)))
+		c := f.open(WithJournal(path))
+		const calls = 3
+		ended := make(chan error, calls)
+		for i := range calls {
+			go func() { ended <- c.put(context.Background(), strconv.Itoa(i)) }()
+		}
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == calls }, patience, time.Millisecond)
+		f.nodes[0].stop()
+		synctest.Wait() // until the client knows that the copies are lost
+		fillDisk(t, path)
+		later := make(chan error, 1)
+		go func() { later <- c.put(context.Background(), "later") }()
+		synctest.Wait()
+		f.nodes[0].start()
+		require.Equal(t, NotApplied, OutcomeOf(<-later))
+		for range calls {
+			select {
+			case err := <-ended:
+				require.ErrorIs(t, err, ErrJournalFailed)
+				require.Equal(t, Unknown, OutcomeOf(err))
+			case <-soon(t).Done():
+				t.Fatal("a caller waits for ever")
+			}
+		}
 	})
 }

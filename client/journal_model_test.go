@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -46,6 +47,17 @@ func (h *durableHistory) restart() {
 func (h *durableHistory) crash() {
 	require.NoError(h.t, h.journal.Close())
 	h.restart()
+}
+
+// close ends a process as Close does when its time is over, after the cluster was told or not.
+func (h *durableHistory) close(told bool) {
+	h.engine.close()
+	if farewell, _ := h.engine.leaveCluster(); farewell != nil && told {
+		h.healthyRound(func() { h.send(0) })
+	}
+	h.engine.endCalls()
+	require.NoError(h.t, h.journal.Write(h.engine.recorder.take))
+	h.crash()
 }
 
 // send sends a frame as a session does, and may be killed before and after the journal has it.
@@ -99,7 +111,7 @@ func incrementOf(label string) *kvoncev1.Command {
 
 // ask does what Client.labeled does, without waiting.
 func (h *durableHistory) ask(label string) {
-	if h.engine.recorder.labeled[label] != nil || h.waiting[label] != nil && !h.waiting[label].finished {
+	if h.engine.recorder.labeled[label] != nil || h.inUse(label) {
 		return
 	}
 	require.NoError(h.t, h.journal.Write(h.engine.recorder.take))
@@ -116,6 +128,12 @@ func (h *durableHistory) ask(label string) {
 	if h.engine.add(c) == nil {
 		h.waiting[label] = c
 	}
+}
+
+// inUse tells whether a caller waits under a label.
+func (h *durableHistory) inUse(label string) bool {
+	c := h.waiting[label]
+	return c != nil && !c.finished && !c.abandoned
 }
 
 // answered checks an answer against what happened, and against the first one (G1, G3, G4).
@@ -197,6 +215,16 @@ func (h *durableHistory) actions() map[string]func(*rapid.T) {
 	actions["ask again"] = actions["ask"]
 	actions["send"] = func(*rapid.T) { h.send(0) }
 	actions["send again"] = actions["send"]
+	actions["give up"] = func(t *rapid.T) {
+		if l := label.Draw(t, "label"); h.inUse(l) {
+			h.engine.giveUp(h.waiting[l], context.DeadlineExceeded)
+		}
+	}
+	actions["close"] = func(t *rapid.T) {
+		if rapid.IntRange(0, 3).Draw(t, "really") == 0 {
+			h.close(rapid.Bool().Draw(t, "told"))
+		}
+	}
 	actions["be killed"] = func(t *rapid.T) { h.send(rapid.IntRange(1, 2).Draw(t, "when")) }
 	actions[""] = func(*rapid.T) { h.check() }
 	return actions

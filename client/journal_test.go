@@ -86,6 +86,23 @@ func TestLabeledCallRunsOnce(t *testing.T) {
 	require.EqualValues(t, 3, r.Value)
 }
 
+// Who may write and not read gets the first answer as others do.
+func TestLabeledCallOfAUserWhoMayNotRead(t *testing.T) {
+	f := newFakeCluster(t, 1)
+	f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+		if r.GetRead() != nil {
+			return refuse(kvoncev1.Code_NOT_ALLOWED)
+		}
+		return serve
+	})
+	c := f.open(WithJournal(journalPath(t)))
+	for range 2 {
+		n, err := c.incr(soon(t), "a")
+		require.NoError(t, err)
+		require.EqualValues(t, 1, n)
+	}
+}
+
 // A decided failure is an answer too.
 func TestLabeledFailureIsKept(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
@@ -349,10 +366,21 @@ func TestJournalIsLocked(t *testing.T) {
 		began := time.Now()
 		_, err := Open(t.Context(), WithJournal(path))
 		require.ErrorIs(t, err, ErrJournalLocked)
+		require.NotErrorIs(t, err, ErrJournalFailed)
 		require.Less(t, time.Since(began), time.Second)
 		require.NoError(t, c.Close(soon(t)))
 		require.NoError(t, f.open(WithJournal(path)).Close(soon(t)))
 	})
+}
+
+// What has run under a label is known by the journal alone.
+func TestJournalThatCannotBeOpened(t *testing.T) {
+	for name, path := range map[string]string{"a folder": t.TempDir(), "no folder": filepath.Join(t.TempDir(), "none", "journal")} {
+		_, err := Open(t.Context(), WithJournal(path))
+		require.ErrorIs(t, err, ErrJournalFailed, name)
+		require.Equal(t, Unknown, OutcomeOf(err), name)
+		require.ErrorContains(t, err, path)
+	}
 }
 
 func TestLabelsThatCannotBe(t *testing.T) {

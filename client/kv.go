@@ -130,7 +130,8 @@ func (o ttlOption) applyPut(p *kvoncev1.Put) (err error) {
 }
 
 // TTL makes the key vanish after this much cluster time, which never runs faster than real time. The unit on the wire
-// is a millisecond; parts of one are rounded up. Without it, or with 0, the key stays. A negative one is refused.
+// is a millisecond; parts of one are rounded up. Without it, or with 0, a put makes the key stay, while an increment or
+// append leaves the time that is left. A negative one is refused.
 func TTL(d time.Duration) PutOption { return ttlOption(d) }
 
 // milliseconds rounds up, so that a short time doesn't become none, which means for ever. So it would for a negative one, which

@@ -143,7 +143,9 @@ func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 	case <-earlier.done:
 		return nil
 	case <-ctx.Done():
-		err := x.fail(CodeUnanswered, Unknown, "an earlier request with this label isn't resolved")
+		c.mu.Lock()
+		err := earlier.unanswered("an earlier request with this label isn't resolved")
+		c.mu.Unlock()
 		err.Cause = contextError(ctx)
 		return &UnknownError{err: err, client: c, call: earlier}
 	}
@@ -165,13 +167,20 @@ func (c *Client) find(x *call) (journal.Entry, error) {
 	return known, nil
 }
 
-// replay returns an answer from the journal. A node must have confirmed that the cluster is the one that gave it: one that
-// was restored from a backup, say, may not have the effect.
+// replay returns the answer that the journal has. A node must have confirmed that the cluster is the one that gave it: another may not have the
+// effect, and when it took the place of that one, the journal knows better now.
 func (c *Client) replay(ctx context.Context, x *call, answer *kvoncev1.Response) (Result, error) {
 	read := &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(x.label)}}, Consistency: kvoncev1.Consistency_SERIALIZABLE}
-	if _, err := c.do(ctx, newRead(x.op, read)); err != nil {
+	if _, err := c.do(ctx, newRead(x.op, read)); err != nil && err.Code != wireCode(kvoncev1.Code_NOT_ALLOWED) { // a user who may not read is told so by the same cluster
 		err.Outcome, err.Message = Unknown, "the journal has an answer, but no node of its cluster confirms it: "+err.Message
 		return Result{}, err
+	}
+	known, err := c.find(x)
+	if err != nil {
+		return Result{}, err
+	}
+	if known.Answer != nil { // not forgotten meanwhile
+		answer = known.Answer
 	}
 	answer.Replayed = true
 	if verdictOf(answer) == answered {

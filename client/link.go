@@ -29,6 +29,8 @@ type link struct {
 	lastTag uint64
 	bytes   int
 
+	// recognised tells that the node has done something for whom the stream's token names.
+	recognised bool
 	// retired tells that nothing more is sent here; the last answers are waited for. Gone is closed then.
 	retired bool
 	gone    chan struct{}

@@ -274,6 +274,7 @@ func (n *fakeNode) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	n.mu.Unlock()
 	n.cluster.registry.mu.Lock()
 	incarnation := slices.Clone(n.cluster.registry.incarnation)
+	replaced, last := n.cluster.registry.replaced, n.cluster.registry.last
 	n.cluster.registry.mu.Unlock()
 	if wrong {
 		incarnation = []byte("another  cluster")
@@ -281,6 +282,8 @@ func (n *fakeNode) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	switch {
 	case silent:
 		return nil
+	case !wrong && len(replaced) > 0 && string(hello.GetIncarnation()) == string(replaced):
+		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation, Succession: last}
 	case len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(incarnation):
 		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
@@ -51,8 +52,10 @@ type config struct {
 	maxUnresolved int
 	journal       string
 	tls           *tls.Config
+	token         func() (string, error)
 	dial          []grpc.DialOption
 	log           *slog.Logger
+	tracer        trace.Tracer // nil for none
 	timing        timing
 }
 

@@ -77,7 +77,7 @@ func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (Ge
 	}
 	r := GetResult{Meta: p.Meta, Age: p.Age}
 	if len(p.KeyValues) == 0 {
-		return r, &Error{Op: "get", Code: CodeNotFound, Outcome: NotApplied, Meta: p.Meta}
+		return r, &Error{Op: "get", Code: CodeNotFound, Outcome: NotApplied, Message: "there is no such key", Meta: p.Meta}
 	}
 	r.KeyValue = p.KeyValues[0]
 	return r, nil

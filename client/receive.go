@@ -16,6 +16,7 @@ func (e *engine) receive(l *link, r *kvoncev1.Response, now time.Time) {
 	if !ok {
 		return
 	}
+	l.recognise(r)
 	e.steer(l, r, now)
 	e.observe(l, f, r)
 	switch f.kind {
@@ -33,6 +34,29 @@ func (e *engine) receive(l *link, r *kvoncev1.Response, now time.Time) {
 		e.writeAnswered(l, f, r, now)
 	}
 	e.settle()
+}
+
+// recognise takes a refusal for a passing one when the token of the stream was good until now: it has ended, and the next stream brings what
+// there is by then.
+func (l *link) recognise(r *kvoncev1.Response) {
+	switch {
+	case r.GetCode() == kvoncev1.Code_OK:
+		l.recognised = true
+	case r.GetCode() == kvoncev1.Code_UNAUTHENTICATED && l.recognised:
+		r.Code = kvoncev1.Code_NOT_READY
+		l.retire()
+	}
+}
+
+// tokenPause lies between two questions about a lost copy while the token isn't good.
+const tokenPause = time.Second
+
+// awaitToken has a request go on of which an earlier copy was lost: whoever comes with a better token, or with more rights, still finds out whether
+// it ran.
+func (l *link) awaitToken(r *kvoncev1.Response) verdict {
+	r.RetryAfterMs = max(r.GetRetryAfterMs(), uint64(tokenPause.Milliseconds()))
+	l.retire()
+	return refused
 }
 
 // steer decides whether the node is still the right one to ask.
@@ -93,16 +117,21 @@ func (e *engine) touched(r *kvoncev1.Response, now time.Time) {
 
 // writeAnswered takes in the response to a copy of a write or cancel.
 func (e *engine) writeAnswered(l *link, f flight, r *kvoncev1.Response, now time.Time) {
-	c, v := f.call, verdictOf(r)
+	c := f.call
 	if c.finished {
 		return
 	}
+	e.inherit(c, r)
+	v := verdictOf(r)
 	c.node = l.node
 	c.refusal = nil
 	if v == lost {
 		c.copies.lose()
 	} else {
 		c.copies.refuse()
+	}
+	if v == hopeless && c.copies.lost && concernsCaller(r.GetCode()) {
+		v = l.awaitToken(r)
 	}
 	if e.recorder != nil {
 		e.examine(c, v, r)
@@ -327,7 +356,7 @@ func (e *engine) lose(c *call, now time.Time) {
 	case c.kind == kindWrite && c.identity.forgotten:
 		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keep)
 	case c.index < 0:
-		e.queueOf(c).add(c, now)
+		e.resend(c, now)
 	}
 }
 

@@ -18,6 +18,8 @@ import (
 type fakeRegistry struct {
 	mu          sync.Mutex
 	incarnation []byte
+	replaced    []byte // the cluster whose place this one took
+	last        *kvoncev1.Succession
 	window      uint64
 	answerCap   int
 	ttlMs       uint64
@@ -45,6 +47,7 @@ type fakeClient struct {
 	name      string
 	ordered   bool
 	sent      bool
+	inherited bool // from the cluster before
 	answers   map[uint64]*fakeAnswer
 }
 
@@ -115,7 +118,11 @@ func (g *fakeRegistry) find(id uint64, verifier string, seq uint64) (*fakeClient
 		return nil, g.decided(kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Outcome_UNKNOWN)
 	case t.verifier != verifier:
 		return nil, refusal(kvoncev1.Code_WRONG_SECRET)
-	case seq < t.first:
+	case t.inherited && seq < t.first:
+		return nil, g.decided(kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Outcome_UNKNOWN)
+	case t.inherited && t.answers[seq] != nil:
+		return nil, t.answers[seq].replay(t.answers[seq].fingerprint)
+	case seq < t.first, t.inherited:
 		return nil, g.decided(kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Outcome_UNKNOWN)
 	}
 	if a := t.answers[seq]; a != nil && a.response.Outcome == kvoncev1.Outcome_APPLIED {
@@ -268,6 +275,17 @@ func (g *fakeRegistry) expire() {
 		g.tombs[id] = c
 	}
 	clear(g.clients)
+}
+
+// succeed makes another cluster take the place of this one, with all that it has.
+func (g *fakeRegistry) succeed(incarnation string) {
+	g.expire()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, t := range g.tombs {
+		t.inherited = true
+	}
+	g.replaced, g.incarnation, g.last = g.incarnation, []byte(incarnation), &kvoncev1.Succession{LastIndex: g.index, LastTerm: 1}
 }
 
 // wipe makes the registry forget that there ever were clients.

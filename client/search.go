@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -36,7 +35,9 @@ type search struct {
 	wrong int // nodes of another cluster
 	shut  int // ports that encrypt when the client doesn't, or the reverse, or with an authority that it doesn't know
 	mute  int // endpoints at which no node answered
-	err   error
+	// followed tells that the client went over to another cluster, to which it now says another hello.
+	followed bool
+	err      error
 }
 
 // connect returns a session, with the leader if that can be found out, or why there is none.
@@ -50,7 +51,7 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	defer c.mu.Unlock()
 	if found == nil {
 		switch {
-		case s.mute > 0 || s.shut+s.wrong == 0:
+		case s.followed || s.mute > 0 || s.shut+s.wrong == 0:
 			c.engine.roundFailed(nil)
 		case s.shut > 0:
 			c.engine.roundFailed(errEncryption)
@@ -65,6 +66,7 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 func (c *Client) newSearch(ctx context.Context) *search {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.engine.doubtful = false
 	id, hello := c.engine.hello()
 	return &search{c: c, ctx: ctx, id: id, hello: hello, left: c.engine.endpoints.round(time.Now()),
 		attempts: make(chan attempt), err: errors.New("no endpoint could be reached")}
@@ -91,7 +93,7 @@ func (e *engine) roundFailed(forGood error) {
 		return
 	}
 	if forGood == errEncryption {
-		e.refuseWaiting(CodeUnavailable, fmt.Sprintf("no connection: %v", e.trouble))
+		e.refuseWaiting(CodeUnavailable, "no connection: "+reasonIn(e.trouble.Error()))
 		return
 	}
 	if e.recorder == nil { // a journal may be right about what is in flight
@@ -105,7 +107,7 @@ func (s *search) run() *session {
 	timer := time.NewTimer(s.c.config.timing.stagger)
 	defer timer.Stop()
 	s.launch()
-	for s.running > 0 {
+	for s.running > 0 && !s.followed {
 		select {
 		case a := <-s.attempts:
 			s.running--
@@ -117,6 +119,10 @@ func (s *search) run() *session {
 			s.launch()
 			timer.Reset(s.c.config.timing.stagger)
 		}
+	}
+	if s.followed && s.best != nil {
+		s.best.discard()
+		return nil
 	}
 	return s.best
 }
@@ -177,11 +183,16 @@ func (s *search) elsewhere(x *session) string {
 
 // note records how an endpoint did.
 func (s *search) note(a attempt) {
+	next, follow := errors.AsType[*successorError](a.err)
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	switch {
 	case a.err == nil:
 		s.c.engine.endpoints.worked(a.addr)
+	case follow:
+		s.followed = true
+		s.c.engine.follow(s.hello, next.welcome)
+		s.c.engine.endpoints.suggest(a.addr)
 	case s.ctx.Err() == nil:
 		s.c.engine.endpoints.failed(a.addr, time.Now())
 		s.c.config.log.Debug("connection attempt failed", "endpoint", a.addr, "err", a.err)

@@ -50,6 +50,7 @@ func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 	if onThisMachine(addr) {
 		options = append(options, grpc.WithNoProxy())
 	}
+	options = append(options, c.config.identification(addr)...)
 	return grpc.NewClient(addr, append(options, c.config.dial...)...)
 }
 
@@ -100,6 +101,8 @@ func (s *session) greet(ctx context.Context, hello *kvoncev1.Hello) (*kvoncev1.W
 	}
 	w := frame.GetWelcome()
 	switch {
+	case w.GetSuccession() != nil:
+		return nil, &successorError{w}
 	case w.GetCode() == kvoncev1.Code_WRONG_CLUSTER, len(w.GetIncarnation()) > 0 && len(hello.GetIncarnation()) > 0 &&
 		string(w.GetIncarnation()) != string(hello.GetIncarnation()):
 		return nil, errWrongCluster

@@ -265,3 +265,28 @@ func TestReceivedAnswersMakeRoom(t *testing.T) {
 		require.NoError(t, c.put(soon(t), "b"))
 	})
 }
+
+// A call takes its bytes with it: what its caller does with the buffer after it was given up changes no copy that is sent later.
+func TestCallerMayReuseBuffers(t *testing.T) {
+	for name, write := range map[string]func(context.Context, *Client, []byte) error{
+		"put":    func(ctx context.Context, c *Client, b []byte) error { return second(c.Put(ctx, "k", b)) },
+		"append": func(ctx context.Context, c *Client, b []byte) error { return second(c.Append(ctx, "k", b)) },
+		"txn": func(ctx context.Context, c *Client, b []byte) error {
+			return second(c.Txn().Then(OpPut("k", b)).Commit(ctx))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFakeCluster(t, 1)
+			f.does(writes(always(ignore)))
+			c := f.open()
+			buffer := []byte("first")
+			f.interrupt(func(ctx context.Context) error { return write(ctx, c, buffer) })
+			copy(buffer, "other")
+			f.does(nil)
+			f.restart()
+			require.NoError(t, c.put(soon(t), "later"))
+			require.Eventually(t, func() bool { return f.registry.view().keys["k"] != nil }, patience, time.Millisecond)
+			require.Equal(t, "first", string(f.registry.view().keys["k"]))
+		})
+	}
+}

@@ -53,20 +53,26 @@ func verdictOf(r *kvoncev1.Response) verdict {
 	return lost
 }
 
-// isHopeless tells the refusals that depend on the request alone, or on a cluster whose versions are too old for it.
+// isHopeless tells the refusals that depend on the request and its caller alone, or on a cluster whose versions are too old for it.
 func isHopeless(c kvoncev1.Code) bool {
 	switch c {
 	case kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Code_KEY_TOO_LONG, kvoncev1.Code_REQUEST_TOO_LARGE, kvoncev1.Code_INVALID, kvoncev1.Code_WRONG_SECRET,
 		kvoncev1.Code_UNKNOWN_COMMAND:
 		return true
 	}
-	return false
+	return concernsCaller(c)
+}
+
+// concernsCaller tells the refusals that depend on who asks.
+func concernsCaller(c kvoncev1.Code) bool {
+	return c == kvoncev1.Code_UNAUTHENTICATED || c == kvoncev1.Code_NOT_ALLOWED
 }
 
 // isUnknowable tells the unknown outcomes that asking again can't change.
 func isUnknowable(c kvoncev1.Code) bool {
 	switch c {
-	case kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Code_SEQUENCE_REUSED, kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Code_CLIENT_EXPIRED:
+	case kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Code_SEQUENCE_REUSED, kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Code_CLIENT_EXPIRED,
+		kvoncev1.Code_WRONG_CLUSTER:
 		return true
 	}
 	return false

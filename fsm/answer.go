@@ -28,8 +28,17 @@ const (
 	// NotReady is the only failure that is refused rather than not applied: the cluster has no genesis yet.
 	NotReady Failure = 12
 	// BelowMin means that the sum of an increment would be below its least one.
-	BelowMin    Failure = 13
-	numFailures Failure = 14
+	BelowMin Failure = 13
+	// NameUnknown means that a change of rights names a role, user or token that isn't there.
+	NameUnknown Failure = 14
+	// AccessFull means that there are as many roles, users or tokens as may be.
+	AccessFull Failure = 15
+	// NoAdministrator means that nobody could administer the cluster after a change of rights.
+	NoAdministrator Failure = 16
+	// AccessChanged means that an Idempotency-Key belongs to other callers since users were enabled or disabled: nothing was recorded, and
+	// the node looks again where it belongs.
+	AccessChanged Failure = 17
+	numFailures   Failure = 18
 	// InboxFailure begins the failures of the inbox: its problem codes are added to it.
 	InboxFailure Failure = 64
 	maxFailure           = InboxFailure + Failure(inbox.MaxCode)
@@ -95,7 +104,7 @@ func (a *Answer) append(b []byte) []byte {
 	} else {
 		b = canon.AppendUint(b, a.Revision)
 		b = canon.AppendBool(b, a.Succeeded)
-		b = appendList(b, a.Ops, (*OpResult).append)
+		b = canon.AppendList(b, a.Ops, (*OpResult).append)
 	}
 	if a.Inbox != nil {
 		b = a.Inbox.Append(b)
@@ -109,7 +118,7 @@ func (o *OpResult) append(b []byte) []byte {
 	b = canon.AppendUint(b, o.Length)
 	b = canon.AppendBool(b, o.Page)
 	b = canon.AppendBool(b, o.More)
-	return appendList(b, o.Keys, (*KeyValue).append)
+	return canon.AppendList(b, o.Keys, (*KeyValue).append)
 }
 
 func (k *KeyValue) append(b []byte) []byte {
@@ -133,7 +142,7 @@ func DecodeAnswer(b []byte) (*Answer, error) {
 		a.Detail = string(r.Bytes(maxDetail))
 	default:
 		a.Revision, a.Succeeded = r.Uint(), r.Bool()
-		a.Ops = decodeList(r, r.Len(), decodeOpResult)
+		a.Ops = canon.ReadList(r, r.Len(), decodeOpResult)
 	}
 	if r.Len() > 0 {
 		a.Inbox = inbox.DecodeAnswer(r)
@@ -146,7 +155,7 @@ func DecodeAnswer(b []byte) (*Answer, error) {
 
 func decodeOpResult(r *canon.Reader) (o OpResult) {
 	o.Deleted, o.Number, o.Length, o.Page, o.More = r.Uint(), r.Int(), r.Uint(), r.Bool(), r.Bool()
-	o.Keys = decodeList(r, r.Len(), decodeKeyValue)
+	o.Keys = canon.ReadList(r, r.Len(), decodeKeyValue)
 	return o
 }
 

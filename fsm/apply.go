@@ -201,7 +201,7 @@ func (a *applier) group(g *Group) {
 	for i := range g.Requests {
 		q := &g.Requests[i]
 		if client == nil {
-			a.add(a.s.clients.Verdict(a.at, gone, g.Client, q.Seq, q.Progress.First))
+			a.add(a.gone(gone, g, q))
 			continue
 		}
 		a.add(a.request(client, q))
@@ -210,6 +210,20 @@ func (a *applier) group(g *Group) {
 	if client != nil {
 		client.End()
 	}
+}
+
+// gone decides on a request of a client that isn't registered, or not any more.
+func (a *applier) gone(opened registry.Decision, g *Group, q *Request) registry.Decision {
+	d, ok := a.s.clients.Stored(g.Client, g.Verifier, q.Seq, func() registry.Fingerprint {
+		if q.Cancel {
+			return q.Fingerprint
+		}
+		return FingerprintOf(q.Salt, q.Command)
+	})
+	if ok {
+		return d
+	}
+	return a.s.clients.Verdict(a.at, opened, g.Client, q.Seq, q.Progress.First)
 }
 
 func (a *applier) request(client *registry.OpenClient, q *Request) registry.Decision {

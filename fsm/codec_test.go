@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/canon/canontest"
 	"github.com/kvonce/kvonce/internal/cow"
@@ -153,10 +154,11 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 	})
 }
 
-// Every field of the state is in the digest, or is the position in the log, or doesn't outlive a command.
+// Every field of the state is in the digest, or is the position in the log, or doesn't outlive a command, or is a number for operators.
 func TestG6DigestCoversTheState(t *testing.T) {
-	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true}
-	outside := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "call": true, "message": true, "scratch": true}
+	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "rights": true}
+	outside := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldRights": true, "call": true, "message": true, "scratch": true,
+		"expired": true}
 	s := full(t)
 	typ := reflect.TypeFor[State]()
 	for i := range typ.NumField() {
@@ -174,6 +176,9 @@ func TestG6DigestCoversTheState(t *testing.T) {
 	x = s.Copy()
 	x.inbox = inbox.New()
 	require.NotEqual(t, s.Digest(), x.Digest(), "inbox")
+	x = s.Copy()
+	x.rights = rightsOf(&access.Rules{Enabled: true})
+	require.NotEqual(t, s.Digest(), x.Digest(), "rights")
 	x = s.Copy()
 	x.clients.SetLastID(99)
 	require.NotEqual(t, s.Digest(), x.Digest(), "counter of client ids")

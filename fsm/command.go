@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/registry"
 )
@@ -40,6 +41,7 @@ const (
 	IncrementWithMin Kind = 8
 	Transaction      Kind = 32
 	SetSettings      Kind = 33
+	SetAccess        Kind = 34
 )
 
 // Op is one operation on the key space. The fields that a kind doesn't use are zero.
@@ -266,6 +268,8 @@ type Command struct {
 	Inbox *inbox.Call // nil for other commands
 	// Changes are those of SetSettings.
 	Changes []Change
+	// Access has those of SetAccess.
+	Access []access.Change
 }
 
 // usualBytes is what most commands fit into.
@@ -278,9 +282,11 @@ func (c *Command) Encode() []byte {
 	case Transaction:
 		return c.Txn.append(append(b, byte(c.Kind)))
 	case SetSettings:
-		return appendList(append(b, byte(c.Kind)), c.Changes, func(x *Change, b []byte) []byte {
+		return canon.AppendList(append(b, byte(c.Kind)), c.Changes, func(x *Change, b []byte) []byte {
 			return canon.AppendUint(canon.AppendUint(b, uint64(x.Setting)), x.Value)
 		})
+	case SetAccess:
+		return canon.AppendList(append(b, byte(c.Kind)), c.Access, (*access.Change).Append)
 	}
 	if call := inbox.Kind(c.Kind); call.Valid() {
 		b = c.Inbox.Append(b)
@@ -293,36 +299,12 @@ func (c *Command) Encode() []byte {
 }
 
 func (t *Txn) append(b []byte) []byte {
-	b = appendList(b, t.Compares, (*Compare).append)
-	return appendList(appendList(b, t.Then, (*Op).append), t.Else, (*Op).append)
+	b = canon.AppendList(b, t.Compares, (*Compare).append)
+	return canon.AppendList(canon.AppendList(b, t.Then, (*Op).append), t.Else, (*Op).append)
 }
 
 func (l atLevel) decodeTxn(r *canon.Reader) Txn {
-	return Txn{decodeList(r, maxParts, l.decodeCompare), decodeList(r, maxParts, l.decodeOp), decodeList(r, maxParts, l.decodeOp)}
-}
-
-func appendList[T any](b []byte, list []T, one func(*T, []byte) []byte) []byte {
-	b = canon.AppendUint(b, uint64(len(list)))
-	for i := range list {
-		b = one(&list[i], b)
-	}
-	return b
-}
-
-// decodeList reads a list. Its length is bounded by the bytes that are left before anything is allocated.
-func decodeList[T any](r *canon.Reader, limit int, one func(*canon.Reader) T) []T {
-	n := r.Count(uint64(min(limit, r.Len())))
-	list := make([]T, 0, min(n, 256))
-	for range n {
-		if r.Err() != nil {
-			return nil
-		}
-		list = append(list, one(r))
-	}
-	if len(list) == 0 {
-		return nil
-	}
-	return list
+	return Txn{canon.ReadList(r, maxParts, l.decodeCompare), canon.ReadList(r, maxParts, l.decodeOp), canon.ReadList(r, maxParts, l.decodeOp)}
 }
 
 // DecodeCommand reads canonical bytes; nothing else decodes.
@@ -349,9 +331,12 @@ func (l atLevel) decodeCommand(b []byte, call *inbox.Call) (c Command, err error
 		}
 	case c.Kind == SetSettings:
 		r.Byte()
-		c.Changes = decodeList(r, maxParts, func(r *canon.Reader) Change {
+		c.Changes = canon.ReadList(r, maxParts, func(r *canon.Reader) Change {
 			return Change{Setting(r.Count(maxParts)), r.Uint()}
 		})
+	case c.Kind == SetAccess && c.Kind.since() <= l:
+		r.Byte()
+		c.Access = canon.ReadList(r, maxParts, access.DecodeChange)
 	case c.Kind == Get, c.Kind == ReadRange:
 		return Command{}, errUnknownKind // they change nothing and need no log
 	default:

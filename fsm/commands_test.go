@@ -286,3 +286,52 @@ func TestAnswersWithoutRoomLeaveNoEffect(t *testing.T) {
 	require.Equal(t, registry.Done, w.request(1, id, 3, 3, get).Code, "the first outstanding one is exempt")
 	require.Equal(t, "2", w.value("n"))
 }
+
+// A transaction that reads more than any answer may hold is refused as ever, and takes no more memory than that on each node that applies it. Its
+// other failures stay what they are.
+func TestReadsOfATransactionTakeBoundedMemory(t *testing.T) {
+	w := newWorld(t, Change{ClientAnswerBytes, mib}, Change{InboxResultBytes, mib})
+	for _, key := range []string{"a", "b"} {
+		require.Equal(t, NoFailure, w.run(plain(put(key, strings.Repeat("x", mib/2)))).Failure)
+	}
+	reads := func(last Op) *Command {
+		txn := Txn{Then: []Op{{Kind: Put, Key: []byte("c"), Value: []byte("v")}}}
+		for range 30 {
+			txn.Then = append(txn.Then, Op{Kind: ReadRange}, Op{Kind: Get, Key: []byte("a")})
+		}
+		txn.Then = append(txn.Then, last)
+		return &Command{Kind: Transaction, Txn: txn}
+	}
+	held := 0
+	for _, o := range w.s.evaluate(reads(put("d", "v")).Encode()).Ops {
+		for _, kv := range o.Keys {
+			held += len(kv.Key) + len(kv.Value)
+		}
+	}
+	w.s.keys.discard()
+	require.Greater(t, held, mib)
+	require.Less(t, held, 3*mib)
+
+	id := w.register(1)
+	require.Equal(t, registry.AnswerTooLarge, w.request(1, id, 1, 1, reads(put("d", "v"))).Code)
+	require.Equal(t, NotANumber, answerOf(t, w.request(1, id, 2, 1, reads(increment("a", 1)))).Failure)
+	require.Equal(t, "-", w.value("c"))
+}
+
+// However often a transaction changes a long value, one copy of the old one is kept to undo it.
+func TestManyChangesOfAKeyTakeBoundedMemory(t *testing.T) {
+	w := newWorld(t)
+	w.run(plain(put("k", strings.Repeat("x", mib/2))))
+	digest, txn := w.s.keys.keys.Sum(), Txn{}
+	for range 100 {
+		txn.Then = append(txn.Then, Op{Kind: Append, Key: []byte("k"), Value: []byte("y")})
+	}
+	require.Equal(t, NoFailure, w.s.evaluate((&Command{Kind: Transaction, Txn: txn}).Encode()).Failure)
+	held := 0
+	for _, u := range w.s.keys.undo {
+		held += len(u.was)
+	}
+	require.Less(t, held, mib)
+	w.s.keys.discard()
+	require.Equal(t, digest, w.s.keys.keys.Sum())
+}

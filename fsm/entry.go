@@ -138,8 +138,8 @@ func (e *Entry) Encode(b []byte) []byte {
 	}
 	b = canon.AppendUint(b, e.Time)
 	b = canon.AppendUint(b, e.Wall)
-	b = appendList(b, e.Touches, (*Touch).append)
-	return appendList(b, e.Items, (*Item).append)
+	b = canon.AppendList(b, e.Touches, (*Touch).append)
+	return canon.AppendList(b, e.Items, (*Item).append)
 }
 
 func (t *Touch) append(b []byte) []byte {
@@ -150,7 +150,7 @@ func (t *Touch) append(b []byte) []byte {
 
 func appendProgress(b []byte, p registry.Progress) []byte {
 	b = canon.AppendUint(b, p.First)
-	return appendList(b, p.Received, func(g *registry.Range, b []byte) []byte {
+	return canon.AppendList(b, p.Received, func(g *registry.Range, b []byte) []byte {
 		return canon.AppendUint(canon.AppendUint(b, g.Low), g.High)
 	})
 }
@@ -165,7 +165,7 @@ func (it *Item) body(b []byte) []byte {
 	case ItemGroup:
 		b = canon.AppendUint(b, it.Group.Client)
 		b = append(b, it.Group.Verifier[:]...)
-		return appendList(b, it.Group.Requests, (*Request).append)
+		return canon.AppendList(b, it.Group.Requests, (*Request).append)
 	case ItemRegister:
 		b = append(b, it.Register.Verifier[:]...)
 		b = canon.AppendBytes(b, it.Register.Name)
@@ -230,8 +230,8 @@ func DecodeEntry(b []byte) (*Entry, error) {
 		r.Fail(errVersion)
 	}
 	e.Time, e.Wall = r.Uint(), r.Uint()
-	e.Touches = decodeList(r, r.Len(), decodeTouch)
-	e.Items = decodeList(r, r.Len(), decodeItem)
+	e.Touches = canon.ReadList(r, r.Len(), decodeTouch)
+	e.Items = canon.ReadList(r, r.Len(), decodeItem)
 	if err := r.Done(); err != nil {
 		return nil, err
 	}
@@ -247,7 +247,7 @@ func decodeTouch(r *canon.Reader) (t Touch) {
 
 func decodeProgress(r *canon.Reader) (p registry.Progress) {
 	p.First = r.Uint()
-	p.Received = decodeList(r, MaxReceivedRanges, func(r *canon.Reader) registry.Range {
+	p.Received = canon.ReadList(r, MaxReceivedRanges, func(r *canon.Reader) registry.Range {
 		return registry.Range{Low: r.Uint(), High: r.Uint()}
 	})
 	return p
@@ -260,7 +260,7 @@ func decodeItem(r *canon.Reader) (it Item) {
 	case ItemGroup:
 		it.Group.Client = body.Uint()
 		copy(it.Group.Verifier[:], body.Fixed(len(it.Group.Verifier)))
-		it.Group.Requests = decodeList(body, body.Len(), decodeRequest)
+		it.Group.Requests = canon.ReadList(body, body.Len(), decodeRequest)
 	case ItemRegister:
 		copy(it.Register.Verifier[:], body.Fixed(len(it.Register.Verifier)))
 		it.Register.Name = string(body.Bytes(registry.MaxNameBytes))

@@ -49,7 +49,7 @@ func (s *State) encoded(a *Answer) []byte {
 // Keep implements registry.Command.
 func (e *evaluation) Keep() {
 	e.s.keys.keep()
-	e.s.oldSettings = nil
+	e.s.oldSettings, e.s.oldRights = nil, nil
 	e.s.inbox.Commit(&e.s.message.Change)
 	e.s.forgetCall()
 }
@@ -59,6 +59,9 @@ func (e *evaluation) Discard() {
 	e.s.keys.discard()
 	if e.s.oldSettings != nil {
 		e.s.settings, e.s.oldSettings = *e.s.oldSettings, nil
+	}
+	if e.s.oldRights != nil {
+		e.s.rights, e.s.oldRights = *e.s.oldRights, nil
 	}
 	e.s.forgetCall()
 }
@@ -111,6 +114,8 @@ func (s *State) dispatch(c *Command) *Answer {
 		return s.txn(&c.Txn)
 	case SetSettings:
 		return s.setSettings(c.Changes)
+	case SetAccess:
+		return s.setAccess(c.Access)
 	}
 	a := &Answer{Succeeded: true, Ops: make([]OpResult, 1)}
 	if f := s.op(&c.Op, &a.Ops[0]); f != nil {
@@ -154,10 +159,24 @@ func (s *State) txn(t *Txn) *Answer {
 	if !a.Succeeded {
 		ops = t.Else
 	}
+	return s.ops(ops, a)
+}
+
+// ops runs the operations of a transaction. Once they have read more than any answer may hold, what the others read is dropped: the answer is refused
+// as too large, but a failure that comes later still counts.
+func (s *State) ops(ops []Op, a *Answer) *Answer {
+	limits := s.settings.limits()
+	most, held := max(limits.MaxAnswer(), s.settings[InboxResultBytes]), uint64(0)
 	a.Ops = make([]OpResult, len(ops))
 	for i := range ops {
 		if f := s.op(&ops[i], &a.Ops[i]); f != nil {
 			return f
+		}
+		if held > most {
+			a.Ops[i].Keys = nil
+		}
+		for _, kv := range a.Ops[i].Keys {
+			held += uint64(len(kv.Key) + len(kv.Value))
 		}
 	}
 	return a

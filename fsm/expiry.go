@@ -12,11 +12,14 @@ type due struct {
 }
 
 // nextDue returns the item with the lowest deadline. At equal deadlines the lowest kind goes first: the registry's, then
-// keys, then the inbox's, which keeps its own kinds in order.
+// keys, then tokens, then the inbox's, which keeps its own kinds in order.
 func (s *State) nextDue() (next due, ok bool) {
 	next.Due, ok = s.clients.NextDue(s.settings.limits())
 	if k := s.keys.keys.Due(); k != "" && (!ok || k.Deadline() < next.Deadline) {
 		next, ok = due{registry.Due{Deadline: k.Deadline(), Kind: kindKey}, k.Key()}, true
+	}
+	if end, found := s.rights.rules.Due(); found && (!ok || end < next.Deadline) {
+		next, ok = due{registry.Due{Deadline: end, Kind: kindAccess}, ""}, true
 	}
 	if deadline, found := s.inbox.NextDue(); found && (!ok || deadline < next.Deadline) {
 		next, ok = due{registry.Due{Deadline: deadline, Kind: inbox.KindRecord}, ""}, true
@@ -36,11 +39,15 @@ func (s *State) removeDue() {
 		switch next.Kind {
 		case kindKey:
 			s.keys.remove(next.key)
+		case kindAccess:
+			s.rights = rightsOf(s.rights.rules.WithoutEnded(s.time))
 		case inbox.KindRecord:
+			next.Kind = s.inbox.DueKind()
 			s.inbox.RemoveDue(s.time)
 		default:
 			s.clients.RemoveDue(next.Due, s.time)
 		}
+		s.expired[next.Kind]++
 		budget--
 	}
 	s.keys.keep()

@@ -9,6 +9,9 @@ import (
 // mark and effect stay together or go together. Limits count for what is done now: one that was lowered since must not turn a
 // message that is done into one that isn't. Large tells that the command is above its limit.
 func (s *State) inboxCall(c *Command, large bool) *Answer {
+	if s.misplaced(c.Inbox) {
+		return failed(AccessChanged, 0, "Idempotency-Key")
+	}
 	limits, d := s.settings.inboxLimits(), &s.message
 	*d = s.inbox.Decide(inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall}, &limits, c.Inbox)
 	if d.Problem != nil {

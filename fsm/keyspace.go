@@ -9,9 +9,10 @@ import (
 // Kinds of records besides the registry's, as numbered in snapshots and digests; see registry.KindClient. 4 to 8
 // are kept for what expires in the inbox, 20 to 31 for its other records.
 const (
-	kindKey  = 3
-	kindNode = 17
-	kindHead = 18
+	kindKey    = 3
+	kindNode   = 17
+	kindHead   = 18
+	kindAccess = 19
 )
 
 // keyspace is the ordered map. Its changes can be undone until they are kept.
@@ -45,7 +46,10 @@ func (k *keyspace) get(key string, now uint64) record {
 func (k *keyspace) set(r *record) {
 	k.scratch = r.append(k.scratch[:0])
 	p := packed(k.scratch)
-	k.undo = append(k.undo, undo{key: p.Key(), was: k.keys.Set(p)})
+	key, was := p.Key(), k.keys.Set(p)
+	if n := len(k.undo); n == 0 || k.undo[n-1].key != key { // otherwise what stood there first is known
+		k.undo = append(k.undo, undo{key: key, was: was})
+	}
 }
 
 func (k *keyspace) remove(key string) {

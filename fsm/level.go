@@ -10,8 +10,12 @@ import (
 // digests are written, changes with the level of the state alone, so that nodes of several versions can work together:
 //
 //	1  the first release
-//	2  the state knows when it rose; comparisons as numbers, and increments with a least sum; the setting require_tls
+//	2  the state knows when it rose; comparisons as numbers, and increments with a least sum; the setting require_tls; clients that
+//	   ended with a cluster before, and which cluster that was; users and their rights
 const FeatureLevel = 2
+
+// restoredLevel is the least one of a state that comes from another cluster.
+const restoredLevel = 2
 
 // risingVersion is the first byte of an entry that raises the feature level; the level follows it, in every later version.
 const risingVersion = 2
@@ -51,7 +55,7 @@ type atLevel uint64
 
 // since returns the level from which on a kind is known.
 func (k Kind) since() atLevel {
-	if k == IncrementWithMin {
+	if k == IncrementWithMin || k == SetAccess {
 		return 2
 	}
 	return 1
@@ -91,10 +95,7 @@ func (s *State) rise(to uint64) {
 
 // appendRises appends nothing before the first rise: until then the state has the bytes that the first release gives it.
 func appendRises(b []byte, rises []Rise) []byte {
-	if len(rises) == 0 {
-		return b
-	}
-	return appendList(b, rises, func(r *Rise, b []byte) []byte {
+	return canon.AppendLater(b, rises, func(r *Rise, b []byte) []byte {
 		for _, n := range [...]uint64{r.Level, r.Index, r.Time, r.Wall} {
 			b = canon.AppendUint(b, n)
 		}
@@ -103,11 +104,8 @@ func appendRises(b []byte, rises []Rise) []byte {
 }
 
 func decodeRises(r *canon.Reader) []Rise {
-	if r.Len() == 0 {
-		return nil
-	}
 	last := uint64(1)
-	rises := decodeList(r, r.Len(), func(r *canon.Reader) Rise {
+	return canon.ReadLater(r, func(r *canon.Reader) Rise {
 		x := Rise{Level: r.Uint(), Index: r.Uint(), Time: r.Uint(), Wall: r.Uint()}
 		if x.Level <= last {
 			r.Fail(canon.ErrNotCanonical)
@@ -115,8 +113,4 @@ func decodeRises(r *canon.Reader) []Rise {
 		last = x.Level
 		return x
 	})
-	if len(rises) == 0 {
-		r.Fail(canon.ErrNotCanonical)
-	}
-	return rises
 }

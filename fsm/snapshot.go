@@ -41,6 +41,9 @@ func (s *State) WriteSnapshot(w io.Writer) error {
 	out.record(kindHead, append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, s.index), s.term), head...))
 	out.digest = cow.Hash(kindHead, head)
 	s.nodes.Scan(func(n *Node) bool { return out.row(kindNode, n) })
+	if !s.rights.rules.Empty() {
+		out.row(kindAccess, s.rights)
+	}
 	s.keys.keys.Ascend("", out.key)
 	s.clients.Records(out.row)
 	s.inbox.Records(out.row)
@@ -102,29 +105,38 @@ func (o *snapshotWriter) end() error {
 // ReadSnapshot makes the state that a snapshot holds. It reads to the end, checks order, checksum and digest, and
 // returns nothing of a snapshot that is damaged or of another version.
 func ReadSnapshot(r io.Reader) (*State, error) {
+	s := New()
+	if err := readRecords(r, s.loadHead, s.loadRecord, s.Digest); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// readRecords gives the head and each record to whoever loads them, and compares checksum and digest at the end.
+func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, b []byte) error, digest func() uint64) error {
 	in := &snapshotReader{r: bufio.NewReaderSize(r, 1<<18), sum: xxhash.New()}
 	if magic := in.read(len(snapshotMagic)); in.err == nil && string(magic) != snapshotMagic {
-		return nil, errors.New("not a snapshot, or one of an unknown version")
+		return errors.New("not a snapshot, or one of an unknown version")
 	}
-	s := New()
 	kind, head := in.record()
 	if in.err == nil && kind != kindHead {
 		in.fail("the head is missing")
 	}
-	in.check(s.loadHead(head))
+	if in.err == nil {
+		in.check(loadHead(head))
+	}
 	for in.err == nil {
 		kind, b := in.record()
 		if kind == kindEnd && in.err == nil {
-			if in.end(b, s.Digest()) != nil {
-				break
-			}
-			return s, nil
+			return in.end(b, digest())
 		}
 		in.rows++
 		in.order(kind)
-		in.check(s.loadRecord(kind, b))
+		if in.err == nil {
+			in.check(load(kind, b))
+		}
 	}
-	return nil, in.err
+	return in.err
 }
 
 func (s *State) loadHead(b []byte) error {
@@ -138,7 +150,7 @@ func (s *State) loadHead(b []byte) error {
 	s.born = r.Bool()
 	g := decodeGenesis(r)
 	s.clusterName, s.incarnation, s.settings = g.ClusterName, g.Incarnation, g.Settings
-	s.rises = decodeRises(r)
+	s.rises, s.replaced = decodeRises(r), decodeReplaced(r)
 	return r.Done()
 }
 
@@ -154,6 +166,8 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 			return fmt.Errorf("node %q stands twice or out of order", n.ID)
 		}
 		return nil
+	case kindAccess:
+		return s.loadRights(b)
 	case kindKey:
 		return s.keys.load(b)
 	case registry.KindClient, registry.KindAnswer, registry.KindTombstone:
@@ -165,7 +179,7 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 }
 
 // tables is the order in which the tables stand in a snapshot.
-var tables = [...]byte{kindNode, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
+var tables = [...]byte{kindNode, kindAccess, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
 	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindEntity, inbox.KindDeadLetter}
 
 type snapshotReader struct {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/cow"
 	"github.com/kvonce/kvonce/registry"
@@ -20,8 +21,11 @@ type State struct {
 	clusterName string
 	incarnation Incarnation
 	settings    Settings
-	rises       []Rise    // of the feature level, oldest first
-	oldSettings *Settings // while a command that changes them is evaluated
+	replaced    []Replaced // clusters whose place this one took, oldest first
+	rises       []Rise     // of the feature level, oldest first
+	oldSettings *Settings  // while a command that changes them is evaluated
+	rights      rights
+	oldRights   *rights // likewise
 	nodes       *cow.Table[string, *Node]
 	keys        keyspace
 	clients     *registry.Registry
@@ -29,11 +33,14 @@ type State struct {
 	call        inbox.Call     // of the command that is being evaluated
 	message     inbox.Decision // on that call
 	scratch     []byte         // for answers
+
+	expired [kindAccess + 1]uint64 // by kind, see Expired
 }
 
 // New returns the empty state that a cluster starts from.
 func New() *State {
 	return &State{
+		rights:  rightsOf(&access.Rules{}),
 		nodes:   cow.NewTable[string, *Node](kindNode, func(a, b string) bool { return a < b }),
 		keys:    newKeyspace(),
 		clients: registry.New(),
@@ -123,15 +130,15 @@ func (s *State) Overdue() bool {
 
 // Digest returns the sum of the hashes of everything in the state but the log position.
 func (s *State) Digest() uint64 {
-	return s.clients.Digest() + s.inbox.Digest() + s.keys.keys.Sum() + s.nodes.Sum() + cow.Hash(kindHead, s.appendHead(nil))
+	return s.clients.Digest() + s.inbox.Digest() + s.keys.keys.Sum() + s.nodes.Sum() + s.rights.sum + cow.Hash(kindHead, s.appendHead(nil))
 }
 
-// appendHead appends what isn't in a table: clock, counters, genesis, settings and feature level.
+// appendHead appends what isn't in a table: clock, counters, genesis, settings, feature level and the clusters before.
 func (s *State) appendHead(b []byte) []byte {
 	for _, n := range [...]uint64{s.time, s.wall, s.keys.revision, s.clients.LastID()} {
 		b = canon.AppendUint(b, n)
 	}
 	b = canon.AppendBool(b, s.born)
 	g := Genesis{s.clusterName, s.incarnation, s.settings}
-	return appendRises(g.append(b), s.rises)
+	return appendReplaced(appendRises(g.append(b), s.rises), s.replaced)
 }

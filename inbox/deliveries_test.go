@@ -14,8 +14,8 @@ import (
 // would want.
 func TestG1MessagesTakeEffectOnce(t *testing.T) {
 	seen := map[string]int{}
-	for range 20 { // rapid makes a hundred worlds each time
-		rapid.Check(t, func(t *rapid.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		for range 20 { // what is rare needs many worlds
 			w := newQueue(t, seen)
 			for range 100 {
 				w.step(t)
@@ -23,8 +23,8 @@ func TestG1MessagesTakeEffectOnce(t *testing.T) {
 			}
 			checkInvariants(t, w.b)
 			w.settle(t)
-		})
-	}
+		}
+	})
 	for _, want := range []string{"effect", "effect outside", "downstream knew the key", "fenced", "in progress", "uncertain", "stale",
 		"duplicate", "abandoned", "extended", "grant came too late", "resolved as applied", "resolved as not applied"} {
 		require.NotZero(t, seen[want], "the random deliveries never led to %q", want)

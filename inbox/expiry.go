@@ -200,6 +200,12 @@ func (b *Inbox) NextDue() (deadline uint64, ok bool) {
 	return h.deadline, ok
 }
 
+// DueKind returns the kind of the item that NextDue meant.
+func (b *Inbox) DueKind() byte {
+	h, _ := b.heads.Min()
+	return h.kind
+}
+
 // RemoveDue deals with the item that NextDue meant: a key, an entity or a dead letter is forgotten, a result is dropped
 // from its record, external work that nobody may go on with becomes uncertain, and the lease on what is uncertain ends.
 func (b *Inbox) RemoveDue(now uint64) {

@@ -65,6 +65,12 @@ func (b *Inbox) Digest() uint64 {
 	return sum
 }
 
+// Fence returns the last fence that was given.
+func (b *Inbox) Fence() uint64 { return b.fence }
+
+// SetFence has the next grant get a fence above n, which must not be below Fence.
+func (b *Inbox) SetFence(n uint64) { b.fence = n }
+
 // Change is what a decision does to the tables. The zero Change does nothing.
 type Change struct {
 	record   *Record

@@ -58,6 +58,10 @@ type ConsumerKey struct {
 	Name  string
 }
 
+// Owned tells, of a consumer in ScopeHTTP, whether its keys belong to one user. Its name begins with that user's, which is empty for the keys that
+// all callers share.
+func (a ConsumerKey) Owned() bool { return a.Name != "" && a.Name[0] != 0 }
+
 func (a ConsumerKey) less(b ConsumerKey) bool {
 	return a.Scope < b.Scope || a.Scope == b.Scope && a.Name < b.Name
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -27,7 +26,7 @@ func TestMain(m *testing.M) {
 const tries = 3
 
 // TestScenarios runs every scenario, as many at a time as there are processors: most of the time they wait. What this
-// machine lacks is shown as skipped, with the reason.
+// machine lacks is shown as skipped, with the reason. The faults are the same each time; a soak draws others.
 func TestScenarios(t *testing.T) {
 	slow.Test(t)
 	binaries := map[bool]string{false: clustertest.Build(t, "-tags", "faults"), true: clustertest.Build(t, "-race", "-tags", "faults")}
@@ -36,9 +35,9 @@ func TestScenarios(t *testing.T) {
 		binary := binaries[s.Race]
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
-			verdicts := run(t, s, binary)
-			for try := 1; try < tries && history.Worst(verdicts) == history.Undecided; try++ {
-				verdicts = run(t, s, binary)
+			verdicts := run(t, s, binary, 1)
+			for seed := uint64(2); seed <= tries && history.Worst(verdicts) == history.Undecided; seed++ {
+				verdicts = run(t, s, binary, seed)
 			}
 			require.Equal(t, history.Pass, history.Worst(verdicts))
 		})
@@ -46,9 +45,8 @@ func TestScenarios(t *testing.T) {
 }
 
 // run runs a scenario once and logs what the checkers say.
-func run(t *testing.T, s *scenario.Scenario, binary string) []history.Verdict {
+func run(t *testing.T, s *scenario.Scenario, binary string, seed uint64) []history.Verdict {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
 	r, err := s.Start(t.Context(), scenario.Options{Binary: binary, Dir: clustertest.TempDir(t), Seed: seed})
 	if errors.Is(err, scenario.ErrMissing) {
 		t.Skip(err)

@@ -53,6 +53,10 @@ func TestG6RecordsSurviveASnapshot(t *testing.T) {
 	r = canon.NewReader(sampleTombstone().Append(nil))
 	require.Equal(t, sampleTombstone(), decodeTombstone(r))
 	require.NoError(t, r.Done())
+	restored := &Tombstone{ID: 3, First: 2, Reason: ReasonRestored, answers: []answer{*sampleAnswer()}}
+	r = canon.NewReader(restored.Append(nil))
+	require.Equal(t, restored, decodeTombstone(r))
+	require.NoError(t, r.Done())
 }
 
 // TestKindsAreDistinct: the digest tells tables apart by the kind, and the kind decides order among what is due.
@@ -126,11 +130,17 @@ func TestLoadRefuses(t *testing.T) {
 		"tombstone 1001":         of(tomb(func(d *Tombstone) { d.ID = 1001 })),
 		"tombstone's verifier":   of(tomb(func(d *Tombstone) { d.Verifier = verifierOf("a") })),
 		"tombstone with F 0":     of(tomb(func(d *Tombstone) { d.First = 0 })),
-		"tombstone's reason":     of(tomb(func(d *Tombstone) { d.Reason = 3 })),
+		"tombstone's reason":     of(tomb(func(d *Tombstone) { d.Reason = 4 })),
 		"tombstone with zeros":   of(tomb(func(d *Tombstone) { d.Applied = []byte{1, 0} })),
-		"tombstone too wide":     of(tomb(func(d *Tombstone) { d.Applied = append(make([]byte, MaxWindow/8+1), 1) })),
-		"unknown kind":           {99, nil},
-		"nothing":                {KindClient, nil},
+		"answer of another":      of(tomb(func(d *Tombstone) { d.Reason, d.answers = ReasonRestored, []answer{*sampleAnswer()} })),
+		"answer of the living":   of(tomb(func(d *Tombstone) { d.answers = []answer{{client: d.ID, seq: 4, kind: cancelled, outcome: NotApplied}} })),
+		"answers out of order": of(tomb(func(d *Tombstone) {
+			a := answer{client: d.ID, seq: 4, kind: cancelled, outcome: NotApplied}
+			d.Reason, d.answers = ReasonRestored, []answer{a, a}
+		})),
+		"tombstone too wide": of(tomb(func(d *Tombstone) { d.Applied = append(make([]byte, MaxWindow/8+1), 1) })),
+		"unknown kind":       {99, nil},
+		"nothing":            {KindClient, nil},
 	} {
 		require.Error(t, loaded(t).Load(rec.kind, rec.bytes), name)
 	}

@@ -64,6 +64,9 @@ func (r *Registry) bury(c *Client, why Reason, now uint64) {
 		if a.outcome == Applied {
 			t.mark(a.seq)
 		}
+		if why == ReasonRestored {
+			t.answers = append(t.answers, *a)
+		}
 	}
 	r.remove(c)
 	r.tombs.Set(t.ID, t)
@@ -95,4 +98,17 @@ func (r *Registry) dropTombstone(id uint64) {
 	}
 	r.tombsByAge.Remove(timed{t.Since, id})
 	r.verifiers.Remove(verifierRef{verifier: t.Verifier})
+}
+
+// Restore ends all clients, which belonged to another cluster, and leaves what is certain: the answers that are stored. The next client gets an id
+// above lastID. That a client had expired isn't certain: its cluster may have gone on from an earlier entry.
+func (r *Registry) Restore(now, lastID uint64) {
+	r.tombs.Copy().Scan(func(t *Tombstone) bool {
+		ended := *t
+		ended.Reason = ReasonRestored
+		r.tombs.Set(t.ID, &ended)
+		return true
+	})
+	r.clients.Copy().Scan(func(c *Client) bool { r.bury(c, ReasonRestored, now); return true })
+	r.lastID = lastID
 }

@@ -176,6 +176,9 @@ const (
 	ReasonIdle Reason = 1
 	// ReasonClosed means that the client closed itself with answers or requests left.
 	ReasonClosed Reason = 2
+	// ReasonRestored means that the client belonged to another cluster, from whose state this one was made. What it did there later isn't known
+	// here.
+	ReasonRestored Reason = 3
 )
 
 // Tombstone is what is kept of a client that is gone, so that its late requests get a verdict.
@@ -189,9 +192,13 @@ type Tombstone struct {
 	Reason  Reason
 	// Since is the cluster time of the end.
 	Since uint64
+
+	// answers are those that were stored when the client's cluster was replaced by this one, in order of their sequences.
+	answers []answer
 }
 
-// Verdict returns the outcome of a sequence. It is exact for sequences from First on; below it only the client knows.
+// Verdict returns the outcome of a sequence. It is exact for sequences from First on, unless the cluster that the client belonged to went on
+// without this one; below it only the client knows.
 func (t *Tombstone) Verdict(seq uint64) Outcome {
 	if seq < t.First {
 		return Unknown
@@ -199,6 +206,9 @@ func (t *Tombstone) Verdict(seq uint64) Outcome {
 	i := seq - t.First
 	if i/8 < uint64(len(t.Applied)) && t.Applied[i/8]>>(i%8)&1 == 1 {
 		return Applied
+	}
+	if t.Reason == ReasonRestored {
+		return Unknown
 	}
 	return NotApplied
 }
@@ -210,7 +220,11 @@ func (t *Tombstone) Append(b []byte) []byte {
 	b = canon.AppendUint(b, t.First)
 	b = canon.AppendBytes(b, t.Applied)
 	b = append(b, byte(t.Reason))
-	return canon.AppendUint(b, t.Since)
+	b = canon.AppendUint(b, t.Since)
+	for i := range t.answers { // none in what the first release reads
+		b = t.answers[i].Append(b)
+	}
+	return b
 }
 
 func decodeTombstone(r *canon.Reader) *Tombstone {
@@ -220,11 +234,21 @@ func decodeTombstone(r *canon.Reader) *Tombstone {
 	t.Applied = bytes.Clone(r.Bytes(MaxWindow/8 + 1))
 	t.Reason = Reason(r.Byte())
 	t.Since = r.Uint()
-	if t.Reason < ReasonIdle || t.Reason > ReasonClosed {
+	for r.Len() > 0 {
+		t.answers = append(t.answers, *decodeAnswer(r))
+	}
+	if t.Reason < ReasonIdle || t.Reason > ReasonRestored {
 		r.Fail(errors.New("tombstone with an unknown reason"))
 	}
 	if n := len(t.Applied); t.First == 0 || t.First > MaxSequence || n > 0 && t.Applied[n-1] == 0 {
 		r.Fail(errors.New("tombstone with a sequence out of range"))
+	}
+	last := t.First - 1
+	for _, a := range t.answers {
+		if a.client != t.ID || a.seq <= last || a.seq-t.First >= MaxWindow || t.Reason != ReasonRestored {
+			r.Fail(errors.New("tombstone with an answer that isn't its own"))
+		}
+		last = a.seq
 	}
 	return t
 }

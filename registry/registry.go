@@ -2,6 +2,8 @@ package registry
 
 import (
 	"bytes"
+	"cmp"
+	"slices"
 
 	"github.com/kvonce/kvonce/internal/cow"
 )
@@ -75,21 +77,47 @@ func (r *Registry) Digest() uint64 { return r.clients.Sum() + r.answers.Sum() + 
 // Client returns a registered client.
 func (r *Registry) Client(id uint64) (*Client, bool) { return r.clients.Get(id) }
 
+// Verifier returns that of a client, whether it is registered or has expired.
+func (r *Registry) Verifier(id uint64) (Verifier, bool) {
+	if c, ok := r.clients.Get(id); ok {
+		return c.Verifier, true
+	}
+	if t, ok := r.tombs.Get(id); ok {
+		return t.Verifier, true
+	}
+	return Verifier{}, false
+}
+
 // EachClient calls f for the clients whose id is at least from, in order, until f returns false.
 func (r *Registry) EachClient(from uint64, f func(*Client) bool) { r.clients.Ascend(from, f) }
 
 // Stored returns the decision on a repeated request as far as it can be given from applied state: only when the
-// answer to it is stored and the client is registered with this verifier. An applied answer never changes, so a
+// answer to it is stored and the verifier is the client's. An applied answer never changes, so a
 // node may give it without asking the log (refusals it may not: its state can lag). Fingerprint is called only
 // when there is an answer.
 func (r *Registry) Stored(id uint64, v Verifier, seq uint64, fingerprint func() Fingerprint) (Decision, bool) {
 	a, ok := r.answers.Get(answerKey{id, seq})
+	if !ok {
+		a, ok = r.inherited(id, seq)
+	}
 	if !ok || a.gone {
 		return Decision{}, false
 	}
-	c, ok := r.clients.Get(id)
-	if !ok || c.Verifier != v || a.fingerprint != fingerprint() {
+	if own, _ := r.Verifier(id); own != v || a.fingerprint != fingerprint() {
 		return Decision{}, false
 	}
 	return a.replay(a.fingerprint), true
+}
+
+// inherited returns the answer that a client had got from the cluster before.
+func (r *Registry) inherited(id, seq uint64) (*answer, bool) {
+	t, ok := r.tombs.Get(id)
+	if !ok {
+		return nil, false
+	}
+	i, ok := slices.BinarySearchFunc(t.answers, seq, func(a answer, seq uint64) int { return cmp.Compare(a.seq, seq) })
+	if !ok {
+		return nil, false
+	}
+	return &t.answers[i], true
 }

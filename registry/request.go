@@ -72,6 +72,9 @@ func (r *Registry) Verdict(at Stamp, opened Decision, id, seq, first uint64) Dec
 	}
 	if t, ok := r.tombs.Get(id); ok && opened.Code == Expired {
 		opened.Outcome = t.Verdict(seq)
+		if t.Reason == ReasonRestored && seq < t.First { // which an unknown outcome alone doesn't say
+			opened.Code = Stale
+		}
 	}
 	opened.Index, opened.Term = at.Index, at.Term
 	return opened

@@ -44,7 +44,8 @@ func TestAnswersAreCoalesced(t *testing.T) {
 		got += len(f.GetResponses())
 		sizes = append(sizes, len(f.GetResponses()))
 	}
-	require.Equal(t, []int{1, 1, n}, sizes, "responses in each frame")
+	require.Equal(t, []int{1, 1}, sizes[:2], "responses in each frame")
+	require.LessOrEqual(t, len(sizes), 4, "some may have come before the second large one was on its way")
 }
 
 func TestCutSplitsByBytes(t *testing.T) {

@@ -1,9 +1,11 @@
 package transport
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -19,17 +21,21 @@ type Caller struct {
 	ClientID uint64
 	// Verifier is the SHA-256 of the secret; zero when ClientID is 0.
 	Verifier [sha256.Size]byte
+	// Registrar is whose allowance a registration takes from.
+	Registrar string
+	// Claim is who asks, by token or certificate.
+	Claim access.Claim
 }
 
 // greet judges a hello, first its form and then, with the backend, whether this is the right cluster. The
 // caller counts only when the welcome is OK.
-func (s *Server) greet(h *kvoncev1.Hello) (Caller, *kvoncev1.Welcome) {
+func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev1.Welcome) {
 	if err := checkHello(h); err != nil {
 		return Caller{}, refuseHello(err.Error())
 	}
-	var c Caller
+	c := Caller{Registrar: registrar(ctx), Claim: ClaimOf(ctx)}
 	if h.GetClientId() != 0 {
-		c = Caller{ClientID: h.GetClientId(), Verifier: sha256.Sum256(h.GetSecret())}
+		c.ClientID, c.Verifier = h.GetClientId(), sha256.Sum256(h.GetSecret())
 	}
 	return c, s.backend.Welcome(h)
 }

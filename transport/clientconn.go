@@ -1,9 +1,11 @@
 package transport
 
 import (
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // clientConns are the open connections of a Server, of which there may be so many. gRPC doesn't know a connection
@@ -12,15 +14,17 @@ import (
 type clientConns struct {
 	// room holds a token for each connection.
 	room chan struct{}
+	log  *slog.Logger
 
 	mu       sync.Mutex
 	conns    map[*clientConn]struct{}
 	draining bool
 }
 
-func newClientConns(limit int) *clientConns {
+func newClientConns(limit int, log *slog.Logger) *clientConns {
 	return &clientConns{
 		room:  make(chan struct{}, limit),
+		log:   log,
 		conns: make(map[*clientConn]struct{}),
 	}
 }
@@ -32,7 +36,8 @@ func (p *clientConns) limit(lis net.Listener) net.Listener {
 
 // add notes a connection. Once the server drains it closes it as well, since its client can only be silent.
 func (p *clientConns) add(c net.Conn) *clientConn {
-	cc := &clientConn{Conn: c, conns: p}
+	_ = BoundSilence(c, StallTimeout) // a client that is gone already is found soon enough
+	cc := &clientConn{Conn: c, conns: p, room: newRoom()}
 	p.mu.Lock()
 	p.conns[cc] = struct{}{}
 	draining := p.draining
@@ -77,10 +82,15 @@ type clientListener struct {
 	conns  *clientConns
 	once   sync.Once
 	closed chan struct{}
+	warned time.Time
 }
 
 // Accept waits for room and then for a connection.
 func (l *clientListener) Accept() (net.Conn, error) {
+	if limit := cap(l.conns.room); len(l.conns.room) == limit && time.Since(l.warned) >= quietPeriod {
+		l.warned = time.Now()
+		l.conns.log.Warn("as many clients are connected as may be; the next ones wait", "connections", limit)
+	}
 	select {
 	case l.conns.room <- struct{}{}:
 	case <-l.closed:
@@ -104,17 +114,33 @@ func (l *clientListener) Close() error {
 type clientConn struct {
 	net.Conn
 	conns *clientConns
-	spoke atomic.Bool
-	once  sync.Once
-	err   error
+	room  *room
+	// received and sent count bytes.
+	received, sent atomic.Int64
+	once           sync.Once
+	err            error
 }
+
+// clientAddr is the address of a client, by which its calls find their connection.
+type clientAddr struct {
+	net.Addr
+	conn *clientConn
+}
+
+// RemoteAddr returns the address of the client.
+func (c *clientConn) RemoteAddr() net.Addr { return clientAddr{c.Conn.RemoteAddr(), c} }
 
 // Read reads from the connection.
 func (c *clientConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n > 0 && !c.spoke.Load() {
-		c.spoke.Store(true)
-	}
+	c.received.Add(int64(n))
+	return n, err
+}
+
+// Write writes to the connection.
+func (c *clientConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.sent.Add(int64(n))
 	return n, err
 }
 
@@ -128,4 +154,4 @@ func (c *clientConn) Close() error {
 }
 
 // silent reports whether nothing has come from the client yet.
-func (c *clientConn) silent() bool { return !c.spoke.Load() }
+func (c *clientConn) silent() bool { return c.received.Load() == 0 }

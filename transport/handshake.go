@@ -62,7 +62,7 @@ func (l *StreamLayer) exchange(c net.Conn, addr string, p kvoncev1.PeerHello_Pur
 	}
 	remote, err := readHello(c)
 	if err != nil {
-		return nil, fmt.Errorf("transport: hello of %s: %w", addr, noEOF(err))
+		return nil, fmt.Errorf("transport: %s doesn't answer like the raft port of a node: %w", addr, noEOF(err))
 	}
 	if reason := remote.GetRefusal(); reason != "" {
 		return nil, &RefusedError{Address: addr, Reason: trim(reason)}

@@ -28,8 +28,12 @@ const (
 	// HelloTimeout is how long a session waits for the hello of its client.
 	HelloTimeout = 10 * time.Second
 
+	// SaveStallTimeout is how long a caller may take no part of a backup. Its state is held in memory meanwhile.
+	SaveStallTimeout = 2 * time.Minute
+
 	// StallTimeout is how long gRPC may take over one frame while the session has no room for more requests. Then
-	// the session ends.
+	// the session ends. A connection whose client takes nothing for so long ends when there is no room for more answers, or when the kernel
+	// can't send.
 	StallTimeout = 30 * time.Second
 
 	// ConnectionTimeout is how long a client's connection may take up to the end of the HTTP/2 handshake.
@@ -38,8 +42,28 @@ const (
 	// DefaultMaxConnections is the default for ServerOptions.MaxConnections.
 	DefaultMaxConnections = 10_000
 
-	// MaxStreams bounds the streams and calls that are open at the same time on one connection.
+	// MaxStreams bounds the streams and calls that are open at the same time on one connection. Clients have the next ones wait.
 	MaxStreams = 1024
+
+	// MaxHeaderBytes bounds the headers of a stream or call. gRPC clients know it, and refuse what is longer themselves.
+	MaxHeaderBytes = 16 << 10
+
+	// FrameTimeout is how long a message may take from its first byte to its last, and a second more for each 64 KiB. Then its stream or call
+	// ends with DeadlineExceeded.
+	FrameTimeout = 30 * time.Second
+
+	// MaxConnectionBytes is what one connection can hold in memory: requests until they are answered, and answers until the client takes them.
+	// Whatever is more waits.
+	MaxConnectionBytes = smallBytes + largeBytes + MaxStreams*(windowBytes+MaxHeaderBytes)
+)
+
+const (
+	// windowBytes is how much of a stream may come before somebody reads it; gRPC takes no less. connectionWindow is for all streams, and
+	// bounds no memory, as gRPC opens it again at once.
+	windowBytes      = 64 << 10
+	connectionWindow = 16 << 20
+	// slowestClient is what FrameTimeout goes by, in bytes per second.
+	slowestClient = 64 << 10
 )
 
 // responseOverhead is what a waiting response is charged for beside its encoding, so that a great many small ones
@@ -55,6 +79,8 @@ type limits struct {
 	responseBytes int
 	helloTimeout  time.Duration
 	stallTimeout  time.Duration
+	frameTimeout  time.Duration
+	saveTimeout   time.Duration
 }
 
 func defaultLimits() limits {
@@ -66,5 +92,7 @@ func defaultLimits() limits {
 		responseBytes: MaxMessageBytes - 64<<10, // Call sends a welcome beside it
 		helloTimeout:  HelloTimeout,
 		stallTimeout:  StallTimeout,
+		frameTimeout:  FrameTimeout,
+		saveTimeout:   SaveStallTimeout,
 	}
 }

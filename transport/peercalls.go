@@ -54,7 +54,7 @@ func (l *StreamLayer) DialCalls(ctx context.Context, addr string) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	l.tuneFor(c.(*raftConn).Conn, CallSilence)
+	l.boundSilence(c.(*raftConn).Conn, CallSilence)
 	return c, nil
 }
 

@@ -10,12 +10,6 @@ import (
 )
 
 const (
-	// keepAliveIdle, keepAliveInterval and keepAliveCount find a vanished host on a quiet raft connection within
-	// 25 s.
-	keepAliveIdle     = 10 * time.Second
-	keepAliveInterval = 5 * time.Second
-	keepAliveCount    = 3
-
 	// userTimeout finds a vanished host on a raft connection with data under way.
 	userTimeout = 15 * time.Second
 
@@ -89,31 +83,8 @@ func (c *acceptedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// tune lets the kernel find hosts that vanish. What the kernel doesn't know is left out: deadlines remain.
-func (l *StreamLayer) tune(c net.Conn) { l.tuneFor(c, userTimeout) }
-
-func (l *StreamLayer) tuneFor(c net.Conn, silence time.Duration) {
-	for {
-		inner, ok := c.(interface{ NetConn() net.Conn })
-		if !ok {
-			break
-		}
-		c = inner.NetConn()
-	}
-	tcp, ok := c.(*net.TCPConn)
-	if !ok {
-		return
-	}
-	err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{
-		Enable:   true,
-		Idle:     keepAliveIdle,
-		Interval: keepAliveInterval,
-		Count:    keepAliveCount,
-	})
-	if err != nil {
-		l.log.Debug("raft connection without keepalive", "remote", c.RemoteAddr(), "err", err)
-	}
-	if err := setUserTimeout(tcp, silence); err != nil {
-		l.log.Debug("raft connection without user timeout", "remote", c.RemoteAddr(), "err", err)
+func (l *StreamLayer) boundSilence(c net.Conn, d time.Duration) {
+	if err := BoundSilence(c, d); err != nil {
+		l.log.Debug("a raft connection that is cut off will last longer", "remote", c.RemoteAddr(), "err", err)
 	}
 }

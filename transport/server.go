@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/health"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -62,6 +64,8 @@ type Server struct {
 	grpc    *grpc.Server
 	health  *health.Server
 
+	registrations registrations
+
 	sessions atomic.Int64
 	// streams are the receivers and senders of sessions, which outlive their handlers by a moment.
 	streams sync.WaitGroup
@@ -82,17 +86,21 @@ func NewServer(b Backend, o ServerOptions) *Server {
 	s := &Server{
 		backend: b,
 		limits:  defaultLimits(),
-		conns:   newClientConns(o.MaxConnections),
+		conns:   newClientConns(o.MaxConnections, o.Logger),
 		log:     o.Logger,
 		health:  health.NewServer(),
 	}
 	s.draining, s.drain = context.WithCancel(context.Background())
-	s.grpc = grpc.NewServer(append(grpcOptions(o.Credentials), grpc.UnaryInterceptor(admitCall), grpc.ChainStreamInterceptor(admitStream, s.endOnDrain))...)
+	s.grpc = grpc.NewServer(append(grpcOptions(o.Credentials), grpc.UnaryInterceptor(admitCall),
+		grpc.ChainStreamInterceptor(s.boundStream, admitStream, s.endOnDrain), grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(proto.Name)}),
+		// Windows that grow with the speed of a connection would leave no bound.
+		grpc.StaticStreamWindowSize(windowBytes), grpc.StaticConnWindowSize(connectionWindow), grpc.MaxHeaderListSize(MaxHeaderBytes))...)
 	s.SetServing(false)
-	kvoncev1.RegisterKVServer(s.grpc, kvService{server: s})
-	kvoncev1.RegisterClusterServer(s.grpc, clusterService{backend: b})
-	healthv1.RegisterHealthServer(s.grpc, s.health)
-	reflection.Register(s.grpc)
+	services := bounded{s.grpc, s}
+	kvoncev1.RegisterKVServer(services, kvService{server: s})
+	kvoncev1.RegisterClusterServer(services, clusterService{backend: b, server: s})
+	healthv1.RegisterHealthServer(services, s.health)
+	reflection.Register(services)
 	return s
 }
 

@@ -25,7 +25,7 @@ func (k kvService) Session(stream kvoncev1.KV_SessionServer) error {
 // Call runs one request. A missing hello counts as an empty one: a caller without a client, who takes any
 // cluster. When ctx ends first, the answer is dropped and the request unresolved.
 func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
-	caller, w := k.server.greet(c.GetHello())
+	caller, w := k.server.greet(ctx, c.GetHello())
 	if w.GetCode() != kvoncev1.Code_OK {
 		return &kvoncev1.CallResponse{Welcome: w}, nil
 	}
@@ -66,6 +66,7 @@ func (s *Server) fit(tag uint64, r *kvoncev1.Response) *kvoncev1.Response {
 type clusterService struct {
 	kvoncev1.UnimplementedClusterServer
 	backend Backend
+	server  *Server
 }
 
 func (c clusterService) Status(ctx context.Context, r *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {

@@ -26,6 +26,7 @@ var (
 type session struct {
 	server *Server
 	stream kvoncev1.KV_SessionServer
+	in     *intake
 	out    *outbox
 	// greeting carries the welcome from the receiver to the handler, once.
 	greeting chan *kvoncev1.Welcome
@@ -41,6 +42,7 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 	return &session{
 		server:   s,
 		stream:   stream,
+		in:       intakeOf(stream.Context()),
 		out:      newOutbox(s.limits),
 		greeting: make(chan *kvoncev1.Welcome, 1),
 		done:     make(chan struct{}),
@@ -112,6 +114,7 @@ func (ss *session) finish() {
 
 // receive reads frames until the client has sent its last, or the session ends.
 func (ss *session) receive() {
+	defer ss.in.close()
 	frame, err := ss.stream.Recv()
 	if errors.Is(err, io.EOF) {
 		ss.end(nil) // a stream without a hello
@@ -137,7 +140,7 @@ func (ss *session) greetFirst(frame *kvoncev1.SessionRequest) (Caller, *kvoncev1
 	if frame.GetHello() == nil {
 		return Caller{}, refuseHello("hello: missing in the first frame")
 	}
-	return ss.server.greet(frame.GetHello())
+	return ss.server.greet(ss.stream.Context(), frame.GetHello())
 }
 
 // serve starts the requests of frame and of those that follow.
@@ -163,7 +166,10 @@ func (ss *session) startRequest(caller Caller, r *kvoncev1.Request) error {
 	if err := ss.admit(tag); err != nil {
 		return err
 	}
+	frame := ss.in.last
+	frame.use()
 	ss.server.start(caller, r, func(resp *kvoncev1.Response) {
+		frame.done()
 		if err := ss.out.respond(tag, resp); err != nil {
 			ss.end(err)
 		}

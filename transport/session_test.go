@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -63,7 +64,7 @@ func TestCallerComesFromTheHello(t *testing.T) {
 	s := serveTest(t, b, nil)
 	stream, _ := s.open(t, &kvoncev1.SessionRequest{Hello: registeredHello(), Requests: writes(5).GetRequests()})
 	w := b.waitFor(t, 1)[0]
-	require.Equal(t, Caller{ClientID: 7, Verifier: sha256.Sum256([]byte("sixteen byte key"))}, w.caller)
+	require.Equal(t, Caller{ClientID: 7, Verifier: sha256.Sum256([]byte("sixteen byte key")), Registrar: "bufconn", Claim: access.Claim{Address: "bufconn"}}, w.caller)
 	w.ok(1)
 	require.EqualValues(t, 5, answers(t, stream, 1)[0].GetTag())
 }

@@ -38,6 +38,9 @@ type StreamOptions struct {
 	// DialMap, if not nil, gives the address to connect to in place of the raft address of a node: the way
 	// round a network that translates addresses, or through one that loses packets on purpose.
 	DialMap func(addr string) string
+	// Places, if not nil, knows where nodes are. Dial and DialCalls then take the id of a node in place of an address, and refuse whoever
+	// else answers.
+	Places Places
 	// Accept and Connect, if not nil, encrypt connections. Accept gets one whose first byte hasn't been read, and is bounded by its deadline.
 	// Connect opens one to an address by dial, more than once if need be.
 	Accept  func(net.Conn) (net.Conn, error)
@@ -195,7 +198,7 @@ func (l *StreamLayer) shut() {
 // track sets up a connection of either direction before its first byte, so that vanished hosts are noticed and
 // Close finds it. It closes the connection when the layer is closed already.
 func (l *StreamLayer) track(c net.Conn) (*raftConn, error) {
-	l.tune(c)
+	l.boundSilence(c, userTimeout)
 	rc := &raftConn{Conn: c, layer: l}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -348,13 +351,24 @@ func (l *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return l.dial(ctx, string(address), kvoncev1.PeerHello_RAFT)
 }
 
-// dial connects for a purpose for which both nodes must accept each other.
-func (l *StreamLayer) dial(ctx context.Context, addr string, p kvoncev1.PeerHello_Purpose) (net.Conn, error) {
+// dial connects for a purpose for which both nodes must accept each other, to an address or to a node, see StreamOptions.Places.
+func (l *StreamLayer) dial(ctx context.Context, target string, p kvoncev1.PeerHello_Purpose) (net.Conn, error) {
+	if l.options.Places == nil {
+		return l.dialAt(ctx, "", target, p)
+	}
+	return seek(ctx, l.options.Places, target, func(ctx context.Context, addr string) (net.Conn, error) { return l.dialAt(ctx, target, addr, p) })
+}
+
+// dialAt connects to an address. Whoever has another id than is wanted there is refused.
+func (l *StreamLayer) dialAt(ctx context.Context, id, addr string, p kvoncev1.PeerHello_Purpose) (net.Conn, error) {
 	c, remote, err := l.connect(ctx, addr, p)
 	if err != nil {
 		return nil, err
 	}
-	if err := l.settle(c, remote); err != nil {
+	if err = isNode(id, remote); err == nil {
+		err = l.settle(c, remote)
+	}
+	if err != nil {
 		_ = c.Close()
 		return nil, &RefusedError{Address: addr, Reason: trim(err.Error()), Local: true}
 	}

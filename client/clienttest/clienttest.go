@@ -5,6 +5,8 @@ package clienttest
 import (
 	"bytes"
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -31,34 +33,50 @@ func Twice(t testing.TB, handle Handle, messages ...client.Message) []client.Rec
 	t.Helper()
 	last := make([]client.Receipt, len(messages))
 	for i, m := range messages {
-		together := atOnce(t, handle, m)
-		all := append(together, atOnce(t, handle, m)...)
-		check(t, m.Key, all)
-		last[i] = all[len(all)-1]
+		all := atOnce(t, handle, m)
+		if acknowledged(all) {
+			all = append(all, atOnce(t, handle, m)...)
+		}
+		if acknowledged(all) { // the others have failed the test already
+			check(t, m.Key, all)
+		}
+		last[i] = all[len(all)-1].receipt
 	}
 	return last
 }
 
-// atOnce delivers a message twice at the same time.
-func atOnce(t testing.TB, handle Handle, m client.Message) []client.Receipt {
-	receipts := make([]client.Receipt, 2)
-	var deliveries sync.WaitGroup
-	for i := range receipts {
-		deliveries.Go(func() { receipts[i] = deliver(t, handle, m) })
-	}
-	deliveries.Wait()
-	return receipts
+// delivered is what became of a message that was delivered.
+type delivered struct {
+	receipt client.Receipt
+	err     error
+	acked   bool
 }
 
-func check(t testing.TB, key string, receipts []client.Receipt) {
+func acknowledged(all []delivered) bool {
+	return !slices.ContainsFunc(all, func(d delivered) bool { return !d.acked })
+}
+
+// atOnce delivers a message twice at the same time.
+func atOnce(t testing.TB, handle Handle, m client.Message) []delivered {
 	t.Helper()
-	anew := 0
-	for _, r := range receipts {
-		if !r.Duplicate {
+	both := make([]delivered, 2)
+	var deliveries sync.WaitGroup
+	for i := range both {
+		deliveries.Go(func() { both[i] = deliver(t, handle, m) })
+	}
+	deliveries.Wait()
+	return both
+}
+
+func check(t testing.TB, key string, all []delivered) {
+	t.Helper()
+	anew, first := 0, all[0].receipt.Result
+	for _, d := range all {
+		if !d.receipt.Duplicate && d.err == nil { // a stale message is acknowledged too
 			anew++
 		}
-		if !bytes.Equal(r.Result, receipts[0].Result) {
-			t.Errorf("message %q has the results %q and %q", key, receipts[0].Result, r.Result)
+		if !bytes.Equal(d.receipt.Result, first) {
+			t.Errorf("message %q has the results %q and %q", key, first, d.receipt.Result)
 		}
 	}
 	if anew > 1 {
@@ -67,28 +85,33 @@ func check(t testing.TB, key string, receipts []client.Receipt) {
 }
 
 // deliver delivers a message until it is acknowledged.
-func deliver(t testing.TB, handle Handle, m client.Message) client.Receipt {
+func deliver(t testing.TB, handle Handle, m client.Message) delivered {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	for {
-		d := &delivery{}
+		d := &delivery{delay: impatience}
 		m.Delivery = d
 		r, err := handle(ctx, m)
 		switch {
 		case d.acked:
-			return r
+			return delivered{r, err, true}
 		case d.dead != nil:
 			t.Errorf("message %q was put aside: %v", m.Key, d.dead)
-			return r
+			return delivered{receipt: r}
 		}
 		select {
 		case <-time.After(min(d.delay, impatience)):
 		case <-ctx.Done():
+			if err == nil {
+				err = errSilent
+			}
 			t.Errorf("message %q isn't acknowledged: %v", m.Key, err)
-			return r
+			return delivered{receipt: r}
 		}
 	}
 }
+
+var errSilent = errors.New("nothing called Ack of its Delivery, which Consumer.Handle does")
 
 // delivery notes how it was answered.
 type delivery struct {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -42,9 +43,9 @@ func TestTwice(t *testing.T) {
 		"another result": {func(_ context.Context, m client.Message) (client.Receipt, error) {
 			return client.Receipt{Duplicate: true, Result: fmt.Append(nil, calls.Add(1))}, m.Delivery.Ack()
 		}, `message "m" has the results`},
-		"put aside": {func(_ context.Context, m client.Message) (client.Receipt, error) {
-			return client.Receipt{Duplicate: true}, m.Delivery.DeadLetter(errors.New("what is this?"))
-		}, `message "m" was put aside: what is this?`},
+		"stale": {func(_ context.Context, m client.Message) (client.Receipt, error) {
+			return client.Receipt{}, errors.Join(m.Delivery.Ack(), client.ErrStale)
+		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			j := &judged{TB: t}
@@ -54,6 +55,24 @@ func TestTwice(t *testing.T) {
 			} else {
 				require.Contains(t, fmt.Sprint(j.failures), test.failure)
 			}
+		})
+	}
+}
+
+// A message that isn't done fails the test for that alone, and isn't waited for twice.
+func TestTwiceWithoutAck(t *testing.T) {
+	for failure, handle := range map[string]clienttest.Handle{
+		`message "m" was put aside: what is this?`: func(_ context.Context, m client.Message) (client.Receipt, error) {
+			return client.Receipt{}, m.Delivery.DeadLetter(errors.New("what is this?"))
+		},
+		`message "m" isn't acknowledged: nothing called Ack of its Delivery, which Consumer.Handle does`: func(context.Context, client.Message) (client.Receipt, error) {
+			return client.Receipt{}, nil
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			j := &judged{TB: t}
+			clienttest.Twice(j, handle, client.Message{Key: "m"})
+			require.Equal(t, []string{failure, failure}, j.failures)
 		})
 	}
 }

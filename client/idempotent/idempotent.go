@@ -161,7 +161,7 @@ func (h *handler) once(w http.ResponseWriter, r *http.Request, key string) {
 	principal := h.principal(r, body)
 	content, err := contentOf(r, body)
 	if err != nil {
-		refuse(w, problem{Status: http.StatusInternalServerError, Code: "BODY_CONSUMED", Detail: err.Error()})
+		refuse(w, problem{Status: http.StatusInternalServerError, Code: string(codeBodyConsumed), Detail: err.Error()})
 		return
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
@@ -186,7 +186,7 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 		r.response.send()
 	default:
 		r.response.drop()
-		fail(r.writer, problem{Status: http.StatusGatewayTimeout, Code: "NOT_RECORDED", Outcome: client.Unknown.String(), retryAfter: 1,
+		fail(r.writer, problem{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded), Outcome: client.Unknown.String(), retryAfter: 1,
 			Detail: "the request was done, but that may not be recorded: " + err.Error()})
 	}
 }
@@ -219,6 +219,9 @@ func reader(body []byte) io.ReadCloser {
 // errNotKept is for answers that say that the request isn't done.
 var errNotKept = errors.New("the answer isn't kept")
 
+// errTooLate says that the context had ended when the handler could have run: nobody could tell what it did before it noticed.
+var errTooLate = errors.New("the cluster took too long to say that the request may run")
+
 // run is one run of the wrapped handler.
 type run struct {
 	*handler
@@ -234,7 +237,9 @@ type run struct {
 
 // do has the handler answer, and returns what is to be recorded.
 func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
-	r.timeout.Stop()
+	if !r.timeout.Stop() {
+		return nil, client.NotSent(errTooLate)
+	}
 	defer r.timeout.Reset(clusterTimeout)
 	a := &attempt{key: downstreamKey(r.Service, w)}
 	r.response = newResponse(r.writer)

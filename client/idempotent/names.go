@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -60,11 +61,31 @@ func (h *handler) handle(ctx context.Context, r *run, former client.Message) (re
 	if err != nil {
 		return receipt, err
 	}
-	if m, ok := referred(receipt.Result); ok {
+	m, ok := referred(receipt.Result)
+	if receipt.ResultGone && !h.NoOlderProcess {
+		m, ok = former, true
+		if err := h.known(ctx, &m); err != nil {
+			return receipt, err
+		}
+	}
+	if ok {
 		r.message = m
 		return h.consumer.Handle(ctx, m, r.do)
 	}
 	return receipt, nil
+}
+
+// errForgotten says that a request has come before, and that nobody can tell what became of it.
+var errForgotten = errors.New("nothing more is known of the request")
+
+// known makes sure that the cluster knows a request by the name that its route has now. References are results, which may be kept for less time
+// than names; and when the route was renamed meanwhile, the request would run again.
+func (h *handler) known(ctx context.Context, m *client.Message) error {
+	_, err := h.Client.Inbox().Message(ctx, h.Service, m.Key)
+	if errors.Is(err, client.ErrNotFound) {
+		return errForgotten
+	}
+	return err
 }
 
 // refers begins a result that is the other name of a request rather than its answer.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -157,4 +158,39 @@ func TestProcessesOfTheFirstRelease(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, receipt.Duplicate)
 	require.Contains(t, string(receipt.Result), "charged")
+}
+
+// Results may be kept for less time than keys. What refers a copy to the name of the first release is a result too.
+func TestRequestOutlivesItsReference(t *testing.T) {
+	const service = "forgetful"
+	failing := &counter{}
+	keys := keysOf(t, service)
+	h := keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		failing.ServeHTTP(w, r)
+		if failing.runs.Load() == 1 {
+			idempotent.NothingDone(r.Context())
+		}
+	}))
+	inbox := keys.Client.Inbox()
+	_, err := inbox.DeclareConsumer(t.Context(), service, client.Spans{Retention: time.Hour, ResultRetention: time.Millisecond})
+	require.NoError(t, err)
+	forgotten := func(want int) {
+		require.Eventually(t, func() bool {
+			n := 0
+			for m, err := range inbox.Messages(t.Context(), service, client.MessageCompleted, 0) {
+				if err == nil && m.ResultGone {
+					n++
+				}
+			}
+			return n == want
+		}, time.Minute, 10*time.Millisecond)
+	}
+	for i, want := range []string{"", "", "ANSWER_GONE applied"} {
+		_, what := send(behind("POST /{kind}", h), "/charges", "text/plain", "USD 5")
+		require.Equal(t, want, what, i)
+		forgotten(min(i+1, 2))
+	}
+	_, what := send(behind("POST /{renamed}", h), "/charges", "text/plain", "USD 5")
+	require.Equal(t, "ANSWER_GONE unknown", what)
+	require.EqualValues(t, 2, failing.runs.Load(), "once in vain")
 }

@@ -22,6 +22,15 @@ type problem struct {
 	retryAfter int
 }
 
+// ownCode is a code that nothing else gives.
+type ownCode string
+
+const (
+	codeNotRecorded   ownCode = "NOT_RECORDED"
+	codeAnswerEncoded ownCode = "ANSWER_ENCODED"
+	codeBodyConsumed  ownCode = "BODY_CONSUMED"
+)
+
 var gone = problem{Status: http.StatusGone, Code: "ANSWER_GONE", Outcome: client.Applied.String(), Detail: "the request was done before, and its answer is no longer kept"}
 
 // fail writes a problem; without an outcome nothing happened.
@@ -60,6 +69,8 @@ var explanations = []struct {
 	err error
 	problem
 }{
+	{errForgotten, problem{Status: http.StatusGone, Code: gone.Code, Outcome: client.Unknown.String(), Detail: "the request has come before, and what became of it is no longer known"}},
+	{errTooLate, problem{Status: http.StatusServiceUnavailable, Code: "NOT_READY", Detail: errTooLate.Error(), retryAfter: 1}},
 	{client.ErrInProgress, problem{Status: http.StatusConflict, Detail: "the request is being worked on", retryAfter: 1}},
 	{client.ErrConflict, problem{Status: http.StatusUnprocessableEntity, Code: "IDEMPOTENCY_KEY_REUSED", Detail: "another request had this Idempotency-Key; this one did nothing"}},
 	{client.ErrUncertain, problem{Status: http.StatusConflict, Detail: "the request may have had its effect; an operator has to say", retryAfter: 60}},

@@ -123,7 +123,7 @@ func replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
 	}
 	defer func() { _ = kept.Body.Close() }() // it is in memory
 	if err := readable(kept, r); err != nil {
-		fail(w, problem{Status: http.StatusNotAcceptable, Code: "ANSWER_ENCODED", Outcome: client.Applied.String(), Detail: err.Error()})
+		fail(w, problem{Status: http.StatusNotAcceptable, Code: string(codeAnswerEncoded), Outcome: client.Applied.String(), Detail: err.Error()})
 		return
 	}
 	for _, name := range kept.Header.Values(without) {

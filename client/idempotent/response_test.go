@@ -1,10 +1,15 @@
 package idempotent
 
 import (
+	"context"
+	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client"
 )
 
 // A handler may write the name of a header in any case; a reader of HTTP makes one of all.
@@ -16,4 +21,18 @@ func TestNoCookieIsRecorded(t *testing.T) {
 		require.NotContains(t, string(r.record(10)), "secret")
 		require.Contains(t, string(r.record(10)), "/charges/17")
 	}
+}
+
+func TestNoHandlerBeginsTooLate(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	ran, answer := false, httptest.NewRecorder()
+	next := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { ran = true })
+	r := &run{handler: &handler{next: next}, writer: answer, request: httptest.NewRequest(http.MethodPost, "/", nil),
+		timeout: time.AfterFunc(0, cancel)}
+	<-ctx.Done()
+	_, err := r.do(ctx, &client.Work{Grant: &client.Grant{}})
+	require.ErrorIs(t, err, errTooLate)
+	require.False(t, ran)
+	r.finish(nil, err)
+	require.Equal(t, http.StatusServiceUnavailable, answer.Code)
 }

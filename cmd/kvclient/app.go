@@ -33,10 +33,15 @@ type app struct {
 
 	endpoints []string
 	tls       secure.Files
+	// found tells that nobody named the authority: it is that of the local cluster in this folder.
+	found bool
 	// encryption is the option for that, none for plain text.
 	encryption []client.Option
-	timeout    time.Duration
-	output     string
+	// token and tokenFile say who asks; identity is the option for that, none for nobody.
+	token, tokenFile string
+	identity         []client.Option
+	timeout          time.Duration
+	output           string
 	// journal and journalTTL are set for commands that write.
 	journal    string
 	journalTTL time.Duration
@@ -53,6 +58,9 @@ func (a *app) run(ctx context.Context) int {
 	}
 	if err != nil {
 		a.report(err)
+	}
+	if a.found && exitCode(err) == exitUnavailable {
+		a.hint("connections are encrypted because of %s; if these nodes take plain text alone, add --tls-ca=", a.tls.Authority)
 	}
 	return exitCode(err)
 }
@@ -72,10 +80,14 @@ func (a *app) dispatch(ctx context.Context) error {
 	fs, run := a.flags(c)
 	fs.Usage = func() { a.print(c.help(fs)) }
 	if err := a.parse(fs, args); err != nil {
-		if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown {
-			return usagef("%w; see 'kvclient help %s'", err, c.name)
+		unknown, ok := errors.AsType[*pflag.NotExistError](err)
+		switch {
+		case !ok:
+			return err
+		case unknown.GetSpecifiedShortnames() != "" && c.maxArgs != 0: // -5, say
+			return usagef("%w; see 'kvclient help %s', and write -- before a value that begins with -", err, c.name)
 		}
-		return err
+		return usagef("%w; see 'kvclient help %s'", err, c.name)
 	}
 	if n := fs.NArg(); n < c.minArgs || c.maxArgs >= 0 && n > c.maxArgs {
 		return usagef("kvclient %s takes %s; see 'kvclient help %s'", c.name, c.usage(), c.name)
@@ -142,7 +154,7 @@ func (a *app) once(ctx context.Context, f func(context.Context, *client.Client) 
 func (a *app) options(name string, more ...client.Option) []client.Option {
 	options := []client.Option{client.WithEndpoints(a.endpoints...), client.WithName(name), client.WithoutWaitingForRoom(),
 		client.WithLogger(slog.New(slog.DiscardHandler))}
-	return slices.Concat(options, a.encryption, more)
+	return slices.Concat(options, a.encryption, a.identity, more)
 }
 
 // isTerminal tells whether a stream is a terminal.

@@ -106,6 +106,10 @@ func TestUnavailableIsSurelyNotApplied(t *testing.T) {
 	}
 }
 
+func TestStatusSaysWhyANodeDoesntAnswer(t *testing.T) {
+	require.Contains(t, kvclient("", "status").stdout, "\n"+nobody+" doesn't answer: dial tcp "+nobody+": ")
+}
+
 func TestErrorsAsJSON(t *testing.T) {
 	r := kvclient("", "put", "a", "b", "-o", "json")
 	require.Equal(t, exitUnavailable, r.code)
@@ -138,7 +142,11 @@ func TestFlagsMayStandBeforeTheCommand(t *testing.T) {
 		"--endpoints nonsense put a b": "write host:port",
 		"--by 3 incr a":                "UNAVAILABLE",
 		"--by 3 get a":                 "unknown flag: --by",
+		"--endpoint a:1 get a":         "unknown flag: --endpoint; is it --endpoints?",
+		"get a -timeout=5s":            "-timeout=5s; is it --timeout?",
+		"get a -5":                     "unknown shorthand flag: '5' in -5; see",
 		"--timeout 1ms":                "a command is missing",
+		"put a -5":                     "write -- before a value that begins with -",
 	} {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
@@ -160,6 +168,9 @@ func TestStatusCountsMembersAlone(t *testing.T) {
 		require.Equal(t, code, exitCode(judge(all)), "of the members, b alone is down")
 	}
 	require.Equal(t, exitUnavailable, exitCode(judge([]nodeStatus{{endpoint: "a", err: errors.New("nobody answers")}})))
+	leader := &kvoncev1.StatusResponse{NodeId: "n1", Role: "leader", Ready: true, Members: []*kvoncev1.Member{{Id: "n1"}, {Id: "n2"}}}
+	require.ErrorContains(t, judge([]nodeStatus{{id: "n1", answer: leader}, {endpoint: "b", err: errors.New("nobody answers")}}), "n2",
+		"no node knows where it is")
 }
 
 // A node that was set up anew by mistake leads a cluster of its own.
@@ -171,6 +182,30 @@ func TestStatusNamesANodeOfAnotherCluster(t *testing.T) {
 	require.ErrorContains(t, err, "another cluster than the others: n1 at at n1")
 	require.Equal(t, exitDegraded, exitCode(err))
 	require.NoError(t, judge([]nodeStatus{node("n2", "own", "leader"), node("n3", "own", "follower")}))
+}
+
+func TestStatusNamesNodesInPlainText(t *testing.T) {
+	var all []nodeStatus
+	for id, exposed := range map[string]bool{"n1": true, "n2": false} {
+		all = append(all, nodeStatus{id: id, answer: &kvoncev1.StatusResponse{NodeId: id, PlainTextExposed: exposed}})
+	}
+	for output, says := range map[string]string{"plain": "can reach n1 in plain text", "table": "can reach n1 in plain text", "json": `"plain_text_exposed":true`} {
+		var out bytes.Buffer
+		require.NoError(t, (&app{output: output, stdout: &cli.Output{Writer: &out}}).showStatus(all))
+		require.Contains(t, out.String(), says)
+		require.Equal(t, 1, strings.Count(out.String(), says))
+	}
+	var out bytes.Buffer
+	require.NoError(t, (&app{stdout: &cli.Output{Writer: &out}}).showStatus(nil))
+	require.NotContains(t, out.String(), "plain text")
+}
+
+func TestStatusSaysWhyANodeHasNoLeader(t *testing.T) {
+	all := []nodeStatus{{id: "n3", answer: &kvoncev1.StatusResponse{NodeId: "n3", Leaderless: "n1 doesn't answer"}}, {id: "n2", answer: &kvoncev1.StatusResponse{}}}
+	var out bytes.Buffer
+	require.NoError(t, (&app{output: "plain", stdout: &cli.Output{Writer: &out}}).showStatus(all))
+	require.Contains(t, out.String(), "\nn3 has no leader: n1 doesn't answer.\n")
+	require.Equal(t, 1, strings.Count(out.String(), "has no leader"))
 }
 
 // When the comparisons of a transaction don't hold, its other half may have had an effect, and the error says so.

@@ -3,8 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/kvjson"
 	"github.com/kvonce/kvonce/internal/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -25,14 +26,10 @@ const statusTimeout = 2 * time.Second
 var versionCommand = &command{
 	name: "version", args: "", summary: "Print the version.", maxArgs: 0,
 	prepare: noFlags(func(_ context.Context, a *app, _ []string) error {
-		version := "devel"
-		if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-			version = info.Main.Version
-		}
 		if a.output == "json" {
-			return a.json(fields{"version": version})
+			return a.json(fields{"version": cli.Version()})
 		}
-		a.printf("kvclient %s\n", version)
+		a.printf("kvclient %s\n", cli.Version())
 		return nil
 	}),
 }
@@ -50,8 +47,13 @@ type nodeStatus struct {
 }
 
 // survey asks the given endpoints, then the members they name that weren't among them.
-func survey(ctx context.Context, c *client.Client, endpoints []string) []nodeStatus {
+func survey(ctx context.Context, c *client.Client, endpoints []string) ([]nodeStatus, error) {
 	all := askAll(ctx, c, endpoints)
+	for _, s := range all {
+		if errors.Is(s.err, client.ErrNotAllowed) {
+			return nil, s.err
+		}
+	}
 	known := map[string]bool{}
 	for _, s := range all {
 		known[s.endpoint] = true
@@ -69,7 +71,7 @@ func survey(ctx context.Context, c *client.Client, endpoints []string) []nodeSta
 	all = append(all, askAll(ctx, c, more)...)
 	nameSilent(all)
 	slices.SortStableFunc(all, func(a, b nodeStatus) int { return cmp.Compare(a.id, b.id) })
-	return all
+	return all, nil
 }
 
 // nameSilent gives nodes that don't answer the ids that the others know for their addresses.
@@ -100,7 +102,10 @@ func askAll(ctx context.Context, c *client.Client, endpoints []string) []nodeSta
 
 func (a *app) status(ctx context.Context) error {
 	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
-		all := survey(ctx, c, a.endpoints)
+		all, err := survey(ctx, c, a.endpoints)
+		if err != nil {
+			return err
+		}
 		if err := a.showStatus(all); err != nil {
 			return err
 		}
@@ -113,6 +118,12 @@ func (a *app) status(ctx context.Context) error {
 func judge(all []nodeStatus) error {
 	leaders, down, strangers := 0, []string{}, []string{}
 	own := clusterOf(all)
+	for _, m := range membersOf(all) {
+		// One that hasn't run since the cluster was restored has no address, so nobody could ask it.
+		if m.GetClientAddress() == "" && !slices.ContainsFunc(all, func(s nodeStatus) bool { return s.id == m.GetId() }) {
+			down = append(down, m.GetId())
+		}
+	}
 	for _, s := range all {
 		if id := s.answer.GetIncarnation(); len(id) > 0 && string(id) != own {
 			strangers = append(strangers, fmt.Sprintf("%s at %s", s.id, s.endpoint))
@@ -171,10 +182,43 @@ func (a *app) showStatus(all []nodeStatus) error {
 	if err := a.table("NODE ENDPOINT ROLE LEADER TERM COMMIT APPLIED LAG CLIENTS REPLAYED DIGEST CLUSTER-TIME VERSION LEVEL", rows); err != nil {
 		return err
 	}
+	paragraph := "\n"
+	for _, s := range all {
+		if s.err != nil {
+			a.printf("%s%s doesn't answer: %s.\n", paragraph, cmp.Or(s.id, s.endpoint), because(s.err))
+			paragraph = ""
+		}
+	}
 	if level, by := heldBack(membersOf(all)); len(by) > 0 {
 		a.printf("\nFeature level %d waits for a newer version on %s.\n", level, strings.Join(by, ", "))
 	}
+	for _, s := range all {
+		if why := s.answer.GetLeaderless(); why != "" {
+			a.printf("\n%s has no leader: %s.\n", s.id, why)
+		}
+	}
+	if list := exposed(all); len(list) > 0 {
+		a.printf("\nOther machines can reach %s in plain text: whoever is in the network between can read and change everything.\n", strings.Join(list, ", "))
+	}
 	return nil
+}
+
+// because returns the reason alone of an error of the client.
+func because(err error) string {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Message != "" {
+		return e.Message
+	}
+	return err.Error()
+}
+
+// exposed returns the nodes that other machines can reach in plain text.
+func exposed(all []nodeStatus) (list []string) {
+	for _, s := range all {
+		if s.answer.GetPlainTextExposed() {
+			list = append(list, s.id)
+		}
+	}
+	return list
 }
 
 // heldBack returns the highest feature level that a member knows, and the members that don't know it.
@@ -246,16 +290,13 @@ func (a *app) showClients(all []*kvoncev1.ClientInfo) error {
 		rows = append(rows, []string{id, cmp.Or(quoted(x.GetName()), "-"), ms(x.GetTtlMs()), ms(x.GetIdleMs()), number(x.GetFirstOutstanding()),
 			number(x.GetAnswers()), number(x.GetAnswerBytes())})
 	}
-	if a.output == "json" {
-		return a.json(fields{"clients": list})
-	}
-	return a.table("ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", rows)
+	return a.show("clients", list, "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", rows)
 }
 
 var memberCommand = &command{
-	name: "member", args: "list | add ID=HOST:PORT | promote ID | remove ID | transfer-leader", summary: "Show or change who belongs to the cluster, or who leads it.",
-	examples: "kvclient member list\nkvclient member add n4=10.0.0.4:4201\nkvclient member promote n4\nkvclient member remove n3\nkvclient member transfer-leader --to n2\n",
-	minArgs:  1, maxArgs: 2, words: []string{"list", "add", "promote", "remove", "transfer-leader"},
+	name: "member", args: "list | add ID=HOST:PORT | update ID=HOST:PORT | promote ID | remove ID | transfer-leader", summary: "Show or change who belongs to the cluster, or who leads it.",
+	examples: "kvclient member list\nkvclient member add n4=10.0.0.4:4201\nkvclient member update n2=10.0.0.12:4201\nkvclient member promote n4\nkvclient member remove n3\nkvclient member transfer-leader --to n2\n",
+	minArgs:  1, maxArgs: 2, words: []string{"list", "add", "update", "promote", "remove", "transfer-leader"},
 	prepare: func(fs *pflag.FlagSet) runner {
 		to := fs.String("to", "", "id of the voter that shall lead; the one that is most up to date if not given")
 		return func(ctx context.Context, a *app, args []string) error { return a.member(ctx, args, *to) }
@@ -268,13 +309,17 @@ func (a *app) member(ctx context.Context, args []string, to string) error {
 		return a.memberList(ctx)
 	case command == "transfer-leader" && n == 1:
 		return a.transferLeader(ctx, to)
-	case command == "add" && n == 2:
+	case (command == "add" || command == "update") && n == 2:
 		id, text, ok := typed.Pair(args[1])
 		address, err := typed.Address(text)
 		if !ok || err != nil {
-			return usagef("%q isn't ID=HOST:PORT, the raft address of a node that was started with --join", args[1])
+			return usagef("%q isn't ID=HOST:PORT, the id of a node and the address of its raft port", args[1])
 		}
-		return a.memberChange(ctx, func(ctx context.Context, c *client.Client) error { return c.AddMember(ctx, id, address) })
+		change := (*client.Client).AddMember
+		if command == "update" {
+			change = (*client.Client).UpdateMember
+		}
+		return a.memberChange(ctx, func(ctx context.Context, c *client.Client) error { return change(c, ctx, id, address) })
 	case command == "promote" && n == 2:
 		return a.memberChange(ctx, func(ctx context.Context, c *client.Client) error { return c.PromoteMember(ctx, args[1]) })
 	case command == "remove" && n == 2:
@@ -283,7 +328,7 @@ func (a *app) member(ctx context.Context, args []string, to string) error {
 	return usagef("kvclient member takes one of %s", memberUsage)
 }
 
-const memberUsage = "list, add ID=HOST:PORT, promote ID, remove ID and transfer-leader"
+const memberUsage = "list, add ID=HOST:PORT, update ID=HOST:PORT, promote ID, remove ID and transfer-leader"
 
 func (a *app) memberChange(ctx context.Context, change func(context.Context, *client.Client) error) error {
 	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
@@ -300,7 +345,11 @@ func (a *app) memberChange(ctx context.Context, change func(context.Context, *cl
 
 func (a *app) memberList(ctx context.Context) error {
 	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
-		members := membersOf(survey(ctx, c, a.endpoints))
+		all, err := survey(ctx, c, a.endpoints)
+		if err != nil {
+			return err
+		}
+		members := membersOf(all)
 		if members == nil {
 			return failure("member list", client.CodeUnavailable, client.NotApplied, "no node answers")
 		}
@@ -309,10 +358,7 @@ func (a *app) memberList(ctx context.Context) error {
 			list = append(list, fields(kvjson.Member(m)))
 			rows = append(rows, []string{m.GetId(), strconv.FormatBool(m.GetVoter()), m.GetRaftAddress(), m.GetClientAddress(), m.GetHttpAddress(), m.GetVersion()})
 		}
-		if a.output == "json" {
-			return a.json(fields{"members": list})
-		}
-		return a.table("ID VOTER RAFT CLIENT HTTP VERSION", rows)
+		return a.show("members", list, "ID VOTER RAFT CLIENT HTTP VERSION", rows)
 	})
 }
 
@@ -368,10 +414,7 @@ func (a *app) settings(ctx context.Context) error {
 				"unit": s.GetUnit(), "description": s.GetDescription()})
 			rows = append(rows, []string{s.GetName(), number(s.GetValue()), number(s.GetDefaultValue()), number(s.GetMin()), number(s.GetMax()), s.GetUnit(), s.GetDescription()})
 		}
-		if a.output == "json" {
-			return a.json(fields{"settings": list})
-		}
-		return a.table("NAME VALUE DEFAULT MIN MAX UNIT DESCRIPTION", rows)
+		return a.show("settings", list, "NAME VALUE DEFAULT MIN MAX UNIT DESCRIPTION", rows)
 	})
 }
 

@@ -32,7 +32,7 @@ var commands []*command
 func init() {
 	commands = []*command{
 		putCommand, getCommand, deleteCommand, listCommand, incrCommand, appendCommand, casCommand, txnCommand,
-		inboxCommand, statusCommand, clientsCommand, memberCommand, settingsCommand, benchCommand, drillCommand, completionCommand, versionCommand,
+		inboxCommand, statusCommand, clientsCommand, memberCommand, settingsCommand, authCommand, userCommand, roleCommand, tokenCommand, snapshotCommand, benchCommand, drillCommand, completionCommand, versionCommand,
 	}
 }
 
@@ -120,4 +120,11 @@ func (a *app) help(args []string) error {
 // noFlags is for commands without flags of their own.
 func noFlags(run runner) func(*pflag.FlagSet) runner {
 	return func(*pflag.FlagSet) runner { return run }
+}
+
+// unknownOf is for a group whose command isn't among its own.
+func unknownOf(group string) func(*pflag.FlagSet) runner {
+	return noFlags(func(_ context.Context, _ *app, args []string) error {
+		return usagef("there is no command %q; see 'kvclient help %s'", group+" "+args[0], group)
+	})
 }

@@ -15,13 +15,13 @@ import (
 
 func TestCompletion(t *testing.T) {
 	for typed, want := range map[string]string{
-		"s":                          "status settings",
+		"s":                          "status settings snapshot",
 		"he":                         "help",
 		"help st":                    "status",
-		"member ":                    "list add promote remove transfer-leader",
+		"member ":                    "list add update promote remove transfer-leader",
 		"member tr":                  "transfer-leader",
 		"member transfer-leader ":    "",
-		"member transfer-leader --t": "--timeout --tls-ca --tls-cert --tls-key --to",
+		"member transfer-leader --t": "--timeout --tls-ca --tls-cert --tls-key --to --token --token-file",
 		"put --tt":                   "--ttl",
 		"get -o ":                    "plain json table",
 		"get k --consistency s":      "serializable",

@@ -85,7 +85,7 @@ func (l *letterFlag) with(ctx context.Context, a *app, args []string, options []
 func only(found []client.DeadLetter) (client.DeadLetter, error) {
 	switch len(found) {
 	case 0:
-		return client.DeadLetter{}, &client.Error{Op: "dead letter", Code: client.CodeNotFound, Outcome: client.NotApplied}
+		return client.DeadLetter{}, &client.Error{Op: "dead letter", Code: client.CodeNotFound, Outcome: client.NotApplied, Message: "there is none for this message"}
 	case 1:
 		return found[0], nil
 	}

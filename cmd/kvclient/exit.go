@@ -21,7 +21,9 @@ const (
 	exitUnavailable = 5
 	exitUnknown     = 6
 	exitLimit       = 7
+	exitNotAllowed  = 8
 	exitDegraded    = 9
+	exitDamaged     = 10
 	exitInterrupted = 130
 )
 

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/internal/typed"
 )
@@ -49,16 +51,18 @@ func (a *app) wantsJSON() bool {
 func (a *app) globalFlags(name string) *pflag.FlagSet {
 	fs := cli.NewFlagSet("kvclient " + name)
 	fs.StringSliceVar(&a.endpoints, "endpoints", client.DefaultEndpoints, "client addresses of nodes, host:port")
-	fs.StringVar(&a.tls.Authority, "tls-ca", "", "file with the authority of the nodes' certificates, in PEM: connections are encrypted then")
+	fs.StringVar(&a.tls.Authority, "tls-ca", "", "file with the authority of the nodes' certificates, in PEM: connections are encrypted then; if not given, that of 'kvnode local --secure' in this folder, for its nodes alone")
 	fs.StringVar(&a.tls.Certificate, "tls-cert", "", "file with a certificate that says who calls")
 	fs.StringVar(&a.tls.Key, "tls-key", "", "file with its key")
+	fs.StringVar(&a.token, "token", "", "who asks, in a cluster with users; better in KVCLIENT_TOKEN, since others on this machine see flags")
+	fs.StringVar(&a.tokenFile, "token-file", "", "file with the token")
 	fs.DurationVar(&a.timeout, "timeout", 5*time.Second, "how long the whole command may wait for the cluster")
 	fs.StringVarP(&a.output, "output", "o", "plain", "plain, json or table")
 	return fs
 }
 
 // variables are the flags that the environment can set: how a command is run, never what it does.
-var variables = []string{"endpoints", "tls-ca", "tls-cert", "tls-key", "timeout", "output", "journal", "journal-ttl", "consistency", "max-age"}
+var variables = []string{"endpoints", "tls-ca", "tls-cert", "tls-key", "token", "token-file", "timeout", "output", "journal", "journal-ttl", "consistency", "max-age"}
 
 // parse reads flags, then the environment for those that weren't given.
 func (a *app) parse(fs *pflag.FlagSet, args []string) error {
@@ -67,9 +71,13 @@ func (a *app) parse(fs *pflag.FlagSet, args []string) error {
 	} else if err != nil {
 		return &usageError{err}
 	}
+	file := fs.Changed("token-file") && !fs.Changed("token") // counts before the variable for the other
 	env := cli.Environment{Prefix: "KVCLIENT_", Variables: a.env, Only: variables}
 	if err := env.Fill(fs); err != nil {
 		return &usageError{err}
+	}
+	if file {
+		a.token = ""
 	}
 	return a.check(fs)
 }
@@ -91,7 +99,21 @@ func (a *app) check(fs *pflag.FlagSet) error {
 		return usagef("%s: %w", cli.Where(fs, "endpoints"), err)
 	}
 	a.endpoints = endpoints
+	if !fs.Changed("tls-ca") && a.tls == (secure.Files{}) {
+		a.tls.Authority = localcluster.AuthorityFor(localcluster.DefaultDataDir, endpoints)
+		a.found = a.tls.Authority != ""
+	}
+	a.identify()
 	return a.encrypt()
+}
+
+// identify says who asks, if that was given.
+func (a *app) identify() {
+	if token := strings.TrimSpace(a.token); token != "" {
+		a.identity = []client.Option{client.WithToken(token)}
+	} else if a.tokenFile != "" {
+		a.identity = []client.Option{client.WithTokenFile(a.tokenFile)}
+	}
 }
 
 // encrypt reads the certificates, if connections are to be encrypted.

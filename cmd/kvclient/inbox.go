@@ -18,9 +18,7 @@ var inboxCommand = &command{
 	name: "inbox", args: "COMMAND ...", summary: "Look at the messages of consumers, and settle what workers can't.", minArgs: 1, maxArgs: -1,
 	examples: "kvclient inbox list payments --older-than 1h\nkvclient inbox resolve payments order-9527 --applied --result paid\nkvclient help inbox resolve\n",
 	commands: inboxCommands, words: lastWords(inboxCommands),
-	prepare: noFlags(func(_ context.Context, _ *app, args []string) error {
-		return usagef("there is no command %q; see 'kvclient help inbox'", "inbox "+args[0])
-	}),
+	prepare: unknownOf("inbox"),
 }
 
 var inboxCommands = []*command{

@@ -21,7 +21,7 @@ func TestInboxUsageErrorsSendNothing(t *testing.T) {
 		"inbox":                                            "takes the arguments COMMAND",
 		"inbox fly":                                        `no command "inbox fly"`,
 		"inbox get payments":                               "inbox get takes the arguments CONSUMER KEY",
-		"inbox list payments --state lost":                 `no state "lost"`,
+		"inbox list payments --state lost":                 `no state "lost", only ["in_progress"`,
 		"inbox list payments --older-than -1s":             "--older-than is -1s",
 		"inbox list payments --consistency eventual":       "--consistency is",
 		"inbox resolve payments k":                         "exactly one of --applied",

@@ -25,6 +25,9 @@ func (a *app) write(ctx context.Context, f func(context.Context, client.Commands
 	}
 	err := a.with(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c.Labeled(journalLabel)) },
 		client.WithJournal(a.journal), client.WithTTL(a.journalTTL))
+	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Meta.Replayed {
+		a.hint("%s has this answer from the first run; a new attempt needs a file of its own", a.journal)
+	}
 	switch {
 	case errors.Is(err, client.ErrLabelUsed):
 		return usagef("--journal: %s belongs to another command; this one needs a file of its own", a.journal)

@@ -75,12 +75,24 @@ func TestJournalBindsOneCommand(t *testing.T) {
 		require.Contains(t, r.stderr, "belongs to another command")
 	}
 	for command, args := range map[string][]string{"incr": {"incr", "k"}, "cas": {"cas", "k", "x", "--absent"}} {
-		for range 2 {
-			require.Equal(t, exitDecidedNo, b.run("", append(args, "--journal", path+command)...).code, command)
+		for i := range 2 {
+			r := b.run("", append(args, "--journal", path+command)...)
+			require.Equal(t, exitDecidedNo, r.code, command)
+			require.Equal(t, i > 0, strings.Contains(r.stderr, "a new attempt needs a file of its own"), r.stderr)
 			require.Zero(t, b.run("", "delete", "k").code)
 		}
 		require.Zero(t, b.run("text", "put", "k", "-").code)
 	}
+}
+
+// Without the journal nobody knows whether the command ran.
+func TestJournalThatCannotBeRead(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "journal")
+	require.NoError(t, os.WriteFile(path, []byte("no journal"), 0o600))
+	r := kvclient("", "--journal", path, "incr", "n", "-o", "json")
+	require.Equal(t, exitUnknown, r.code, r.stderr)
+	require.Contains(t, r.stderr, `"code":"JOURNAL_FAILED"`)
+	require.Contains(t, r.stderr, `"outcome":"unknown"`)
 }
 
 func TestJournalInUse(t *testing.T) {

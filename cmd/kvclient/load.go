@@ -73,7 +73,7 @@ func (l *load) run(ctx, until context.Context) {
 func (l *load) work(ctx, until context.Context, worker int) {
 	for {
 		due, ok := l.next(until)
-		if !ok {
+		if !ok || ctx.Err() != nil { // until ends a moment later than ctx
 			return
 		}
 		kind, err := l.request(ctx, worker)

@@ -100,6 +100,14 @@ func (a *app) table(heading string, rows [][]string) error {
 	return err
 }
 
+// show prints a list as one object with its name, or as a table.
+func (a *app) show(name string, list []fields, heading string, rows [][]string) error {
+	if a.output == "json" {
+		return a.json(fields{name: list})
+	}
+	return a.table(heading, rows)
+}
+
 // quoted shows a key as it is when every character of it can be printed, and quoted otherwise. One that begins with a quote
 // is quoted too, so that no two keys look the same.
 func quoted(key string) string {

@@ -142,6 +142,7 @@ func TestCommandsOnACluster(t *testing.T) {
 	require.Contains(t, b.run("", "get", "session", "-o", "json").stdout, `"ttl_ms":`)
 	b.sellsWhatIsThere()
 	b.readsNameTheirNode(c)
+	b.savesABackup()
 	b.benches()
 	require.Contains(t, b.run("", "settings", "set", "window=0").stderr, "window must be 1 to 65536")
 	require.Contains(t, b.run("", "put", "k", "v", "--ttl", "1000000h").stderr, "ttl_ms is above 3153600000000")

@@ -34,11 +34,32 @@ var elsewhere = map[string]string{
 	"go run -C bench .":                               "by hand: it builds etcd",
 	"kvnode certs init":                               "cmd/kvnode, TestCertsAreMadeAsTheDocsSay",
 	"kvnode certs node n1 --host 10.0.0.1,n1.example": "the same",
-	"kvclient settings set require_tls=1":             "internal/node, TestFromPlainTextToTLS",
+	"kvnode certs node kvonce --host '*.kvonce.NAMESPACE.svc,kvonce-http.NAMESPACE.svc,127.0.0.1'": "the same",
+	"go run github.com/goreleaser/goreleaser/v2@v2.17.0 release --snapshot --clean":                "by hand: it takes minutes. cmd/kvnode, TestDebianPackage, makes the same package",
+	"go install ./cmd/kvnode ./cmd/kvclient":                                                       "the gate builds them",
+	"kvnode certs node n1 --host 10.0.0.1":                                                         "cmd/kvnode, TestThreeMachinesAsTheDocsSay",
+	"kvnode certs node n2 --host 10.0.0.2":                                                         "the same",
+	"kvnode certs node n3 --host 10.0.0.3":                                                         "the same",
+	"apt install ./kvonce_*.deb":                                                                   "cmd/kvnode, TestDebianPackage",
+	"install -o kvonce -m 0400 ca.crt n1.crt n1.key /etc/kvonce/":                                  "cmd/kvnode, TestThreeMachinesAsTheDocsSay",
+	"runuser -u kvonce -- kvnode config check --config /etc/kvonce/kvnode.yaml":                    "the same",
+	"systemctl enable --now --no-block kvonce":                                                     "the same, without systemd",
+	"systemctl restart kvonce":                                                                     "jepsen, scenario upgrade, without systemd",
+	"kvnode config check --config kvnode.yaml":                                                     "cmd/kvnode, TestConfigFile",
+	"kvnode config show --config kvnode.yaml":                                                      "the same",
+	"kvclient settings set require_tls=1":                                                          "internal/node, TestFromPlainTextToTLS",
+	"kvnode admin token --data-dir /var/lib/kvonce":                                                "TestUsersAndRights",
 
+	"kvnode restore kvonce.backup --id n1 --data-dir /var/lib/kvonce-restored " +
+		"--initial-cluster n1=10.0.0.1:4201,n2=10.0.0.2:4201,n3=10.0.0.3:4201": "cmd/kvnode, TestRestoreAsTheDocsSay",
 	"kvnode --id n1 --data-dir /var/lib/kvonce --initial-cluster n1=10.0.0.1:4201,n2=10.0.0.2:4201,n3=10.0.0.3:4201 " +
 		"--listen-raft 10.0.0.1:4201 --listen-client 10.0.0.1:4101 --listen-http 10.0.0.1:4301": "three machines",
+	"kvnode --id n2 --data-dir /var/lib/kvonce --initial-cluster n1=10.0.0.1:4201,n2=10.0.1.2:4201,n3=10.0.0.3:4201 " +
+		"--listen-raft 10.0.1.2:4201 --listen-client 10.0.1.2:4101 --listen-http 10.0.1.2:4301": "jepsen, scenario new-addresses",
 }
+
+// container begins the commands that need containers. Tests of cmd/kvnode run what is in the image, and hold the files to their schemas.
+var container = regexp.MustCompile(`^(docker|kubectl) `)
 
 // shellLines returns the commands in the sh blocks of a Markdown file; one that goes on after a backslash is one.
 func shellLines(t *testing.T, name string) (lines []string) {
@@ -61,7 +82,7 @@ func TestReadmeCommands(t *testing.T) {
 	for _, page := range append(pages, top+"README.md", top+"CONTRIBUTING.md") {
 		last, printed := "", ""
 		for _, line := range shellLines(t, strings.TrimPrefix(page, top)) {
-			if _, ok := elsewhere[line]; ok || strings.HasPrefix(line, "export ") {
+			if _, ok := elsewhere[line]; ok || container.MatchString(line) || strings.HasPrefix(line, "export ") {
 				continue
 			}
 			out := reader.run(line)

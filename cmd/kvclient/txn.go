@@ -35,10 +35,11 @@ func (a *app) txn(ctx context.Context) error {
 
 // comparesFailed says that Else was taken, which may have had an effect.
 func comparesFailed(r client.TxnResult) error {
+	err := &client.Error{Op: "txn", Code: client.CodeCompareFailed, Outcome: client.NotApplied, Message: "the comparisons didn't hold", Meta: r.Meta}
 	if len(r.Ops) > 0 {
-		return failure("txn", client.CodeCompareFailed, client.Applied, "the comparisons didn't hold, the operations of else ran")
+		err.Outcome, err.Message = client.Applied, "the comparisons didn't hold, the operations of else ran"
 	}
-	return failure("txn", client.CodeCompareFailed, client.NotApplied, "the comparisons didn't hold")
+	return err
 }
 
 // readTxn reads a transaction from standard input; nil when there is nothing but space. The advice follows what can't be read.

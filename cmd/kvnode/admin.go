@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/localadmin"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -31,7 +33,7 @@ func (o *adminOptions) flags() *pflag.FlagSet {
 
 // adminCalls are what a node can be asked. Each returns names and values in the order in which they are printed.
 var adminCalls = map[string]func(context.Context, kvoncev1.AdminClient) ([]field, error){
-	"state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm,
+	"state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm, "token": adminToken,
 }
 
 // field is one line of an answer.
@@ -50,7 +52,7 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 		return err
 	}
 	if fs.NArg() != 1 || adminCalls[fs.Arg(0)] == nil {
-		return usagef("kvnode admin takes state, snapshot or clear-alarm")
+		return usagef("kvnode admin takes state, snapshot, clear-alarm or token")
 	}
 	if o.output != "plain" && o.output != "json" {
 		return usagef("--output is %q, must be plain or json", o.output)
@@ -61,6 +63,9 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 	fields, err := o.ask(ctx, adminCalls[fs.Arg(0)])
 	if err != nil {
 		return err
+	}
+	if fs.Arg(0) == "snapshot" && fields[0].value == uint64(0) {
+		m.tell("There is nothing to save: the node has no data yet.\n")
 	}
 	return m.printFields(fields, o.output)
 }
@@ -73,7 +78,9 @@ func (o *adminOptions) ask(ctx context.Context, call func(context.Context, kvonc
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	if fields, err = call(ctx, kvoncev1.NewAdminClient(conn)); err != nil {
+	if fields, err = call(ctx, kvoncev1.NewAdminClient(conn)); status.Code(err) == codes.Unavailable {
+		err = fmt.Errorf("no node answers on %s: %s", o.dataDir, status.Convert(err).Message())
+	} else if err != nil {
 		err = fmt.Errorf("the node on %s: %s", o.dataDir, status.Convert(err).Message())
 	}
 	return fields, err
@@ -100,6 +107,14 @@ func adminSnapshot(ctx context.Context, c kvoncev1.AdminClient) ([]field, error)
 func adminClearAlarm(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
 	s, err := c.ClearAlarm(ctx, &kvoncev1.ClearAlarmRequest{})
 	return []field{{"alarm_stood", s.GetStood()}}, err
+}
+
+// adminToken makes a token for an administrator, whatever tokens there are.
+func adminToken(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
+	const user = "root"
+	token, hash := client.NewToken()
+	_, err := c.AddAdministrator(ctx, &kvoncev1.AddAdministratorRequest{User: user, TokenHash: hash})
+	return []field{{"user", user}, {"token", token}}, err
 }
 
 // printFields prints a line for each field, or one JSON object.

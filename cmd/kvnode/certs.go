@@ -2,7 +2,10 @@ package main
 
 import (
 	"errors"
+	"net"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -14,6 +17,7 @@ import (
 type certsOptions struct {
 	dir, cluster string
 	hosts        []string
+	renew        bool
 }
 
 func (o *certsOptions) flags() *pflag.FlagSet {
@@ -21,6 +25,7 @@ func (o *certsOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&o.dir, "dir", "./kvonce-certs", "`folder` of the authority and of what it signs")
 	fs.StringVar(&o.cluster, "cluster-name", "kvonce", "`name` of the cluster, which the certificate of the authority shows")
 	fs.StringSliceVar(&o.hosts, "host", nil, "`list` of names and addresses at which others reach the node, separated by commas")
+	fs.BoolVar(&o.renew, "renew", false, "replace a certificate that is there, and its key")
 	return fs
 }
 
@@ -37,17 +42,30 @@ func (m *Main) runCerts(args []string) error {
 	for _, h := range o.hosts {
 		hosts = append(hosts, typed.List(h)...)
 	}
+	if i := slices.IndexFunc(hosts, noHost); i >= 0 {
+		return usagef("--host: %q isn't a name or an address; leave out scheme, port and brackets", hosts[i])
+	}
 	switch what, names := fs.Arg(0), fs.Args(); {
 	case what == "init" && len(names) == 1:
 		return m.made(o.dir, "ca", certs.Init(o.dir, o.cluster))
 	case what == "node" && len(names) == 2 && len(hosts) == 0:
 		return usagef("kvnode certs node %s needs --host: the names and addresses at which others reach the node", names[1])
 	case what == "node" && len(names) == 2:
-		return m.made(o.dir, names[1], certs.Issue(o.dir, names[1], certs.Node, hosts))
+		return m.made(o.dir, names[1], o.issue(names[1], certs.Node, hosts))
 	case what == "client" && len(names) == 2:
-		return m.made(o.dir, names[1], certs.Issue(o.dir, names[1], certs.Client, nil))
+		return m.made(o.dir, names[1], o.issue(names[1], certs.Client, nil))
 	}
 	return usagef("kvnode certs takes init, node NAME --host HOST, or client NAME")
+}
+
+// noHost finds what nobody can connect to: a certificate would hold it all the same.
+func noHost(host string) bool { return net.ParseIP(host) == nil && strings.ContainsAny(host, ":/[] ") }
+
+func (o *certsOptions) issue(name string, kind certs.Kind, hosts []string) error {
+	if o.renew {
+		return certs.Renew(o.dir, name, kind, hosts)
+	}
+	return certs.Issue(o.dir, name, kind, hosts)
 }
 
 // made says which files there are now.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/secure"
 )
@@ -30,7 +31,14 @@ func TestCertsAreMadeAsTheDocsSay(t *testing.T) {
 	run("", "certs", "init")
 	run("exists already", "certs", "init")
 	run("needs --host", "certs", "node", "n1")
-	run("", "certs", "node", "n1", "--host", " 10.0.0.1, n1.example ")
+	run("", "certs", "node", "n1", "--host", "10.0.0.2")
+	old, err := os.ReadFile(filepath.Join(dir, "n1.crt"))
+	require.NoError(t, err)
+	run("exists already", "certs", "node", "n1", "--host", "10.0.0.1")
+	run("", "certs", "node", "n1", "--host", " 10.0.0.1, 127.0.0.1, n1.example, *.kvonce.shop.svc ", "--renew")
+	renewed, err := os.ReadFile(filepath.Join(dir, "n1.crt"))
+	require.NoError(t, err)
+	require.NotEqual(t, old, renewed)
 	run("", "certs", "client", "alice")
 	run("can't be the name of a file", "certs", "client", "../alice")
 	run("certs takes", "certs", "server", "n1")
@@ -38,14 +46,19 @@ func TestCertsAreMadeAsTheDocsSay(t *testing.T) {
 	files := func(name string) secure.Files {
 		return secure.Files{Certificate: filepath.Join(dir, name+".crt"), Key: filepath.Join(dir, name+".key"), Authority: filepath.Join(dir, "ca.crt")}
 	}
-	_, err := secure.Load(files("n1"), nil, slog.New(slog.DiscardHandler))
+	_, err = secure.Load(files("n1"), nil, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	pair, err := tls.LoadX509KeyPair(files("n1").Certificate, files("n1").Key)
 	require.NoError(t, err)
 	require.NoError(t, pair.Leaf.VerifyHostname("n1.example"))
 	require.NoError(t, pair.Leaf.VerifyHostname("10.0.0.1"))
+	require.NoError(t, pair.Leaf.VerifyHostname("kvonce-0.kvonce.shop.svc"))
 	_, err = secure.Caller(files("alice"))
 	require.NoError(t, err)
+	f := files("n1")
+	code, _, errs := runMain(nil, "local", "--secure", "--", "--tls-cert", f.Certificate, "--tls-key", f.Key, "--tls-ca", f.Authority)
+	require.Equal(t, node.ExitUsage, code)
+	require.Contains(t, errs, "leave out --tls-cert")
 	list, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	for _, f := range list {
@@ -56,8 +69,21 @@ func TestCertsAreMadeAsTheDocsSay(t *testing.T) {
 }
 
 func TestCertificatesThatAreWrongAreNamed(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	for _, host := range []string{"http://n1.example", "n1.example:4201", "[::1]", "10.0.0.1 n1.example"} {
+		code, _, errs := runMain(nil, "certs", "node", "n1", "--dir", dir, "--host", host)
+		require.Equal(t, node.ExitUsage, code)
+		require.Contains(t, errs, "isn't a name or an address")
+	}
 	base := []string{"--id", "n1", "--initial-cluster", "n1=127.0.0.1:4201", "--data-dir", t.TempDir()}
-	code, _, errs := runMain(nil, append(base, "--tls-cert", "a.crt")...)
+	require.NoError(t, certs.Issue(dir, "elsewhere", certs.Node, []string{"10.0.0.1", "::1"}))
+	file := filepath.Join(dir, "elsewhere.")
+	code, _, errs := runMain(nil, append(base, "--tls-cert", file+"crt", "--tls-key", file+"key", "--tls-ca", filepath.Join(dir, certs.AuthorityCertificate))...)
+	require.Equal(t, node.ExitUsage, code)
+	require.Contains(t, errs, "other nodes can't connect to this one at 127.0.0.1:4201 (--advertise-raft)")
+	require.Contains(t, errs, "certificate is valid for 10.0.0.1, ::1, not 127.0.0.1")
+	code, _, errs = runMain(nil, append(base, "--tls-cert", "a.crt")...)
 	require.Equal(t, node.ExitUsage, code)
 	require.Contains(t, errs, "--tls-cert, --tls-key and --tls-ca belong together")
 	code, _, errs = runMain(nil, append(base, "--tls-cert", "a.crt", "--tls-key", "a.key", "--tls-ca", "ca.crt")...)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -25,13 +26,16 @@ type nodeOptions struct {
 	settings   []string // name=value
 	logLevel   string
 	logFormat  string
+	otlp       string
+	stopTraces func() // nil without
 	parentPipe bool
+	file       string
 }
 
 // identityFlags say which node this is. A local cluster decides them itself.
 var identityFlags = []string{
 	"id", "data-dir", "listen-client", "listen-raft", "listen-http", "advertise-client", "advertise-raft", "advertise-http",
-	"initial-cluster", "join", "parent-pipe",
+	"initial-cluster", "join", "parent-pipe", "config",
 }
 
 func newFlagSet(name string) *pflag.FlagSet {
@@ -44,6 +48,7 @@ func newFlagSet(name string) *pflag.FlagSet {
 func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs := newFlagSet("kvnode")
 	c := &o.config
+	fs.StringVar(&o.file, "config", "", "`file` in YAML with any of these flags by their names; see 'kvnode help config'")
 	fs.StringVar(&c.ID, "id", "", "`name` of the node within the cluster, such as n1; never given to another data folder")
 	fs.StringVar(&c.DataDir, "data-dir", "./kvonce-node", "`folder` that holds everything the node must not lose")
 	fs.StringVar(&c.ClusterName, "cluster-name", "kvonce", "`name` that is the same on all nodes of the cluster")
@@ -62,6 +67,12 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.TLS.Certificate, "tls-cert", "", "`file` with the certificate of this node, in PEM; see 'kvnode certs'")
 	fs.StringVar(&c.TLS.Key, "tls-key", "", "`file` with its key")
 	fs.StringVar(&c.TLS.Authority, "tls-ca", "", "`file` with the authority that signs the certificates of nodes and callers")
+	fs.StringVar(&c.Backups.Dir, "backup-dir", "", "`folder` for regular backups, which the leader makes: give the flag to all nodes. They may share the folder")
+	fs.DurationVar(&c.Backups.Every, "backup-every", time.Hour, "time between two regular backups, at least 1s")
+	fs.IntVar(&c.Backups.Keep, "backup-keep", 24, "`number` of regular backups that stay, at least 1")
+	fs.StringVar(&c.Audit.File, "audit-log", "", "`file` to which this node appends who did what, one JSON object a line; - for the standard output")
+	fs.BoolVar(&c.Audit.Writes, "audit-writes", false, "have the audit log tell of every write too")
+	fs.StringVar(&o.otlp, "otlp-endpoint", "", "`URL` of an OpenTelemetry collector (gRPC), such as http://127.0.0.1:4317, which gets spans of the requests that their callers trace")
 	tuningFlags(fs, &c.Tuning)
 	fs.BoolVar(&o.parentPipe, "parent-pipe", false, "stop at the line \"stop\", or the end, of the standard input")
 	// pflag fails here only for a flag that doesn't exist.
@@ -83,7 +94,7 @@ func tuningFlags(fs *pflag.FlagSet, t *replica.Tuning) {
 	fs.DurationVar(&t.DiskStallTimeout, "disk-stall-timeout", d.DiskStallTimeout, "how long one write to the log may take before the process ends (exit code 11), 1s to 10m")
 }
 
-// parse parses arguments, then takes the flags that weren't given from the environment.
+// parse parses arguments, then takes the flags that weren't given from the environment, and then from the file that --config names.
 func parse(fs *pflag.FlagSet, args, env []string) error {
 	if err := cli.Parse(fs, args); errors.Is(err, pflag.ErrHelp) {
 		return err
@@ -97,13 +108,18 @@ func fromEnv(fs *pflag.FlagSet, env []string) error {
 	if err := (&cli.Environment{Prefix: envPrefix, Variables: env}).Fill(fs); err != nil {
 		return &usageError{err}
 	}
+	if f := fs.Lookup("config"); f != nil && f.Value.String() != "" {
+		if err := cli.FillFile(fs, f.Value.String()); err != nil {
+			return &usageError{err}
+		}
+	}
 	return nil
 }
 
 // finish makes the configuration of the node out of the options, but for the logger. The flag set is the one that filled them.
 func (o *nodeOptions) finish(fs *pflag.FlagSet) error {
 	c := &o.config
-	c.Version = version()
+	c.Version = cli.Version()
 	for _, a := range []struct {
 		name    string
 		address *string

@@ -15,12 +15,16 @@ const nodeHelp = `kvnode runs a node of kvonce, a replicated key-value server in
 Usage:
   kvnode --id n1 --initial-cluster n1=host1:4201,n2=host2:4201,n3=host3:4201 [flags]
   kvnode local [flags] [-- flags for every node]    a whole cluster on this machine
-  kvnode admin state|snapshot|clear-alarm           ask the node that runs on a data folder
+  kvnode admin state|snapshot|clear-alarm|token     ask the node that runs on a data folder
   kvnode certs init|node|client                     make certificates that encrypt all connections
+  kvnode config check|show [flags]                  how a node would be started, and what is wrong with that
+  kvnode restore FILE [flags]                       make the data folder of a node from a backup
+  kvnode recover [flags]                            go on with one node when a majority is lost
   kvnode version
-  kvnode help [local|admin|certs]
+  kvnode help [local|admin|certs|config|restore|recover]
 
-Each flag can be given as an environment variable: --data-dir is KVNODE_DATA_DIR. A flag wins.
+Each flag can be given as an environment variable: --data-dir is KVNODE_DATA_DIR, and in the file of --config: data-dir.
+A flag counts before a variable, and a variable before the file.
 SIGTERM or SIGINT stops the node gracefully; a second one ends it at once.
 
 Exit codes:
@@ -29,6 +33,26 @@ Exit codes:
   10  must not be started again as it is: damaged or foreign data, a replaced data folder
   11  starting it again is right: the disk stalled or failed
   1   anything else
+
+Flags:
+`
+
+const configHelp = `kvnode config says how a node would be started with these flags, the environment and the file of --config.
+
+Usage:
+  kvnode config check [flags]   say OK, or what is wrong
+  kvnode config show [flags]    print every option, as a file for --config, with where it is from
+
+The file is YAML. Options have the names of the flags below, and lists may be written as such:
+
+  id: n1
+  data-dir: /var/lib/kvonce
+  initial-cluster:
+    n1: 10.0.0.1:4201
+    n2: 10.0.0.2:4201
+    n3: 10.0.0.3:4201
+
+Exit codes: 0 all is well, 2 something is wrong.
 
 Flags:
 `
@@ -42,6 +66,9 @@ Node i gets the ports base+i (clients), base+100+i (raft) and base+200+i (HTTP),
 folder. Old data come up as the same cluster again. A node that ends is started again after a delay, which doubles
 up to 30s while it keeps ending, unless it says that this is no use (exit codes 2 and 10). Ctrl-C or SIGTERM stops
 all nodes; they also stop when this process is killed.
+With --secure all connections are encrypted, and plain text is refused. The certificates are in certs in the data folder.
+kvclient finds them when it is started beside ./kvonce-data without --tls-ca, and for the addresses of these nodes alone.
+A cluster that was in plain text becomes secure; one that is secure stays so.
 After -- come flags for every node, such as -- --heartbeat-timeout 1s; see 'kvnode help'. Each flag, those too, can be
 given as an environment variable: --base-port is KVNODE_BASE_PORT. A flag wins.
 
@@ -60,6 +87,7 @@ Usage:
   kvnode admin state [flags]        what the node holds: log, snapshot, applied entry and its digest, clock
   kvnode admin snapshot [flags]     write a snapshot now and compact the log
   kvnode admin clear-alarm [flags]  send snapshots again though no majority of the voters had the same state
+  kvnode admin token [flags]        make a token of an administrator, for who has lost all others
 
 Exit codes: 0 done, 2 wrong usage, 1 anything else, such as no node running there.
 
@@ -79,6 +107,30 @@ No file is replaced: move the old ones away first.
 Flags:
 `
 
+const restoreHelp = `kvnode restore makes the data folder of a node from a backup: it becomes a node of a new cluster, of any size and at any addresses.
+
+Usage:
+  kvnode restore FILE --id n1 --data-dir DIR --initial-cluster n1=host1:4201,n2=host2:4201,n3=host3:4201 [flags]
+
+Run it once for each node of the list, with the same file and the same list; - reads standard input. Then start the nodes.
+The file is read to its end before anything is written, and a folder with data is refused.
+
+Flags:
+`
+
+const recoverHelp = `kvnode recover makes one node the first of a new cluster, when a majority of the old one is lost for good.
+
+Usage:
+  kvnode recover --data-dir DIR             say what the node has, and change nothing
+  kvnode recover --data-dir DIR --confirm   go on with this node alone
+
+The node must not run. First compare all that are left: what is acknowledged and not on the chosen one is lost.
+The new cluster has the name, data, users and settings of the old one, whose Go clients follow it. Other nodes join it with empty folders.
+The data of before stay in a folder below DIR. When it is interrupted, run it again.
+
+Flags:
+`
+
 // help prints the help of a command.
 func (m *Main) help(args []string) error {
 	switch {
@@ -94,6 +146,15 @@ func (m *Main) help(args []string) error {
 	case len(args) == 1 && args[0] == "certs":
 		var o certsOptions
 		m.out.Printf("%s%s", certsHelp, o.flags().FlagUsagesWrapped(helpWidth))
+	case len(args) == 1 && args[0] == "config":
+		var o nodeOptions
+		m.out.Printf("%s%s", configHelp, o.flags().FlagUsagesWrapped(helpWidth))
+	case len(args) == 1 && args[0] == "restore":
+		var o restoreOptions
+		m.out.Printf("%s%s", restoreHelp, o.flags().FlagUsagesWrapped(helpWidth))
+	case len(args) == 1 && args[0] == "recover":
+		var o recoverOptions
+		m.out.Printf("%s%s", recoverHelp, o.flags().FlagUsagesWrapped(helpWidth))
 	default:
 		return usagef("there is no help on %q", strings.Join(args, " "))
 	}

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"os"
+	"os/signal"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -28,20 +30,22 @@ type localOptions struct {
 	nodes, basePort         int
 	dataDir                 string
 	restartDelay, killEvery time.Duration
+	secure                  bool
 }
 
 func (o *localOptions) flags() *pflag.FlagSet {
 	fs := newFlagSet("kvnode local")
 	fs.IntVar(&o.nodes, "nodes", 3, "`number` of nodes, 1 to 9")
 	fs.IntVar(&o.basePort, "base-port", 4100, "`port` that the ports of the nodes are counted from")
-	fs.StringVar(&o.dataDir, "data-dir", "./kvonce-data", "`folder` of the cluster")
+	fs.StringVar(&o.dataDir, "data-dir", "./"+localcluster.DefaultDataDir, "`folder` of the cluster")
+	fs.BoolVar(&o.secure, "secure", false, "encrypt all connections, by certificates made in the data folder, and refuse plain text; from then on the folder stays secure without the flag")
 	fs.DurationVar(&o.restartDelay, "restart-delay", time.Second, "how long a node that ended is left alone, 10ms to 30s")
 	fs.DurationVar(&o.killEvery, "kill-leader-every", 0, "kill the leader (SIGKILL) this often, whenever all nodes are up and caught up; at least 1s, 0 for never")
 	return fs
 }
 
 // config checks the flags and makes the configuration of the cluster.
-func (o *localOptions) config(passed []string, log io.Writer) (localcluster.Config, error) {
+func (o *localOptions) config(passed []string, authority string, log io.Writer) (localcluster.Config, error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return localcluster.Config{}, err
@@ -52,8 +56,11 @@ func (o *localOptions) config(passed []string, log io.Writer) (localcluster.Conf
 	if o.killEvery != 0 && o.killEvery < minKillEvery {
 		return localcluster.Config{}, usagef("--kill-leader-every is %v, must be 0 or at least %v", o.killEvery, minKillEvery)
 	}
+	if o.secure && authority != "" {
+		return localcluster.Config{}, usagef("--secure makes the certificates itself: leave out --tls-cert, --tls-key and --tls-ca")
+	}
 	c := localcluster.Config{Binary: binary, Nodes: o.nodes, BasePort: o.basePort, DataDir: o.dataDir, Flags: passed,
-		RestartDelay: o.restartDelay, Log: log}
+		RestartDelay: o.restartDelay, Log: log, Secure: o.secure, Authority: authority}
 	if err := c.Validate(); err != nil {
 		return c, &usageError{err}
 	}
@@ -73,11 +80,11 @@ func (m *Main) runLocal(ctx context.Context, args []string) error {
 	if dash > 0 || dash < 0 && fs.NArg() > 0 {
 		return usagef("%q isn't a flag; flags for the nodes come after --", fs.Arg(0))
 	}
-	passed, err := passedOn(fs.Args(), m.Env)
+	passed, authority, err := passedOn(fs.Args(), m.Env)
 	if err != nil {
 		return err
 	}
-	config, err := o.config(passed, m.out)
+	config, err := o.config(passed, authority, m.out)
 	if err != nil {
 		return err
 	}
@@ -86,30 +93,31 @@ func (m *Main) runLocal(ctx context.Context, args []string) error {
 		return &usageError{err}
 	}
 	m.out.Printf("a cluster of %d nodes with its data in %s\n", o.nodes, o.dataDir)
+	signal.Ignore(syscall.SIGPIPE) // as for a node
 	return m.supervise(ctx, cluster, &o)
 }
 
-// passedOn checks the flags for all nodes and returns them, with those from the environment.
-func passedOn(args, env []string) (flags []string, err error) {
+// passedOn checks the flags for all nodes and returns them, with those from the environment, and the authority that they name.
+func passedOn(args, env []string) (flags []string, authority string, err error) {
 	var o nodeOptions
 	fs := o.flags()
 	if err := cli.Parse(fs, args); err != nil {
-		return nil, usagef("after --: %w", err)
+		return nil, "", usagef("after --: %w", err)
 	}
 	if fs.NArg() > 0 {
-		return nil, usagef("after --: %q isn't a flag", fs.Arg(0))
+		return nil, "", usagef("after --: %q isn't a flag", fs.Arg(0))
 	}
 	for _, name := range identityFlags {
 		if fs.Changed(name) {
-			return nil, usagef("after --: a local cluster decides --%s itself", name)
+			return nil, "", usagef("after --: a local cluster decides --%s itself", name)
 		}
 		fs.Lookup(name).Hidden = true // its variable is for a single node
 	}
 	if err := fromEnv(fs, env); err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	fs.Visit(func(f *pflag.Flag) { flags = append(flags, flagText(f)...) })
-	return flags, o.check(fs)
+	return flags, o.config.TLS.Authority, o.check(fs)
 }
 
 // check tells whether a node would take the options. Its name and addresses are decided elsewhere.
@@ -158,7 +166,7 @@ func (m *Main) announce(ctx context.Context, cluster *localcluster.Cluster, o *l
 		cancel()
 		switch {
 		case err == nil:
-			m.out.Printf("cluster is ready: leader %s\n%s", leader.ID(), o.invitation(cluster.Endpoints()))
+			m.out.Printf("cluster is ready: leader %s\n%s", leader.ID(), invitation(cluster))
 			return true
 		case ctx.Err() != nil, errors.Is(err, localcluster.ErrNotRunning):
 			return false

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime"
 	"runtime/debug"
 	"syscall"
 
@@ -96,8 +97,14 @@ func (m *Main) run(ctx context.Context) error {
 		return m.runAdmin(ctx, rest)
 	case "certs":
 		return m.runCerts(rest)
+	case "config":
+		return m.runConfig(rest)
+	case "recover":
+		return m.runRecover(rest)
+	case "restore":
+		return m.runRestore(rest)
 	case "version":
-		m.out.Printf("%s\n", versionText())
+		m.out.Printf("kvnode %s %s %s/%s\n", cli.Version(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 		return nil
 	case "help":
 		return m.help(rest)
@@ -111,10 +118,14 @@ func everyFlag() *pflag.FlagSet {
 	var l localOptions
 	var a adminOptions
 	var c certsOptions
+	var r restoreOptions
+	var v recoverOptions
 	all := n.flags()
 	all.AddFlagSet(l.flags())
 	all.AddFlagSet(a.flags())
 	all.AddFlagSet(c.flags())
+	all.AddFlagSet(r.flags())
+	all.AddFlagSet(v.flags())
 	return all
 }
 

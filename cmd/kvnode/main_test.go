@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/freeport"
+	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 )
 
@@ -75,9 +76,18 @@ var usageErrors = []struct{ args, env, want string }{
 	{"--id n1 --initial-cluster n1=127.0.0.1:4201 --snapshot-entries 1", "", "--snapshot-entries"},
 	{"--id n1 --trailing-entries -1", "", "--trailing-entries"},
 	{"--id n1 --initial-cluster n1=127.0.0.1:4201 --disk-stall-timeout 1ms", "", "--disk-stall-timeout"},
+	{"--id n1 --initial-cluster n1=127.0.0.1:4201 --backup-dir b --backup-every 0", "", "--backup-every"},
+	{"--id n1 --initial-cluster n1=127.0.0.1:4201 --backup-dir b --backup-keep 0", "", "--backup-keep"},
+	{"--id n1 --initial-cluster n1=127.0.0.1:4201 --audit-writes", "", "--audit-log"},
+	{"--id n1 --initial-cluster n1=127.0.0.1:4201 --audit-log /", "", "--audit-log"},
 	{"--id n1", "KVNODE_HEARTBEAT_TIMEOUT=soon", "KVNODE_HEARTBEAT_TIMEOUT"},
 	{"--id n1", "KVNODE_LISTEN_RAFT=127.0.0.1:99999", "KVNODE_LISTEN_RAFT is"},
 	{"help me", "", "no help"},
+	{"restore", "", "one file"},
+	{"restore /dev/null --id n1", "", "--initial-cluster"},
+	{"restore /dev/null --id n1 --initial-cluster n2=127.0.0.1:4201", "", "--initial-cluster"},
+	{"restore /dev/null --initial-cluster n1=127.0.0.1:4201", "", "--id"},
+	{"restore /dev/null --id n1 --initial-cluster n1=127.0.0.1:4201 --log-store tape", "", "--log-store"},
 	{"admin state --timeout 0s", "", "--timeout"},
 	{"local --nodes 0", "", "--nodes"},
 	{"local --nodes 10", "", "--nodes"},
@@ -154,16 +164,20 @@ func TestFlagWinsOverEnvironment(t *testing.T) {
 
 func TestFlagsThatLocalPassesOn(t *testing.T) {
 	env := []string{"KVNODE_ID=n7", "KVNODE_LISTEN_RAFT=nonsense", "KVNODE_NODES=5", "KVNODE_BATCH_BYTES=8192", "KVNODE_LOG_LEVEL=warn"}
-	got, err := passedOn([]string{"--setting=window=7", "--setting", "max_clients=9", "--log-level=debug"}, env)
+	got, authority, err := passedOn([]string{"--setting=window=7", "--setting", "max_clients=9", "--log-level=debug"}, env)
 	require.NoError(t, err)
+	require.Empty(t, authority)
 	require.Equal(t, "--setting=window=7 --setting=max_clients=9 --log-level=debug --batch-bytes=8192", strings.Join(got, " "))
 }
 
 func TestInvitationNamesOtherEndpoints(t *testing.T) {
-	var o localOptions
-	text := o.invitation(strings.Split(defaultEndpoints, ","))
-	require.Contains(t, text, "go run ./cmd/kvclient put greeting olá", "no kvclient lies beside the test binary")
-	require.Contains(t, o.invitation([]string{"127.0.0.1:5101"}), "--endpoints 127.0.0.1:5101 put")
+	cluster := func(nodes, basePort int) *localcluster.Cluster {
+		c, err := localcluster.New(localcluster.Config{Binary: "kvnode", Nodes: nodes, BasePort: basePort, DataDir: "d"})
+		require.NoError(t, err)
+		return c
+	}
+	require.Contains(t, invitation(cluster(3, 4100)), "go run ./cmd/kvclient put greeting olá", "no kvclient lies beside the test binary")
+	require.Contains(t, invitation(cluster(1, 5100)), "--endpoints 127.0.0.1:5101 put")
 }
 
 // A node in this process: it serves HTTP, and ends at "stop" and with the pipe.

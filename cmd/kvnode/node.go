@@ -9,6 +9,8 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/armon/go-metrics"
@@ -43,9 +45,21 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 	if fs.NArg() > 0 {
 		return usagef("%q isn't a flag", fs.Arg(0))
 	}
+	if err := o.recall(fs); err != nil {
+		return err
+	}
+	o.config.Opened = func() {
+		if err := o.remember(fs); err != nil {
+			o.config.Logger.Warn("the data folder can't remember how this node is reached", "error", err)
+		}
+	}
+	signal.Ignore(syscall.SIGPIPE) // whoever reads the log may end before the node
 	n, log, err := o.build(fs, m.Stderr)
 	if err != nil {
 		return err
+	}
+	if o.stopTraces != nil {
+		defer o.stopTraces()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -72,6 +86,11 @@ func (o *nodeOptions) build(fs *pflag.FlagSet, logs io.Writer) (*node.Node, *slo
 		return nil, nil, err
 	}
 	o.config.Logger = log
+	if o.otlp != "" {
+		if o.stopTraces, err = traceTo(o.otlp, &o.config, log); err != nil {
+			return nil, nil, err
+		}
+	}
 	n, err := node.New(o.config)
 	if err != nil {
 		return nil, nil, &usageError{err}
@@ -89,12 +108,14 @@ func serve(ctx context.Context, n *node.Node, address string) error {
 	if err != nil {
 		return errors.Join(err, port.Close())
 	}
+	registry.MustRegister(n.Service().Times())
 	server := httpapi.NewServer(n.Service(), registry)
 	ended, failed := make(chan error, 1), make(chan error, 1)
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() { failed <- n.ServeHTTP(server, port) }()
 	go func() { ended <- n.Run(inner) }()
+	go tellManager(inner, n.Service())
 	select {
 	case err = <-ended:
 	case <-ctx.Done():

@@ -344,6 +344,28 @@ func TestOperatorAsksOneNode(t *testing.T) {
 	require.Contains(t, out, "admin.sock")
 }
 
+// A node that belongs to no cluster yet goes on when nobody reads its log any more, and says what an operator can expect of it.
+func TestNodeWithoutReaderAndData(t *testing.T) {
+	slow.Test(t)
+	clustertest.Exclusive(t)
+	base, dir := freeport.Block(t), filepath.Join(t.TempDir(), "n1")
+	reader, writer, err := os.Pipe()
+	require.NoError(t, err)
+	cmd := exec.Command(clustertest.Build(t), "--id=n1", "--join", "--data-dir="+dir, fmt.Sprint("--listen-client=127.0.0.1:", base+1),
+		fmt.Sprint("--listen-raft=127.0.0.1:", base+2), fmt.Sprint("--listen-http=127.0.0.1:", base+3))
+	cmd.Stderr = writer
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() { _ = cmd.Process.Kill() })
+	require.NoError(t, errors.Join(writer.Close(), reader.Close()))
+	var out []byte
+	require.Eventually(t, func() bool {
+		out, err = exec.Command(clustertest.Build(t), "admin", "snapshot", "--data-dir", dir).CombinedOutput()
+		return strings.Contains(string(out), "nothing to save")
+	}, clustertest.ReadyTimeout, 50*time.Millisecond)
+	require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, cmd.Wait(), "exit code 0")
+}
+
 func exitOf(t *testing.T, err error) int {
 	var ended *exec.ExitError
 	require.ErrorAs(t, err, &ended)

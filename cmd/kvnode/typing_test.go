@@ -36,7 +36,7 @@ func TestLocalFlagsAsTyped(t *testing.T) {
 
 func TestFlagsMayStandBeforeTheCommand(t *testing.T) {
 	for typed, says := range map[string]string{
-		"--data-dir ./nowhere -o json admin state": "nowhere",
+		"--data-dir ./nowhere -o json admin state": "no node answers on ./nowhere",
 		"--nodes 0 local":                          "--nodes is 0",
 		"--nodes 3 local -- --batch-bytes 1":       "--batch-bytes is 1",
 		"--id n1 admin state":                      "--id",

@@ -144,3 +144,49 @@ func (r *Reader) Bool() bool {
 	}
 	return v == 1
 }
+
+// AppendList appends the length of a list, and its elements as one appends them.
+func AppendList[T any](b []byte, list []T, one func(*T, []byte) []byte) []byte {
+	b = AppendUint(b, uint64(len(list)))
+	for i := range list {
+		b = one(&list[i], b)
+	}
+	return b
+}
+
+// ReadList reads a list of at most limit elements, each with one. Its length is bounded by the bytes that are left before anything is
+// allocated. An empty one is nil.
+func ReadList[T any](r *Reader, limit int, one func(*Reader) T) []T {
+	n := r.Count(uint64(min(limit, r.Len())))
+	list := make([]T, 0, min(n, 256))
+	for range n {
+		if r.Err() != nil {
+			return nil
+		}
+		list = append(list, one(r))
+	}
+	if len(list) == 0 {
+		return nil
+	}
+	return list
+}
+
+// AppendLater is AppendList for a list that earlier versions don't know: an empty one has no bytes, as in theirs.
+func AppendLater[T any](b []byte, list []T, one func(*T, []byte) []byte) []byte {
+	if len(list) == 0 {
+		return b
+	}
+	return AppendList(b, list, one)
+}
+
+// ReadLater reads what AppendLater has appended. No such list may follow an empty one.
+func ReadLater[T any](r *Reader, one func(*Reader) T) []T {
+	if r.Len() == 0 {
+		return nil
+	}
+	list := ReadList(r, r.Len(), one)
+	if len(list) == 0 {
+		r.Fail(ErrNotCanonical)
+	}
+	return list
+}

@@ -15,15 +15,18 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
+const authorityName = "ca"
+
 // Names of the files of an authority in its folder.
 const (
-	AuthorityCertificate = "ca.crt"
-	AuthorityKey         = "ca.key"
+	AuthorityCertificate = authorityName + ".crt"
+	AuthorityKey         = authorityName + ".key"
 )
 
 const (
@@ -50,17 +53,43 @@ func Init(dir, cluster string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+	if err := vacant(dir, authorityName); err != nil {
+		return err
+	}
 	template := template(fmt.Sprintf("kvonce authority of %s", cluster), authorityYears)
 	template.IsCA, template.BasicConstraintsValid = true, true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
-	return issue(dir, "ca", template, nil, nil)
+	return issue(dir, authorityName, template, nil, nil)
 }
 
 // Issue makes a certificate with the authority in a folder, and puts it and its key there as NAME.crt and NAME.key. Hosts are the names and
 // addresses at which others reach a node.
 func Issue(dir, name string, kind Kind, hosts []string) error {
-	if name == "" || filepath.Base(name) != name {
+	if err := vacant(dir, name); err != nil {
+		return err
+	}
+	return Renew(dir, name, kind, hosts)
+}
+
+// vacant says which file of a certificate is there already.
+func vacant(dir, name string) error {
+	for _, ending := range []string{".crt", ".key"} {
+		file := filepath.Join(dir, name+ending)
+		if _, err := os.Lstat(file); err == nil {
+			return fmt.Errorf("%s %w", file, ErrExists)
+		}
+	}
+	return nil
+}
+
+// Renew is Issue for a certificate that may be there, and is replaced then. That of the authority isn't: without its key nothing could be signed
+// any more.
+func Renew(dir, name string, kind Kind, hosts []string) error {
+	switch {
+	case strings.Trim(name, ".") == "" || filepath.Base(name) != name:
 		return fmt.Errorf("%q can't be the name of a file", name)
+	case strings.EqualFold(name, authorityName): // some systems take both for one file
+		return fmt.Errorf("%s is the name of the authority: choose another one", name)
 	}
 	authority, key, err := load(dir)
 	if err != nil {
@@ -89,12 +118,6 @@ func template(name string, years int) *x509.Certificate {
 
 // issue signs a certificate, with its own key if there is no authority, and writes both.
 func issue(dir, name string, template, authority *x509.Certificate, signer *ecdsa.PrivateKey) error {
-	path := filepath.Join(dir, name)
-	for _, file := range []string{path + ".crt", path + ".key"} {
-		if _, err := os.Lstat(file); err == nil {
-			return fmt.Errorf("%s %w", file, ErrExists)
-		}
-	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err
@@ -113,7 +136,11 @@ func issue(dir, name string, template, authority *x509.Certificate, signer *ecds
 	if err != nil {
 		return err
 	}
-	return errors.Join(write(path+".key", "PRIVATE KEY", secret), write(path+".crt", "CERTIFICATE", der))
+	path := filepath.Join(dir, name)
+	if err := write(path+".key", "PRIVATE KEY", secret); err != nil {
+		return err
+	}
+	return write(path+".crt", "CERTIFICATE", der)
 }
 
 func write(path, kind string, der []byte) error {

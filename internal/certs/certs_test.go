@@ -15,6 +15,9 @@ func TestWhatIsInTheWayStays(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, Init(dir, "test"), ErrExists)
 	require.ErrorIs(t, Issue(dir, "ca", Node, []string{"host"}), ErrExists)
+	for _, name := range []string{"ca", "CA"} {
+		require.ErrorContains(t, Renew(dir, name, Client, nil), "authority")
+	}
 	after, err := os.ReadFile(filepath.Join(dir, AuthorityKey))
 	require.NoError(t, err)
 	require.Equal(t, before, after)
@@ -31,4 +34,16 @@ func TestAuthorityThatCantBeUsed(t *testing.T) {
 		require.NoError(t, damage(dir))
 		require.ErrorContains(t, Issue(dir, "n1", Node, []string{"host"}), want)
 	}
+}
+
+func TestCertificatesStayInTheirFolder(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "certs")
+	require.NoError(t, Init(dir, "test"))
+	for _, name := range []string{"", ".", "..", "../n1"} {
+		require.ErrorContains(t, Issue(dir, name, Client, nil), "can't be the name of a file")
+		require.ErrorContains(t, Renew(dir, name, Client, nil), "can't be the name of a file")
+	}
+	around, err := os.ReadDir(filepath.Dir(dir))
+	require.NoError(t, err)
+	require.Len(t, around, 1)
 }

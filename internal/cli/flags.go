@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,7 +25,17 @@ func NewFlagSet(name string) *pflag.FlagSet {
 
 // Parse reads flags. The error is pflag.ErrHelp when help was asked for.
 func Parse(fs *pflag.FlagSet, args []string) error {
-	return fs.ParseAll(args, func(f *pflag.Flag, text string) error { return set(fs, f, "--"+f.Name, text) })
+	return meant(fs, fs.ParseAll(args, func(f *pflag.Flag, text string) error { return set(fs, f, "--"+f.Name, text) }))
+}
+
+// meant adds to the error about a flag that there isn't which one it may be, also for one with a single dash.
+func meant(fs *pflag.FlagSet, err error) error {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
+		return err
+	}
+	name, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
+	return fmt.Errorf("%w%s", err, nearest(fs, "--", name))
 }
 
 // CommandFirst brings the first argument that isn't a flag to the front, so that flags may stand before a command. There is none
@@ -33,7 +44,7 @@ func CommandFirst(fs *pflag.FlagSet, args []string) ([]string, error) {
 	fs.SetInterspersed(false)
 	err := fs.ParseAll(args, func(*pflag.Flag, string) error { return nil })
 	if err != nil || fs.NArg() == 0 {
-		return nil, err
+		return nil, meant(fs, err)
 	}
 	before := args[:len(args)-fs.NArg()]
 	return slices.Concat(fs.Args()[:1], before, fs.Args()[1:]), nil

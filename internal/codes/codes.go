@@ -79,6 +79,8 @@ var Exits = []Exit{
 	{5, "not available, surely not applied"},
 	{6, "outcome unknown"},
 	{7, "over a limit"},
+	{8, "not allowed: who asks is no user, or lacks a right"},
 	{9, "degraded: status found a node down, but the cluster serves"},
+	{10, "a backup is damaged, or isn't one"},
 	{130, "interrupted: bench has printed the results so far"},
 }

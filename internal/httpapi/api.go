@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/accept"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/idempotencykey"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -41,9 +42,14 @@ var operations = slices.Concat([]operation{
 	{http.MethodDelete, "/v1/kv/{key}", []string{"prev"}, (*api).remove},
 	{http.MethodPost, "/v1/incr/{key}", []string{"by", "min"}, (*api).increment},
 	{http.MethodPost, "/v1/txn", nil, (*api).txn},
+	{http.MethodGet, "/v1/snapshot", []string{"consistency"}, (*api).snapshot},
 	{http.MethodGet, "/v1/status", nil, (*api).status},
+	{http.MethodGet, "/v1/cluster", nil, (*api).cluster},
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},
 }, inboxOperations)
+
+// forOperators are the paths about the whole node. What others need is judged by the keys and consumers that they are about.
+var forOperators = []string{"/v1/status", "/v1/cluster", "/v1/snapshot"}
 
 // match tells whether a path is that of the operation, and returns what stands in it for its names.
 func (o *operation) match(path string) (consumer, key string, ok bool) {
@@ -116,6 +122,11 @@ func (a *api) serve(w http.ResponseWriter, r *request) *problem {
 	}
 	if p := r.find(); p != nil {
 		return p
+	}
+	if slices.Contains(forOperators, r.operation.path) {
+		if out := a.node.Refusal(r.Context(), access.Operate, r.operation.path); out != nil {
+			return problemOf(out)
+		}
 	}
 	if p := r.readQuery(); p != nil {
 		return p

@@ -56,7 +56,7 @@ func TestDocumentHasEveryStatus(t *testing.T) {
 	inTable := map[int]bool{}
 	for row := range codes.Rows() {
 		switch row.HTTP {
-		case 0, http.StatusForbidden, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest: // before there is an operation
+		case 0, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest: // before there is an operation
 		default:
 			inTable[row.HTTP] = true
 		}

@@ -2,8 +2,11 @@ package httpapi
 
 import (
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -69,5 +72,25 @@ func TestMalformedConditionsAreRefused(t *testing.T) {
 		_, _, p := r.conditions(rawForm)
 		require.NotNil(t, p, text)
 		require.Equal(t, http.StatusBadRequest, p.Status)
+	}
+}
+
+// A transaction has the key once for each entity tag: a request of a few kilobytes would be one of gigabytes.
+func TestConditionsThatAreTooLargeAreRefused(t *testing.T) {
+	node := fixed{answer: &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY}}
+	for _, c := range []struct {
+		header string
+		tags   int
+		code   string
+	}{
+		{"If-Match", 9, "NOT_READY"},
+		{"If-Match", 11, "REQUEST_TOO_LARGE"},
+		{"If-None-Match", 11, "REQUEST_TOO_LARGE"},
+	} {
+		r := httptest.NewRequest(http.MethodPut, "http://localhost/v1/kv/"+strings.Repeat("k", 100), nil)
+		r.Header.Set(c.header, strings.TrimSuffix(strings.Repeat(`"7",`, c.tags), ","))
+		w := httptest.NewRecorder()
+		NewServer(node, prometheus.NewRegistry()).Handler.ServeHTTP(w, r)
+		require.Contains(t, w.Body.String(), `"`+c.code+`"`, "%+v", c)
 	}
 }

@@ -3,15 +3,18 @@ package httpapi
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.opentelemetry.io/otel/propagation"
 
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/idempotencykey"
 	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -20,6 +23,14 @@ type Node interface {
 	Checks() []service.Check
 	Stats() service.Stats
 	Describe() *kvoncev1.StatusResponse
+	// Survey returns what each member says of itself. Of one that doesn't answer only the id is known.
+	Survey(context.Context) []*kvoncev1.StatusResponse
+	// Waiting returns messages that wait for somebody, up to a limit. Who may operate may see them.
+	Waiting(limit int) []service.Waiting
+	// Refusal is the answer to a caller who lacks a right to the whole cluster, which a path needs, and nil to one who has it.
+	Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response
+	// MetricsClosed tells whether metrics need the right to operate.
+	MetricsClosed() bool
 	// MaxRequestBytes bounds the body of a request.
 	MaxRequestBytes() uint64
 	// Call answers a request of a caller without a client, wherever the leader is. A write is proposed at most once.
@@ -27,6 +38,8 @@ type Node interface {
 	// Process has the transaction of a call run once for its consumer and message key, wherever the leader is; a repeat gets
 	// the first answer. The consumers are kept apart from those that users name.
 	Process(context.Context, *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response
+	// SaveSnapshot writes a backup. An error before the first byte is a gRPC status.
+	SaveSnapshot(context.Context, *kvoncev1.SaveSnapshotRequest, io.Writer) error
 }
 
 // Limits against clients that are slow or send too much. A request that was read may take callTimeout, which is longer than
@@ -42,14 +55,15 @@ const (
 
 // NewServer makes a server for the HTTP port. Metrics holds what else is published, such as raft's own numbers.
 //
+//   - / is a page about the cluster.
 //   - /livez says that the process answers.
 //   - /readyz says whether requests can be served, with 503 if not; ?verbose lists the checks.
-//   - /metrics is in the Prometheus text format.
+//   - /metrics is in the Prometheus text format; ?names=snake_case has names without a complaint by its linter.
 //   - /v1/ has the API; /v1/openapi.json describes it.
 func NewServer(n Node, metrics *prometheus.Registry) *http.Server {
 	metrics.MustRegister(collector{n})
 	return &http.Server{
-		Handler:           guard(route(n, promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}), newAPI(n))),
+		Handler:           guard(route(n, serveMetrics(metrics), newAPI(n), page())),
 		BaseContext:       listening,
 		ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: maxHeaderBytes,
@@ -57,8 +71,12 @@ func NewServer(n Node, metrics *prometheus.Registry) *http.Server {
 }
 
 // route goes by the path as it was sent. http.ServeMux cleans paths, which would make one key of a//b and a/b.
-func route(n Node, metrics, api http.Handler) http.Handler {
+func route(n Node, metrics, api, page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		who := access.ClaimOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))
+		who.Address = r.RemoteAddr
+		ctx := propagation.TraceContext{}.Extract(transport.WithClaim(r.Context(), who), propagation.HeaderCarrier(r.Header))
+		r = r.WithContext(ctx)
 		path := idempotencykey.SentPath(r.URL)
 		switch {
 		case strings.HasPrefix(path, "/v1/"):
@@ -71,7 +89,15 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 		case path == "/readyz":
 			ready(w, n.Checks(), r.URL.Query().Has("verbose"))
 		case path == "/metrics":
+			if n.MetricsClosed() {
+				if out := n.Refusal(r.Context(), access.Operate, path); out != nil {
+					fail(w, problemOf(out))
+					return
+				}
+			}
 			metrics.ServeHTTP(w, r)
+		case path == "/", path == "/page.css", path == "/page.js":
+			page.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"runtime"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -33,6 +34,8 @@ func flag(b bool) float64 {
 
 var metrics = []metric{
 	gauge("started", "1 once the node is part of a cluster.", func(s *service.Stats) float64 { return flag(s.Started) }),
+	gauge("certificate_end_timestamp_seconds", "When the certificate of this node ends, in seconds since 1970; 0 without one.", func(s *service.Stats) float64 { return float64(max(s.CertificateEnd.Unix(), 0)) }),
+	gauge("plain_text_exposed", "1 while other machines can reach this node in plain text.", func(s *service.Stats) float64 { return flag(s.PlainTextExposed) }),
 	gauge("leader", "1 while this node leads.", func(s *service.Stats) float64 { return flag(s.Leader) }),
 	gauge("term", "Raft term.", func(s *service.Stats) float64 { return float64(s.Term) }),
 	gauge("commit_index", "Last entry known to be committed.", func(s *service.Stats) float64 { return float64(s.CommitIndex) }),
@@ -52,6 +55,10 @@ var metrics = []metric{
 	gauge("last_disk_write_seconds", "How long the last write to the log took.", func(s *service.Stats) float64 { return s.LastDiskWrite.Seconds() }),
 	gauge("last_snapshot_timestamp_seconds", "When this process last took, received or restored a snapshot, in seconds since 1970; 0 for never.", func(s *service.Stats) float64 { return float64(max(s.SnapshotAt.UnixMilli(), 0)) / 1000 }),
 	gauge("last_snapshot_seconds", "How long that took.", func(s *service.Stats) float64 { return s.SnapshotTook.Seconds() }),
+	gauge("snapshot_timestamp_seconds", "When the newest entry in the newest snapshot was proposed, in seconds since 1970; 0 without one.", func(s *service.Stats) float64 { return float64(max(s.Snapshot.Wall.UnixMilli(), 0)) / 1000 }),
+	gauge("snapshot_bytes", "Size of the newest snapshot.", func(s *service.Stats) float64 { return float64(s.Snapshot.Size) }),
+	counter("snapshot_failures", "Snapshots that this process couldn't write. The log goes on growing until one succeeds.", func(s *service.Stats) float64 { return float64(s.SnapshotFailures) }),
+	gauge("last_backup_timestamp_seconds", "When the newest backup in --backup-dir was taken, in seconds since 1970; 0 for none.", func(s *service.Stats) float64 { return float64(max(s.BackedUp.Unix(), 0)) }),
 	gauge("replay_seconds", "How long the next start would take to apply the log after the newest snapshot.", func(s *service.Stats) float64 { return s.Replay.Seconds() }),
 	counter("replayed", "Requests answered with the answer of an earlier copy.", func(s *service.Stats) float64 { return float64(s.Replayed) }),
 	counter("proposals", "Requests put into the log by this node.", func(s *service.Stats) float64 { return float64(s.Proposals) }),
@@ -61,6 +68,7 @@ var metrics = []metric{
 	counter("reads", "Linearizable reads.", func(s *service.Stats) float64 { return float64(s.Reads) }),
 	counter("read_rounds", "Proofs of leadership or indexes asked for, each shared by the reads that waited.", func(s *service.Stats) float64 { return float64(s.ReadRounds) }),
 	gauge("digest_alarm", "1 while the voters have different states and no majority agrees; no snapshots are sent then.", func(s *service.Stats) float64 { return flag(s.DigestAlarm) }),
+	counter("leader_changes", "Times this node learned who leads, after it knew of nobody or of another one.", func(s *service.Stats) float64 { return float64(s.LeaderChanges) }),
 	counter("restores", "Snapshots restored since the process started.", func(s *service.Stats) float64 { return float64(s.Restores) }),
 	counter("digest_alarms", "Times the voters had different states and no majority agreed.", func(s *service.Stats) float64 { return float64(s.DigestAlarms) }),
 	gauge("feature_level", "Feature level of the cluster: what all its members know.", func(s *service.Stats) float64 { return float64(s.FeatureLevel) }),
@@ -72,7 +80,10 @@ var metrics = []metric{
 }
 
 var (
+	build      = prometheus.NewDesc("kvonce_build_info", "1, with the version of this node.", []string{"version", "goversion"}, nil)
 	deliveries = prometheus.NewDesc("kvonce_inbox_deliveries_total", "Calls about messages that this node answered, by what became of them.", []string{"status"}, nil)
+	expired    = prometheus.NewDesc("kvonce_expired_total", "Items that this node removed because their time had come. After a restart it applies a part of the log again, and counts it.", []string{"reason"}, nil)
+	setting    = prometheus.NewDesc("kvonce_setting", "Value of a setting of the cluster, in the unit that 'kvclient settings' says.", []string{"name"}, nil)
 	ages       = prometheus.NewDesc("kvonce_inbox_duplicate_age_ratio",
 		"Age of duplicates as a part of the time for which their key is kept. Near 1, a queue comes close to being believed again.", nil, nil)
 )
@@ -85,7 +96,10 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range metrics {
 		ch <- m.desc
 	}
+	ch <- build
 	ch <- deliveries
+	ch <- expired
+	ch <- setting
 	ch <- ages
 }
 
@@ -95,10 +109,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, m := range metrics {
 		ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s))
 	}
+	ch <- prometheus.MustNewConstMetric(build, prometheus.GaugeValue, 1, s.Version, runtime.Version())
 	d := &s.Deliveries
 	for status, n := range d.Statuses[1:] {
 		name := strings.ToLower(kvoncev1.InboxResult_Status(status + 1).String())
 		ch <- prometheus.MustNewConstMetric(deliveries, prometheus.CounterValue, float64(n), name)
+	}
+	for _, x := range s.Expired {
+		ch <- prometheus.MustNewConstMetric(expired, prometheus.CounterValue, float64(x.Count), x.Reason)
+	}
+	for _, x := range s.Settings {
+		ch <- prometheus.MustNewConstMetric(setting, prometheus.GaugeValue, float64(x.GetValue()), x.GetName())
 	}
 	buckets := map[float64]uint64{}
 	for i, bound := range service.DuplicateAges {

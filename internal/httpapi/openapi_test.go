@@ -135,11 +135,33 @@ var exchanges = slices.Concat([]exchanged{
 	{"POST /v1/txn", "", "Idempotency-Key: a", someTxn, timeout, 504},
 	{"POST /v1/txn", "", "Idempotency-Key: a", someTxn, full, 507},
 
+	{"GET /v1/snapshot", "", "", "", nil, 200},
+	{"GET /v1/snapshot", "?consistency=none", "", "", nil, 400},
+	{"GET /v1/snapshot", "", "", "", notReady, 503},
+
 	{"GET /v1/status", "", "", "", nil, 200},
 	{"GET /v1/status", "?verbose", "", "", nil, 400},
+	{"GET /v1/cluster", "", "", "", nil, 200},
+	{"GET /v1/cluster", "?node=n1", "", "", nil, 400},
 	{"GET /v1/openapi.json", "", "", "", nil, 200},
 	{"GET /v1/openapi.json", "?x=1", "", "", nil, 400},
 }, inboxExchanges())
+
+// withoutRight repeats the first request of each operation that succeeds, as somebody who isn't known, and who mayn't do it.
+func withoutRight(all []exchanged) (list []exchanged) {
+	seen := map[string]bool{"GET /v1/openapi.json": true}
+	for _, e := range all {
+		if e.status >= http.StatusMultipleChoices || seen[e.operation] {
+			continue
+		}
+		seen[e.operation] = true
+		for status, code := range map[int]kvoncev1.Code{401: kvoncev1.Code_UNAUTHENTICATED, 403: kvoncev1.Code_NOT_ALLOWED} {
+			e.answer, e.status = failed(code, kvoncev1.Outcome_REFUSED), status
+			list = append(list, e)
+		}
+	}
+	return list
+}
 
 func document(t *testing.T) *openapi3.T {
 	doc, err := openapi3.NewLoader().LoadFromData(openAPI)
@@ -153,7 +175,7 @@ func document(t *testing.T) *openapi3.T {
 func TestDocumentAgreesWithTheHandlers(t *testing.T) {
 	doc := document(t)
 	var given []string
-	for _, e := range exchanges {
+	for _, e := range slices.Concat(exchanges, withoutRight(exchanges)) {
 		method, path, _ := strings.Cut(e.operation, " ")
 		target := strings.TrimSuffix(strings.Replace(path, "{consumer}", "payments", 1), "{key}") + e.target
 		r := httptest.NewRequest(method, target, strings.NewReader(e.body))
@@ -175,7 +197,7 @@ func TestDocumentAgreesWithTheHandlers(t *testing.T) {
 		}), "%s %s", method, r.URL)
 	}
 	// A full API refuses any request; see TestHealthAnswersWhileTheAPIIsFull.
-	given = append(given, "GET /v1/status 503", "GET /v1/openapi.json 503")
+	given = append(given, "GET /v1/status 503", "GET /v1/cluster 503", "GET /v1/openapi.json 503")
 	slices.Sort(given)
 	require.Equal(t, promised(doc), slices.Compact(given))
 }

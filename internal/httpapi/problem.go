@@ -93,6 +93,9 @@ func fail(w http.ResponseWriter, p *problem) {
 	if p.RetryAfterMs > 0 {
 		w.Header().Set("Retry-After", strconv.FormatUint((p.RetryAfterMs+999)/1000, 10))
 	}
+	if p.Status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", "Bearer") // RFC 9110, section 15.5.2
+	}
 	if p.allow != nil {
 		w.Header().Set("Allow", strings.Join(p.allow, ", "))
 	}

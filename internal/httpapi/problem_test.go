@@ -9,13 +9,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Only what the registry decides has none: it concerns registered clients, of which this API has none.
+// Only what the registry decides, and on changes of rights, has none: this API has neither registered clients nor such changes.
 func TestEveryCodeHasAStatus(t *testing.T) {
 	for number := range kvoncev1.Code_name {
 		c := kvoncev1.Code(number)
 		ofRegistry := c >= kvoncev1.Code_INVALID && c < kvoncev1.Code_NOT_A_NUMBER && c != kvoncev1.Code_ANSWER_GONE
+		ofRights := c >= kvoncev1.Code_NAME_UNKNOWN && c <= kvoncev1.Code_NO_ADMINISTRATOR
 		if c > kvoncev1.Code_OK {
-			require.Equal(t, ofRegistry, statusOf(c) == http.StatusInternalServerError, "%v", c)
+			require.Equal(t, ofRegistry || ofRights, statusOf(c) == http.StatusInternalServerError, "%v", c)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,4 +58,35 @@ func TestSlowClientsAreCutOff(t *testing.T) {
 			require.ErrorIs(t, <-served, http.ErrServerClosed)
 		})
 	}
+}
+
+// An answer that nobody takes is given up, and the connection with it.
+func TestUnreadAnswersAreGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, port := NewServer(fixed{answer: found(false, someKey)}, prometheus.NewRegistry()), make(pipes)
+		served := make(chan error, 1)
+		go func() { served <- server.Serve(port) }()
+		client, accepted := net.Pipe()
+		ended := make(chan struct{})
+		port <- &closing{Conn: accepted, closed: ended}
+		began := time.Now()
+		_, err := io.WriteString(client, "GET /v1/kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
+		require.NoError(t, err)
+		<-ended
+		require.InDelta(t, writeTimeout, time.Since(began), float64(time.Second))
+		require.NoError(t, server.Close())
+		require.ErrorIs(t, <-served, http.ErrServerClosed)
+	})
+}
+
+// closing tells when a connection is closed.
+type closing struct {
+	net.Conn
+	once   sync.Once
+	closed chan struct{}
+}
+
+func (c *closing) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }

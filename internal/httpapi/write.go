@@ -54,7 +54,11 @@ func (a *api) change(w http.ResponseWriter, r *request, ops ...*kvoncev1.Op) ([]
 	if p != nil {
 		return nil, p
 	}
-	out, p := a.write(w, r, match.and(none).txn(r.key, ops...))
+	both := match.and(none)
+	if limit := a.node.MaxRequestBytes(); uint64(len(both.revisions)*len(r.key)) > limit { // the transaction has the key for each of them
+		return nil, refuse(kvoncev1.Code_REQUEST_TOO_LARGE, "If-Match and If-None-Match have too many entity tags for a key of %d bytes", len(r.key))
+	}
+	out, p := a.write(w, r, both.txn(r.key, ops...))
 	if p == nil && len(out.GetOps()) == 0 {
 		p = refuse(compareFailed, "the key isn't as If-Match or If-None-Match demands")
 	}

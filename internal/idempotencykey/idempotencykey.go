@@ -39,7 +39,7 @@ func Parse(h http.Header) (string, error) {
 		text = ""
 	}
 	if len(values) > 1 || text == "" || len(text) > MaxBytes {
-		return "", fmt.Errorf(`Idempotency-Key must stand once and be a string of 1 to %d characters, such as "order-9527"`, MaxBytes)
+		return "", fmt.Errorf(`Idempotency-Key must stand once and have 1 to %d ASCII characters, with quotes if there are spaces, such as "order 9527"`, MaxBytes)
 	}
 	if Unset(text) {
 		return "", fmt.Errorf("Idempotency-Key is %s, which a variable without a value looks like: each request needs its own", text)

@@ -23,4 +23,6 @@ func TestParse(t *testing.T) {
 	}
 	_, err := Parse(http.Header{"Idempotency-Key": {"a", "a"}})
 	require.Error(t, err)
+	_, err = Parse(http.Header{"Idempotency-Key": {"olá"}})
+	require.ErrorContains(t, err, "ASCII")
 }

@@ -36,6 +36,30 @@ func unmarked(text []byte) ([]byte, error) {
 	return trimmed(text), nil
 }
 
+// maxDepth is how deep lists and objects may stand in each other in a text that has a canonical form. Putting the fields of an object in order
+// copies all that is in it: a few megabytes that are nested thousands deep would take a processor for many seconds.
+const maxDepth = 100
+
+func tooDeep(text []byte) bool {
+	depth, quoted := 0, false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case quoted && c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case quoted:
+		case c == '{' || c == '[':
+			if depth++; depth > maxDepth {
+				return true
+			}
+		case c == '}' || c == ']':
+			depth--
+		}
+	}
+	return false
+}
+
 // Canonical returns the one form of all JSON texts that say the same: they may differ in spaces, in the order of fields and in how
 // characters are escaped. Numbers stay as they are written: a double doesn't hold all of them, and what is rounded could be that of
 // another text.
@@ -43,6 +67,9 @@ func Canonical(text []byte) ([]byte, error) {
 	text, err := unmarked(text)
 	if err != nil {
 		return nil, err
+	}
+	if tooDeep(text) {
+		return nil, fmt.Errorf("it is nested more than %d deep", maxDepth)
 	}
 	v := jsontext.Value(text).Clone()
 	if err := v.Format(jsontext.ReorderRawObjects(true)); err != nil {

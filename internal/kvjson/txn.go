@@ -26,6 +26,9 @@ func readCompare(f *fields) *kvoncev1.Compare {
 	if c != nil {
 		c.Key, c.Relation = key, relation
 	}
+	if f.has("exists") && relation != kvoncev1.Compare_EQUAL {
+		f.refuse("must have = as op with exists")
+	}
 	return c
 }
 

@@ -88,6 +88,7 @@ func TestParseTxnSaysWhatIsWrong(t *testing.T) {
 		"\xff\xfe{\x00}\x00":                                                        "UTF-16",
 		`{"then":[{"get":{"key":"s\ud800"}}]}`:                                      "invalid surrogate pair",
 		`{"compare":[{"key":"a","value":"1","version":1}]}`:                         "compare[0] must have exactly one of value,",
+		`{"compare":[{"key":"a","exists":true,"op":"!="}]}`:                         "compare[0] must have = as op with exists",
 		`{"compare":[{"key":"a","value":"1","op":"~"}]}`:                            "compare[0].op must be one of !=, <, =, >",
 		`{"compare":[{"key":"a","value":1}]}`:                                       "compare[0].value must be text, not 1",
 		`{"compare":[{"key":"a","number":"1"}]}`:                                    "compare[0].number must be a whole number without a point, from -9223372036854775808 to 9223372036854775807, not text",
@@ -138,6 +139,13 @@ func TestCanonical(t *testing.T) {
 		_, err := Canonical([]byte(in))
 		require.Error(t, err, in)
 	}
+	nested := func(depth int) string {
+		return strings.Repeat(`{"b":[`, depth/2) + `"}]\"}]"` + strings.Repeat(`],"a":0}`, depth/2)
+	}
+	require.True(t, strings.HasPrefix(canonical(nested(maxDepth)), `{"a":0,"b":[{"a":0,`))
+	_, err := Canonical([]byte(nested(maxDepth + 2)))
+	require.Error(t, err, "each object in another one is copied with it")
+	canonical("[" + strings.Repeat(nested(maxDepth/2)+",", maxDepth) + "0]")
 }
 
 // Whatever a text is, it is refused or means the same in its canonical form, and that has no other canonical form.

@@ -12,7 +12,7 @@ import (
 )
 
 // Every code that a program can see has one row in the table, and no row is of another: codes of the protocol, statuses of messages that
-// aren't done, and whatever stands in the source as a code of the Go client or of the HTTP API.
+// aren't done, and whatever stands in the source as a code of the Go client, of package idempotent or of the HTTP API.
 func TestEveryCodeHasOneRow(t *testing.T) {
 	var seen []string
 	for number, name := range kvoncev1.Code_name {
@@ -25,7 +25,7 @@ func TestEveryCodeHasOneRow(t *testing.T) {
 			seen = append(seen, name)
 		}
 	}
-	seen = append(seen, constants(t, module+"client.Code", module+"internal/httpapi.ownCode")...)
+	seen = append(seen, constants(t, module+"client.Code", module+"client/idempotent.ownCode", module+"internal/httpapi.ownCode")...)
 	var inTable []string
 	for row := range codes.Rows() {
 		inTable = append(inTable, row.Name)

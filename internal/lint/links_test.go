@@ -42,14 +42,17 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	require.Greater(t, followed, 50)
 }
 
-// Whoever reads the README finds every page under docs from there.
+// Whoever reads the README finds every page under docs from there, or on the page for those who run a cluster.
 func TestReadmeListsEveryPage(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
 	require.NoError(t, err)
+	running, err := os.ReadFile("../../docs/operations.md")
+	require.NoError(t, err)
+	index := string(readme) + strings.ReplaceAll(string(running), "](", "](docs/")
 	pages := markdown(t, "../../docs")
 	require.NotEmpty(t, pages)
 	for _, page := range pages {
-		require.Contains(t, string(readme), "](docs/"+filepath.Base(page)+")")
+		require.Contains(t, index, "](docs/"+filepath.Base(page)+")")
 	}
 }
 

@@ -23,13 +23,16 @@ const module = "github.com/kvonce/kvonce/"
 var arrows = map[string][]string{
 	"registry":                          {"internal/canon", "internal/cow"},
 	"inbox":                             {"internal/canon", "internal/cow"},
-	"fsm":                               {"registry", "inbox", "internal/canon", "internal/cow"},
+	"fsm":                               {"registry", "inbox", "internal/access", "internal/canon", "internal/cow"},
+	"internal/access":                   {"internal/canon"},
+	"internal/audit":                    {},
+	"internal/backup":                   {"fsm", "internal/durable"},
 	"internal/canon":                    {},
 	"internal/canon/canontest":          {},
 	"internal/cow":                      {},
-	"transport":                         {"transport/kvoncev1"},
+	"transport":                         {"internal/access", "transport/kvoncev1"},
 	"transport/kvoncev1":                {},
-	"client":                            {"client/internal/journal", "internal/codes", "internal/secure", "internal/typed", "transport/kvoncev1"},
+	"client":                            {"client/internal/journal", "internal/access", "internal/codes", "internal/secure", "internal/tracecontext", "internal/typed", "transport/kvoncev1"},
 	"client/internal/journal":           {"internal/durable", "transport/kvoncev1"},
 	"client/clienttest":                 {"client"},
 	"client/idempotent":                 {"client", "internal/accept", "internal/idempotencykey", "internal/kvjson"},
@@ -42,20 +45,21 @@ var arrows = map[string][]string{
 	"internal/slow":                     {},
 	"internal/testcache":                {},
 	"internal/localadmin":               {},
+	"internal/tracecontext":             {},
 	"internal/certs":                    {"internal/durable"},
 	"internal/secure":                   {},
-	"internal/replica":                  {"fsm", "registry", "internal/faultpoint", "internal/raftguard", "transport/kvoncev1"},
-	"internal/service":                  {"fsm", "registry", "inbox", "internal/raftguard", "internal/replica", "transport", "transport/kvoncev1"},
-	"internal/node":                     {"fsm", "internal/durable", "internal/faultpoint", "internal/localadmin", "internal/raftguard", "internal/replica", "internal/secure", "internal/service", "transport", "transport/kvoncev1"},
+	"internal/replica":                  {"fsm", "registry", "internal/faultpoint", "internal/raftguard", "internal/tracecontext", "transport/kvoncev1"},
+	"internal/service":                  {"fsm", "registry", "inbox", "internal/access", "internal/audit", "internal/backup", "internal/canon", "internal/raftguard", "internal/replica", "internal/tracecontext", "transport", "transport/kvoncev1"},
+	"internal/node":                     {"fsm", "internal/access", "internal/audit", "internal/backup", "internal/durable", "internal/faultpoint", "internal/localadmin", "internal/raftguard", "internal/replica", "internal/secure", "internal/service", "transport", "transport/kvoncev1"},
 	"internal/faultpoint":               {},
-	"internal/memcluster":               {"fsm", "internal/replica", "internal/service", "transport", "transport/kvoncev1"},
+	"internal/memcluster":               {"fsm", "internal/audit", "internal/replica", "internal/service", "transport", "transport/kvoncev1"},
 	"internal/accept":                   {},
 	"internal/codes":                    {},
 	"internal/codes/page":               {"internal/codes"},
 	"internal/idempotencykey":           {},
 	"internal/kvjson":                   {"transport/kvoncev1"},
-	"internal/httpapi":                  {"internal/accept", "internal/codes", "internal/idempotencykey", "internal/kvjson", "internal/service", "transport/kvoncev1"},
-	"internal/localcluster":             {"internal/durable", "client", "transport/kvoncev1"},
+	"internal/httpapi":                  {"internal/accept", "internal/access", "internal/codes", "internal/idempotencykey", "internal/kvjson", "internal/service", "transport", "transport/kvoncev1"},
+	"internal/localcluster":             {"internal/certs", "internal/durable", "internal/secure", "client", "transport/kvoncev1"},
 	"internal/lint":                     {},
 	"internal/released":                 {},
 	"internal/released/api":             {"internal/released"},
@@ -80,7 +84,7 @@ var arrows = map[string][]string{
 }
 
 // pure lists the packages whose results may depend on their arguments alone.
-var pure = []string{"registry", "inbox", "fsm", "internal/canon", "internal/cow"}
+var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow"}
 
 // impure lists what a pure package must not import directly.
 var impure = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "sync", "sync/atomic", "context", "log", "log/slog"}

@@ -25,11 +25,13 @@ import (
 	"fmt"
 	"net/http"
 
+	"go.opentelemetry.io/otel"
+
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/idempotent"
 )
 
-var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key}
+var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, otel.GetTracerProvider}
 `
 	function = `
 func _(ctx context.Context, c *client.Client, mux *http.ServeMux, charge http.HandlerFunc, userOf func(*http.Request) string) error {

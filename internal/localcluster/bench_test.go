@@ -61,12 +61,13 @@ func BenchmarkWrites(b *testing.B) {
 func BenchmarkRegistry(b *testing.B) {
 	k := open(b, start(b))
 	value := make([]byte, 100)
-	put := func(commands client.Commands) func(int64) error {
-		return func(i int64) error {
-			_, err := commands.Put(context.Background(), strconv.FormatInt(i, 10), value)
+	put := func(name string, commands client.Commands) clustertest.Way {
+		return clustertest.Way{Name: name, Call: func(i int64) error {
+			_, err := commands.Put(context.Background(), name+strconv.FormatInt(i, 10), value)
 			return err
-		}
+		}}
 	}
-	require.NoError(b, put(k.Commands)(0))
-	clustertest.Compare(b, clustertest.Way{Name: "unregistered", Call: put(k.Unregistered().Commands)}, clustertest.Way{Name: "put", Call: put(k.Commands)})
+	alone, registered := put("unregistered", k.Unregistered().Commands), put("registered", k.Commands)
+	require.NoError(b, registered.Call(0))
+	clustertest.Compare(b, alone, registered)
 }

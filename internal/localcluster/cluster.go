@@ -33,6 +33,8 @@ type Cluster struct {
 	over   chan struct{} // closed when Run has returned
 	gaveUp atomic.Int32  // nodes that won't be started again
 	giveUp context.CancelCauseFunc
+	// encryption is nil while connections are in plain text.
+	encryption atomic.Pointer[encryption]
 	// patience is how long nodes may take to stop.
 	patience time.Duration
 }
@@ -68,6 +70,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 		return err
 	}
 	if err := c.awaitPorts(ctx, folder.old); err != nil {
+		return errors.Join(err, folder.Close())
+	}
+	if err := c.encrypt(); err != nil {
 		return errors.Join(err, folder.Close())
 	}
 	return errors.Join(c.supervise(ctx), folder.Close())

@@ -40,6 +40,11 @@ type Config struct {
 	RestartDelay time.Duration
 	// Log gets a line for a person about everything that happens to the nodes; nil drops them.
 	Log io.Writer
+	// Secure has all connections encrypted, by certificates that the data folder holds, and plain text refused. A folder that was once used so stays
+	// so, whatever this says. A cluster with a Site knows nothing of it.
+	Secure bool
+	// Authority is the file with the authority of the nodes' certificates when Flags name some; empty otherwise.
+	Authority string
 	// Site is where the nodes are; nil is the loopback of this machine.
 	Site Site
 }

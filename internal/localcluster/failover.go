@@ -57,7 +57,7 @@ func (c *Cluster) caughtUp(all Survey) error {
 	}
 	var newest uint64
 	for _, s := range all {
-		newest = max(newest, s.GetCommitIndex())
+		newest = max(newest, s.GetCommitIndex(), s.GetAppliedIndex()) // the first is for operators alone
 	}
 	for _, n := range c.nodes {
 		switch s := all[n.id]; {

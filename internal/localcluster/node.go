@@ -63,6 +63,7 @@ func (n *Node) args() []string {
 		"--listen-client=" + n.ClientAddress(), "--listen-raft=" + n.RaftAddress(), "--listen-http=" + n.HTTPAddress(),
 		"--initial-cluster=" + c.initialCluster(),
 	}
+	args = append(args, n.cluster.encryption.Load().flags(n.id)...)
 	args = append(args, c.Flags...)
 	return append(args, c.NodeFlags[n.id]...)
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -44,12 +43,16 @@ func (n *Node) Status(ctx context.Context) (status *kvoncev1.StatusResponse, err
 // Ask calls the node, over a connection of its own: one that is kept would wait between its attempts to reach a node that
 // was just started.
 func (n *Node) Ask(call func(kvoncev1.ClusterClient) error) error {
-	conn, err := grpc.NewClient("passthrough:///"+n.ClientAddress(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+	return n.connect(func(conn grpc.ClientConnInterface) error { return call(kvoncev1.NewClusterClient(conn)) })
+}
+
+func (n *Node) connect(call func(grpc.ClientConnInterface) error) error {
+	conn, err := grpc.NewClient("passthrough:///"+n.ClientAddress(), grpc.WithTransportCredentials(n.cluster.encryption.Load().credentials()),
 		grpc.WithContextDialer(n.cluster.config.dial(n.id)))
 	if err != nil {
 		return err
 	}
-	if err = call(kvoncev1.NewClusterClient(conn)); err != nil {
+	if err = call(conn); err != nil {
 		err = fmt.Errorf("node %s: %w", n.id, err)
 	}
 	return errors.Join(err, conn.Close())
@@ -102,14 +105,15 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, *kvoncev1.StatusResponse, 
 }
 
 // WaitReady waits until every node that is wanted serves requests and all name one leader, and returns that. Stopped
-// nodes and those that were given up don't count. The error says what was missing when ctx ended.
+// nodes and those that were given up don't count. A secure cluster refuses plain text by then. The error says what was
+// missing when ctx ended.
 func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 	err = c.poll(ctx, func(all Survey) error {
 		if err := c.ready(all); err != nil {
 			return err
 		}
 		leader = c.Node(all.leader())
-		return nil
+		return c.refusePlain(ctx, leader)
 	})
 	return leader, err
 }

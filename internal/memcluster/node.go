@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/transport"
@@ -26,7 +27,9 @@ type Node struct {
 	Tuning    replica.Tuning
 	Ahead     atomic.Int64  // how far its clock is ahead, in nanoseconds
 	Slow      time.Duration // how long a write to its log takes
+	Lookups   atomic.Int64  // of entries in its log
 	Reading   atomic.Bool   // whether it still reads what nodes have sent that have ended
+	Audit     *audit.Log    // nil for none
 	// Replica is nil while the node is down.
 	*replica.Replica
 	Service *service.Service
@@ -55,17 +58,18 @@ func (c *Cluster) Start(m *Node) {
 		Knows: func(context.Context, raft.Server) (uint64, error) { return fsm.FeatureLevel, nil },
 		Rise:  func(uint64) error { return nil },
 		Probe: func(context.Context, string) error { return nil },
-		Gone: func(ctx context.Context, id, address string) (gone, answers bool) {
+		Moved: func(context.Context, raft.Server) string { return "" },
+		Gone: func(ctx context.Context, id string) (gone, answers bool) {
 			if m.Reading.Load() {
 				return false, true
 			}
-			return others.gone(ctx, id, address)
+			return others.gone(id)
 		},
 		Now: func() time.Time { return time.Now().Add(time.Duration(m.Ahead.Load())) },
 		Log: m.logger(), Fatal: func(err error) { m.Fatal <- err },
 	})
 	require.NoError(c.t, err)
-	s := service.New(service.Identity{ID: m.ID, ClusterName: "test"})
+	s := service.New(service.Identity{ID: m.ID, ClusterName: "test"}, m.Audit)
 	s.Start(r, others)
 	c.put(m, r, s)
 	c.Heal(m)
@@ -108,21 +112,24 @@ func (m *Node) Do(caller transport.Caller, r *kvoncev1.Request) *kvoncev1.Respon
 	return <-answer
 }
 
-func (m *Node) log() raft.LogStore {
-	if m.Slow == 0 {
-		return m.Disk
-	}
-	return &slowLog{m.Disk, m.Slow}
+func (m *Node) log() raft.LogStore { return &disk{m.Disk, m} }
+
+// disk counts lookups, and takes its time for every write if it is slow.
+type disk struct {
+	*raft.InmemStore
+	node *Node
 }
 
-// slowLog takes its time for every write.
-type slowLog struct {
-	*raft.InmemStore
-	write time.Duration
+// GetLog implements raft.LogStore.
+func (d *disk) GetLog(index uint64, l *raft.Log) error {
+	d.node.Lookups.Add(1)
+	return d.InmemStore.GetLog(index, l)
 }
 
 // StoreLogs implements raft.LogStore.
-func (l *slowLog) StoreLogs(logs []*raft.Log) error {
-	<-time.After(l.write)
-	return l.InmemStore.StoreLogs(logs)
+func (d *disk) StoreLogs(logs []*raft.Log) error {
+	if d.node.Slow > 0 {
+		<-time.After(d.node.Slow)
+	}
+	return d.InmemStore.StoreLogs(logs)
 }

@@ -27,8 +27,8 @@ func (r *remotes) at(address, port string) (*replica.Replica, *service.Service, 
 }
 
 // ReadIndex implements replica.Remotes.
-func (r *remotes) ReadIndex(ctx context.Context, address string) (uint64, error) {
-	k, _, err := r.at(address, "")
+func (r *remotes) ReadIndex(ctx context.Context, id string) (uint64, error) {
+	k, _, err := r.at(id, "")
 	if err != nil {
 		return 0, err
 	}
@@ -36,8 +36,8 @@ func (r *remotes) ReadIndex(ctx context.Context, address string) (uint64, error)
 }
 
 // Digest implements replica.Remotes.
-func (r *remotes) Digest(_ context.Context, address string, index uint64, alarm bool) (uint64, bool) {
-	k, _, err := r.at(address, "")
+func (r *remotes) Digest(_ context.Context, id string, index uint64, alarm bool) (uint64, bool) {
+	k, _, err := r.at(id, "")
 	if err != nil {
 		return 0, false
 	}
@@ -45,8 +45,8 @@ func (r *remotes) Digest(_ context.Context, address string, index uint64, alarm 
 }
 
 // Clock implements replica.Remotes.
-func (r *remotes) Clock(_ context.Context, address string) (time.Time, error) {
-	k, _, err := r.at(address, "")
+func (r *remotes) Clock(_ context.Context, id string) (time.Time, error) {
+	k, _, err := r.at(id, "")
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -55,17 +55,17 @@ func (r *remotes) Clock(_ context.Context, address string) (time.Time, error) {
 }
 
 // Succession implements replica.Remotes.
-func (r *remotes) Succession(ctx context.Context, address, leader string, term uint64) (*kvoncev1.SuccessionResponse, error) {
-	k, _, err := r.at(address, "")
-	if err != nil || r.c.Starting.Load() && address == leader {
+func (r *remotes) Succession(ctx context.Context, id, leader string, term uint64) (*kvoncev1.SuccessionResponse, error) {
+	k, _, err := r.at(id, "")
+	if err != nil || r.c.Starting.Load() && id == leader {
 		return nil, errors.New("it doesn't answer calls")
 	}
 	return k.Succession(ctx, leader, term), nil
 }
 
 // gone tells whether a node is down.
-func (r *remotes) gone(_ context.Context, _, address string) (gone, answers bool) {
-	_, _, err := r.at(address, "")
+func (r *remotes) gone(id string) (gone, answers bool) {
+	_, _, err := r.at(id, "")
 	return err != nil, err == nil
 }
 
@@ -76,6 +76,15 @@ func (r *remotes) Status(_ context.Context, address string) (*kvoncev1.StatusRes
 		return nil, err
 	}
 	return &kvoncev1.StatusResponse{AppliedIndex: k.View().Index()}, nil
+}
+
+// PeerStatus implements service.Remotes.
+func (r *remotes) PeerStatus(_ context.Context, id string) (*kvoncev1.StatusResponse, error) {
+	_, s, err := r.at(id, "")
+	if err != nil {
+		return nil, err
+	}
+	return s.Describe(), nil
 }
 
 // Call implements service.Remotes: the client port passes nothing on.
@@ -94,12 +103,25 @@ func (r *remotes) Call(ctx context.Context, address string, m *kvoncev1.Request)
 	}
 }
 
-// Process implements service.Remotes.
-func (r *remotes) Process(ctx context.Context, address string, m *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {
-	k, s, err := r.at(address, "")
+// Uncertified implements service.Remotes. Nothing here has a port.
+func (r *remotes) Uncertified([]string) []string { return nil }
+
+// CallFor implements service.Remotes.
+func (r *remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+	k, s, err := r.at(id, "")
 	if err != nil {
 		return nil, err
 	}
 	cluster := k.View().Incarnation()
-	return s.Peer().ProcessKeyed(ctx, &kvoncev1.ProcessKeyedRequest{Incarnation: cluster[:], Call: m.GetCall(), Identity: m.GetIdentity()})
+	return s.Peer().CallFor(ctx, &kvoncev1.CallForRequest{Incarnation: cluster[:], Caller: m.GetCaller(), Request: m.GetRequest()})
+}
+
+// Process implements service.Remotes.
+func (r *remotes) Process(ctx context.Context, id string, m *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {
+	k, s, err := r.at(id, "")
+	if err != nil {
+		return nil, err
+	}
+	cluster := k.View().Incarnation()
+	return s.Peer().ProcessKeyed(ctx, &kvoncev1.ProcessKeyedRequest{Incarnation: cluster[:], Call: m.GetCall(), Identity: m.GetIdentity(), Caller: m.GetCaller()})
 }

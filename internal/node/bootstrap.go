@@ -2,9 +2,12 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -29,6 +32,8 @@ type bootstrapper struct {
 	probe  func(ctx context.Context, address string) (*kvoncev1.PeerHello, error)
 	log    *slog.Logger
 	said   string // what was logged last
+	// failed has why the last probes had no answer, by node.
+	failed map[string]error
 }
 
 // Run returns when the data folder has a raft folder.
@@ -59,6 +64,7 @@ func (b *bootstrapper) ask(ctx context.Context) map[string]*kvoncev1.PeerHello {
 	type probed struct {
 		id    string
 		hello *kvoncev1.PeerHello
+		err   error
 	}
 	nodes := make(chan probed)
 	n := 0
@@ -69,15 +75,15 @@ func (b *bootstrapper) ask(ctx context.Context) map[string]*kvoncev1.PeerHello {
 		n++
 		go func() {
 			h, err := b.probe(ctx, p.RaftAddress)
-			if err != nil {
-				h = nil
-			}
-			nodes <- probed{p.ID, h}
+			nodes <- probed{p.ID, h, err}
 		}()
 	}
 	hellos := map[string]*kvoncev1.PeerHello{}
+	b.failed = map[string]error{}
 	for range n {
-		if n := <-nodes; n.hello != nil {
+		if n := <-nodes; n.err != nil {
+			b.failed[n.id] = n.err
+		} else {
 			hellos[n.id] = n.hello
 		}
 	}
@@ -105,28 +111,41 @@ func (b *bootstrapper) decide(hellos map[string]*kvoncev1.PeerHello) (members, e
 		m[p.ID] = folder
 	}
 	if !decider {
-		b.say(slog.LevelInfo, fmt.Sprintf("waiting for %s to start the cluster", b.config.InitialCluster[0].ID)+b.silent(hellos))
+		b.say(slog.LevelInfo, fmt.Sprintf("waiting for %s to start the cluster", b.config.InitialCluster[0].ID)+b.silent())
 		return nil, nil
 	}
 	if len(m) < len(b.config.InitialCluster) {
-		b.say(slog.LevelInfo, fmt.Sprintf("waiting until all %d nodes answer", len(b.config.InitialCluster))+b.silent(hellos))
+		b.say(slog.LevelInfo, fmt.Sprintf("waiting until all %d nodes answer", len(b.config.InitialCluster))+b.silent())
 		return nil, nil
 	}
 	return m, nil
 }
 
 // silent names the nodes that don't answer, and where they were asked.
-func (b *bootstrapper) silent(hellos map[string]*kvoncev1.PeerHello) (text string) {
+func (b *bootstrapper) silent() (text string) {
 	for _, p := range b.config.InitialCluster {
-		if p.ID != b.config.ID && hellos[p.ID] == nil {
+		err := b.failed[p.ID]
+		if refused := new(tls.CertificateVerificationError); errors.As(err, &refused) {
+			why, _, _ := strings.Cut(refused.Err.Error(), ": current time") // with the time it would be news again and again
+			text += fmt.Sprintf("; the certificate of %s at %s is refused: %s", p.ID, p.RaftAddress, why)
+		} else if err != nil {
 			text += fmt.Sprintf("; %s doesn't answer at %s", p.ID, p.RaftAddress)
 		}
 	}
 	return text
 }
 
-// join starts with the map of a node that has started.
+// join starts with the map of a node that has started. It returns nil to wait.
 func (b *bootstrapper) join(p Peer, h *kvoncev1.PeerHello, decider bool) (members, error) {
+	if len(h.GetFolders()) == 0 && len(h.GetClusterIncarnation()) == 0 {
+		b.say(slog.LevelWarn, fmt.Sprintf("waiting: %s was started with --join, and belongs to no cluster yet; if it is one of the first nodes, "+
+			"start it without --join and with an empty data folder", p.ID))
+		return nil, nil
+	}
+	if len(h.GetFolders()) == 0 {
+		return nil, replica.Unfit("%s can't begin with an empty data folder: the cluster of %s was restored from a backup, or %s joined it later; "+
+			"restore this node from the same backup (kvnode restore), or start it with --join, and add it with kvclient member", b.config.ID, p.ID, p.ID)
+	}
 	if !slices.ContainsFunc(h.GetFolders(), func(f *kvoncev1.PeerFolder) bool { return f.GetNodeId() == b.config.ID }) {
 		return nil, replica.Unfit("%s isn't a member of the cluster that %s has started: start it with --join, and add it with kvclient member; "+
 			"if it was a member and has lost its data, it needs a new id too", b.config.ID, p.ID)
@@ -175,10 +194,10 @@ func (b *bootstrapper) say(level slog.Level, text string) {
 // start makes the raft folder with the first configuration in its log.
 func (b *bootstrapper) start(m members) error {
 	err := b.folder.makeRaft(m, func(logs raft.LogStore, stable raft.StableStore) error {
-		_, inmem := raft.NewInmemTransport(raft.ServerAddress(b.config.AdvertiseRaft)) // only encodes addresses
+		_, inmem := raft.NewInmemTransport("") // only encodes addresses
 		conf := raft.DefaultConfig()
 		conf.LocalID = raft.ServerID(b.config.ID)
-		return raft.BootstrapCluster(conf, logs, raftguard.NewVoteStore(stable), raft.NewInmemSnapshotStore(), inmem, b.configuration())
+		return raft.BootstrapCluster(conf, logs, raftguard.NewVoteStore(stable), raft.NewInmemSnapshotStore(), inmem, configurationOf(b.config.InitialCluster))
 	})
 	if err != nil {
 		return fmt.Errorf("bootstrap: %w", err)
@@ -187,8 +206,9 @@ func (b *bootstrapper) start(m members) error {
 	return nil
 }
 
-func (b *bootstrapper) configuration() (c raft.Configuration) {
-	for _, p := range b.config.InitialCluster {
+// configurationOf makes all nodes of a list voters.
+func configurationOf(peers []Peer) (c raft.Configuration) {
+	for _, p := range peers {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.RaftAddress)})
 	}
 	return c

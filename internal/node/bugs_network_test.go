@@ -99,10 +99,9 @@ func TestBugM6M14M16JoiningAgain(t *testing.T) {
 	again.config.ListenRaft = gone.config.ListenRaft
 	c.start(again)
 	join := func() error { return k.AddMember(soon(t), "n4", again.config.ListenRaft) }
-	require.ErrorIs(t, join(), client.ErrRefused, "the address is n3's as long as n3 is a member")
-	require.NoError(t, k.RemoveMember(soon(t), "n3"))
-	require.Eventually(t, func() bool { return join() == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return join() == nil }, patience, 50*time.Millisecond, "n4 answers at the address, and n3 doesn't")
 	require.NoError(t, join())
+	require.NoError(t, k.RemoveMember(soon(t), "n3"))
 	c.ready(again)
 	require.NoError(t, k.PromoteMember(soon(t), "n4"))
 	s, err := again.status(soon(t))

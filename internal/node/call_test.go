@@ -8,11 +8,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/memcluster"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -85,7 +89,7 @@ func TestG4PassedOnOnce(t *testing.T) {
 	leader, server := &mute{taken: make(chan struct{}, 2)}, grpc.NewServer()
 	kvoncev1.RegisterKVServer(server, leader)
 	go func() { _ = server.Serve(port) }()
-	r := newRemotes(nil, (&running{Node: &Node{dial: func(a string) string { return a }}}).dialCaller, func() fsm.Incarnation { return fsm.Incarnation{} })
+	r := newRemotes(nil, (&running{Node: &Node{dial: func(a string) string { return a }, keys: &secure.Keys{}}}).dialCaller, func() fsm.Incarnation { return fsm.Incarnation{} })
 	defer func() { require.NoError(t, r.Close()) }()
 	send := func(ctx context.Context) error {
 		_, err := r.Call(ctx, port.Addr().String(), memcluster.Put("k", "v"))
@@ -105,4 +109,32 @@ func TestG4PassedOnOnce(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, conn.WaitForStateChange(t.Context(), connectivity.Ready))
 	require.ErrorIs(t, send(t.Context()), replica.ErrNotReady, "refused: nobody listens")
+}
+
+// older is a node of the first release, if it takes nothing for others; otherwise one that doesn't know the cluster of the caller.
+type older struct {
+	kvoncev1.UnimplementedPeerServer
+	code codes.Code
+}
+
+func (o older) CallFor(context.Context, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+	return nil, status.Error(o.code, "")
+}
+
+// G4: what a node has refused before it looked at the request isn't unknown.
+func TestG4PassedOnToWhoCantTakeIt(t *testing.T) {
+	for code, want := range map[codes.Code]error{codes.Unimplemented: service.ErrFirstRelease, codes.FailedPrecondition: replica.ErrNotReady} {
+		port, err := net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		server := grpc.NewServer()
+		kvoncev1.RegisterPeerServer(server, older{code: code})
+		go func() { _ = server.Serve(port) }()
+		r := newRemotes(func(ctx context.Context, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", port.Addr().String())
+		}, nil, func() fsm.Incarnation { return fsm.Incarnation{} })
+		_, err = r.CallFor(t.Context(), "n2", &kvoncev1.CallForRequest{})
+		require.ErrorIs(t, err, want)
+		require.NoError(t, r.Close())
+		server.Stop()
+	}
 }

@@ -6,10 +6,15 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
 )
@@ -21,7 +26,7 @@ type Peer struct {
 	RaftAddress string
 }
 
-// Config says how a node runs. Use DefaultConfig and change what differs.
+// Config says how a node runs.
 type Config struct {
 	// ID names the node within the cluster.
 	ID string
@@ -33,6 +38,8 @@ type Config struct {
 	ListenClient, ListenRaft, ListenHTTP string
 	// AdvertiseClient, AdvertiseRaft and AdvertiseHTTP are what others dial; the listen addresses when empty.
 	AdvertiseClient, AdvertiseRaft, AdvertiseHTTP string
+	// Opened is called when the node has its data folder and its ports; nil for nothing.
+	Opened func()
 	// InitialCluster lists all nodes with which an empty data folder bootstraps, this one included.
 	InitialCluster []Peer
 	// Join starts an empty data folder as a node that waits to be added to a running cluster; it bootstraps nothing.
@@ -44,9 +51,15 @@ type Config struct {
 	TLS secure.Files
 	// Settings are the values of the replicated settings that a new cluster gets.
 	Settings fsm.Settings
+	// Backups are those that this node makes by itself.
+	Backups Backups
+	// Audit says where this node records who did what.
+	Audit audit.Options
 
 	Tuning replica.Tuning
 	Logger *slog.Logger
+	// Tracer makes spans of requests that are traced by their callers, and of the log entries that they go into; nil for none.
+	Tracer trace.Tracer
 	// Version is told to clients and peers.
 	Version string
 }
@@ -56,20 +69,14 @@ func (c *Config) Validate() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.ID == "" {
-		return errors.New("--id is missing; 'kvnode local' starts a whole cluster on this machine")
-	}
-	if len(c.ID) > 64 || strings.ContainsAny(c.ID, "=, /\\") {
-		return fmt.Errorf("--id is %q, must be 1 to 64 characters without space, comma, slash or equals sign", c.ID)
-	}
-	if c.DataDir == "" {
-		return errors.New("--data-dir is empty")
-	}
-	if !slices.Contains([]string{"", LogInWAL, LogInBolt}, c.LogStore) {
-		return fmt.Errorf("--log-store is %q, must be %s or %s", c.LogStore, LogInWAL, LogInBolt)
+	if err := c.validateFolder(); err != nil {
+		return err
 	}
 	if c.TLS != (secure.Files{}) && (c.TLS.Certificate == "" || c.TLS.Key == "" || c.TLS.Authority == "") {
 		return errors.New("--tls-cert, --tls-key and --tls-ca belong together: give all three, or none")
+	}
+	if err := c.Backups.validate(); err != nil {
+		return err
 	}
 	if c.ClusterName == "" || len(c.ClusterName) > 128 {
 		return fmt.Errorf("--cluster-name is %q, must be 1 to 128 bytes", c.ClusterName)
@@ -96,10 +103,43 @@ func (c *Config) Validate() error {
 	if _, err := c.Settings.With(); err != nil {
 		return fmt.Errorf("--setting: %w", err)
 	}
-	if c.Settings[fsm.RequireTLS] != 0 { // older versions among the first nodes couldn't read it
-		return errors.New("--setting require_tls: set it when the cluster runs, with kvclient settings set require_tls=1")
+	return c.validateLevel()
+}
+
+// validateLevel refuses what older versions among the first nodes couldn't read.
+func (c *Config) validateLevel() error {
+	for i, s := range fsm.SettingInfos() {
+		set := fsm.Command{Changes: []fsm.Change{{Setting: fsm.Setting(i)}}}
+		if value := c.Settings[i]; value != s.Default && set.Level() > 1 {
+			return fmt.Errorf("--setting %s: set it when the cluster runs, with kvclient settings set %s=%d", s.Name, s.Name, value)
+		}
 	}
 	return nil
+}
+
+// validateFolder checks whose data folder it is, and what it is like.
+func (c *Config) validateFolder() error {
+	if c.ID == "" {
+		return errors.New("--id is missing; 'kvnode local' starts a whole cluster on this machine")
+	}
+	if len(c.ID) > 64 || strings.ContainsAny(c.ID, "=, /\\") {
+		return fmt.Errorf("--id is %q, must be 1 to 64 characters without space, comma, slash or equals sign", c.ID)
+	}
+	if c.DataDir == "" {
+		return errors.New("--data-dir is empty")
+	}
+	if !slices.Contains([]string{"", LogInWAL, LogInBolt}, c.LogStore) {
+		return fmt.Errorf("--log-store is %q, must be %s or %s", c.LogStore, LogInWAL, LogInBolt)
+	}
+	return nil
+}
+
+// hasData tells whether the node was in a cluster before. While a recovery puts its data into their place, they stand in another folder.
+func (c *Config) hasData() bool {
+	return slices.ContainsFunc([]string{raftFolder, filepath.Join(recoveredFolder, raftFolder)}, func(name string) bool {
+		_, err := os.Stat(filepath.Join(c.DataDir, name))
+		return err == nil
+	})
 }
 
 func checkAddresses(name, listen string, advertise *string) error {
@@ -139,7 +179,7 @@ func isWildcard(host string) bool {
 
 func (c *Config) validateCluster() error {
 	slices.SortFunc(c.InitialCluster, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-	found := false
+	found, at := false, map[string]string{}
 	for i, p := range c.InitialCluster {
 		if i > 0 && c.InitialCluster[i-1].ID == p.ID {
 			return fmt.Errorf("--initial-cluster names %s twice", p.ID)
@@ -147,18 +187,22 @@ func (c *Config) validateCluster() error {
 		if _, _, err := net.SplitHostPort(p.RaftAddress); err != nil || strings.Contains(p.RaftAddress, "://") {
 			return fmt.Errorf("--initial-cluster: address of %s is %q, must be host:port", p.ID, p.RaftAddress)
 		}
+		if other := at[p.RaftAddress]; other != "" && !c.Join && !c.hasData() {
+			return fmt.Errorf("--initial-cluster says that %s and %s are both at %s", other, p.ID, p.RaftAddress)
+		}
+		at[p.RaftAddress] = p.ID
 		if p.ID == c.ID {
 			found = true
-			if p.RaftAddress != c.AdvertiseRaft {
+			if p.RaftAddress != c.AdvertiseRaft && !c.hasData() { // later the list may be as old as it likes
 				return fmt.Errorf("--initial-cluster says %s is at %s, but it advertises %s: give --listen-raft or --advertise-raft", p.ID, p.RaftAddress, c.AdvertiseRaft)
 			}
 		}
 	}
-	if len(c.InitialCluster) == 0 && !c.Join {
+	switch {
+	case found, c.Join, len(c.InitialCluster) == 0 && c.hasData():
+		return nil
+	case len(c.InitialCluster) == 0:
 		return errors.New("--initial-cluster is missing; a node for a cluster that runs already has --join instead")
 	}
-	if !found && !c.Join {
-		return fmt.Errorf("--initial-cluster doesn't name this node (%s)", c.ID)
-	}
-	return nil
+	return fmt.Errorf("--initial-cluster doesn't name this node (%s)", c.ID)
 }

@@ -18,9 +18,12 @@ func addressed(raft, clients string) Config {
 
 func TestWhatIsMissingIsNamed(t *testing.T) {
 	for says, spoil := range map[string]func(*Config){
-		"--id is missing":              func(c *Config) { c.ID = "" },
-		"--initial-cluster is missing": func(c *Config) { c.InitialCluster = nil },
-		"give --listen-raft":           func(c *Config) { c.ListenRaft = "127.0.0.1:4201" },
+		"--id is missing":                      func(c *Config) { c.ID = "" },
+		"--initial-cluster is missing":         func(c *Config) { c.InitialCluster = nil },
+		"give --listen-raft":                   func(c *Config) { c.ListenRaft = "127.0.0.1:4201" },
+		"kvclient settings set require_tls=1":  func(c *Config) { c.Settings[fsm.RequireTLS] = 1 },
+		"kvclient settings set open_metrics=0": func(c *Config) { c.Settings[fsm.OpenMetrics] = 0 },
+		"n1 and n2 are both at 10.0":           func(c *Config) { c.InitialCluster = append(c.InitialCluster, Peer{"n2", c.ListenRaft}) },
 	} {
 		c := addressed("10.0.0.1:4201", "10.0.0.1:4101")
 		require.NoError(t, c.Validate())

@@ -28,8 +28,8 @@ var reconnectSoon = grpc.WithConnectParams(grpc.ConnectParams{
 	MinConnectTimeout: time.Second,
 })
 
-// dialer connects to a port of a node at the address that the node advertises for it.
-type dialer func(ctx context.Context, address string) (net.Conn, error)
+// dialer connects to a port of a node: to the raft port by the id of the node, and to the client port at the address that the node advertises.
+type dialer func(ctx context.Context, target string) (net.Conn, error)
 
 // dialCaller connects to the client port of a node at the address that it advertises.
 func (r *running) dialCaller(ctx context.Context, address string) (net.Conn, error) {
@@ -46,7 +46,7 @@ type connections struct {
 	silence time.Duration
 
 	mu   sync.Mutex
-	open map[string]*grpc.ClientConn // by address
+	open map[string]*grpc.ClientConn // by target
 }
 
 func newConnections(dial dialer) *connections {
@@ -56,9 +56,20 @@ func newConnections(dial dialer) *connections {
 // pingAfter is when gRPC asks for a sign of life on a connection with a call under way: as soon as it allows.
 const pingAfter = 10 * time.Second
 
-// alive gives up a connection that a partition has cut off, so that the next call has a new one as soon as there is a way again. The
-// kernel would go on sending on the old one, with pauses that grow to two minutes. gRPC tells it the time-out (TCP_USER_TIMEOUT), and
-// finds by its own pings who is cut off behind a proxy.
+// connect dials, and has the kernel give up the connection when a partition has cut it off, so that the next call has a new one as soon as there is
+// a way again. By itself the kernel would go on sending on the old one, with pauses that grow to two minutes.
+func (c *connections) connect(ctx context.Context, target string) (net.Conn, error) {
+	conn, err := c.dial(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	if err := transport.BoundSilence(conn, c.silence); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return conn, nil
+}
+
+// alive finds by pings who is cut off behind a proxy.
 func (c *connections) alive() grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: c.silence})
 }
@@ -66,28 +77,28 @@ func (c *connections) alive() grpc.DialOption {
 // idleTimeout is how long after the last call a connection is kept up: a node that was removed isn't dialled for ever.
 const idleTimeout = time.Minute
 
-// to returns the connection to an address. There are as many as addresses that nodes of this cluster have had.
-func (c *connections) to(address string) (*grpc.ClientConn, error) {
+// to returns a connection to a target.
+func (c *connections) to(target string) (*grpc.ClientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	conn, ok := c.open[address]
+	conn, ok := c.open[target]
 	if !ok {
 		var err error
-		conn, err = grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(c.dial),
+		conn, err = grpc.NewClient("passthrough:///"+target, grpc.WithContextDialer(c.connect),
 			grpc.WithTransportCredentials(insecure.NewCredentials()), reconnectSoon, c.alive(), grpc.WithIdleTimeout(idleTimeout))
 		if err != nil {
 			return nil, err
 		}
-		c.open[address] = conn
+		c.open[target] = conn
 	}
 	return conn, nil
 }
 
 // ready returns a connection that stands. Its error is a refusal: nothing was sent.
-func (c *connections) ready(ctx context.Context, address string) (*grpc.ClientConn, error) {
-	conn, err := c.to(address)
+func (c *connections) ready(ctx context.Context, target string) (*grpc.ClientConn, error) {
+	conn, err := c.to(target)
 	if err != nil || !connected(ctx, conn) {
-		return nil, fmt.Errorf("%w: no connection to the leader at %s, the address that it advertises", replica.ErrNotReady, address)
+		return nil, fmt.Errorf("%w: no connection to the leader, %s: it must be reachable at the address that it advertises", replica.ErrNotReady, target)
 	}
 	return conn, nil
 }

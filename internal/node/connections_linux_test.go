@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"log/slog"
 	"net"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -12,7 +14,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -59,24 +64,47 @@ func (ready) Call(context.Context, *kvoncev1.CallRequest) (*kvoncev1.CallRespons
 // After a partition the kernel waits longer and longer before it sends again on a connection from before, for minutes in the end. A new one
 // works at once.
 func TestConnectionFromBeforeAPartitionIsGivenUp(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	encrypted := testKeys(t)
+	none, err := secure.Load(secure.Files{}, func() bool { return false }, nil)
 	require.NoError(t, err)
-	port, server := &deafenable{Listener: l}, grpc.NewServer()
-	kvoncev1.RegisterKVServer(server, ready{})
-	go func() { _ = server.Serve(port) }()
-	defer server.Stop()
-	r := newRemotes(nil, (&running{Node: &Node{dial: func(a string) string { return a }}}).dialCaller, func() fsm.Incarnation { return fsm.Incarnation{} })
-	defer func() { require.NoError(t, r.Close()) }()
-	require.Less(t, r.client.silence, 10*time.Second)
-	r.client.silence = 100 * time.Millisecond
-	works := func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		defer cancel()
-		_, err := r.Call(ctx, l.Addr().String(), memcluster.Put("k", "v"))
-		return err == nil
+	for name, keys := range map[string]*secure.Keys{"plain": none, "TLS": encrypted} {
+		t.Run(name, func(t *testing.T) {
+			l, err := net.Listen("tcp", "127.0.0.1:0")
+			require.NoError(t, err)
+			port, server := &deafenable{Listener: l}, grpc.NewServer(grpc.Creds(keys.Credentials()))
+			kvoncev1.RegisterKVServer(server, ready{})
+			go func() { _ = server.Serve(port) }()
+			defer server.Stop()
+			here := &running{Node: &Node{dial: func(a string) string { return a }, keys: keys}}
+			r := newRemotes(nil, here.dialCaller, func() fsm.Incarnation { return fsm.Incarnation{} })
+			defer func() { require.NoError(t, r.Close()) }()
+			require.Less(t, r.client.silence, pingAfter)
+			r.client.silence = 100 * time.Millisecond
+			call := func() error {
+				ctx, cancel := context.WithTimeout(t.Context(), pingAfter-time.Second)
+				defer cancel()
+				_, err := r.Call(ctx, l.Addr().String(), memcluster.Put("k", "v"))
+				return err
+			}
+			works := func() bool { return call() == nil }
+			require.Eventually(t, works, patience, time.Millisecond)
+			port.deafen(t)
+			err = call()
+			require.Error(t, err, "the one there is was cut off")
+			require.NotErrorIs(t, err, replica.ErrTimeout, "pings begin later than that")
+			require.Eventually(t, works, patience, time.Millisecond, "the kernel alone takes longer, about 15 minutes")
+		})
 	}
-	require.Eventually(t, works, patience, time.Millisecond)
-	port.deafen(t)
-	require.False(t, works(), "the one there is was cut off")
-	require.Eventually(t, works, patience, time.Millisecond, "the kernel alone takes longer, about 15 minutes")
+}
+
+// testKeys are those of a node on this machine.
+func testKeys(t *testing.T) *secure.Keys {
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	require.NoError(t, certs.Issue(dir, "n1", certs.Node, []string{"127.0.0.1"}))
+	file := filepath.Join(dir, "n1")
+	keys, err := secure.Load(secure.Files{Certificate: file + ".crt", Key: file + ".key", Authority: filepath.Join(dir, certs.AuthorityCertificate)},
+		func() bool { return false }, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	return keys
 }

@@ -83,7 +83,7 @@ type folder struct {
 	id identity
 }
 
-// openFolder locks the folder and reads its identity, or makes one in an empty folder.
+// openFolder locks the folder and reads its identity, or makes one in an empty folder. An empty id or name is that of the folder.
 func openFolder(dir, id, clusterName string) (*folder, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("data folder: %w", err)
@@ -92,7 +92,10 @@ func openFolder(dir, id, clusterName string) (*folder, error) {
 	if err := f.takeLock(); err != nil {
 		return nil, err
 	}
-	err := f.readIdentity(id, clusterName)
+	err := f.finishRecovery()
+	if err == nil {
+		err = f.readIdentity(id, clusterName)
+	}
 	if err == nil {
 		err = f.checkRaftFolder()
 	}
@@ -131,9 +134,9 @@ func (f *folder) readIdentity(id, clusterName string) error {
 		return replica.Unfit("data folder %s has format %d, this version of kvnode knows %d: start the newer version that wrote it", f.dir, f.id.Format, walFormat)
 	case f.id.FeatureLevel > fsm.FeatureLevel:
 		return replica.Unfit("data folder %s: %w", f.dir, errLevel(f.id.FeatureLevel))
-	case f.id.ID != id:
+	case id != "" && f.id.ID != id:
 		return replica.Unfit("data folder %s belongs to node %s, this is %s", f.dir, f.id.ID, id)
-	case f.id.ClusterName != clusterName:
+	case clusterName != "" && f.id.ClusterName != clusterName:
 		return replica.Unfit("data folder %s belongs to cluster %q, this is %q", f.dir, f.id.ClusterName, clusterName)
 	}
 	return nil

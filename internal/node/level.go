@@ -14,12 +14,9 @@ func (r *running) knows(ctx context.Context, s raft.Server) (uint64, error) {
 	if string(s.ID) == r.config.ID {
 		return fsm.FeatureLevel, nil
 	}
-	h, err := r.layer.Probe(ctx, string(s.Address))
+	h, err := r.layer.ProbeNode(ctx, string(s.ID))
 	if err != nil {
 		return 0, err
-	}
-	if h.GetNodeId() != string(s.ID) {
-		return 0, fmt.Errorf("at %s is node %s", s.Address, h.GetNodeId())
 	}
 	return uint64(h.GetFeatureLevel()), r.peers.Check(h)
 }

@@ -87,10 +87,10 @@ func TestTransferNamesTheNextLeader(t *testing.T) {
 	require.NotEqual(t, was, l.GetNodeId())
 }
 
-// Once a cluster has started, another --initial-cluster is warned about and changes nothing.
+// Once a cluster has started, an --initial-cluster with others than its members is warned about and changes none of them.
 func TestLaterInitialClusterIsWarnedAbout(t *testing.T) {
 	t.Parallel()
-	const warning = "--initial-cluster differs"
+	const warning = "--initial-cluster names others"
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	for _, differs := range []bool{false, true} {

@@ -19,14 +19,15 @@ func (r *running) lost(id string) {
 
 // gone tells whether the process of a node is surely gone: it has no connection to this one any more, and its port refuses. A machine that
 // vanishes does neither. A node that is still connected answers: a process that has ended may have left something to read.
-func (r *running) gone(ctx context.Context, id, address string) (gone, answers bool) {
+func (r *running) gone(ctx context.Context, id string) (gone, answers bool) {
 	ctx, cancel := context.WithTimeout(ctx, leaveTime)
 	defer cancel()
-	for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+	at := r.peers.places.Of(id) // the first is where it was
+	for ; ctx.Err() == nil && len(at) > 0; time.Sleep(time.Millisecond) {
 		if r.layer.Connected(id) {
 			continue
 		}
-		_, err := r.layer.Probe(ctx, address)
+		_, err := r.layer.Probe(ctx, at[0])
 		if gone, answers = errors.Is(err, syscall.ECONNREFUSED), err == nil; gone || answers {
 			return gone, answers
 		}

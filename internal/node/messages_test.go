@@ -3,15 +3,21 @@ package node
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"log/slog"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/internal/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -39,6 +45,32 @@ func TestForgottenJoin(t *testing.T) {
 	}
 }
 
+// A first node that was started with --join forms no cluster, and the others wait until it begins anew.
+func TestJoinByMistake(t *testing.T) {
+	t.Parallel()
+	c := newNetCluster(t, 2)
+	first, second := c.nodes[0], c.nodes[1]
+	first.config.Join = true
+	c.start(first)
+	require.Eventually(t, func() bool {
+		s, err := first.status(soon(t))
+		return err == nil && strings.Contains(s.GetLeaderless(), "kvclient member add n1="+first.config.ListenRaft)
+	}, patience, 100*time.Millisecond)
+
+	require.NoError(t, c.halt(first))
+	first.config.Join = false
+	var log lockedbuffer.Buffer
+	second.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	c.start(first, second)
+	require.Eventually(t, func() bool {
+		return strings.Contains(log.String(), "n1 was started with --join, and belongs to no cluster yet")
+	}, patience, 10*time.Millisecond)
+	require.NoError(t, c.halt(first))
+	require.NoError(t, os.RemoveAll(first.config.DataDir))
+	c.start(first)
+	c.ready(first, second)
+}
+
 func TestDeadNodeIsNotPromoted(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -53,6 +85,19 @@ func TestDeadNodeIsNotPromoted(t *testing.T) {
 	err := k.PromoteMember(t.Context(), "n4")
 	require.ErrorIs(t, err, client.ErrRefused)
 	require.ErrorContains(t, err, "node n4 doesn't answer at "+n.config.ListenClient)
+}
+
+func TestFirstStartSaysWhoseCertificateIsWrong(t *testing.T) {
+	var logs bytes.Buffer
+	b := &bootstrapper{config: &Config{ID: "n1", InitialCluster: []Peer{{"n1", "a:1"}, {"n2", "b:2"}}}, folder: &folder{}, log: slog.New(slog.NewTextHandler(&logs, nil))}
+	for _, now := range []string{"2026-01-01", "2026-01-02"} {
+		b.probe = func(context.Context, string) (*kvoncev1.PeerHello, error) {
+			return nil, &tls.CertificateVerificationError{Err: x509.CertificateInvalidError{Reason: x509.Expired, Detail: "current time " + now}}
+		}
+		_, err := b.decide(b.ask(t.Context()))
+		require.NoError(t, err)
+	}
+	require.Equal(t, 1, strings.Count(logs.String(), "the certificate of n2 at b:2 is refused: x509: certificate has expired or is not yet valid"), logs.String())
 }
 
 func TestFirstStartNamesWhoIsMissing(t *testing.T) {
@@ -82,9 +127,9 @@ func TestFirstStartNamesWhoIsMissing(t *testing.T) {
 
 // Whoever advertises an address that others can't reach finds it in what they say.
 func TestAdvertisedAddressThatNobodyReaches(t *testing.T) {
-	c := newConnections((&running{Node: &Node{dial: func(string) string { return "127.0.0.1:1" }}}).dialCaller)
+	c := newConnections((&running{Node: &Node{dial: func(string) string { return "127.0.0.1:1" }, keys: &secure.Keys{}}}).dialCaller)
 	_, err := c.ready(t.Context(), "kv1.example.org:4101")
 	require.ErrorIs(t, err, replica.ErrNotReady)
-	require.ErrorContains(t, err, "no connection to the leader at kv1.example.org:4101, the address that it advertises")
+	require.ErrorContains(t, err, "no connection to the leader, kv1.example.org:4101: it must be reachable at the address that it advertises")
 	require.NoError(t, c.Close())
 }

@@ -14,9 +14,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/net/netutil"
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/faultpoint"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/replica"
@@ -46,15 +48,16 @@ const keptSnapshots = 2
 type Node struct {
 	config  Config
 	log     *slog.Logger
+	audit   *audit.Log
 	service *service.Service
 	replica atomic.Pointer[replica.Replica]
 	stay    atomic.Bool // leave leadership where it is when stopping
 	fatal   chan error
 	dial    func(address string) string // the address to dial for one that a node advertises
-	keys    *secure.Keys                // nil for a node without a certificate
+	keys    *secure.Keys
 }
 
-// New makes a node. It reads the certificate, if there is one; everything else begins with Run.
+// New makes a node. It reads the certificate and makes the audit log, if there are any; everything else begins with Run.
 func New(c Config) (*Node, error) {
 	if err := c.Validate(); err != nil {
 		return nil, &FatalError{ExitUsage, err}
@@ -67,18 +70,25 @@ func New(c Config) (*Node, error) {
 	if err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
-	n := &Node{config: c, log: c.Logger.With("node", c.ID), fatal: make(chan error, 1), dial: dial,
-		service: service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version})}
-	if c.TLS != (secure.Files{}) {
-		if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
-			return nil, &FatalError{ExitUsage, err}
-		}
+	n := &Node{config: c, log: c.Logger.With("node", c.ID), fatal: make(chan error, 1), dial: dial}
+	if n.audit, err = audit.New(c.ID, c.Audit, n.log); err != nil {
+		return nil, &FatalError{ExitUsage, err}
+	}
+	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Exposed: n.exposed,
+		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
+	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
+		return nil, &FatalError{ExitUsage, err}
+	}
+	if err = n.keys.At(c.AdvertiseRaft); err != nil {
+		return nil, &FatalError{ExitUsage, fmt.Errorf("other nodes can't connect to this one at %s (--advertise-raft): %w", c.AdvertiseRaft, err)}
 	}
 	return n, nil
 }
 
-// ServeHTTP serves on the HTTP port, in TLS too if this node has a certificate.
-func (n *Node) ServeHTTP(s *http.Server, l net.Listener) error { return n.keys.ServeHTTP(s, l) }
+// ServeHTTP serves on the HTTP port, in TLS too if this node has a certificate. Beyond the connections that it takes the next ones wait.
+func (n *Node) ServeHTTP(s *http.Server, l net.Listener) error {
+	return n.keys.ServeHTTP(s, netutil.LimitListener(l, maxConnections(openFiles())))
+}
 
 // Service returns what answers the callers of this node, from now on.
 func (n *Node) Service() *service.Service { return n.service }
@@ -96,6 +106,9 @@ func (n *Node) Run(ctx context.Context) error {
 	r := &running{Node: n, dir: dir}
 	if r.peers, err = peersOf(&n.config, dir); err == nil {
 		err = r.listen()
+	}
+	if err == nil && n.config.Opened != nil {
+		n.config.Opened()
 	}
 	if err != nil {
 		return errors.Join(err, dir.Close())
@@ -134,11 +147,15 @@ func (r *running) listen() error {
 		return errors.Join(fmt.Errorf("client port: %w", err), raftPort.Close())
 	}
 	r.layer = transport.NewStreamLayer(raftPort, r.config.AdvertiseRaft, r.peers, transport.StreamOptions{
-		DialMap: r.dial, Accept: r.keys.AcceptNode, Connect: r.keys.DialNode, Good: r.keys.Good, Lost: r.lost, Logger: r.log})
-	r.server = transport.NewServer(r.service, transport.ServerOptions{Credentials: r.keys.Credentials(), Logger: r.log})
+		DialMap: r.dial, Places: r.peers.places, Accept: r.keys.AcceptNode, Connect: r.keys.DialNode, Good: r.keys.Good, Lost: r.lost, Logger: r.log})
+	callers := maxConnections(openFiles())
+	if callers < transport.DefaultMaxConnections {
+		r.log.Warn("this process may have few files open (ulimit -n), so that few callers can be connected at the same time", "callers", callers)
+	}
+	r.server = transport.NewServer(r.service, transport.ServerOptions{MaxConnections: callers, Credentials: r.keys.Credentials(), Logger: r.log})
 	r.calls = transport.NewPeerServer(r.service.Peer())
 	r.remotes = newRemotes(r.layer.DialCalls, r.dialCaller, func() fsm.Incarnation { return r.replica.Load().View().Incarnation() })
-	r.remotes.confirmed = r.peers.confirmed
+	r.remotes.confirmed, r.remotes.peers = r.peers.confirmed, r.peers
 	return nil
 }
 
@@ -158,6 +175,7 @@ func (r *running) run(ctx context.Context) error {
 	})
 	r.wg.Go(func() { _ = r.calls.Serve(r.layer.Calls()) }) // ends with the layer, which says why
 	r.wg.Go(func() { r.serveAdmin(alive) })
+	r.wg.Go(func() { r.audit.Run(alive) })
 	k, err := r.start(ctx)
 	if err != nil {
 		kill()
@@ -167,7 +185,9 @@ func (r *running) run(ctx context.Context) error {
 		return err
 	}
 	r.wg.Go(func() { r.watchBirth(alive, k) })
-	r.wg.Go(func() { r.endPlain(alive) })
+	r.wg.Go(func() { r.watchPlain(alive) })
+	r.wg.Go(func() { r.watchLeader(alive, k) })
+	r.wg.Go(func() { r.keepBackups(ctx) })
 	inner, end := context.WithCancel(alive)
 	defer end()
 	served := make(chan struct{})
@@ -207,13 +227,13 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 		return nil, err
 	}
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: raftguard.Paced{StreamLayer: r.layer}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: raftTransportTimeout, Logger: replica.RaftLogger(r.log)})
+		Stream: raftguard.Paced{StreamLayer: r.layer}, ServerAddressProvider: byID{}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: raftTransportTimeout, Logger: replica.RaftLogger(r.log)})
 	r.closes = append(r.closes, network, r.remotes)
 	k, err := replica.New(replica.Config{
 		ID: raft.ServerID(r.config.ID), Tuning: r.config.Tuning, Stores: stores, Transport: network,
 		Records: r.peers.Records, Cluster: r.peers.Cluster, Confirmed: r.peers.confirmed, Remotes: r.remotes,
-		Probe: r.probe, Gone: r.gone, Judge: r.judge, Knows: r.knows, Rise: r.rise,
-		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed,
+		Probe: r.probe, Gone: r.gone, Judge: r.judge, Moved: r.moved, Knows: r.knows, Rise: r.rise,
+		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed, Tracer: r.config.Tracer,
 		Genesis: fsm.Genesis{ClusterName: r.config.ClusterName, Settings: r.config.Settings},
 	})
 	if err != nil {
@@ -245,8 +265,8 @@ func (r *running) enter(ctx context.Context) error {
 	return r.dir.makeRaft(members{}, func(raft.LogStore, raft.StableStore) error { return nil })
 }
 
-func (r *running) probe(ctx context.Context, address string) error {
-	_, err := r.layer.Probe(ctx, address)
+func (r *running) probe(ctx context.Context, id string) error {
+	_, err := r.layer.ProbeNode(ctx, id)
 	return err
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"net"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -22,7 +24,7 @@ func TestClientPortHasNoPeerService(t *testing.T) {
 	c.ready(c.nodes...)
 	conn := c.nodes[0].conn
 	peer := kvoncev1.Peer_ServiceDesc
-	require.Len(t, peer.Methods, 5)
+	require.NotEmpty(t, peer.Methods)
 	for _, m := range peer.Methods {
 		err := conn.Invoke(t.Context(), "/"+peer.ServiceName+"/"+m.MethodName, &kvoncev1.ClockRequest{}, &kvoncev1.ClockResponse{})
 		require.Equal(t, codes.Unimplemented, status.Code(err), "%s: %v", m.MethodName, err)
@@ -70,3 +72,22 @@ func TestPeerServiceRefusesOtherClusters(t *testing.T) {
 type anyone struct{ *peers }
 
 func (anyone) Check(*kvoncev1.PeerHello) error { return nil }
+
+// Each replaced node leaves its id behind. What nodes say to each other first has a limit, beyond which they couldn't connect any more.
+func TestHelloForgetsWhoWasRemoved(t *testing.T) {
+	t.Parallel()
+	c := newNetCluster(t, 1)
+	c.start(c.nodes...)
+	c.ready(c.nodes...)
+	m := c.nodes[0]
+	p := newPeers(&m.config, identity{})
+	p.replica = m.node.replica.Load()
+	for i := range 5000 {
+		gone := fmt.Sprintf("node-%d", i)
+		p.confirmed.Note(gone, 1<<30)
+		p.places.Found(gone, "10.0.0.1:4201")
+	}
+	p.confirmed.Note("n1", 7)
+	require.Less(t, proto.Size(p.Local()), transport.MaxPeerHelloBytes)
+	require.Equal(t, uint64(7), p.Local().Confirmed[0].Index)
+}

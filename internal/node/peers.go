@@ -6,8 +6,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -18,13 +21,15 @@ const helloProtocol = 1
 // transport.Hellos.
 type peers struct {
 	config *Config
+	places *places
 
 	mu       sync.Mutex
 	identity identity            // its feature level is the least that others must know
 	members  members             // fixed at bootstrap; nil before it
 	replica  *replica.Replica    // nil before it has started
 	known    map[string]fsm.Node // what other nodes said of themselves
-	wentBack error               // why this node takes no part any more
+	secured  map[string]bool     // which of them said that they have a certificate
+	unfit    error               // why this node takes no part any more
 	fatal    func(error)
 
 	confirmed *replica.Confirmations
@@ -41,7 +46,24 @@ func peersOf(c *Config, f *folder) (p *peers, err error) {
 }
 
 func newPeers(c *Config, id identity) *peers {
-	return &peers{config: c, identity: id, known: map[string]fsm.Node{}, confirmed: &replica.Confirmations{}}
+	p := &peers{config: c, identity: id, known: map[string]fsm.Node{}, secured: map[string]bool{}, confirmed: &replica.Confirmations{}}
+	p.places = newPlaces(c.ID, c.AdvertiseRaft, c.InitialCluster, p.membership)
+	return p
+}
+
+// membership returns the members in the log, none before it was read.
+func (p *peers) membership() []raft.Server {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.memberList()
+}
+
+// memberList is membership for callers that hold the lock.
+func (p *peers) memberList() []raft.Server {
+	if p.replica == nil {
+		return nil
+	}
+	return p.replica.Members().Servers
 }
 
 // started tells what was fixed at bootstrap, and where state and log are.
@@ -70,6 +92,7 @@ func (p *peers) Cluster() fsm.Incarnation {
 func (p *peers) Local() *kvoncev1.PeerHello {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	members := p.memberList()
 	h := &kvoncev1.PeerHello{
 		Protocol:          helloProtocol,
 		ClusterName:       p.config.ClusterName,
@@ -80,10 +103,17 @@ func (p *peers) Local() *kvoncev1.PeerHello {
 		Version:           p.config.Version,
 		FeatureLevel:      fsm.FeatureLevel,
 		Bootstrapped:      p.identity.Bootstrapped,
-		Confirmed:         p.confirmed.List(),
+		Confirmed:         p.confirmed.List(members),
+		HasCertificate:    p.config.TLS != (secure.Files{}),
+		Addresses:         append([]*kvoncev1.PeerAddress{{NodeId: p.config.ID, RaftAddress: p.config.AdvertiseRaft}}, p.places.tell(members)...),
 	}
 	if p.identity.Cluster != (hexID{}) {
 		h.ClusterIncarnation = slices.Clone(p.identity.Cluster[:])
+	}
+	if p.replica != nil {
+		for _, r := range p.replica.View().Replaced() {
+			h.Replaced = append(h.Replaced, slices.Clone(r.Cluster[:]))
+		}
 	}
 	for _, peer := range p.config.InitialCluster {
 		h.InitialCluster = append(h.InitialCluster, &kvoncev1.PeerAddress{NodeId: peer.ID, RaftAddress: peer.RaftAddress})
@@ -108,7 +138,8 @@ func (p *peers) Check(h *kvoncev1.PeerHello) error {
 	case h.GetNodeId() == p.config.ID:
 		return fmt.Errorf("two nodes have the id %s", h.GetNodeId())
 	case len(h.GetClusterIncarnation()) > 0 && p.identity.Cluster != (hexID{}) && string(h.GetClusterIncarnation()) != string(p.identity.Cluster[:]):
-		return fmt.Errorf("node %s belongs to cluster %x, this is %x", h.GetNodeId(), h.GetClusterIncarnation(), p.identity.Cluster)
+		p.yield(h)
+		return fmt.Errorf("node %s belongs to cluster %x, this is %x%s", h.GetNodeId(), h.GetClusterIncarnation(), p.identity.Cluster, p.replaced(h))
 	case uint64(h.GetFeatureLevel()) < p.identity.FeatureLevel:
 		return fmt.Errorf("node %s (version %s) knows feature level %d, this cluster needs %d: start it with a newer version of kvnode",
 			h.GetNodeId(), h.GetVersion(), h.GetFeatureLevel(), p.identity.FeatureLevel)
@@ -119,19 +150,44 @@ func (p *peers) Check(h *kvoncev1.PeerHello) error {
 	return p.compare(h.GetConfirmed())
 }
 
+// replaced says how a node comes back whose cluster this one took the place of.
+func (p *peers) replaced(h *kvoncev1.PeerHello) string {
+	var cluster fsm.Incarnation
+	copy(cluster[:], h.GetClusterIncarnation())
+	if p.replica == nil {
+		return ""
+	}
+	if _, ok := p.replica.View().Replaces(cluster); !ok {
+		return ""
+	}
+	return fmt.Sprintf(", which was recovered or restored and took its place: start %s with --join and an empty data folder, and add it with kvclient member", h.GetNodeId())
+}
+
+// yield ends this node when another cluster took the place of its own: with others that come back by mistake it could serve beside it. One that
+// follows a leader goes on, since then it is the other that was made by mistake.
+func (p *peers) yield(h *kvoncev1.PeerHello) {
+	own := func(id []byte) bool { return string(id) == string(p.identity.Cluster[:]) }
+	if p.replica == nil || p.unfit != nil || !slices.ContainsFunc(h.GetReplaced(), own) || p.replica.Leader() != nil {
+		return
+	}
+	p.unfit = replica.Unfit("cluster %x, to which this node belongs, was recovered or restored, and %x took its place: start %s with --join and an empty data folder, and add it with kvclient member",
+		p.identity.Cluster, h.GetClusterIncarnation(), p.config.ID)
+	p.fatal(p.unfit)
+}
+
 // compare ends this node when another one knows that it had confirmed more than its log holds: it has forgotten votes and entries
 // that others count on. From then on nobody is let near its raft.
 func (p *peers) compare(list []*kvoncev1.PeerConfirmed) error {
 	for _, c := range list {
-		if c.GetNodeId() != p.config.ID || p.replica == nil || p.wentBack != nil {
+		if c.GetNodeId() != p.config.ID || p.replica == nil || p.unfit != nil {
 			continue
 		}
 		if last := p.replica.Stats().LastLogIndex; last < c.GetIndex() {
-			p.wentBack = replica.Unfit("node %s had confirmed entry %d, but its log ends at %d: its data folder is an older copy, or its disk has forgotten what it had synced; bring the newest data back, or remove the node and add it again under a new id (kvclient member)", p.config.ID, c.GetIndex(), last)
-			p.fatal(p.wentBack)
+			p.unfit = replica.Unfit("node %s had confirmed entry %d, but its log ends at %d: its data folder is an older copy, or its disk has forgotten what it had synced; bring the newest data back, or remove the node and add it again under a new id (kvclient member)", p.config.ID, c.GetIndex(), last)
+			p.fatal(p.unfit)
 		}
 	}
-	return p.wentBack
+	return p.unfit
 }
 
 // folderOf returns the folder incarnation that an id has for ever.
@@ -150,21 +206,26 @@ func (p *peers) folderOf(id string) (hexID, bool) {
 // Learned implements transport.Hellos: a node said who it is.
 func (p *peers) Learned(h *kvoncev1.PeerHello, _ string) {
 	n := fsm.Node{ID: h.GetNodeId(), ClientAddress: h.GetClientAddress(), HTTPAddress: h.GetHttpAddress(),
-		RaftAddress: p.raftAddress(h.GetNodeId()), Version: h.GetVersion(), FeatureLevel: uint64(h.GetFeatureLevel())}
+		RaftAddress: ownAddress(h), Version: h.GetVersion(), FeatureLevel: uint64(h.GetFeatureLevel())}
 	copy(n.Folder[:], h.GetFolderIncarnation())
 	p.confirmed.Heard(h.GetConfirmed())
+	p.places.heard(h)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.known[n.ID] = n
+	p.known[n.ID], p.secured[n.ID] = n, h.GetHasCertificate()
 }
 
-func (p *peers) raftAddress(id string) string {
-	for _, peer := range p.config.InitialCluster {
-		if peer.ID == id {
-			return peer.RaftAddress
+// uncertified returns those of the members that didn't say that they have a certificate when they last connected.
+func (p *peers) uncertified(members []string) (list []string) {
+	own := p.config.TLS != (secure.Files{})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, id := range members {
+		if !p.secured[id] && (id != p.config.ID || !own) {
+			list = append(list, id)
 		}
 	}
-	return ""
+	return list
 }
 
 // Records returns the node records that the state should have, this node's included, in order of id.

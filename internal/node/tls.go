@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/secure"
 )
 
 // plainCheck is how often a node looks whether the cluster has come to refuse plain text.
@@ -16,14 +18,23 @@ func (n *Node) requiresTLS() bool {
 	return k != nil && k.View().Settings()[fsm.RequireTLS] == 1
 }
 
-// endPlain closes the connections with other nodes that are in plain text, once that is refused. New ones are refused where they begin.
-func (r *running) endPlain(ctx context.Context) {
-	if !isLoopback(r.config.AdvertiseRaft) && r.keys == nil {
-		r.log.Warn("connections are in plain text: whoever is in this network can read and change everything; see --tls-cert")
-	}
+// exposed tells whether other machines can reach this node in plain text.
+func (n *Node) exposed() bool {
+	c := &n.config
+	here := !slices.ContainsFunc([]string{c.ListenClient, c.ListenRaft, c.ListenHTTP}, func(a string) bool { return !isLoopback(a) })
+	return !here && !n.keys.RefusesPlain()
+}
+
+// watchPlain warns when other machines can reach this node in plain text, and closes the connections with other nodes that are in it once it is
+// refused. New ones are refused where they begin.
+func (r *running) watchPlain(ctx context.Context) {
 	tick := time.NewTicker(plainCheck)
 	defer tick.Stop()
-	for required := false; ; {
+	for warned, required := false, false; ; {
+		if !warned && r.exposed() && r.service.Describe().GetReady() { // before that, it may not know the setting yet
+			warned = true
+			r.log.Warn("other machines can connect in plain text: whoever is in this network can read and change everything; see --tls-cert and the setting require_tls")
+		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -31,6 +42,9 @@ func (r *running) endPlain(ctx context.Context) {
 		}
 		if now := r.requiresTLS(); now != required {
 			required = now
+			if required && r.config.TLS == (secure.Files{}) {
+				r.log.Error("nobody can reach this node: the cluster refuses plain text (require_tls), and it has no certificate; start it with --tls-cert, --tls-key and --tls-ca")
+			}
 			r.layer.Recheck()
 		}
 	}

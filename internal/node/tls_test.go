@@ -2,7 +2,10 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
+	"log/slog"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,28 +16,137 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/certs"
+	"github.com/kvonce/kvonce/internal/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/memcluster"
 	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A cluster in plain text gets certificates node by node, and serves meanwhile. In the end it refuses plain text.
+// certify gives a node a certificate of the authority in a folder, from its next start on.
+func (m *netNode) certify(t *testing.T, dir string) {
+	t.Helper()
+	require.NoError(t, certs.Issue(dir, m.config.ID, certs.Node, []string{"127.0.0.1"}))
+	file := filepath.Join(dir, m.config.ID)
+	m.config.TLS = secure.Files{Certificate: file + ".crt", Key: file + ".key", Authority: filepath.Join(dir, certs.AuthorityCertificate)}
+}
+
+// believe has the test talk with all nodes in TLS, and returns how.
+func (c *netCluster) believe(t *testing.T, dir string) *tls.Config {
+	t.Helper()
+	config, err := secure.Caller(secure.Files{Authority: filepath.Join(dir, certs.AuthorityCertificate)})
+	require.NoError(t, err)
+	for _, m := range c.nodes {
+		m.conn, err = grpc.NewClient(m.config.ListenClient, grpc.WithTransportCredentials(credentials.NewTLS(config)))
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = m.conn.Close() })
+	}
+	return config
+}
+
+func requireTLS() *kvoncev1.Request {
+	set := memcluster.Put("", "")
+	set.GetUnregistered().Kind = &kvoncev1.Command_SetSettings{SetSettings: &kvoncev1.SetSettings{
+		Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}}
+	return set
+}
+
+// refusal returns why the leader finds a request invalid.
+func (c *netCluster) refusal(t *testing.T, r *kvoncev1.Request) (message string) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		out, err := kvoncev1.NewKVClient(c.leaderNode().conn).Call(soon(t), &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: r})
+		message = out.GetResponse().GetMessage()
+		return err == nil && out.GetResponse().GetCode() == kvoncev1.Code_INVALID_ARGUMENT
+	}, patience, 20*time.Millisecond)
+	return message
+}
+
+// Whoever runs a node that others can reach in plain text hears of it, until that is refused.
+func TestNodesSayThatTheyAreExposed(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	c := newNetCluster(t, 1)
+	m := c.nodes[0]
+	exposed := func() (status, logged bool) {
+		var log lockedbuffer.Buffer
+		m.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		c.start(m)
+		c.ready(m)
+		s, err := m.status(soon(t))
+		require.NoError(t, err)
+		if s.PlainTextExposed {
+			require.Eventually(t, func() bool { return strings.Contains(log.String(), "other machines can connect in plain text") }, patience, 20*time.Millisecond)
+		}
+		require.NoError(t, c.halt(m))
+		return s.PlainTextExposed, strings.Contains(log.String(), "plain text")
+	}
+	says := func(want bool) {
+		t.Helper()
+		status, logged := exposed()
+		require.Equal(t, []bool{want, want}, []bool{status, logged})
+	}
+	says(false)
+	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // which the process serves, not the node
+	says(true)
+	m.certify(t, dir)
+	says(true)
+}
+
+// A node that was started without its certificate serves nobody who could be overheard, and works again with it.
+func TestNodeThatLostItsCertificateRefusesPlainText(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	c := newNetCluster(t, 1)
+	m := c.nodes[0]
+	plain := m.conn
+	m.certify(t, dir)
+	c.start(m)
+	c.ready(m)
+	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
+	require.NoError(t, c.halt(m))
+
+	var log lockedbuffer.Buffer
+	with := m.config
+	m.config.TLS, m.config.Logger = secure.Files{}, slog.New(slog.NewTextHandler(&log, nil))
+	c.start(m)
+	c.believe(t, dir)
+	require.Eventually(t, func() bool {
+		_, err := kvoncev1.NewKVClient(plain).Call(soon(t), &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: memcluster.Get("k")})
+		return status.Code(err) == codes.Unauthenticated && strings.Contains(err.Error(), "has no certificate: start the node with --tls-cert")
+	}, patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "nobody can reach this node") }, patience, 20*time.Millisecond)
+	require.NoError(t, c.halt(m))
+
+	m.config = with
+	c.start(m)
+	c.ready(m)
+}
+
+// A cluster in plain text gets certificates node by node, and no write fails meanwhile. In the end it refuses plain text.
 func TestFromPlainTextToTLS(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	dir := t.TempDir()
 	require.NoError(t, certs.Init(dir, "test"))
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
+	l := begin(t, c.open())
 	for _, m := range c.nodes {
+		l.goesOn()
 		require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", m.config.ID)).Code)
 		require.NoError(t, c.halt(m))
-		require.NoError(t, certs.Issue(dir, m.config.ID, certs.Node, []string{"127.0.0.1"}))
-		file := filepath.Join(dir, m.config.ID)
-		m.config.TLS = secure.Files{Certificate: file + ".crt", Key: file + ".key", Authority: filepath.Join(dir, certs.AuthorityCertificate)}
+		m.certify(t, dir)
 		c.start(m)
 		c.ready(c.nodes...)
+		if m != c.nodes[2] {
+			require.Regexp(t, "no certificate is known: .*n3;", c.refusal(t, requireTLS()), "it would be cut off")
+		}
 	}
+	l.end()
 	require.Equal(t, "n3", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -44,22 +156,14 @@ func TestFromPlainTextToTLS(t *testing.T) {
 	_, err = plain.Recv()
 	require.NoError(t, err)
 
-	set := memcluster.Put("", "")
-	set.GetUnregistered().Kind = &kvoncev1.Command_SetSettings{SetSettings: &kvoncev1.SetSettings{
-		Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}}
-	require.Eventually(t, func() bool { return c.call(set).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
-	config, err := secure.Caller(secure.Files{Authority: filepath.Join(dir, certs.AuthorityCertificate)})
-	require.NoError(t, err)
+	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
 	for _, m := range c.nodes {
 		require.Eventually(t, func() bool {
 			_, err := m.status(ctx)
 			return status.Code(err) == codes.Unauthenticated
 		}, patience, 20*time.Millisecond)
-		conn, err := grpc.NewClient(m.config.ListenClient, grpc.WithTransportCredentials(credentials.NewTLS(config)))
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		m.conn = conn
 	}
+	c.believe(t, dir)
 	require.NoError(t, plain.Send(&kvoncev1.SessionRequest{}))
 	_, err = plain.Recv()
 	require.Equal(t, codes.Unauthenticated, status.Code(err), "a stream that is older than that ends: %v", err)

@@ -144,29 +144,43 @@ func sumOfDescription(text []byte) []byte {
 // stand in it.
 type CheckedSnapshots struct {
 	raft.SnapshotStore
-	dir string
+	dir  string
+	free func(dir string) (bytes uint64, err error)
 }
 
 // NewCheckedSnapshots wraps the store that raft.NewFileSnapshotStore made for dir.
 func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots {
-	return &CheckedSnapshots{inner, filepath.Join(dir, snapshotsFolder)}
+	return &CheckedSnapshots{inner, filepath.Join(dir, snapshotsFolder), freeSpace}
 }
 
 // Create implements raft.SnapshotStore.
 func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, members raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := c.SnapshotStore.Create(v, index, term, members, at, t)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, c.removeUnfinished(fmt.Sprintf("%d-%d-*", term, index)))
 	}
-	return &checkedSink{SnapshotSink: sink, dir: c.dir}, nil
+	return &checkedSink{SnapshotSink: sink, store: c}, nil
+}
+
+// removeUnfinished removes what raft's store leaves of a snapshot when the disk is full.
+func (c *CheckedSnapshots) removeUnfinished(pattern string) error {
+	folders, err := filepath.Glob(filepath.Join(c.dir, pattern+unfinished))
+	for _, f := range folders {
+		err = errors.Join(err, os.RemoveAll(f))
+	}
+	return err
 }
 
 // syncEvery is how many bytes of a snapshot are written before they are synced. All at once, in the end, would keep the syncs of the log waiting.
 const syncEvery = 4 << 20
 
+// spareSpace is what a snapshot leaves free for the log: two files of it. The node ends when it can't write its log. Small snapshots may take
+// the last bytes, since the log shrinks by them.
+const spareSpace = 2 * segmentSize
+
 type checkedSink struct {
 	raft.SnapshotSink
-	dir      string
+	store    *CheckedSnapshots
 	unsynced int
 	closed   sync.Once
 	err      error
@@ -179,7 +193,10 @@ func (s *checkedSink) Write(b []byte) (int, error) {
 		return n, err
 	}
 	s.unsynced = 0
-	return n, syncFile(filepath.Join(s.dir, s.ID()+unfinished, snapshotState))
+	if free, err := s.store.free(s.store.dir); err != nil || free < spareSpace {
+		return n, errors.Join(err, fmt.Errorf("the snapshot would fill the disk: %d MiB are free, and %d stay for the log", free>>20, spareSpace>>20))
+	}
+	return n, syncFile(filepath.Join(s.store.dir, s.ID()+unfinished, snapshotState))
 }
 
 // syncFile syncs what any descriptor has written to a file.
@@ -197,12 +214,17 @@ func (s *checkedSink) Close() error {
 	return s.err
 }
 
+// Cancel implements raft.SnapshotSink.
+func (s *checkedSink) Cancel() error {
+	return errors.Join(s.SnapshotSink.Cancel(), s.store.removeUnfinished(s.ID()))
+}
+
 // close adds the checksum when raft has written the description, which it does last.
 func (s *checkedSink) close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
 	}
-	folder := filepath.Join(s.dir, s.ID())
+	folder := filepath.Join(s.store.dir, s.ID())
 	text, err := os.ReadFile(filepath.Join(folder, snapshotDescription))
 	if err != nil {
 		return err

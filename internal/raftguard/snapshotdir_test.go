@@ -1,6 +1,7 @@
 package raftguard
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -160,4 +161,55 @@ func TestSnapshotLostWhileRunning(t *testing.T) {
 		var damaged *DamagedError
 		require.ErrorAs(t, err, &damaged)
 	})
+}
+
+// crammed is a store on a full disk: raft's own leaves the folder of a snapshot where it is, when its buffer can't be written.
+type crammed struct{ raft.SnapshotStore }
+
+type crammedSink struct{ raft.SnapshotSink }
+
+var errCrammed = errors.New("no space left on device")
+
+func (c crammed) Create(v raft.SnapshotVersion, index, term uint64, m raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := c.SnapshotStore.Create(v, index, term, m, at, t)
+	if index == 1 {
+		return nil, errors.Join(err, errCrammed)
+	}
+	return crammedSink{sink}, err
+}
+
+func (crammedSink) Cancel() error { return errCrammed }
+
+func TestNothingStaysOfASnapshotThatDoesntFit(t *testing.T) {
+	dir := t.TempDir()
+	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
+	require.NoError(t, err)
+	checked := NewCheckedSnapshots(crammed{store}, dir)
+	_, addresses := raft.NewInmemTransport("")
+	_, err = checked.Create(raft.SnapshotVersionMax, 1, 1, raft.Configuration{}, 1, addresses)
+	require.ErrorIs(t, err, errCrammed)
+	require.Empty(t, modes(t, dir))
+	s := sink(t, checked, 20, 1)
+	require.Len(t, modes(t, dir), 1)
+	require.ErrorIs(t, s.Cancel(), errCrammed)
+	require.Empty(t, modes(t, dir))
+}
+
+// What would take the room of the log is given up, but a small one may take the last bytes.
+func TestSnapshotLeavesRoomForTheLog(t *testing.T) {
+	dir := t.TempDir()
+	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
+	require.NoError(t, err)
+	checked := NewCheckedSnapshots(store, dir)
+	free := uint64(spareSpace)
+	checked.free = func(string) (uint64, error) { return free, nil }
+	s := sink(t, checked, 20, 1)
+	piece := make([]byte, syncEvery)
+	_, err = s.Write(piece)
+	require.NoError(t, err)
+	free--
+	_, err = s.Write(piece)
+	require.ErrorContains(t, err, "would fill the disk")
+	require.NoError(t, s.Cancel())
+	persist(t, checked, 30, 1)
 }

@@ -87,7 +87,9 @@ func (w *WAL) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	if err := w.WAL.StoreLogs(logs); err != nil {
+	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) { // the library doesn't say why it has no next file
+		return fmt.Errorf("no new file can be made, perhaps because the disk is full: %w", err)
+	} else if err != nil {
 		return err
 	}
 	return w.end.set(logs[len(logs)-1].Index)

@@ -31,6 +31,8 @@ func (e *LogStoreError) Unwrap() error { return e.Err }
 // WatchedLog times every write to a log store (#503, #614) and lets none fail unnoticed.
 type WatchedLog struct {
 	raft.LogStore
+	// Took is told how long each write took that didn't fail; nil for nobody. It is set before the first one.
+	Took   func(time.Duration)
 	limit  time.Duration
 	fatal  func(error)
 	once   sync.Once
@@ -70,9 +72,13 @@ func (w *WatchedLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Lo
 func (w *WatchedLog) StoreLogs(logs []*raft.Log) error {
 	start := time.Now()
 	err := w.watch(func() error { return w.LogStore.StoreLogs(logs) })
-	w.last.Store(int64(time.Since(start)))
+	took := time.Since(start)
+	w.last.Store(int64(took))
 	if err == nil {
 		w.count(logs)
+		if w.Took != nil {
+			w.Took(took)
+		}
 	}
 	return err
 }
@@ -110,8 +116,8 @@ func (w *WatchedLog) die(err error) { w.once.Do(func() { w.fatal(err) }) }
 // Raft deletes for two reasons. A compaction, or the discarding of what differs from a snapshot, takes entries from
 // the start of the log: it goes upwards, and a crash leaves a log that starts later. A conflict takes the end of the
 // log: it goes backwards, and a crash leaves a log that ends earlier. The other way round a hole would be left, and
-// raft doesn't start when an entry between its snapshot and its last index is missing. A range that is the whole
-// log may be either; it goes backwards, because below a snapshot, where a compaction stops, a hole does no harm.
+// a node doesn't start when an entry between its snapshot and its last index is missing. A range that is the whole
+// log may be either; it goes upwards, because entries may be appended meanwhile. A conflict has few entries, which are one piece.
 func (w *WatchedLog) DeleteRange(low, high uint64) error {
 	first, last, err := Bounds(w)
 	if err != nil {
@@ -124,7 +130,7 @@ func (w *WatchedLog) DeleteRange(low, high uint64) error {
 		return nil
 	case isMonotonic(w.LogStore):
 		return w.delete(low, end)
-	case high >= last:
+	case low > first:
 		return w.deleteBackwards(low, end)
 	default:
 		return w.deleteUpwards(low, end)

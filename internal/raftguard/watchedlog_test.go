@@ -133,6 +133,7 @@ type sparse struct {
 	has   map[uint64]bool
 	calls [][2]uint64
 	power int // deletions until the power goes; negative: never
+	grows bool
 }
 
 func newSparse(first, last uint64, power int) *sparse {
@@ -172,8 +173,12 @@ func (s *sparse) DeleteRange(low, high uint64) error {
 	}
 	s.power--
 	s.calls = append(s.calls, [2]uint64{low, high})
+	last, _ := s.LastIndex() // never fails
 	for i := low; i <= high; i++ {
 		delete(s.has, i)
+	}
+	if s.grows {
+		s.has[last+1] = true
 	}
 	return nil
 }
@@ -225,6 +230,16 @@ func TestDeleteRangeInPieces(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestCompactionOfEverythingUnderLoad: no entry is to stay behind a snapshot, and others are appended between two pieces.
+func TestCompactionOfEverythingUnderLoad(t *testing.T) {
+	const last = 3 * deleteChunk
+	s := newSparse(1, last, 1)
+	s.grows = true
+	require.ErrorIs(t, NewWatchedLog(s, time.Minute, func(error) {}).DeleteRange(1, last), errPower)
+	left := s.indexes()
+	require.Equal(t, left[len(left)-1]-left[0]+1, uint64(len(left)), "no hole")
 }
 
 // TestDeleteRangeOfAnEmptyLog: after an installed snapshot raft compacts from 0 to an index in the millions.

@@ -173,7 +173,7 @@ func (a *audit) digestOf(ctx context.Context, s raft.Server, index uint64) (uint
 	if s.ID == a.self {
 		return a.machine.digests.at(index)
 	}
-	return a.remotes.Digest(ctx, string(s.Address), index, a.standing.Load())
+	return a.remotes.Digest(ctx, string(s.ID), index, a.standing.Load())
 }
 
 // Digest returns the digest of the state after an entry, if it is remembered, to the leader, which tells whether its newest comparison

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,6 +42,15 @@ func (c *comeback) AppendEntries(id raft.ServerID, target raft.ServerAddress, re
 		c.heard(id, err == nil)
 		return err
 	}
+	if err != nil {
+		c.awaitBeat(id, req.Term)
+	}
+	return err
+}
+
+// InstallSnapshot implements raft.Transport.
+func (c *comeback) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
+	err := c.Inner.InstallSnapshot(id, target, req, resp, content)
 	if err != nil {
 		c.awaitBeat(id, req.Term)
 	}

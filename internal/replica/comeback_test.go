@@ -29,3 +29,26 @@ func TestNodeThatWasAwayCatchesUpAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// A node that goes away while it is sent a snapshot is sent one as soon as it is back, too.
+func TestNodeThatWentInTheMiddleOfASnapshot(t *testing.T) {
+	slowly := func(m *Node) { m.Tuning.TrailingEntries, m.Snapshots = 1, newSlowStore(t) }
+	Replay(t, 3, slowly, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		m := c.Others(l)[0]
+		c.Crash(m)
+		for range 3 {
+			l.Do(transport.Caller{}, Put("k", "v"))
+		}
+		require.NoError(t, l.Replica.Snapshot(t.Context()))
+		c.Start(m)
+		<-time.After(500 * time.Millisecond)
+		c.Crash(m)
+		<-time.After(time.Minute + 3*time.Second)
+		c.Start(m)
+		back := time.Now()
+		c.Applied(m, l)
+		require.Less(t, time.Since(back), 3*time.Second)
+		require.NotZero(t, m.Stats().Restores)
+	})
+}

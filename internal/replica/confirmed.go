@@ -3,6 +3,8 @@ package replica
 import (
 	"sync"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -41,12 +43,14 @@ func (c *Confirmations) Heard(list []*kvoncev1.PeerConfirmed) {
 	}
 }
 
-// List is what other nodes are told.
-func (c *Confirmations) List() (all []*kvoncev1.PeerConfirmed) {
+// List is what other nodes are told. Of nodes that were removed it says nothing: with each that is replaced it would grow, and none comes back.
+func (c *Confirmations) List(members []raft.Server) (list []*kvoncev1.PeerConfirmed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, index := range c.upTo {
-		all = append(all, &kvoncev1.PeerConfirmed{NodeId: id, Index: index})
+	for _, s := range members {
+		if index := c.upTo[string(s.ID)]; index > 0 {
+			list = append(list, &kvoncev1.PeerConfirmed{NodeId: string(s.ID), Index: index})
+		}
 	}
-	return all
+	return list
 }

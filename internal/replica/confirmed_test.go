@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/internal/memcluster"
@@ -36,6 +37,7 @@ func TestConfirmationsOnlyGrow(t *testing.T) {
 	c.Note("n1", 3)
 	other.Note("n1", 4)
 	other.Note("n2", 7)
-	c.Heard(other.List())
-	require.Equal(t, []uint64{5, 7, 0}, []uint64{c.Of("n1"), c.Of("n2"), c.Of("n3")})
+	other.Note("n3", 9)
+	c.Heard(other.List([]raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n4"}}))
+	require.Equal(t, []uint64{5, 7, 0, 0}, []uint64{c.Of("n1"), c.Of("n2"), c.Of("n3"), c.Of("n4")}, "n3 was removed")
 }

@@ -13,13 +13,19 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// stranger is a node that leads a cluster without the one that asks.
+// stranger is a node, x1, that leads a cluster without the one that asks. The machine of another one, x0, is gone without a word.
 type stranger struct {
 	replica.Remotes
 	cluster fsm.Incarnation
 }
 
-func (s stranger) Status(context.Context, string) (*kvoncev1.StatusResponse, error) {
+func (s stranger) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
+	if address != "x1:1" {
+		<-ctx.Done()
+	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
 	return &kvoncev1.StatusResponse{Role: "leader", Ready: true, Term: 1 << 40, Incarnation: s.cluster[:]}, nil
 }
 

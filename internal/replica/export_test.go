@@ -56,12 +56,14 @@ func (r *Replica) BestVoter(ctx context.Context) (id string, ok bool) {
 	return string(best.ID), ok
 }
 
-// Disowned tells whether a node of a cluster would end, when others give an answer about theirs.
+// Disowned tells whether a node of a cluster would end, when others give an answer about theirs. It knows x0 and x1.
 func (r *Replica) Disowned(ctx context.Context, cluster fsm.Incarnation, others Remotes) bool {
 	k := &Replica{config: r.config, raft: r.raft, machine: r.machine}
 	k.config.Cluster = func() fsm.Incarnation { return cluster }
 	k.config.Remotes = others
-	k.config.Records = func() []fsm.Node { return []fsm.Node{{ID: "x1", ClientAddress: "x1:1"}} }
+	k.config.Records = func() []fsm.Node {
+		return []fsm.Node{{ID: "x0", ClientAddress: "x0:1"}, {ID: "x1", ClientAddress: "x1:1"}}
+	}
 	return k.leaderDisowns(ctx)
 }
 

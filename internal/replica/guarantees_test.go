@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"fmt"
+	"io"
 	"sync"
 	"testing"
 	"time"
@@ -247,6 +248,8 @@ func TestG6NoSnapshotIsSentWhileNobodyKnowsWhoIsRight(t *testing.T) {
 		}
 		send := func() error { return l.SendSnapshot(c.Others(l)[0].ID) }
 		require.ErrorIs(t, send(), replica.ErrAlarm)
+		require.ErrorContains(t, l.Service.SaveSnapshot(t.Context(), &kvoncev1.SaveSnapshotRequest{}, io.Discard), "digest alarm")
+		require.NoError(t, l.Service.SaveSnapshot(t.Context(), &kvoncev1.SaveSnapshotRequest{Consistency: kvoncev1.Consistency_SERIALIZABLE}, io.Discard))
 		require.Positive(t, l.Stats().DigestAlarms)
 		require.True(t, l.ClearAlarm())
 		<-time.After(3 * replica.AuditEvery)

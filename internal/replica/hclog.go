@@ -5,8 +5,10 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -14,26 +16,58 @@ import (
 
 // RaftLogger gives raft, and what belongs to it, a logger that writes to l.
 func RaftLogger(l *slog.Logger) hclog.Logger {
-	return &hclogBridge{Logger: hclog.NewNullLogger(), to: l.With("component", "raft")}
+	return &hclogBridge{Logger: hclog.NewNullLogger(), to: l.With("component", "raft"), repeats: &repeats{}}
 }
 
 // hclogBridge is raft's logger. What isn't overridden logs nothing.
 type hclogBridge struct {
 	hclog.Logger
-	to *slog.Logger
+	to      *slog.Logger
+	repeats *repeats
 }
 
 // expected is in messages that raft logs as errors though nothing is wrong.
-var expected = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error()}
+var expected = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error(),
+	net.ErrClosed.Error(), raft.ErrTransportShutdown.Error()} // the node stops, or has closed a connection itself
 
-func isExpected(text string) bool {
-	return slices.ContainsFunc(expected, func(e string) bool { return strings.Contains(text, e) })
+// isExpected looks at a message and the errors among its arguments.
+func isExpected(msg string, args []any) bool {
+	texts := []string{msg}
+	for _, a := range args {
+		if err, ok := a.(error); ok {
+			texts = append(texts, err.Error())
+		}
+	}
+	return slices.ContainsFunc(expected, func(e string) bool {
+		return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, e) })
+	})
 }
 
-// Log implements hclog.Logger.
+// about returns which other node a message is about, "" for none.
+func about(args []any) string {
+	for i := 0; i+1 < len(args); i += 2 {
+		switch args[i] {
+		case "peer", "target", "server-id":
+			return fmt.Sprint(args[i+1])
+		}
+	}
+	return ""
+}
+
+// Log implements hclog.Logger. That another node is down is no error of this one, and said once, with reminders.
 func (b *hclogBridge) Log(level hclog.Level, msg string, args ...any) {
-	if isExpected(msg) {
+	if isExpected(msg, args) {
 		level = hclog.Debug
+	}
+	if peer := about(args); peer != "" && level >= hclog.Warn {
+		level = hclog.Warn
+		log, since := b.repeats.again(msg+"\x00"+peer, time.Now())
+		if !log {
+			return
+		}
+		if since > 0 {
+			args = append(slices.Clip(args), "repeated", since)
+		}
 	}
 	args = formatted(args)
 	switch {
@@ -72,25 +106,17 @@ func (b *hclogBridge) Info(msg string, args ...any) { b.Log(hclog.Info, msg, arg
 // Warn implements hclog.Logger.
 func (b *hclogBridge) Warn(msg string, args ...any) { b.Log(hclog.Warn, msg, args...) }
 
-// Error implements hclog.Logger. Raft says in an argument why there is no snapshot.
-func (b *hclogBridge) Error(msg string, args ...any) {
-	for _, a := range args {
-		if err, ok := a.(error); ok && isExpected(err.Error()) {
-			b.to.Debug(msg, args...)
-			return
-		}
-	}
-	b.Log(hclog.Error, msg, args...)
-}
+// Error implements hclog.Logger.
+func (b *hclogBridge) Error(msg string, args ...any) { b.Log(hclog.Error, msg, args...) }
 
 // With implements hclog.Logger.
 func (b *hclogBridge) With(args ...any) hclog.Logger {
-	return &hclogBridge{Logger: b.Logger, to: b.to.With(args...)}
+	return &hclogBridge{Logger: b.Logger, to: b.to.With(args...), repeats: b.repeats}
 }
 
 // Named implements hclog.Logger.
 func (b *hclogBridge) Named(name string) hclog.Logger {
-	return &hclogBridge{Logger: b.Logger, to: b.to.With("logger", name)}
+	return &hclogBridge{Logger: b.Logger, to: b.to.With("logger", name), repeats: b.repeats}
 }
 
 // ResetNamed implements hclog.Logger.

@@ -42,10 +42,12 @@ type leadership struct {
 	records func() []fsm.Node
 	// genesis is what a new cluster starts from, but for the incarnation.
 	genesis fsm.Genesis
-	audit   *audit
-	rises   *rises
-	now     func() time.Time
-	log     *slog.Logger
+	// addresses corrects where members are.
+	addresses func(context.Context)
+	audit     *audit
+	rises     *rises
+	now       func() time.Time
+	log       *slog.Logger
 
 	// end ends the current leadership and waits until it has; owned by changed.
 	end func()
@@ -117,6 +119,7 @@ func (l *leadership) serve(ctx context.Context) {
 	wg.Go(func() { every(ctx, clockPass, l.keepTime) })
 	wg.Go(func() { every(ctx, choresEvery, l.chores) })
 	wg.Go(func() { every(ctx, clockPass, l.clearAway) })
+	wg.Go(func() { every(ctx, movedCheck, l.addresses) })
 	wg.Wait()
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/faultpoint"
@@ -30,6 +31,7 @@ type machine struct {
 	// restores counts the snapshots that took the place of the state.
 	restores atomic.Uint64
 	replay   replay
+	took     prometheus.Histogram
 	// abandoned tells that no snapshot will be completed any more.
 	abandoned atomic.Bool
 
@@ -47,7 +49,8 @@ type applied struct {
 var errNotStored = errors.New("the log can't be written")
 
 func newMachine(log *slog.Logger, rise func(uint64) error, fatal func(error)) *machine {
-	m := &machine{log: log, rise: rise, fatal: fatal, stored: func(uint64) error { return nil }, state: fsm.New(), changed: make(chan struct{})}
+	m := &machine{log: log, rise: rise, fatal: fatal, stored: func(uint64) error { return nil }, state: fsm.New(), changed: make(chan struct{}),
+		took: durations("apply", "How long the state machine took for the entries that came at a time.")}
 	m.publish()
 	return m
 }
@@ -98,7 +101,11 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 		return out
 	}
 	began := time.Now()
-	defer func() { m.replay.applied(time.Since(began)) }()
+	defer func() {
+		took := time.Since(began)
+		m.replay.applied(took)
+		m.took.Observe(took.Seconds())
+	}()
 	for i, l := range logs {
 		if l.Type != raft.LogCommand {
 			continue
@@ -149,7 +156,8 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 // Restore implements raft.FSM: the snapshot replaces everything.
 func (m *machine) Restore(r io.ReadCloser) error {
 	began := time.Now()
-	s, err := fsm.ReadSnapshot(r)
+	var size byteCount
+	s, err := fsm.ReadSnapshot(io.TeeReader(r, &size))
 	if err := errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
@@ -163,7 +171,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	m.digests.clear()
 	m.restores.Add(1)
 	m.publish()
-	m.replay.saved(s.Index(), m.replay.cost(), time.Since(began))
+	m.replay.saved(snapshotOf(s, size), m.replay.cost(), time.Since(began))
 	m.log.Info("snapshot restored", "index", s.Index(), "term", s.Term(), "keys", s.Keys(), "clients", s.Registry().Clients())
 	return nil
 }
@@ -178,7 +186,8 @@ type capture struct {
 // Persist implements raft.FSMSnapshot.
 func (c *capture) Persist(sink raft.SnapshotSink) error {
 	began := time.Now()
-	if err := c.state.WriteSnapshot(abandonable{sink, &c.machine.abandoned}); err != nil {
+	var size byteCount
+	if err := c.state.WriteSnapshot(io.MultiWriter(abandonable{sink, &c.machine.abandoned}, &size)); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
 	faultpoint.Hit(faultpoint.BeforeSnapshot)
@@ -186,7 +195,7 @@ func (c *capture) Persist(sink raft.SnapshotSink) error {
 	if err := sink.Close(); err != nil {
 		return err
 	}
-	c.machine.replay.saved(c.state.Index(), c.spares, time.Since(began))
+	c.machine.replay.saved(snapshotOf(c.state, size), c.spares, time.Since(began))
 	return nil
 }
 

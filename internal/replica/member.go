@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
 	"google.golang.org/grpc/status"
@@ -41,21 +40,23 @@ func (r *Replica) memberByID(id string) (raft.Server, bool) {
 
 // AddMember adds a node as a non-voter, which counts for no majority, after asking the node who it is.
 func (r *Replica) AddMember(ctx context.Context, id, address string) error {
-	if _, _, err := net.SplitHostPort(address); err != nil || id == "" {
-		return fmt.Errorf("a member is id=host:port, not %s=%s", id, address)
-	}
-	if s, ok := r.memberByID(id); ok && string(s.Address) == address {
-		return nil // an earlier copy of the request has done it
-	} else if ok {
-		return fmt.Errorf("node %s is a member at %s", id, s.Address)
-	}
-	if s, ok := r.member(func(s raft.Server) bool { return string(s.Address) == address }); ok {
-		return fmt.Errorf("node %s is a member at %s", s.ID, address)
-	}
-	if err := r.config.Judge(ctx, id, address); err != nil {
+	if err := checkMember(id, address); err != nil {
 		return err
 	}
-	return r.change(ctx, r.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, memberTimeout))
+	return r.changeAlone(ctx, func() error {
+		if s, ok := r.memberByID(id); ok && string(s.Address) == address {
+			return nil // an earlier copy of the request has done it
+		} else if ok {
+			return fmt.Errorf("node %s is a member at %s; to move it, update its address", id, s.Address)
+		}
+		if err := r.config.Judge(ctx, id, address); err != nil {
+			return err
+		}
+		if err := r.vacate(ctx, address); err != nil {
+			return err
+		}
+		return r.setAddress(ctx, id, address)
+	})
 }
 
 // PromoteMember makes a non-voter a voter once it has caught up: from then on it counts for every majority.
@@ -70,7 +71,13 @@ func (r *Replica) PromoteMember(ctx context.Context, id string) error {
 	if err := r.awaitCaughtUp(ctx, id); err != nil {
 		return err
 	}
-	return r.change(ctx, r.raft.AddVoter(s.ID, s.Address, 0, memberTimeout))
+	return r.changeAlone(ctx, func() error {
+		s, ok := r.memberByID(id)
+		if !ok {
+			return fmt.Errorf("node %s was removed meanwhile", id)
+		}
+		return r.change(ctx, r.raft.AddVoter(s.ID, s.Address, 0, memberTimeout))
+	})
 }
 
 // awaitCaughtUp waits until a node has applied what this one has now.
@@ -123,10 +130,12 @@ func (r *Replica) RemoveMember(ctx context.Context, id string) error {
 		}
 		return ErrNotLeader
 	}
-	if err := r.canLose(ctx, s); err != nil {
-		return fmt.Errorf("node %s can't be removed: %w", id, err)
-	}
-	return r.change(ctx, r.raft.RemoveServer(s.ID, 0, memberTimeout))
+	return r.changeAlone(ctx, func() error {
+		if err := r.canLose(ctx, s); err != nil {
+			return fmt.Errorf("node %s can't be removed: %w", id, err)
+		}
+		return r.change(ctx, r.raft.RemoveServer(s.ID, 0, memberTimeout))
+	})
 }
 
 // canLose waits until a majority of the voters that would stay has answered a message that was sent after the request: who

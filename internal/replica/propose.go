@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/faultpoint"
@@ -53,6 +55,8 @@ type Proposal struct {
 	Request  *fsm.Request
 	Item     *fsm.Item
 	rise     uint64 // a feature level
+	// Trace is its place in a trace, nil for none; see tracecontext.
+	Trace []byte
 	// Size is about what it adds to an entry, in bytes.
 	Size int
 	// Reply is called exactly once (for a rise and a tick only when they are refused), with what the state decided, or with one of the
@@ -82,11 +86,14 @@ type proposer struct {
 	counts  struct {
 		proposals, entries, refused, unknown atomic.Uint64
 	}
+	took   prometheus.Histogram
+	tracer trace.Tracer // nil for none
 }
 
 func newProposer(log raftLog, g *gate, c *clock, now func() time.Time, limits Tuning) *proposer {
 	return &proposer{log: log, gate: g, clock: c, now: now, limits: limits,
-		queue: make(chan Proposal, maxQueue), slots: make(chan struct{}, maxEntries)}
+		queue: make(chan Proposal, maxQueue), slots: make(chan struct{}, maxEntries),
+		took: durations("commit", "How long entries that this node proposed took until they were committed and applied.")}
 }
 
 // Propose queues a proposal or calls its reply with a refusal.
@@ -176,9 +183,11 @@ func (p *proposer) propose(ctx context.Context, batch []Proposal, size int) {
 	p.counts.entries.Add(1)
 	entry.Time, entry.Wall = p.clock.stamp(now), uint64(now.UnixMilli())
 	p.begin(now)
+	end := p.traced(batch)
 	f := p.log.Apply(entry.Encode(make([]byte, 0, size)), enqueueTimeout)
 	p.waiters.Go(func() {
-		p.await(ctx, f, order)
+		p.await(ctx, f, order, now)
+		end()
 		p.end(now)
 		<-p.slots
 	})
@@ -228,8 +237,9 @@ func addRequest(e *fsm.Entry, x Proposal) {
 		Group: fsm.Group{Client: x.Client, Verifier: x.Verifier, Requests: []fsm.Request{*x.Request}}})
 }
 
-// await waits for one entry and answers its callers, also when ctx ends: raft may never answer after a shutdown.
-func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Proposal) {
+// await waits for an entry that was proposed at some time and answers its callers, also when ctx ends: raft may never answer after a
+// shutdown.
+func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Proposal, began time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
 	err := raftguard.Await(ctx, f)
@@ -246,6 +256,7 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 		refuse(order, ErrTooLarge) // the entry couldn't be read and changed nothing
 		return
 	}
+	p.took.Observe(p.now().Sub(began).Seconds())
 	faultpoint.Hit(faultpoint.BeforeAnswer)
 	for i, x := range order {
 		x.Reply(done.results[i], nil)

@@ -22,6 +22,7 @@ const (
 type readRaft interface {
 	VerifyLeader() raft.Future
 	CommitIndex() uint64
+	AppliedIndex() uint64
 	GetConfiguration() raft.ConfigurationFuture
 }
 
@@ -168,7 +169,9 @@ func (r *reader) voters() raft.Configuration {
 func (r *reader) lastCommand(commit uint64) uint64 {
 	var l raft.Log
 	for i := commit; i > r.machine.View().Index(); i-- {
-		if err := r.logs.GetLog(i, &l); err != nil {
+		if err := r.logs.GetLog(i, &l); err != nil && r.raft.AppliedIndex() < i {
+			return i // in a snapshot that this node was sent, and hasn't restored yet
+		} else if err != nil {
 			return 0 // compacted, so that a snapshot of the state machine contains it
 		}
 		if l.Type == raft.LogCommand {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -50,14 +52,20 @@ func (r *Replica) leaderDisowns(ctx context.Context) bool {
 		}
 		return true
 	})
+	var others raft.Configuration
 	for _, n := range nodes {
-		if n.ID == string(r.config.ID) {
-			continue
-		}
-		s, err := r.config.Remotes.Status(ctx, n.ClientAddress)
-		if err == nil && s.GetRole() == "leader" && s.GetReady() && s.GetTerm() >= r.raft.CurrentTerm() && bytes.Equal(s.GetIncarnation(), own[:]) {
-			return !slices.ContainsFunc(s.GetMembers(), func(m *kvoncev1.Member) bool { return m.GetId() == string(r.config.ID) })
+		if n.ID != string(r.config.ID) {
+			others.Servers = append(others.Servers, raft.Server{ID: raft.ServerID(n.ID), Address: raft.ServerAddress(n.ClientAddress)})
 		}
 	}
-	return false
+	leaders, _ := AskVoters(others, func(s raft.Server) (*kvoncev1.StatusResponse, bool) { // at once: the machines of some may be gone without a word
+		out, err := r.config.Remotes.Status(ctx, string(s.Address))
+		return out, err == nil && out.GetRole() == "leader" && out.GetReady() && out.GetTerm() >= r.raft.CurrentTerm() && bytes.Equal(out.GetIncarnation(), own[:])
+	})
+	for _, l := range leaders {
+		if slices.ContainsFunc(l.GetMembers(), func(m *kvoncev1.Member) bool { return m.GetId() == string(r.config.ID) }) {
+			return false
+		}
+	}
+	return len(leaders) > 0
 }

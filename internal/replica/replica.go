@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/raftguard"
@@ -25,6 +27,7 @@ type Replica struct {
 	transport *raftguard.Transport
 	comeback  *comeback
 	watched   *raftguard.WatchedLog
+	synced    prometheus.Histogram
 	ahead     *raftguard.Ahead
 	notify    *raftguard.Notify
 	transfer  *raftguard.Transfer
@@ -35,16 +38,25 @@ type Replica struct {
 	audit     *audit
 	skew      *skew
 	lead      *leadership
+	changing  *semaphore.Weighted // held by one change of the membership at a time
 	// stoodAfter is the last term after which this node found out who stands, see Lost.
 	stoodAfter atomic.Uint64
 	ended      atomic.Pointer[ending]
+	// leaders counts how often this node heard of another leader.
+	leaders         atomic.Uint64
+	failedSnapshots atomic.Uint64
+	// logAtStart is the last entry that the log had when the node started; recalled is closed when the state has come so far.
+	logAtStart uint64
+	recalled   chan struct{}
 	// last asks for the snapshot before the end; what it is given is closed when there is one, or needn't be.
 	last chan chan struct{}
 }
 
 // New starts raft, which restores the newest snapshot and begins to talk to its peers; the rest starts with Run.
 func New(c Config) (*Replica, error) {
-	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(), skew: &skew{}, last: make(chan chan struct{})}
+	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(), skew: &skew{}, last: make(chan chan struct{}),
+		recalled: make(chan struct{}), changing: semaphore.NewWeighted(1),
+		synced: durations("disk_sync", "How long this node took to have entries of the log on its disk.")}
 	r.machine = newMachine(c.Log, c.Rise, c.Fatal)
 	r.audit = &audit{self: c.ID, machine: r.machine, remotes: c.Remotes, log: c.Log}
 	if err := r.restoreNewest(c.Stores); err != nil {
@@ -54,6 +66,10 @@ func New(c Config) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
+	atStart, err := logs.LastIndex()
+	if err != nil {
+		return nil, fmt.Errorf("log: %w", err)
+	}
 	conf, err := raftConfig(c, r.notify)
 	if err != nil {
 		return nil, err
@@ -61,16 +77,20 @@ func New(c Config) (*Replica, error) {
 	if r.raft, err = raft.NewRaft(conf, r.machine, logs, r.guardVotes(), snapshots, r.transport); err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
 	}
+	r.raft.RegisterObserver(raft.NewObserver(nil, false, r.countLeader))
 	r.transport.SetApplied(r.raft.AppliedIndex)
 	r.ahead.SetLeads(func() bool { return r.raft.State() == raft.Leader })
 	leads := r.leadsMember
 	r.comeback.leads.Store(&leads)
 	clock := &clock{}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
+	r.propose.tracer = c.Tracer
+	r.logAtStart = atStart
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
 	r.audit.configuration, r.lead.audit = r.Members, r.audit
+	r.lead.addresses = r.CorrectAddresses
 	r.lead.rises = &rises{members: r.Members, knows: c.Knows, log: c.Log}
 	r.transfer = raftguard.NewTransfer(r.raft, r.probeServer, c.Fatal)
 	return r, nil
@@ -85,6 +105,7 @@ func (r *Replica) Run(ctx context.Context) {
 	wg.Go(func() { r.snapshotWhenDue(ctx) })
 	wg.Go(func() { r.watchMembership(ctx) })
 	wg.Go(func() { r.watchClock(ctx) })
+	wg.Go(func() { r.watchRecall(ctx) })
 	wg.Go(func() { r.notify.Run(ctx, func(leader bool) { r.lead.changed(ctx, leader) }) })
 	wg.Wait()
 	r.lead.stop()
@@ -125,6 +146,14 @@ func (r *Replica) View() *fsm.State { return r.machine.View() }
 // Changed returns a channel that is closed when View returns another state.
 func (r *Replica) Changed() <-chan struct{} { return r.machine.change() }
 
+// countLeader has raft count its leaders. It keeps no observation.
+func (r *Replica) countLeader(o *raft.Observation) bool {
+	if l, ok := o.Data.(raft.LeaderObservation); ok && l.LeaderID != "" {
+		r.leaders.Add(1)
+	}
+	return false
+}
+
 // Leads returns nil if this node leads and may propose, otherwise ErrNotLeader.
 func (r *Replica) Leads() error { return r.gate.check() }
 
@@ -141,14 +170,12 @@ func (r *Replica) Leader() *kvoncev1.Leader {
 	return l
 }
 
-// OtherLeader returns the addresses of the leader for nodes and for clients. They are empty when this node leads, or when nobody is
-// known to.
-func (r *Replica) OtherLeader() (raftAddress, clientAddress string) {
-	address, id := r.raft.LeaderWithID()
-	if id == r.config.ID {
-		return "", ""
+// OtherLeader returns the id of the leader, and its address for clients. They are empty when this node leads, or when nobody is known to.
+func (r *Replica) OtherLeader() (id, clientAddress string) {
+	if l := r.Leader(); l.GetNodeId() != string(r.config.ID) {
+		return l.GetNodeId(), l.GetClientAddress()
 	}
-	return string(address), r.Leader().GetClientAddress()
+	return "", ""
 }
 
 // Members returns the newest configuration that raft has, committed or not.

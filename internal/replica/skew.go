@@ -57,7 +57,7 @@ func (r *Replica) compareClocks(ctx context.Context) clocks {
 			return 0, true
 		}
 		sent := r.config.Now()
-		wall, err := r.config.Remotes.Clock(ctx, string(s.Address))
+		wall, err := r.config.Remotes.Clock(ctx, string(s.ID))
 		return surelyAhead(wall, sent, r.config.Now()), err == nil
 	})
 	return clocks{ahead, voters, time.Duration(r.View().Settings()[fsm.MaxClockSkew]) * time.Millisecond}
@@ -139,5 +139,5 @@ func (c *candidacy) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 // Clock returns what this node's wall clock shows, and what it knows of what other nodes have on their disks: what the leader asks for
 // again and again.
 func (r *Replica) Clock() (wall time.Time, confirmed []*kvoncev1.PeerConfirmed) {
-	return r.config.Now(), r.config.Confirmed.List()
+	return r.config.Now(), r.config.Confirmed.List(r.Members().Servers)
 }

@@ -21,23 +21,28 @@ const (
 	replaySnapshots = 4
 	// replayAtStop is the replay for which a node that stops takes none.
 	replayAtStop = 100 * time.Millisecond
+	// entriesPause lies between two snapshots that are due to the number of entries alone, however low an operator has set that.
+	entriesPause = 10 * time.Second
+	// After a snapshot that failed the next one waits, twice as long each time: what doesn't fit on the disk fills it for a moment.
+	firstPause, longestPause = 10 * time.Second, 10 * time.Minute
 )
 
 // errAbandoned ends a snapshot that a node has no time for any more.
 var errAbandoned = errors.New("the node is stopping")
 
-// snapshotWhenDue takes snapshots until ctx ends or SpareReplay has had the last one. Beside what a replay would cost, the bytes of the log
-// count, as they fill the disk; raft itself counts entries.
+// snapshotWhenDue takes snapshots until ctx ends or SpareReplay has had the last one.
 func (r *Replica) snapshotWhenDue(ctx context.Context) {
 	tick := time.NewTicker(snapshotCheck)
 	defer tick.Stop()
 	var at int64 // bytes written when the last snapshot was taken
+	var pause time.Duration
+	var next time.Time
 	for {
 		select {
 		case <-tick.C:
 		case done := <-r.last:
 			if r.machine.replay.exceeds(1, replayAtStop) {
-				r.trySnapshot(ctx)
+				_ = r.trySnapshot(ctx, 0) // logged; the next start replays the log
 			}
 			close(done)
 			return
@@ -45,19 +50,32 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 			return
 		}
 		written := r.watched.Stats().Bytes
-		full := uint64(written-at) >= r.config.Tuning.SnapshotBytes
-		if (full || r.machine.replay.exceeds(replaySnapshots, replayLimit)) && r.trySnapshot(ctx) {
-			at = written
+		if time.Now().Before(next) || !r.snapshotDue(uint64(written-at)) {
+			continue
 		}
+		pause = min(max(firstPause, 2*pause), longestPause)
+		if r.trySnapshot(ctx, pause) == nil {
+			at, pause = written, 0
+		}
+		next = time.Now().Add(pause)
 	}
 }
 
-func (r *Replica) trySnapshot(ctx context.Context) bool {
+// snapshotDue tells whether a replay would take too long, or the log has too much, in bytes or entries, since the last snapshot.
+func (r *Replica) snapshotDue(written uint64) bool {
+	at, _, last := r.machine.replay.newest()
+	return r.machine.replay.exceeds(replaySnapshots, replayLimit) || written >= r.config.Tuning.SnapshotBytes ||
+		time.Since(at) >= entriesPause && r.machine.View().Index() >= last.Index+r.config.Tuning.SnapshotEntries
+}
+
+// trySnapshot counts and logs a failure, with the time until the next attempt.
+func (r *Replica) trySnapshot(ctx context.Context, pause time.Duration) error {
 	err := r.Snapshot(ctx)
 	if err != nil && !r.machine.abandoned.Load() {
-		r.config.Log.Warn("snapshot failed; it will be tried again", "error", err)
+		r.failedSnapshots.Add(1)
+		r.config.Log.Warn("snapshot failed, and the log goes on growing", "error", err, "next in", pause)
 	}
-	return err == nil
+	return err
 }
 
 // Snapshot takes a snapshot of what is applied now. Nothing new since the last one is no error.

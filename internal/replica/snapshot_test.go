@@ -5,6 +5,7 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -100,4 +101,24 @@ func TestSnapshotBeforeTheEnd(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A snapshot that doesn't fit is tried again, less and less often, and the node serves meanwhile.
+func TestSnapshotThatDoesntFit(t *testing.T) {
+	full := &fullStore{}
+	Replay(t, 1, func(m *Node) {
+		m.Tuning.SnapshotEntries = 16
+		full.SnapshotStore, m.Snapshots = m.Snapshots, full
+	}, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		for i := range 16 {
+			l.Do(transport.Caller{}, Put(fmt.Sprint(i), "v"))
+		}
+		<-time.After(time.Hour)
+		failures := l.Stats().SnapshotFailures
+		require.Greater(t, failures, uint64(6))
+		require.Less(t, failures, uint64(15))
+		require.Zero(t, snapshotOf(t, l))
+		require.Equal(t, "v", Value(t, l, "0"))
+	})
 }

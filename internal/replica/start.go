@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -42,6 +43,7 @@ func (r *Replica) restoreNewest(s Stores) error {
 // guardStores puts the guards round the stores, the cache between them, and the transport beside them.
 func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	r.watched = raftguard.NewWatchedLog(r.config.Stores.Logs, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
+	r.watched.Took = func(d time.Duration) { r.synced.Observe(d.Seconds()) }
 	var err error
 	if r.ahead, err = raftguard.NewAhead(r.watched); err != nil {
 		return nil, nil, fmt.Errorf("log: %w", err)
@@ -75,8 +77,8 @@ func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
 	conf.HeartbeatTimeout, conf.ElectionTimeout = c.Tuning.HeartbeatTimeout, c.Tuning.ElectionTimeout
 	conf.LeaderLeaseTimeout = c.Tuning.LeaderLeaseTimeout
 	conf.CommitTimeout = 10 * time.Millisecond
-	conf.SnapshotThreshold, conf.TrailingLogs = c.Tuning.SnapshotEntries, c.Tuning.TrailingEntries
-	conf.SnapshotInterval = 10 * time.Second
+	conf.TrailingLogs = c.Tuning.TrailingEntries
+	conf.SnapshotInterval = math.MaxInt64 / 2 // never: snapshotWhenDue takes them
 	conf.NotifyCh = notify.Chan()
 	conf.Logger = RaftLogger(c.Log)
 	return raftguard.Config(conf)

@@ -21,16 +21,22 @@ type Stats struct {
 	DigestAlarms, Restores                     uint64
 	DigestAlarm, ClockAlarm                    bool
 	ClockAhead                                 time.Duration
+	// LeaderChanges counts how often this node learned who leads, after it knew of nobody or of another one.
+	LeaderChanges uint64
 	// SnapshotAt is when this process last took, received or restored a snapshot, zero for never, and SnapshotTook how long that was.
 	SnapshotAt   time.Time
 	SnapshotTook time.Duration
+	// SnapshotFailures counts snapshots that this process couldn't write.
+	SnapshotFailures uint64
+	// Snapshot is the newest one.
+	Snapshot Snapshot
 	// Replay is how long a start would take to apply what came after the newest snapshot.
 	Replay time.Duration
 }
 
 // Stats returns the numbers of the replica.
 func (r *Replica) Stats() Stats {
-	at, took := r.machine.replay.newest()
+	at, took, snapshot := r.machine.replay.newest()
 	return Stats{
 		Leader: r.raft.State() == raft.Leader,
 		Term:   r.raft.CurrentTerm(), CommitIndex: r.raft.CommitIndex(), AppliedIndex: r.View().Index(), LastLogIndex: r.raft.LastIndex(),
@@ -40,7 +46,8 @@ func (r *Replica) Stats() Stats {
 		Queued: len(r.propose.queue), LastDiskWrite: r.watched.LastWrite(),
 		DigestAlarms: r.audit.alarms.Load(), DigestAlarm: r.audit.alarm(), Restores: r.machine.restores.Load(),
 		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()),
-		SnapshotAt: at, SnapshotTook: took, Replay: r.machine.replay.cost(),
+		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
+		Replay: r.machine.replay.cost(), LeaderChanges: r.leaders.Load(),
 	}
 }
 

@@ -100,7 +100,7 @@ func (r *Replica) successors(ctx context.Context, id string, term uint64) (place
 		case string(s.ID) == id:
 			return nil, false
 		}
-		out, err := r.config.Remotes.Succession(ctx, string(s.Address), id, term)
+		out, err := r.config.Remotes.Succession(ctx, string(s.ID), id, term)
 		return out, err == nil
 	})
 	place, all := placeAmong(answers, r.config.ID, voters, term)
@@ -147,8 +147,8 @@ func (r *Replica) Succession(ctx context.Context, id string, term uint64) *kvonc
 // succession is what this node says about another one that has led a term.
 func (r *Replica) succession(ctx context.Context, id string, term uint64) (*kvoncev1.SuccessionResponse, finding) {
 	f := unsure
-	if s, ok := r.memberByID(id); ok {
-		f = r.find(ctx, s, term)
+	if _, ok := r.memberByID(id); ok {
+		f = r.find(ctx, id, term)
 	}
 	// Only now the log has all that the leader had sent: its connections end when that is stored.
 	out, last := &kvoncev1.SuccessionResponse{Lost: f == gone}, r.raft.Stats()
@@ -170,18 +170,18 @@ type ending struct {
 
 // find finds out whether the process that led a term is gone: nobody listens where it was, or another process does. The one that takes its
 // place can't say so before it has read its log; unless the leader is heard of again, what was found holds.
-func (r *Replica) find(ctx context.Context, leader raft.Server, term uint64) finding {
+func (r *Replica) find(ctx context.Context, leader string, term uint64) finding {
 	if e := r.ended.Load(); e != nil && e.term == term && !r.raft.LastContact().After(e.at) {
 		return gone
 	}
-	ended, answers := r.config.Gone(ctx, string(leader.ID), string(leader.Address))
+	ended, answers := r.config.Gone(ctx, leader)
 	if ended {
 		r.ended.Store(&ending{term, time.Now()})
 		return gone
 	} else if !answers {
 		return unsure
 	}
-	out, err := r.config.Remotes.Succession(ctx, string(leader.Address), string(leader.ID), term)
+	out, err := r.config.Remotes.Succession(ctx, leader, leader, term)
 	switch {
 	case err != nil:
 		return unsure

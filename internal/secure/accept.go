@@ -2,17 +2,22 @@ package secure
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 )
+
+// needsKeys follows what a port takes when nobody can get through to it.
+const needsKeys = ", and has no certificate: start the node with --tls-cert, --tls-key and --tls-ca"
 
 // ErrPlain says that the other side doesn't encrypt, and has to.
 var ErrPlain = errors.New("this port takes TLS alone")
 
 // ErrNoKeys says that the other side begins in TLS, and this node has no certificate.
 var ErrNoKeys = errors.New("this port has no certificate, and takes plain text alone")
+
+// ErrShut says that plain text is refused, and that this node has nothing else.
+var ErrShut = fmt.Errorf("%w"+needsKeys, ErrPlain)
 
 // tlsRecord is the first byte of a connection in TLS (RFC 8446, section 5.1). Neither HTTP nor raft's port begin with it.
 const tlsRecord = 22
@@ -45,11 +50,11 @@ func begins(c net.Conn) (inTLS bool, rest net.Conn, err error) {
 }
 
 // AcceptNode sees the connection of another node through its handshake, if it begins in TLS: it must have the certificate of a node. The caller
-// bounds the time, and closes the connection after an error. Keys may be nil.
+// bounds the time, and closes the connection after an error.
 func (k *Keys) AcceptNode(c net.Conn) (net.Conn, error) {
 	c, err := k.accept(c, k.nodes)
 	if err == nil && !k.Good(c) {
-		err = ErrPlain
+		err = k.refusal()
 	}
 	return c, err
 }
@@ -60,8 +65,8 @@ func (k *Keys) accept(c net.Conn, config func() *tls.Config) (net.Conn, error) {
 	switch {
 	case err != nil:
 		return c, err
-	case inTLS && k == nil:
-		return c, ErrNoKeys
+	case inTLS && k.none():
+		return c, k.refusal()
 	case inTLS:
 		encrypted := tls.Server(rest, config())
 		return encrypted, encrypted.Handshake()
@@ -69,13 +74,25 @@ func (k *Keys) accept(c net.Conn, config func() *tls.Config) (net.Conn, error) {
 	return rest, nil
 }
 
-// Good tells whether a connection is encrypted, or needn't be. Keys may be nil.
+// Good tells whether a connection is encrypted, or needn't be.
 func (k *Keys) Good(c net.Conn) bool {
 	_, encrypted := c.(*tls.Conn)
-	return encrypted || !k.refusesPlain()
+	return encrypted || !k.RefusesPlain()
 }
 
-func (k *Keys) refusesPlain() bool { return k != nil && k.required() }
+// RefusesPlain tells whether connections in plain text are refused now. A node without a certificate then has none.
+func (k *Keys) RefusesPlain() bool { return k.required() }
+
+// refusal says why a connection is refused that begins in another way than this node takes.
+func (k *Keys) refusal() error {
+	switch {
+	case !k.none():
+		return ErrPlain
+	case k.RefusesPlain():
+		return ErrShut
+	}
+	return ErrNoKeys
+}
 
 // nodes is the configuration for other nodes.
 func (k *Keys) nodes() *tls.Config {
@@ -86,11 +103,7 @@ func (k *Keys) nodes() *tls.Config {
 
 // isNode requires a certificate that is one for servers too. Callers have others.
 func (k *Keys) isNode(s tls.ConnectionState) error {
-	between := x509.NewCertPool()
-	for _, c := range s.PeerCertificates[1:] {
-		between.AddCert(c)
-	}
-	_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: k.current().authority, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	err := forServer(s.PeerCertificates, k.current().authority)
 	if err != nil {
 		return fmt.Errorf("the certificate of %q isn't one for a node: %w", s.PeerCertificates[0].Subject.CommonName, err)
 	}

@@ -4,16 +4,17 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"syscall"
 )
 
 // Dial connects to a port of another node, whose certificate must name the host of the address. A node that has none yet, or a version that knows no TLS, is
-// talked with in plain text, unless that is refused. Keys may be nil.
+// talked with in plain text, unless that is refused.
 func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	c, err := dial(ctx)
-	if err != nil || k == nil {
+	if err != nil || k.none() {
 		return c, err
 	}
 	host, _, err := net.SplitHostPort(address)
@@ -28,8 +29,11 @@ func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dia
 		return encrypted, nil
 	}
 	_ = c.Close()
-	if k.required() || !speaksPlain(err) {
+	switch {
+	case !speaksPlain(err):
 		return nil, err
+	case k.required():
+		return nil, fmt.Errorf("%s doesn't take TLS; was that node started with --tls-cert, --tls-key and --tls-ca? %w", address, err)
 	}
 	return dial(ctx)
 }

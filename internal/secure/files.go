@@ -2,11 +2,13 @@
 package secure
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"sync"
 	"time"
@@ -34,16 +36,24 @@ type Keys struct {
 	mu     sync.Mutex
 	now    *loaded
 	looked time.Time
+	host   string // what certificates must name; anything when empty
+	said   string // why the files can't be used, as logged last
 }
 
-// Load reads the files. Required tells, at any time, whether connections in plain text are refused.
+// Load reads the files. Without any, the node has no certificate. Required tells, at any time, whether connections in plain text are refused.
 func Load(f Files, required func() bool, log *slog.Logger) (*Keys, error) {
+	if f == (Files{}) {
+		return &Keys{required: required}, nil
+	}
 	now, err := f.load()
 	if err != nil {
 		return nil, err
 	}
 	return &Keys{files: f, required: required, log: log, now: now, looked: time.Now()}, nil
 }
+
+// none tells whether the node has no certificate.
+func (k *Keys) none() bool { return k.files == Files{} }
 
 func (f Files) load() (*loaded, error) {
 	var l loaded
@@ -57,7 +67,10 @@ func (f Files) load() (*loaded, error) {
 	if l.authority, err = Authority(f.Authority); err != nil {
 		return nil, err
 	}
-	_, err = l.certificate.Leaf.Verify(x509.VerifyOptions{Roots: l.authority, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	chain, err := x509.ParseCertificates(bytes.Join(l.certificate.Certificate, nil))
+	if err == nil {
+		err = forServer(chain, l.authority)
+	}
 	if expired := new(x509.CertificateInvalidError); errors.As(err, expired) && expired.Reason == x509.Expired {
 		err = nil // those who connect hear of it; a node that is down would be worse
 	}
@@ -65,6 +78,16 @@ func (f Files) load() (*loaded, error) {
 		return nil, fmt.Errorf("certificate %s isn't one for a node by the authority in %s: %w", f.Certificate, f.Authority, err)
 	}
 	return &l, nil
+}
+
+// forServer tells whether an authority has signed a certificate for servers, maybe through those that stand behind it.
+func forServer(chain []*x509.Certificate, authority *x509.CertPool) error {
+	between := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		between.AddCert(c)
+	}
+	_, err := chain[0].Verify(x509.VerifyOptions{Roots: authority, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
+	return err
 }
 
 // Authority reads the certificates of authorities from a file.
@@ -103,13 +126,51 @@ func (k *Keys) current() *loaded {
 		return k.now
 	}
 	next, err := k.files.load()
+	if err == nil {
+		err = k.named(next)
+	}
 	if err != nil {
-		k.log.Error("the new certificate can't be used; the one before stays in use", "error", err)
+		if err.Error() != k.said {
+			k.said = err.Error()
+			k.log.Error("the new certificate can't be used; the one before stays in use", "error", err)
+		}
 		return k.now
 	}
+	k.said = ""
 	k.log.Info("certificate read again", "file", k.files.Certificate, "until", next.certificate.Leaf.NotAfter)
 	k.now = next
 	return k.now
+}
+
+// At says where others reach this node. They would refuse a certificate that doesn't name the place: the error says so, and later ones aren't taken.
+func (k *Keys) At(address string) error {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil || k.none() {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.host = host
+	return k.named(k.now)
+}
+
+// named says why others would refuse a certificate.
+func (k *Keys) named(l *loaded) error {
+	if k.host == "" {
+		return nil
+	}
+	if err := l.certificate.Leaf.VerifyHostname(k.host); err != nil {
+		return fmt.Errorf("certificate %s: %w", k.files.Certificate, err)
+	}
+	return nil
+}
+
+// End returns when the certificate in use ends, zero if there is none.
+func (k *Keys) End() time.Time {
+	if k.none() {
+		return time.Time{}
+	}
+	return k.current().certificate.Leaf.NotAfter
 }
 
 // config is the part that both ends have in common.

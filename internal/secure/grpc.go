@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Credentials are those of a gRPC server that takes TLS, and plain text unless that is refused. Keys may be nil.
+// Credentials are those of a gRPC server that takes TLS, and plain text unless that is refused.
 func (k *Keys) Credentials() credentials.TransportCredentials {
 	return either{insecure.NewCredentials(), k}
 }
@@ -28,8 +28,8 @@ func (e either) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, err
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case inTLS && e.keys == nil:
-		return nil, nil, refuse(c, ErrNoKeys)
+	case inTLS && e.keys.none():
+		return nil, nil, refuse(c, e.keys.refusal())
 	case inTLS:
 		return credentials.NewTLS(e.keys.callers()).ServerHandshake(rest)
 	}
@@ -43,10 +43,10 @@ type plain struct {
 	keys *Keys
 }
 
-// Refusal returns ErrPlain while plain text is refused. It is asked at each call: a connection may be older than that.
+// Refusal returns why, while plain text is refused. It is asked at each call: a connection may be older than that.
 func (p plain) Refusal() error {
-	if p.keys.refusesPlain() {
-		return ErrPlain
+	if p.keys.RefusesPlain() {
+		return p.keys.refusal()
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package secure
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
 	"sync"
@@ -9,14 +10,19 @@ import (
 )
 
 // ServeHTTP serves on a listener whose connections are in TLS or in plain text, as the other side begins. While plain text is refused, the answer
-// says so. Keys may be nil.
+// says so.
 func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
-	next := s.Handler
+	next, refusal := s.Handler, "This port takes HTTPS alone"
+	if k.none() {
+		refusal += needsKeys
+	}
 	s.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connection{}, c) }
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connection{}).(*undecided); ok && !k.Good(c.current()) {
-			http.Error(w, "This port takes HTTPS alone.", http.StatusBadRequest)
+			http.Error(w, refusal+".", http.StatusBadRequest)
 			return
+		} else if ok {
+			r.TLS = c.state()
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -68,6 +74,15 @@ func (u *undecided) current() net.Conn {
 		return *c
 	}
 	return u.Conn
+}
+
+// state describes the encryption, nil if there is none.
+func (u *undecided) state() *tls.ConnectionState {
+	if c, ok := u.current().(*tls.Conn); ok {
+		s := c.ConnectionState()
+		return &s
+	}
+	return nil
 }
 
 // Write implements net.Conn.

@@ -1,6 +1,7 @@
 package secure
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,7 +23,7 @@ import (
 const patience = time.Minute
 
 // authority makes an authority with the certificates of a node, a caller and a node elsewhere, and returns how to name their files.
-func authority(t *testing.T) func(name string) Files {
+func authority(t testing.TB) func(name string) Files {
 	t.Helper()
 	dir := t.TempDir()
 	require.NoError(t, certs.Init(dir, "test"))
@@ -33,7 +35,7 @@ func authority(t *testing.T) func(name string) Files {
 	}
 }
 
-func keys(t *testing.T, f Files, required bool) *Keys {
+func keys(t testing.TB, f Files, required bool) *Keys {
 	t.Helper()
 	k, err := Load(f, func() bool { return required }, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
@@ -81,20 +83,23 @@ func meet(t *testing.T, from, to *Keys) (dialled, accepted error) {
 func TestNodesMeet(t *testing.T) {
 	ours, theirs := authority(t), authority(t)
 	node, strict := keys(t, ours("node"), false), keys(t, ours("node"), true)
+	none, shut := keys(t, Files{}, false), keys(t, Files{}, true)
 	for name, c := range map[string]struct {
 		from, to *Keys
 		works    bool
 	}{
-		"both have certificates":                      {node, node, true},
-		"both refuse plain text":                      {strict, strict, true},
-		"neither has one":                             {nil, nil, true},
-		"the one that dials has none yet":             {nil, node, true},
-		"the other has none yet":                      {node, nil, true},
-		"plain text is refused where it comes in":     {nil, strict, false},
-		"plain text is refused where it would begin":  {strict, nil, false},
-		"of another authority":                        {keys(t, theirs("node"), false), node, false},
-		"the other is of another authority":           {node, keys(t, theirs("node"), false), false},
-		"the other's certificate is for another host": {node, keys(t, ours("elsewhere"), false), false},
+		"both have certificates":                       {node, node, true},
+		"both refuse plain text":                       {strict, strict, true},
+		"neither has one":                              {none, none, true},
+		"the one that dials has none yet":              {none, node, true},
+		"the other has none yet":                       {node, none, true},
+		"plain text is refused where it comes in":      {none, strict, false},
+		"plain text is refused where it would begin":   {strict, none, false},
+		"neither has one, and the cluster needs it":    {none, shut, false},
+		"the other has none, and the cluster needs it": {node, shut, false},
+		"of another authority":                         {keys(t, theirs("node"), false), node, false},
+		"the other is of another authority":            {node, keys(t, theirs("node"), false), false},
+		"the other's certificate is for another host":  {node, keys(t, ours("elsewhere"), false), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dialled, accepted := meet(t, c.from, c.to)
@@ -104,6 +109,9 @@ func TestNodesMeet(t *testing.T) {
 				return
 			}
 			require.Error(t, dialled)
+			if c.from == strict {
+				require.ErrorContains(t, dialled, "--tls-cert", "who adds the node reads this")
+			}
 		})
 	}
 }
@@ -138,12 +146,9 @@ func TestCallersAreNoNodes(t *testing.T) {
 	require.ErrorContains(t, <-refused, `the certificate of "caller" isn't one for a node`)
 }
 
-func TestCertificatesAreReadAgain(t *testing.T) {
-	ours := authority(t)
-	f := ours("node")
-	k := keys(t, f, false)
-	before := k.current()
-	other := ours("elsewhere")
+// replace puts the certificate of another node in the place of one.
+func replace(t *testing.T, f, other Files) {
+	t.Helper()
 	for from, to := range map[string]string{other.Certificate: f.Certificate, other.Key: f.Key} {
 		b, err := os.ReadFile(from)
 		require.NoError(t, err)
@@ -151,6 +156,32 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 		later := time.Now().Add(time.Minute) // whatever the resolution of the file system
 		require.NoError(t, os.Chtimes(to, later, later))
 	}
+}
+
+// A certificate that was renewed for another place would cut the node off.
+func TestCertificateForAnotherPlaceIsntTaken(t *testing.T) {
+	ours := authority(t)
+	f := ours("node")
+	k := keys(t, f, false)
+	var logs bytes.Buffer
+	k.log = slog.New(slog.NewTextHandler(&logs, nil))
+	require.ErrorContains(t, k.At("10.0.0.1:4201"), "certificate is valid for 127.0.0.1, not 10.0.0.1")
+	require.NoError(t, k.At("127.0.0.1:4201"))
+	before := k.current()
+	replace(t, f, ours("elsewhere"))
+	for range 2 {
+		k.looked = time.Time{}
+		require.Same(t, before, k.current())
+	}
+	require.Equal(t, 1, strings.Count(logs.String(), "certificate is valid for 10.0.0.1, not 127.0.0.1"), "it is said once")
+}
+
+func TestCertificatesAreReadAgain(t *testing.T) {
+	ours := authority(t)
+	f := ours("node")
+	k := keys(t, f, false)
+	before := k.current()
+	replace(t, f, ours("elsewhere"))
 	require.Eventually(t, func() bool { return k.current() != before }, patience, 50*time.Millisecond)
 	require.Equal(t, "elsewhere", k.current().certificate.Leaf.Subject.CommonName)
 
@@ -194,6 +225,22 @@ func TestHTTPTakesBoth(t *testing.T) {
 	require.Equal(t, "This port takes HTTPS alone.\n", text)
 	code, _ = get("https")
 	require.Equal(t, http.StatusOK, code)
+}
+
+// A node without a certificate serves nobody where plain text is refused, and says what it needs.
+func TestWithoutACertificateNothingIsServed(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })}
+	go func() { _ = keys(t, Files{}, true).ServeHTTP(server, l) }()
+	defer func() { require.NoError(t, server.Close()) }()
+	r, err := http.Get("http://" + l.Addr().String())
+	require.NoError(t, err)
+	defer func() { _ = r.Body.Close() }()
+	b, err := io.ReadAll(r.Body)
+	require.NoError(t, err)
+	require.Equal(t, http.StatusBadRequest, r.StatusCode)
+	require.Equal(t, "This port takes HTTPS alone, and has no certificate: start the node with --tls-cert, --tls-key and --tls-ca.\n", string(b))
 }
 
 func TestFilesThatAreWrong(t *testing.T) {

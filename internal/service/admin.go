@@ -9,7 +9,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -76,14 +78,27 @@ func (a *admin) Snapshot(ctx context.Context, _ *kvoncev1.SnapshotRequest) (*kvo
 }
 
 // ClearAlarm implements the Admin service.
-func (a *admin) ClearAlarm(context.Context, *kvoncev1.ClearAlarmRequest) (*kvoncev1.ClearAlarmResponse, error) {
+func (a *admin) ClearAlarm(ctx context.Context, _ *kvoncev1.ClearAlarmRequest) (*kvoncev1.ClearAlarmResponse, error) {
 	k, err := a.replica()
 	if err != nil {
 		return nil, err
 	}
 	stood := k.ClearAlarm()
 	if stood {
+		a.service.record(transport.WithClaim(ctx, access.Claim{Local: true}), nil, "admin clear-alarm")
 		a.log.Warn("the digest alarm was cleared by an operator: snapshots are sent again")
 	}
 	return &kvoncev1.ClearAlarmResponse{Stood: stood}, nil
+}
+
+// AddAdministrator implements the Admin service.
+func (a *admin) AddAdministrator(ctx context.Context, r *kvoncev1.AddAdministratorRequest) (*kvoncev1.AddAdministratorResponse, error) {
+	changes := &kvoncev1.ChangeAccess{Changes: kvoncev1.NewAdministrator(r.GetUser(), r.GetTokenHash())}
+	command := &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{ChangeAccess: changes}}
+	out := a.service.Call(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}})
+	if out.GetCode() != kvoncev1.Code_OK {
+		return nil, status.Errorf(codes.Unavailable, "%v: %s", out.GetCode(), out.GetMessage())
+	}
+	a.log.Warn("an operator on this machine has made an administrator", "user", r.GetUser())
+	return &kvoncev1.AddAdministratorResponse{}, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/registry"
@@ -37,6 +38,9 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	w.Incarnation = incarnation[:]
 	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(incarnation[:]) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
+		if last, ok := view.Replaces(fsm.Incarnation(want)); ok { // its length was checked
+			w.Succession = &kvoncev1.Succession{LastIndex: last.Index, LastTerm: last.Term}
+		}
 		w.Message = fmt.Sprintf("this is cluster %x, not %x", incarnation, want)
 	}
 	return w
@@ -53,22 +57,42 @@ func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonce
 }
 
 // Status implements transport.Backend.
-func (s *Service) Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
-	return s.Describe(), nil
+func (s *Service) Status(ctx context.Context, _ *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
+	out := s.Describe()
+	if s.lacks(ctx, access.Operate) != nil {
+		return restricted(out), nil
+	}
+	return out, nil
 }
 
-// born returns the replica of a cluster that has started.
-func (s *Service) born() (*replica.Replica, error) {
+// restricted returns what everybody may know of a status.
+func restricted(s *kvoncev1.StatusResponse) *kvoncev1.StatusResponse {
+	out := &kvoncev1.StatusResponse{Restricted: true, NodeId: s.GetNodeId(), ClusterName: s.GetClusterName(), Incarnation: s.GetIncarnation(),
+		Leader: s.GetLeader(), Role: s.GetRole(), Term: s.GetTerm(), Ready: s.GetReady(), AppliedIndex: s.GetAppliedIndex()}
+	for _, m := range s.GetMembers() {
+		out.Members = append(out.Members, &kvoncev1.Member{Id: m.GetId(), Voter: m.GetVoter()})
+	}
+	return out
+}
+
+var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
+
+// bornFor returns the replica of a cluster that has started, to who has a right to the whole of it.
+func (s *Service) bornFor(ctx context.Context, right access.Right) (*replica.Replica, error) {
+	if err := s.permit(ctx, right); err != nil {
+		return nil, err
+	}
 	if q := s.started.Load(); q != nil && q.replica.View().Born() {
 		return q.replica, nil
 	}
-	return nil, status.Error(codes.Unavailable, replica.ErrNotReady.Error())
+	return nil, errNotReady
 }
 
 // ListClients implements transport.Backend.
-func (s *Service) ListClients(_ context.Context, r *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
-	k, err := s.born()
+func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
+	k, err := s.bornFor(ctx, access.Operate)
 	if err != nil {
+		s.record(ctx, err, "clients")
 		return nil, err
 	}
 	limit := r.GetLimit()
@@ -90,23 +114,33 @@ func (s *Service) ListClients(_ context.Context, r *kvoncev1.ListClientsRequest)
 }
 
 // GetSettings implements transport.Backend.
-func (s *Service) GetSettings(context.Context, *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
-	k, err := s.born()
+func (s *Service) GetSettings(ctx context.Context, _ *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
+	k, err := s.bornFor(ctx, access.Operate)
 	if err != nil {
+		s.record(ctx, err, "settings list")
 		return nil, err
 	}
-	values := k.View().Settings()
-	out := &kvoncev1.GetSettingsResponse{}
+	return &kvoncev1.GetSettingsResponse{Settings: settingsOf(k.View())}, nil
+}
+
+func settingsOf(view *fsm.State) (list []*kvoncev1.SettingInfo) {
+	values := view.Settings()
 	for i, d := range fsm.SettingInfos() {
-		out.Settings = append(out.Settings, &kvoncev1.SettingInfo{Name: d.Name, Value: values[i], DefaultValue: d.Default,
+		list = append(list, &kvoncev1.SettingInfo{Name: d.Name, Value: values[i], DefaultValue: d.Default,
 			Min: d.Min, Max: d.Max, Unit: d.Unit, Description: d.Description})
 	}
-	return out, nil
+	return list
 }
 
 // TransferLeader implements transport.Backend.
 func (s *Service) TransferLeader(ctx context.Context, r *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
-	k, err := s.born()
+	out, err := s.transfer(ctx, r)
+	s.record(ctx, err, "member transfer-leader", r.GetNodeId())
+	return out, err
+}
+
+func (s *Service) transfer(ctx context.Context, r *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
+	k, err := s.bornFor(ctx, access.Administer)
 	if err != nil {
 		return nil, err
 	}
@@ -125,8 +159,8 @@ func (s *Service) TransferLeader(ctx context.Context, r *kvoncev1.TransferLeader
 }
 
 // onLeader runs a change of the membership where it can be made.
-func (s *Service) onLeader(f func(*replica.Replica) error) error {
-	k, err := s.born()
+func (s *Service) onLeader(ctx context.Context, f func(*replica.Replica) error) error {
+	k, err := s.bornFor(ctx, access.Administer)
 	if err != nil {
 		return err
 	}
@@ -147,18 +181,25 @@ func (s *Service) onLeader(f func(*replica.Replica) error) error {
 
 // AddMember implements transport.Backend.
 func (s *Service) AddMember(ctx context.Context, r *kvoncev1.AddMemberRequest) (*kvoncev1.AddMemberResponse, error) {
-	err := s.onLeader(func(k *replica.Replica) error { return k.AddMember(ctx, r.GetNodeId(), r.GetRaftAddress()) })
+	name, change := "member add", (*replica.Replica).AddMember
+	if r.GetMoves() {
+		name, change = "member update", (*replica.Replica).UpdateMember
+	}
+	err := s.onLeader(ctx, func(k *replica.Replica) error { return change(k, ctx, r.GetNodeId(), r.GetRaftAddress()) })
+	s.record(ctx, err, name, r.GetNodeId(), r.GetRaftAddress())
 	return &kvoncev1.AddMemberResponse{}, err
 }
 
 // PromoteMember implements transport.Backend.
 func (s *Service) PromoteMember(ctx context.Context, r *kvoncev1.PromoteMemberRequest) (*kvoncev1.PromoteMemberResponse, error) {
-	err := s.onLeader(func(k *replica.Replica) error { return k.PromoteMember(ctx, r.GetNodeId()) })
+	err := s.onLeader(ctx, func(k *replica.Replica) error { return k.PromoteMember(ctx, r.GetNodeId()) })
+	s.record(ctx, err, "member promote", r.GetNodeId())
 	return &kvoncev1.PromoteMemberResponse{}, err
 }
 
 // RemoveMember implements transport.Backend.
 func (s *Service) RemoveMember(ctx context.Context, r *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
-	err := s.onLeader(func(k *replica.Replica) error { return k.RemoveMember(ctx, r.GetNodeId()) })
+	err := s.onLeader(ctx, func(k *replica.Replica) error { return k.RemoveMember(ctx, r.GetNodeId()) })
+	s.record(ctx, err, "member remove", r.GetNodeId())
 	return &kvoncev1.RemoveMemberResponse{}, err
 }

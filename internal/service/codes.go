@@ -44,6 +44,10 @@ var failureCodes = map[fsm.Failure]kvoncev1.Code{
 	fsm.InvalidCommand:  kvoncev1.Code_INVALID_COMMAND,
 	fsm.NotReady:        kvoncev1.Code_NOT_READY,
 	fsm.BelowMin:        kvoncev1.Code_BELOW_MIN,
+	fsm.NameUnknown:     kvoncev1.Code_NAME_UNKNOWN,
+	fsm.AccessFull:      kvoncev1.Code_ACCESS_FULL,
+	fsm.NoAdministrator: kvoncev1.Code_NO_ADMINISTRATOR,
+	fsm.AccessChanged:   accessChanged,
 
 	inboxFailure(inbox.Invalid):           kvoncev1.Code_INVALID_COMMAND,
 	inboxFailure(inbox.Full):              kvoncev1.Code_INBOX_FULL,
@@ -88,6 +92,9 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_INVALID_COMMAND:   "the command has a field that can't be",
 	kvoncev1.Code_NOT_READY:         "the cluster has no leader or hasn't started yet",
 	kvoncev1.Code_BELOW_MIN:         "the sum would be below min, the least that was asked for",
+	kvoncev1.Code_NAME_UNKNOWN:      "no role, user or token has this name",
+	kvoncev1.Code_ACCESS_FULL:       "there is no room for more roles, users or tokens: 10,000 of each, and 8 MiB in all",
+	kvoncev1.Code_NO_ADMINISTRATOR:  "nobody could administer the cluster any more",
 
 	kvoncev1.Code_INBOX_FULL:          "the inbox has no room for another one: at most %d are allowed; what is known isn't forgotten for it",
 	kvoncev1.Code_RESULT_TOO_LARGE:    "the result, with the answer of the transaction, is too large: at most %d bytes are allowed (setting inbox_result_bytes)",
@@ -114,7 +121,9 @@ var refusals = []struct {
 	{replica.ErrNotReady, kvoncev1.Code_NOT_READY, kvoncev1.Outcome_REFUSED},
 	{replica.ErrShuttingDown, kvoncev1.Code_SHUTTING_DOWN, kvoncev1.Outcome_REFUSED},
 	{replica.ErrTooLarge, kvoncev1.Code_REQUEST_TOO_LARGE, kvoncev1.Outcome_REFUSED},
+	{errUnauthenticated, kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Outcome_REFUSED},
 	{errTooOld, kvoncev1.Code_TOO_OLD, kvoncev1.Outcome_REFUSED},
+	{replica.ErrNotRecalled, kvoncev1.Code_TOO_OLD, kvoncev1.Outcome_REFUSED},
 	{replica.ErrLeadershipLost, kvoncev1.Code_LEADERSHIP_LOST, kvoncev1.Outcome_UNKNOWN},
 	{replica.ErrTimeout, kvoncev1.Code_TIMEOUT, kvoncev1.Outcome_UNKNOWN},
 }
@@ -130,6 +139,10 @@ func responseToError(err error) *kvoncev1.Response {
 	}
 	if long, ok := errors.AsType[*keyTooLongError](err); ok {
 		out.Code, out.Outcome, out.Limit = kvoncev1.Code_KEY_TOO_LONG, kvoncev1.Outcome_REFUSED, long.limit
+		return out
+	}
+	if _, ok := errors.AsType[*notAllowedError](err); ok {
+		out.Code, out.Outcome = kvoncev1.Code_NOT_ALLOWED, kvoncev1.Outcome_REFUSED
 		return out
 	}
 	if _, ok := errors.AsType[*levelError](err); ok {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -19,7 +20,7 @@ func TestCodesAreMappedExhaustively(t *testing.T) {
 		require.NotEmpty(t, messages[code], code)
 	}
 	require.Len(t, registryCodes, int(registry.ClientsFull-registry.Invalid)+1)
-	for f := fsm.NotANumber; f <= fsm.BelowMin; f++ {
+	for f := fsm.NotANumber; f <= fsm.AccessChanged; f++ {
 		code, ok := failureCodes[f]
 		require.True(t, ok, "failure %d", f)
 		require.NotEmpty(t, messages[code], code)
@@ -29,9 +30,9 @@ func TestCodesAreMappedExhaustively(t *testing.T) {
 		require.True(t, ok, "inbox code %d", c)
 		require.NotEmpty(t, messages[code], code)
 	}
-	require.Len(t, failureCodes, int(fsm.BelowMin)+int(inbox.MaxCode))
+	require.Len(t, failureCodes, int(fsm.AccessChanged)+int(inbox.MaxCode))
 	said := map[kvoncev1.Code]bool{kvoncev1.Code_OK: true, kvoncev1.Code_CODE_UNSPECIFIED: true,
-		kvoncev1.Code_WRONG_CLUSTER: true, kvoncev1.Code_INVALID_ARGUMENT: true}
+		kvoncev1.Code_WRONG_CLUSTER: true, kvoncev1.Code_INVALID_ARGUMENT: true, responseToError(&notAllowedError{}).GetCode(): true}
 	for _, c := range registryCodes {
 		said[c] = true
 	}
@@ -71,6 +72,13 @@ func TestNumbersOfCoreAndWireAgree(t *testing.T) {
 	} {
 		require.Equal(t, wire, kvoncev1.InboxResult_Status(core))
 	}
+	for core, wire := range map[access.Right]kvoncev1.Grant_Right{
+		access.Read: kvoncev1.Grant_READ, access.Write: kvoncev1.Grant_WRITE, access.Operate: kvoncev1.Grant_OPERATE, access.Administer: kvoncev1.Grant_ADMINISTER,
+	} {
+		require.Equal(t, wire, kvoncev1.Grant_Right(core))
+	}
+	require.Equal(t, access.Keys, access.Space(kvoncev1.Grant_KEYS))
+	require.Equal(t, access.Messages, access.Space(kvoncev1.Grant_MESSAGES))
 	for core, wire := range map[inbox.State]kvoncev1.MessageRecord_State{
 		inbox.InProgress: kvoncev1.MessageRecord_IN_PROGRESS, inbox.Completed: kvoncev1.MessageRecord_COMPLETED,
 		inbox.Released: kvoncev1.MessageRecord_RELEASED, inbox.Uncertain: kvoncev1.MessageRecord_UNCERTAIN,

@@ -31,21 +31,20 @@ func (e *keyTooLongError) Error() string {
 	return fmt.Sprintf("%s has %d bytes, at most %d are allowed", e.field, e.has, e.limit)
 }
 
-// encodeCommand returns the canonical bytes of a command, and the feature level that it needs.
-func encodeCommand(m *kvoncev1.Command) (b []byte, level uint64, err error) {
-	c, err := commandOf(m)
-	if err != nil {
-		return nil, 0, err
+// encodeCommand returns a command with its canonical bytes.
+func encodeCommand(m *kvoncev1.Command) (c fsm.Command, b []byte, err error) {
+	if c, err = commandOf(m); err == nil {
+		b, err = encoded(&c)
 	}
-	return encoded(&c)
+	return c, b, err
 }
 
-func encoded(c *fsm.Command) (b []byte, level uint64, err error) {
-	b = c.Encode()
+func encoded(c *fsm.Command) ([]byte, error) {
+	b := c.Encode()
 	if len(b) > fsm.MaxCommandBytes {
-		return nil, 0, fmt.Errorf("%w: command has %d bytes, at most %d fit", replica.ErrTooLarge, len(b), fsm.MaxCommandBytes)
+		return nil, fmt.Errorf("%w: command has %d bytes, at most %d fit", replica.ErrTooLarge, len(b), fsm.MaxCommandBytes)
 	}
-	return b, c.Level(), nil
+	return b, nil
 }
 
 func commandOf(m *kvoncev1.Command) (c fsm.Command, err error) {
@@ -69,6 +68,10 @@ func commandOf(m *kvoncev1.Command) (c fsm.Command, err error) {
 	case *kvoncev1.Command_SetSettings:
 		c.Changes, err = changesOf(k.SetSettings)
 		c.Kind = fsm.SetSettings
+		return c, err
+	case *kvoncev1.Command_ChangeAccess:
+		c.Access, err = accessChangesOf(k.ChangeAccess)
+		c.Kind = fsm.SetAccess
 		return c, err
 	case *kvoncev1.Command_Inbox:
 		return inboxCallOf(k.Inbox)

@@ -3,24 +3,29 @@ package service
 import (
 	"context"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // What tests on whole clusters reach of the inside.
 
-const IdentityLevel = identityLevel
+const (
+	IdentityLevel = identityLevel
+	MaxSaves      = maxSaves
+)
 
 var (
 	KeyedCommand = keyedCommand
+	ShutsOut     = shutsOut
 	Refusal      = responseToError
 	Invalid      = invalid
 )
 
 // ProposeKeyed has a keyed write run as the command that it was when it came.
-func (s *Service) ProposeKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest, command []byte, level uint64) *kvoncev1.Response {
+func (s *Service) ProposeKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) *kvoncev1.Response {
 	return await(ctx, func(reply func(*kvoncev1.Response)) {
-		if err := s.started.Load().proposeKeyed(r, command, level, reply); err != nil {
+		if err := s.started.Load().proposeKeyed(r, command, reply); err != nil {
 			reply(responseToError(err))
 		}
 	})
@@ -28,7 +33,7 @@ func (s *Service) ProposeKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequ
 
 // Beside returns a service with the same replica that asks others.
 func Beside(r *replica.Replica, remotes Remotes) *Service {
-	s := New(Identity{})
+	s := New(Identity{}, nil)
 	s.Start(r, remotes)
 	return s
 }

@@ -48,6 +48,9 @@ func invalidCall(x *inbox.Call, p *inbox.Problem) error {
 	if key := keys[p.Detail]; p.Limit > 0 && uint64(len(key)) > p.Limit {
 		return &keyTooLongError{p.Detail, len(key), p.Limit}
 	}
+	if p.Detail == "new_message_key" && x.NewMessage != "" {
+		return invalid(p.Detail, "is that of the dead letter, which needs another one")
+	}
 	if p.Limit > 0 {
 		return invalid(p.Detail, "is missing or out of range: the limit is %d", p.Limit)
 	}

@@ -3,12 +3,14 @@ package service
 import (
 	"bytes"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/tracecontext"
+	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -26,10 +28,14 @@ const (
 // What the cluster decides is recorded, failures too. One that isn't recorded, because the inbox is full, say, is refused: a
 // later copy may run.
 func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	r.Caller, r.Trace = callerTo(transport.ClaimOf(ctx)), tracecontext.Of(ctx)
 	unresolved := false
 	for {
 		out := s.attempt(ctx, r)
 		if !passes(out.GetCode()) {
+			if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 { // the log hasn't judged this copy
+				out.Outcome = kvoncev1.Outcome_UNKNOWN
+			}
 			return out
 		}
 		unresolved = unresolved || out.GetOutcome() == kvoncev1.Outcome_UNKNOWN
@@ -47,7 +53,7 @@ func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 func passes(c kvoncev1.Code) bool {
 	for _, r := range refusals {
 		if r.code == c {
-			return !errors.Is(r.err, replica.ErrTooLarge)
+			return r.err != replica.ErrTooLarge && r.err != errUnauthenticated
 		}
 	}
 	return false
@@ -83,13 +89,17 @@ func (s *Service) attempt(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 
 // process has this node run a keyed write, which it refuses if it doesn't lead.
 func (q *requests) process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
-	return await(ctx, func(reply func(*kvoncev1.Response)) { q.keyed(r, reply) })
+	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}} // its consumer means nothing to people
+	asked := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
+	return await(ctx, func(reply func(*kvoncev1.Response)) {
+		q.keyed(r, q.traced("write", &r.Trace, q.timed("write", q.audited(claimFrom(r.GetCaller()), asked, reply))))
+	})
 }
 
 func (q *requests) keyed(r *kvoncev1.ProcessKeyedRequest, reply func(*kvoncev1.Response)) {
-	command, level, err := keyedCommand(r, q.replica.View())
+	command, err := keyedCommand(r, q.replica.View())
 	if err == nil {
-		err = q.proposeKeyed(r, command, level, reply)
+		err = q.proposeKeyed(r, &command, reply)
 	}
 	if err != nil {
 		reply(q.refusal(err))
@@ -97,9 +107,9 @@ func (q *requests) keyed(r *kvoncev1.ProcessKeyedRequest, reply func(*kvoncev1.R
 }
 
 // proposeKeyed proposes a keyed write as the command that it was when it came.
-func (q *requests) proposeKeyed(r *kvoncev1.ProcessKeyedRequest, command []byte, level uint64, reply func(*kvoncev1.Response)) error {
-	return q.proposeAlone(command, level, func(out *kvoncev1.Response) {
-		if out.GetCommand().GetInbox().GetStatus() == kvoncev1.InboxResult_CONFLICT && q.overtaken(r, command) {
+func (q *requests) proposeKeyed(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
+	return q.proposeAlone(claimFrom(r.GetCaller()), command, r.GetTrace(), func(out *kvoncev1.Response) {
+		if (out.GetCode() == accessChanged || out.GetCommand().GetInbox().GetStatus() == kvoncev1.InboxResult_CONFLICT) && q.overtaken(r, command) {
 			q.keyed(r, reply)
 			return
 		}
@@ -111,25 +121,42 @@ func (q *requests) proposeKeyed(r *kvoncev1.ProcessKeyedRequest, command []byte,
 }
 
 // overtaken tells whether a keyed write would be proposed otherwise by now: an earlier copy was on its way when the feature level rose,
-// and goes by the other of fingerprint and identity.
-func (q *requests) overtaken(r *kvoncev1.ProcessKeyedRequest, command []byte) bool {
-	now, _, err := keyedCommand(r, q.replica.View())
-	return err == nil && !bytes.Equal(now, command)
+// and goes by the other of fingerprint and identity; or users were enabled or disabled, and it goes to the other name space.
+func (q *requests) overtaken(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
+	now, err := keyedCommand(r, q.replica.View())
+	return err == nil && !bytes.Equal(now.Encode(), command.Encode())
 }
 
-func keyedCommand(r *kvoncev1.ProcessKeyedRequest, view *fsm.State) (b []byte, level uint64, err error) {
-	c, err := inboxCallOf(r.GetCall())
-	if err != nil {
-		return nil, 0, err
+func keyedCommand(r *kvoncev1.ProcessKeyedRequest, view *fsm.State) (c fsm.Command, err error) {
+	if c, err = inboxCallOf(r.GetCall()); err != nil {
+		return c, err
 	}
 	if c.Kind != fsm.Kind(inbox.Process) {
-		return nil, 0, invalid("inbox", "must be a process call")
+		return c, invalid("inbox", "must be a process call")
 	}
 	c.Inbox.Scope = inbox.ScopeHTTP
+	if u, ok := view.Access().Who(claimFrom(r.GetCaller()), view.Time()); ok {
+		belong(c.Inbox, u.Name, view)
+	}
 	if len(r.GetIdentity()) > 0 && !knownByFingerprint(c.Inbox, view) {
 		c.Inbox.Fingerprint = identified + string(r.GetIdentity())
 	}
-	return encoded(&c)
+	return c, nil
+}
+
+// accessChanged is how a state answers a call whose key belongs to other callers by now.
+const accessChanged = kvoncev1.Code_NOT_READY
+
+// belong gives a call the name space of a user: nobody gets another's answer. The name of its consumer begins with that of the user, which is
+// empty as long as nobody is known. A key that was recorded before there were users, or after, stays where it is.
+func belong(x *inbox.Call, user string, view *fsm.State) {
+	own := x.Key
+	own.Name = string(canon.AppendBytes(nil, user)) + x.Name[1:]
+	_, shared := view.Inbox().Get(x.Key)
+	_, mine := view.Inbox().Get(own)
+	if mine || view.Access().Enabled && !shared {
+		x.Key = own
+	}
 }
 
 // identityLevel is the feature level from which on the identity of a request tells it from others under its key, rather than

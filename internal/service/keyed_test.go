@@ -20,7 +20,7 @@ import (
 // keyed is a write that came over HTTP: it increments n.
 func keyed(key, content string) *kvoncev1.ProcessKeyedRequest {
 	op := &kvoncev1.Op{Kind: &kvoncev1.Op_Increment{Increment: &kvoncev1.Increment{Key: []byte("n"), Delta: 1}}}
-	return &kvoncev1.ProcessKeyedRequest{Call: &kvoncev1.InboxCall{Consumer: []byte("route"), MessageKey: []byte(key), Kind: &kvoncev1.InboxCall_Process{
+	return &kvoncev1.ProcessKeyedRequest{Call: &kvoncev1.InboxCall{Consumer: []byte("\x00route"), MessageKey: []byte(key), Kind: &kvoncev1.InboxCall_Process{
 		Process: &kvoncev1.Process{Delivery: &kvoncev1.Delivery{Fingerprint: []byte(content)}, Txn: &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{op}}, RecordFailed: true}}}}
 }
 
@@ -47,7 +47,7 @@ func TestG1KeyedWriteRunsOnce(t *testing.T) {
 		out := l.Do(transport.Caller{}, alone(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: keyed("k", "z").GetCall()}}))
 		require.Equal(t, kvoncev1.InboxResult_PROCESSED, out.GetCommand().GetInbox().GetStatus())
 		letters := l.Do(transport.Caller{}, &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: &kvoncev1.Read{Kind: &kvoncev1.Read_Inbox{
-			Inbox: &kvoncev1.InboxRead{Consumer: []byte("route"), Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{}}}}}}})
+			Inbox: &kvoncev1.InboxRead{Consumer: []byte("\x00route"), Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{}}}}}}})
 		require.Equal(t, kvoncev1.Code_OK, letters.Code)
 		require.Empty(t, letters.GetRead().GetInbox().DeadLetters)
 
@@ -92,9 +92,9 @@ func TestIdentityCountsFromTheRiseOn(t *testing.T) {
 	command := func(key, fingerprint, identity string) []byte {
 		r := keyed(key, fingerprint)
 		r.Identity = []byte(identity)
-		command, _, err := service.KeyedCommand(r, s)
+		command, err := service.KeyedCommand(r, s)
 		require.NoError(t, err)
-		return command
+		return command.Encode()
 	}
 	decide := func(command []byte) inbox.Status {
 		results := apply(&fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemUnregistered, Command: command}}})
@@ -128,15 +128,15 @@ func TestG1CopiesOnTheirWayWhenTheLevelRises(t *testing.T) {
 		l := c.Leader()
 		r := keyed("k", "f")
 		r.Identity = []byte("i")
-		first, level, err := service.KeyedCommand(r, l.View())
+		first, err := service.KeyedCommand(r, l.View())
 		require.NoError(t, err)
 		c.Rise()
-		second, _, err := service.KeyedCommand(r, l.View()) // the first copy isn't there yet
+		second, err := service.KeyedCommand(r, l.View()) // the first copy isn't there yet
 		require.NoError(t, err)
 		require.NotEqual(t, first, second)
-		out := l.Service.ProposeKeyed(t.Context(), r, first, level)
+		out := l.Service.ProposeKeyed(t.Context(), r, &first)
 		require.Equal(t, kvoncev1.InboxResult_PROCESSED, out.GetCommand().GetInbox().GetStatus())
-		out = l.Service.ProposeKeyed(t.Context(), r, second, level)
+		out = l.Service.ProposeKeyed(t.Context(), r, &second)
 		require.Equal(t, kvoncev1.InboxResult_DUPLICATE, out.GetCommand().GetInbox().GetStatus())
 		r.Identity = []byte("j")
 		r.Call.GetProcess().Delivery.Fingerprint = []byte("g")

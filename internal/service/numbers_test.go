@@ -55,10 +55,14 @@ func TestNumbersWaitForTheirLevel(t *testing.T) {
 }
 
 // firstRelease is a leader of the first release, to which a new kind is none.
-type firstRelease struct{}
+type firstRelease struct{ service.Remotes }
 
 func (firstRelease) Call(context.Context, string, *kvoncev1.Request) (*kvoncev1.Response, error) {
 	return service.Refusal(service.Invalid("then_ops[0]", "is of an unknown kind")), nil
+}
+
+func (firstRelease) CallFor(context.Context, string, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+	return nil, service.ErrFirstRelease
 }
 
 func (firstRelease) Process(context.Context, string, *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -65,6 +66,14 @@ func (p *peer) Succession(ctx context.Context, r *kvoncev1.SuccessionRequest) (*
 	return q.replica.Succession(ctx, r.GetLeaderId(), r.GetTerm()), nil
 }
 
+// Status implements the Peer service.
+func (p *peer) Status(_ context.Context, r *kvoncev1.PeerStatusRequest) (*kvoncev1.StatusResponse, error) {
+	if _, err := p.of(r.GetIncarnation()); err != nil {
+		return nil, err
+	}
+	return p.service.Describe(), nil
+}
+
 // ProcessKeyed implements the Peer service.
 func (p *peer) ProcessKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {
 	q, err := p.of(r.GetIncarnation())
@@ -72,6 +81,16 @@ func (p *peer) ProcessKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest
 		return nil, err
 	}
 	return q.process(ctx, r), nil
+}
+
+// CallFor implements the Peer service.
+func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+	q, err := p.of(r.GetIncarnation())
+	if err != nil {
+		return nil, err
+	}
+	who := transport.Caller{Claim: claimFrom(r.GetCaller())}
+	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(who, r.GetRequest(), reply) }), nil
 }
 
 // of returns what answers a node of the cluster with an incarnation.

@@ -2,10 +2,16 @@ package service
 
 import (
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport"
@@ -19,30 +25,37 @@ var errTooOld = errors.New("the state of this node is older than asked for, or i
 type requests struct {
 	replica *replica.Replica
 	remotes Remotes
+	audit   *audit.Log // nil for none
 	// replayed counts the answers that were stored by an earlier copy.
 	replayed atomic.Uint64
+	// leaderless is why this node knows of no leader; nil or empty when that isn't known.
+	leaderless atomic.Pointer[string]
 	// delivered counts what became of messages.
 	delivered deliveries
+	took      *prometheus.HistogramVec
+	tracer    trace.Tracer // nil for none
 }
 
 // Do starts one request; reply is called exactly once.
 func (q *requests) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+	method := methodOf(r)
+	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c.Claim, r, reply)))
 	var err error
 	switch k := r.GetKind().(type) {
 	case *kvoncev1.Request_Write:
-		err = q.write(c, k.Write, reply)
+		err = q.write(c, r, reply)
 	case *kvoncev1.Request_Cancel:
 		err = q.cancel(c, k.Cancel, reply)
 	case *kvoncev1.Request_Touch:
 		err = q.touch(c, k.Touch.GetProgress(), reply)
 	case *kvoncev1.Request_Register:
-		err = q.register(k.Register, reply)
+		err = q.register(c.Claim, k.Register, reply)
 	case *kvoncev1.Request_Close:
-		q.closeClient(c, k.Close, reply)
+		err = q.closeClient(c, k.Close, reply)
 	case *kvoncev1.Request_Unregistered:
-		err = q.unregistered(k.Unregistered, reply)
+		err = q.unregistered(c.Claim, r, reply)
 	case *kvoncev1.Request_Read:
-		err = q.read(k.Read, reply)
+		err = q.read(c.Claim, k.Read, reply)
 	default:
 		err = invalid("request", "is missing or of an unknown kind")
 	}
@@ -53,9 +66,13 @@ func (q *requests) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonc
 
 // refusal is the response to a request that the log didn't decide, with a hint at the leader.
 func (q *requests) refusal(err error) *kvoncev1.Response {
+	leader := q.replica.Leader()
+	if leader == nil && errors.Is(err, replica.ErrNotLeader) {
+		err = replica.ErrNotReady // nobody could do better
+	}
 	out := responseToError(err)
 	if out.Outcome == kvoncev1.Outcome_REFUSED {
-		out.Leader = q.replica.Leader()
+		out.Leader = leader
 	}
 	if v := q.replica.View(); v.Born() {
 		out.ClusterTimeMs = v.Time()
@@ -79,7 +96,8 @@ func (q *requests) decided(reply func(*kvoncev1.Response)) func(fsm.Result, erro
 	}
 }
 
-func (q *requests) write(c transport.Caller, w *kvoncev1.Write, reply func(*kvoncev1.Response)) error {
+func (q *requests) write(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
+	w := r.GetWrite()
 	salt, err := saltOf(w.GetSalt())
 	if err != nil {
 		return err
@@ -88,29 +106,29 @@ func (q *requests) write(c transport.Caller, w *kvoncev1.Write, reply func(*kvon
 	if err != nil {
 		return err
 	}
-	command, level, err := encodeCommand(w.GetCommand())
+	decoded, command, err := encodeCommand(w.GetCommand())
 	if err != nil {
 		return err
 	}
-	if q.repeat(c, w.GetSequence(), salt, command, progress, reply) {
+	if q.repeat(c.ClientID, q.verifier(c), w.GetSequence(), salt, command, progress, reply) {
 		return nil
 	}
-	if err := q.admit(level); err != nil {
+	if err := q.admit(c.Claim, &decoded); err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Client: c.ClientID, Verifier: c.Verifier, Size: len(command) + 64,
+		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, // by what a leader knows: the state before may have been old
 		Request: &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command},
-		Reply:   q.decided(reply),
+		Reply:   q.decided(reply), Trace: r.GetTrace(),
 	})
 	return nil
 }
 
 // repeat answers from applied state when the answer is stored, on any node and without the log: an applied answer
 // never changes. The client is alive, so a touch follows where this node can propose one.
-func (q *requests) repeat(c transport.Caller, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
+func (q *requests) repeat(client uint64, v registry.Verifier, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
 	view := q.replica.View()
-	d, ok := view.Registry().Stored(c.ClientID, c.Verifier, seq, func() registry.Fingerprint {
+	d, ok := view.Registry().Stored(client, v, seq, func() registry.Fingerprint {
 		return fsm.FingerprintOf(salt, command)
 	})
 	if !ok {
@@ -119,7 +137,7 @@ func (q *requests) repeat(c transport.Caller, seq uint64, salt, command []byte, 
 	q.decided(reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
 	if q.replica.Leads() == nil {
 		q.replica.Propose(replica.Proposal{
-			Touch: &fsm.Touch{Client: c.ClientID, Verifier: c.Verifier, Progress: p}, Size: 64,
+			Touch: &fsm.Touch{Client: client, Verifier: v, Progress: p}, Size: 64,
 			Reply: func(fsm.Result, error) {},
 		})
 	}
@@ -135,12 +153,15 @@ func (q *requests) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kv
 	if err != nil {
 		return err
 	}
-	command, _, err := encodeCommand(m.GetCommand()) // of which only the fingerprint goes into the log
+	_, command, err := encodeCommand(m.GetCommand()) // of which only the fingerprint goes into the log
+	if err == nil {
+		err = q.admitClient(c.Claim)
+	}
 	if err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Client: c.ClientID, Verifier: c.Verifier, Size: 128,
+		Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
 		Request: &fsm.Request{Seq: m.GetSequence(), Progress: progress, Cancel: true, Fingerprint: fsm.FingerprintOf(salt, command)},
 		Reply:   q.decided(reply),
 	})
@@ -149,20 +170,31 @@ func (q *requests) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kv
 
 func (q *requests) touch(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
 	progress, err := progressOf(m)
+	if err == nil {
+		err = q.admitClient(c.Claim)
+	}
 	if err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Touch: &fsm.Touch{Client: c.ClientID, Verifier: c.Verifier, Progress: progress}, Size: 64,
+		Touch: &fsm.Touch{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
 		Reply: q.decided(reply),
 	})
 	return nil
 }
 
-func (q *requests) register(m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
+func (q *requests) register(who access.Claim, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
 	reg, err := registrationOf(m)
+	if err == nil {
+		err = q.admitClient(who)
+	}
 	if err != nil {
 		return err
+	}
+	if view := q.replica.View(); view.Access().Enabled {
+		if u, ok := view.Access().Who(who, view.Time()); ok {
+			reg.Verifier = ownedBy(u.Name, reg.Verifier)
+		}
 	}
 	q.replica.Propose(replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemRegister, Register: reg}, Size: 128,
@@ -176,6 +208,11 @@ func (q *requests) registered(r fsm.Result, err error) *kvoncev1.Response {
 		return q.refusal(err)
 	}
 	out := responseTo(&r)
+	if r.Code == registry.Invalid { // the name was looked at before
+		s := q.replica.View().Settings()
+		out.Message = fmt.Sprintf("the time to live of a client must be %d to %d ms here (settings client_ttl_min_ms and client_ttl_max_ms)",
+			s[fsm.ClientTTLMin], s[fsm.ClientTTLMax])
+	}
 	if c := r.Client; c != nil {
 		incarnation := q.replica.View().Incarnation()
 		out.Result = &kvoncev1.Response_Registered{Registered: &kvoncev1.Registered{
@@ -184,41 +221,60 @@ func (q *requests) registered(r fsm.Result, err error) *kvoncev1.Response {
 	return out
 }
 
-func (q *requests) closeClient(c transport.Caller, m *kvoncev1.Close, reply func(*kvoncev1.Response)) {
+func (q *requests) closeClient(c transport.Caller, m *kvoncev1.Close, reply func(*kvoncev1.Response)) error {
+	if err := q.admitClient(c.Claim); err != nil {
+		return err
+	}
 	q.replica.Propose(replica.Proposal{
-		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: c.Verifier,
+		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
 			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
-		Reply: q.decided(reply),
-	})
-}
-
-func (q *requests) unregistered(m *kvoncev1.Command, reply func(*kvoncev1.Response)) error {
-	command, level, err := encodeCommand(m)
-	if err != nil {
-		return err
-	}
-	return q.proposeAlone(command, level, reply)
-}
-
-// proposeAlone proposes a command that no client stands behind.
-func (q *requests) proposeAlone(command []byte, level uint64, reply func(*kvoncev1.Response)) error {
-	if err := q.admit(level); err != nil {
-		return err
-	}
-	q.replica.Propose(replica.Proposal{
-		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16,
 		Reply: q.decided(reply),
 	})
 	return nil
 }
 
-func (q *requests) read(m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+func (q *requests) unregistered(who access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
+	command, err := commandOf(r.GetUnregistered())
+	if err != nil {
+		return err
+	}
+	return q.proposeAlone(who, &command, r.GetTrace(), reply)
+}
+
+// proposeAlone proposes a command that no client stands behind.
+func (q *requests) proposeAlone(who access.Claim, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
+	command, err := encoded(c)
+	if err == nil {
+		err = q.admit(who, c)
+	}
+	if err != nil {
+		return err
+	}
+	q.replica.Propose(replica.Proposal{
+		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16,
+		Reply: q.decided(reply), Trace: trace,
+	})
+	return nil
+}
+
+func (q *requests) read(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
-		return q.readLocal(m, reply)
+		q.replica.Recall(func(err error) {
+			if err == nil {
+				err = q.readLocal(who, m, reply)
+			}
+			if err != nil {
+				reply(q.refusal(err))
+			}
+		})
+		return nil
 	}
 	q.replica.Read(func(view *fsm.State, err error) {
 		if err == nil && !view.Born() {
 			err = replica.ErrNotReady
+		}
+		if err == nil {
+			err = may(view, who, needOfRead(m))
 		}
 		if err != nil {
 			reply(q.refusal(err))
@@ -229,9 +285,8 @@ func (q *requests) read(m *kvoncev1.Read, reply func(*kvoncev1.Response)) error 
 	return nil
 }
 
-// readLocal answers from the local state at once, with its age. The age is taken before the state, so that the state
-// is never older than it says.
-func (q *requests) readLocal(m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+// readLocal answers from the local state, with its age. The age is taken before the state, so that the state is never older than it says.
+func (q *requests) readLocal(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	age, known := q.replica.Age()
 	if limit := time.Duration(m.GetMaxAgeMs()) * time.Millisecond; limit > 0 && (!known || age > limit) {
 		return errTooOld
@@ -239,6 +294,9 @@ func (q *requests) readLocal(m *kvoncev1.Read, reply func(*kvoncev1.Response)) e
 	view := q.replica.View()
 	if !view.Born() {
 		return replica.ErrNotReady
+	}
+	if err := may(view, who, needOfRead(m)); err != nil {
+		return err
 	}
 	out := readResponse(view, m)
 	if r := out.GetRead(); r != nil && known {
@@ -259,6 +317,8 @@ func readResponse(view *fsm.State, m *kvoncev1.Read) *kvoncev1.Response {
 	case *kvoncev1.Read_Range:
 		kvs, more := view.ReadRange(k.Range.GetStart(), k.Range.GetEnd(), k.Range.GetLimit(), k.Range.GetKeysOnly())
 		result.Kvs, result.More = keyValuesTo(kvs), more
+	case *kvoncev1.Read_Access:
+		result.Access = accessTo(view.Access(), view.Time())
 	case *kvoncev1.Read_Inbox:
 		var err error
 		if result.Inbox, result.More, err = inboxView(view, k.Inbox); err != nil {

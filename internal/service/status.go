@@ -16,7 +16,8 @@ import (
 
 // Describe says what the node knows of itself and the cluster.
 func (s *Service) Describe() *kvoncev1.StatusResponse {
-	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting"}
+	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
+		PlainTextExposed: s.exposed()}
 	if q := s.started.Load(); q != nil {
 		q.describe(out)
 	}
@@ -28,12 +29,16 @@ func (q *requests) describe(out *kvoncev1.StatusResponse) {
 	current := q.replica.CaughtUp()
 	out.Role = q.replica.Role() // before the leader: who has just been elected isn't ready yet
 	out.Leader = q.replica.Leader()
+	if out.Leader == nil {
+		out.Leaderless = q.whyLeaderless()
+	}
 	out.Ready = !slices.ContainsFunc(q.checks(current, out.Leader), func(c Check) bool { return !c.OK })
 	view, now := q.replica.View(), q.replica.Stats()
 	out.Term, out.CommitIndex, out.LastLogIndex = now.Term, now.CommitIndex, now.LastLogIndex
 	out.SnapshotIndex, _ = q.replica.NewestSnapshot() // 0 too when they can't be listed
 	describeState(out, view)
-	out.Replayed = q.replayed.Load()
+	out.Replayed, out.Writes = q.replayed.Load(), q.writes()
+	out.LeaderChanges, out.DigestAlarm, out.ClockAlarm = now.LeaderChanges, now.DigestAlarm, now.ClockAlarm
 	for _, m := range q.replica.Members().Servers {
 		out.Members = append(out.Members, memberOf(view, m))
 	}
@@ -54,7 +59,7 @@ func describeState(out *kvoncev1.StatusResponse, view *fsm.State) {
 }
 
 func memberOf(view *fsm.State, s raft.Server) *kvoncev1.Member {
-	m := &kvoncev1.Member{Id: string(s.ID), RaftAddress: string(s.Address), Voter: s.Suffrage == raft.Voter}
+	m := &kvoncev1.Member{Id: string(s.ID), RaftAddress: replica.AddressOf(s), Voter: s.Suffrage == raft.Voter}
 	if n, ok := view.Node(m.Id); ok {
 		m.ClientAddress, m.HttpAddress, m.Version, m.FeatureLevel = n.ClientAddress, n.HTTPAddress, n.Version, uint32(n.FeatureLevel)
 	}
@@ -78,13 +83,20 @@ func (s *Service) Checks() []Check {
 	return q.checks(q.replica.CaughtUp(), q.replica.Leader())
 }
 
+func (q *requests) whyLeaderless() string {
+	if why := q.leaderless.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
 // checks judges what a status shows too.
 func (q *requests) checks(current bool, leader *kvoncev1.Leader) []Check {
 	view := q.replica.View()
 	return []Check{
 		{"started", true, "raft runs"},
 		{"genesis", view.Born(), "the first entry of the cluster"},
-		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), "none")}, // followers pass requests on
+		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")}, // followers pass requests on
 		{"applied", current, fmt.Sprintf("entry %d of %d", view.Index(), q.replica.Stats().CommitIndex)},
 	}
 }
@@ -93,28 +105,45 @@ func (q *requests) checks(current bool, leader *kvoncev1.Leader) []Check {
 type Stats struct {
 	// Started is false while the node waits for its cluster; everything else is 0 then.
 	Started bool
+	// Version is that of the node, PlainTextExposed tells that other machines can reach it in plain text, both also before it has started.
+	Version          string
+	PlainTextExposed bool
+	// CertificateEnd is when the certificate of the node ends, the zero time if it has none.
+	CertificateEnd time.Time
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
 	Replayed, FeatureLevel                    uint64
 	ClusterTime                               time.Duration
-	Inbox                                     inbox.Stats
-	Deliveries                                Deliveries
+	// BackedUp is when the newest regular backup was taken; zero when this node knows of none.
+	BackedUp   time.Time
+	Inbox      inbox.Stats
+	Deliveries Deliveries
+	Expired    []fsm.Expiry
+	// Settings are those of the cluster.
+	Settings []*kvoncev1.SettingInfo
 }
 
 // Stats returns the numbers of the node.
 func (s *Service) Stats() Stats {
-	q := s.started.Load()
-	if q == nil {
-		return Stats{}
+	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), CertificateEnd: s.certificateEnd()}
+	if q := s.started.Load(); q != nil {
+		q.count(&out)
+		if at := s.backedUp.Load(); at != nil {
+			out.BackedUp = *at
+		}
 	}
+	return out
+}
+
+// count fills in what raft and the state say.
+func (q *requests) count(out *Stats) {
 	view := q.replica.View()
 	r := view.Registry()
-	return Stats{
-		Started: true, Stats: q.replica.Stats(),
-		Revision: view.Revision(), Keys: uint64(view.Keys()), KeySpaceBytes: view.KeySpaceBytes(),
-		Clients: uint64(r.Clients()), Tombstones: uint64(r.Tombstones()), Answers: uint64(r.Answers()), AnswerBytes: r.AnswerBytes(),
-		Replayed: q.replayed.Load(), FeatureLevel: view.Level(), ClusterTime: time.Duration(view.Time()) * time.Millisecond,
-		Inbox: view.Inbox().Stats(), Deliveries: q.delivered.read(),
-	}
+	out.Started, out.Stats = true, q.replica.Stats()
+	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
+	out.Clients, out.Tombstones, out.Answers, out.AnswerBytes = uint64(r.Clients()), uint64(r.Tombstones()), uint64(r.Answers()), r.AnswerBytes()
+	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
+	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()
+	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }

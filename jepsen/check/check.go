@@ -69,6 +69,8 @@ const (
 	NoRecovery = "no recovery"
 	// WriteGap is a time without acknowledged writes that is longer than allowed.
 	WriteGap = "write gap"
+	// CallerFailed is a write whose caller didn't hear that it was applied, where nothing should get in its way.
+	CallerFailed = "caller got an error"
 	// Deposed is a leader that another one has replaced though its process lived.
 	Deposed = "deposed though it lived"
 	// LateSuccessor is a leader that was elected by time-outs though the process of the one before had ended.

@@ -20,6 +20,8 @@ type Window struct {
 	Recovery time.Duration `json:"recovery,omitempty"`
 	// Gap is the longest time without an acknowledged write; 0 allows any.
 	Gap time.Duration `json:"gap,omitempty"`
+	// Flawless allows no write that failed or stayed unknown.
+	Flawless bool `json:"flawless,omitempty"`
 }
 
 // enoughTries is how often a kind of operation must have been tried to blame the cluster that none was applied. One or two
@@ -32,6 +34,7 @@ func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 	if len(windows) == 0 {
 		f.lacks("no window")
 	}
+	var longest time.Duration
 	for _, w := range windows {
 		if w.To == 0 {
 			w.To = last(ops)
@@ -40,10 +43,13 @@ func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 			f.recoveries(ops, w)
 		}
 		if w.Gap > 0 {
-			f.gap(ops, w)
+			longest = max(longest, f.gap(ops, w))
+		}
+		if w.Flawless {
+			f.failures(ops, w)
 		}
 	}
-	return f.verdict("%d windows", len(windows))
+	return f.verdict("%d windows, at most %v without an acknowledged write where that is bounded", len(windows), longest.Round(time.Millisecond))
 }
 
 // last returns the latest time in the history.
@@ -116,8 +122,17 @@ func (f *findings) recovery(w Window, sort string, a *attempt) {
 	}
 }
 
-// gap looks for the longest time without an acknowledged write.
-func (f *findings) gap(ops []history.Operation, w Window) {
+// failures finds the writes that weren't decided by the state machine.
+func (f *findings) failures(ops []history.Operation, w Window) {
+	for i := range ops { // who gave up as the window ended has nothing to say
+		if op := &ops[i]; op.Kind.Writes() && op.Start >= w.From && op.Start <= w.To && op.End <= w.To && !answered(op) {
+			f.add(CallerFailed, op.Key, []uint64{op.ID}, "%s: a caller was told %s (%s)", w.Name, op.Outcome, op.Code)
+		}
+	}
+}
+
+// gap returns the longest time without an acknowledged write.
+func (f *findings) gap(ops []history.Operation, w Window) (longest time.Duration) {
 	tried := false
 	times := []int64{w.From, w.To}
 	for i := range ops {
@@ -132,12 +147,15 @@ func (f *findings) gap(ops []history.Operation, w Window) {
 	}
 	if !tried || w.To <= w.From {
 		f.lacks("%s: no write was tried", w.Name)
-		return
+		return 0
 	}
 	slices.SortFunc(times, cmp.Compare[int64])
 	for i := 1; i < len(times); i++ {
-		if gap := time.Duration(times[i] - times[i-1]); gap > w.Gap {
+		gap := time.Duration(times[i] - times[i-1])
+		longest = max(longest, gap)
+		if gap > w.Gap {
 			f.add(WriteGap, "", nil, "%s: no write was acknowledged for %v from %v on; %v are allowed", w.Name, gap, moment(times[i-1]), w.Gap)
 		}
 	}
+	return longest
 }

@@ -59,6 +59,7 @@ func New(config Config) (c *Cluster, err error) {
 	for i, l := range c.local.Nodes() {
 		n := &Node{Node: l, cluster: c, number: i + 1}
 		n.SetBinary(config.Binary)
+		n.place.Store(&place{})
 		c.nodes = append(c.nodes, n)
 	}
 	for a := 0; a <= config.Nodes; a++ {
@@ -208,7 +209,12 @@ func (c *Cluster) Node(id string) *Node {
 func (c *Cluster) Founders() []*Node { return c.Nodes()[:c.config.Nodes-c.config.Joining] }
 
 // Endpoints returns the client addresses that the nodes advertise.
-func (c *Cluster) Endpoints() []string { return c.local.Endpoints() }
+func (c *Cluster) Endpoints() (list []string) {
+	for _, n := range c.nodes {
+		list = append(list, n.ClientAddress())
+	}
+	return list
+}
 
 // Survey asks all nodes that run about themselves at about the same time, past all faults of the network. Those that don't
 // answer within a second are missing.
@@ -237,7 +243,7 @@ func (c *Cluster) WaitReady(ctx context.Context) (*Node, error) {
 func (c *Cluster) ClientOptions() []client.Option {
 	return []client.Option{
 		client.WithEndpoints(c.Endpoints()...),
-		client.WithDialOptions(grpc.WithContextDialer(c.dialProxy)),
+		client.WithDialOptions(grpc.WithContextDialer(c.dialProxy), WithToken()),
 	}
 }
 

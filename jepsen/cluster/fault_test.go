@@ -104,7 +104,7 @@ func TestDropAnswers(t *testing.T) {
 	})
 }
 
-// putOverHTTP repeats the write until the node knows where the leader's client port is.
+// putOverHTTP repeats the write until the node knows where the leader is.
 func putOverHTTP(t *testing.T, n *cluster.Node, key, value string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -127,10 +127,11 @@ func TestLoopbackLinks(t *testing.T) {
 	for _, n := range c.Nodes() {
 		if n != leader {
 			require.Equal(t, "1", get(t, open(t, client.WithPinnedEndpoints(n.ProxyAddress())), "a"))
-			putOverHTTP(t, n, "b", "1")
-			raft, passedOn := c.PassedTo(n, leader)
+			value := strings.Repeat("1", 1<<16)
+			putOverHTTP(t, n, "b", value)
+			raft, callers := c.PassedTo(n, leader)
 			require.Positive(t, raft)
-			require.Positive(t, passedOn, "a follower sends writes to the leader's client port")
+			require.Greater(t, raft+callers, int64(len(value)), "writes are passed on to one of these ports, by the feature level")
 		}
 	}
 	lossy := func(string, string, cluster.Link) cluster.Link { return cluster.Link{Loss: 0.1} }

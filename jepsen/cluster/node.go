@@ -25,6 +25,8 @@ type Node struct {
 	proxy   *proxy.Proxy
 	binary  atomic.Value // a string
 	alone   atomic.Bool
+	joins   atomic.Bool
+	place   atomic.Pointer[place]
 }
 
 // ClientProxy returns the proxy in front of the client service, to disturb what passes.
@@ -52,12 +54,15 @@ func (n *Node) SetBinary(path string) { n.binary.Store(path) }
 // SetAlone has the node begin a cluster of its own, if its data folder is empty at its next start.
 func (n *Node) SetAlone() { n.alone.Store(true) }
 
+// SetJoins has the node wait to be added to a cluster, if its data folder is empty at its next start.
+func (n *Node) SetJoins() { n.joins.Store(true) }
+
 // membership is the flag that says how the node begins when its data folder is empty.
 func (n *Node) membership() string {
 	founders := n.cluster.Founders()
 	if n.alone.Load() {
 		founders = []*Node{n}
-	} else if !slices.Contains(founders, n) {
+	} else if n.joins.Load() || !slices.Contains(founders, n) {
 		return "--join"
 	}
 	var list []string
@@ -93,6 +98,14 @@ func (n *Node) Dial(ctx context.Context, address string) (c net.Conn, err error)
 func (n *Node) TransferLeader(ctx context.Context, to string) error {
 	return n.Ask(func(c kvoncev1.ClusterClient) error {
 		_, err := c.TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: to})
+		return err
+	})
+}
+
+// UpdateMember tells this node, which must lead, where another one is, as kvclient member update does.
+func (n *Node) UpdateMember(ctx context.Context, m *Node) error {
+	return n.Ask(func(c kvoncev1.ClusterClient) error {
+		_, err := c.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: m.ID(), RaftAddress: m.RaftAddress(), Moves: true})
 		return err
 	})
 }

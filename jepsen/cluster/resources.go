@@ -110,14 +110,18 @@ func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 	return u, err
 }
 
+// Transport reaches the HTTP port of the node, past all faults of the network.
+func (n *Node) Transport() http.RoundTripper {
+	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return n.Dial(ctx, address) }}
+}
+
 // get asks the HTTP port of the node, past all faults of the network.
 func (n *Node) get(ctx context.Context, path string) (string, error) {
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return n.Dial(ctx, address) }}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTPAddress()+path, nil)
 	if err != nil {
 		return "", err
 	}
-	r, err := transport.RoundTrip(request)
+	r, err := n.Transport().RoundTrip(request)
 	if err != nil {
 		return "", err
 	}

@@ -7,8 +7,6 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -27,15 +25,15 @@ func (s site) LogPath(id string) string { return filepath.Join(s.cluster.Node(id
 func (s site) Start(id string, cmd *exec.Cmd) error {
 	n := s.cluster.Node(id)
 	cmd.Path = n.Binary()
-	i := slices.IndexFunc(cmd.Args, func(arg string) bool { return strings.HasPrefix(arg, "--initial-cluster=") })
-	cmd.Args[i] = n.membership()
+	cmd.Args = n.placed(cmd.Args)
 	cmd.Env = append(cmd.Env, "KVNODE_CLOCK_OFFSET_FILE="+n.ClockFile(), "KVNODE_FAULT_POINT_FILE="+n.PointFile(), s.cluster.run.variable())
 	cmd.Env = append(cmd.Env, s.cluster.network.environment(n.number)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	return n.thread.do(cmd.Start)
 }
 
-// Dial connects as the node itself would: to its own addresses past all faults.
-func (s site) Dial(ctx context.Context, id, address string) (net.Conn, error) {
-	return s.cluster.Node(id).Dial(ctx, address)
+// Dial connects to the client port, wherever that is now, as the node itself would: past all faults.
+func (s site) Dial(ctx context.Context, id, _ string) (net.Conn, error) {
+	n := s.cluster.Node(id)
+	return n.Dial(ctx, n.ClientAddress())
 }

@@ -12,9 +12,11 @@ import (
 	"sync"
 )
 
+const module = "github.com/kvonce/kvonce"
+
 // source finds the source of kvonce.
 var source = sync.OnceValues(func() (string, error) {
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/kvonce/kvonce").Output()
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	return strings.TrimSpace(string(out)), err
 })
 

@@ -83,3 +83,28 @@ func TestEdits(t *testing.T) {
 		})
 	}
 }
+
+func TestFaultsMustCompile(t *testing.T) {
+	const (
+		added = "-- internal/codes/added.go --\n+package codes\n+\n+const Added = 1\n"
+		user  = "-- internal/codes/page/added.go --\n+package main\n+\n+import \"github.com/kvonce/kvonce/internal/codes\"\n+\n"
+	)
+	var faults []*Fault
+	for _, c := range []struct{ name, edits string }{
+		{"fits", added},
+		{"lacks-a-name", added + "+\n+var _ = missing\n"},
+		{"no-go", added + "+func {\n"},
+		{"fits-another-package", added + user + "+var _ = codes.Added\n"},
+		{"lacks-another-name", added + user + "+var _ = codes.Missing\n"},
+	} {
+		f, err := parse(c.name, []byte("breaks: nothing\ncaught by: kill-leader\n"+c.edits))
+		require.NoError(t, err)
+		faults = append(faults, f)
+	}
+	err := Compile(t.Context(), faults...)
+	require.ErrorContains(t, err, "planted fault lacks-a-name doesn't compile: ")
+	require.ErrorContains(t, err, "undefined: missing")
+	require.ErrorContains(t, err, "planted fault no-go doesn't compile: ")
+	require.ErrorContains(t, err, "planted fault lacks-another-name doesn't compile: ")
+	require.NotContains(t, err.Error(), "planted fault fits")
+}

@@ -101,7 +101,7 @@ func (c *conn) hole() bool {
 
 func (c *conn) dial() (*net.TCPConn, error) {
 	d := net.Dialer{Timeout: dialTimeout}
-	raw, err := d.DialContext(c.ctx, "tcp", c.proxy.target)
+	raw, err := d.DialContext(c.ctx, "tcp", c.proxy.target.Load().(string))
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ const dialTimeout = 5 * time.Second
 // Run.
 type Proxy struct {
 	listener net.Listener
-	target   string
+	target   atomic.Value // a string
 	dials    [2]dial
 	refuse   atomic.Bool
 	workers  sync.WaitGroup
@@ -34,7 +34,8 @@ func New(listen, target string) (*Proxy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("proxy: %w", err)
 	}
-	p := &Proxy{listener: l, target: target, conns: make(map[*conn]struct{})}
+	p := &Proxy{listener: l, conns: make(map[*conn]struct{})}
+	p.Lead(target)
 	p.Heal()
 	return p, nil
 }
@@ -73,6 +74,9 @@ func (p *Proxy) Close() {
 		c.abort()
 	}
 }
+
+// Lead leads new connections to a target.
+func (p *Proxy) Lead(target string) { p.target.Store(target) }
 
 // Set puts a flow in force for one direction, on open connections too.
 func (p *Proxy) Set(d Direction, f Flow) error {

@@ -132,6 +132,21 @@ func TestBytesAndEndsPass(t *testing.T) {
 	require.Equal(t, proxy.Stats{Passed: [2]int64{5, 5}}, s)
 }
 
+func TestNewConnectionsGoElsewhere(t *testing.T) {
+	p := start(t, echo(t))
+	c := connect(t, p)
+	c.talks()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer l.Close()
+	p.Lead(l.Addr().String())
+	connect(t, p)
+	there, err := l.Accept()
+	require.NoError(t, err)
+	defer there.Close()
+	c.talks()
+}
+
 func TestDelay(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)

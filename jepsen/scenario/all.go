@@ -39,7 +39,7 @@ var common = atLeast(30, history.Append, history.List, history.Increment, histor
 func All() []*Scenario {
 	return []*Scenario{
 		lostAnswers(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(), snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(),
-		clocks(), diskFaults(), damagedFiles(), scarcity(), membership(), powerCut(), abuse(), payments(), upgrade(), stranger(), changeInDoubt(), succession(),
+		clocks(), diskFaults(), damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(), upgrade(), stranger(), changeInDoubt(), succession(), recovery(),
 	}
 }
 
@@ -110,16 +110,6 @@ func majorities() *Scenario {
 			fault.Bandwidth(125_000)),
 		Expect: check.Expect{Applied: common, LeaderChanges: 1, FaultWindows: true},
 		Gap:    10 * time.Second,
-	}
-}
-
-func silentCut() *Scenario {
-	return &Scenario{
-		Name: "silent-cut", About: "a follower vanishes without a word: nobody waits for it",
-		Workloads: mixed,
-		Steps:     During(6*time.Second, 500*time.Millisecond, fault.Isolate(fault.Follower)),
-		Expect:    check.Expect{Applied: common, FaultWindows: true},
-		Gap:       5 * time.Second,
 	}
 }
 

@@ -5,6 +5,7 @@ package scenario
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/check"
@@ -41,6 +42,54 @@ func replaceEmptied(ctx context.Context, r *Run) error {
 		}
 	}
 	return nil // a schedule that is made again may do without the emptied node
+}
+
+func rollingReplacement() *Scenario {
+	return &Scenario{
+		Name: "rolling-replacement", About: "all nodes are replaced by others, one by one: callers of the library get no error, and what is sent again over HTTP counts once",
+		Nodes: 6, Joining: 3, Flags: []string{"--trailing-entries=0"},
+		Workloads: mixedAndPosts,
+		Workers:   1, // every second one would stay with a node that goes
+		Steps:     replaceAll,
+		Expect:    check.Expect{Applied: common, Restores: 3, Kills: 3},
+		Gap:       5 * time.Second,
+		Flawless:  true,
+	}
+}
+
+// mixedAndPosts is also sent over HTTP, through all nodes in turn.
+func mixedAndPosts(r *Run) []workload.Workload {
+	return append(mixed(r), workload.Posts(overHTTP(r.Cluster.Nodes()...)))
+}
+
+func overHTTP(nodes ...*cluster.Node) (list []workload.HTTPNode) {
+	for _, n := range nodes {
+		list = append(list, workload.HTTPNode{RoundTripper: n.Transport(), URL: "http://" + n.HTTPAddress()})
+	}
+	return list
+}
+
+func replaceAll(ctx context.Context, r *Run) error {
+	nodes := r.Cluster.Nodes()
+	for i, old := range nodes[:3] {
+		if err := r.replace(ctx, old, nodes[i+3]); err != nil {
+			return err
+		}
+		r.Retired[old.ID()] = true
+		if err := fault.Until(ctx, settleTimeout, func(context.Context) error { return ended(old) }); err != nil {
+			return &fault.Misbehaviour{Text: err.Error()}
+		}
+		r.Recorder.Event(history.Event{Type: history.Exited, Node: old.ID(), Text: "it was removed"})
+	}
+	return nil
+}
+
+// ended requires that a node that was removed has ended by itself, and says that it mustn't come back.
+func ended(n *cluster.Node) error {
+	if exit, over := n.Exit(); !over || exit.Code != 10 {
+		return fmt.Errorf("%s was removed, and goes on or would come back (exit code %d)", n.ID(), exit.Code)
+	}
+	return nil
 }
 
 // replace adds a node, promotes it and removes the one that was lost.

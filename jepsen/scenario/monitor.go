@@ -65,7 +65,9 @@ func (m *machinery) monitor(ctx context.Context) {
 		}
 		if i%samplesEvery == 0 {
 			for id, s := range all {
-				m.recorder.Event(digestOf(id, s))
+				if !s.GetRestricted() { // who has no right sees no digest
+					m.recorder.Event(digestOf(id, s))
+				}
 			}
 			m.countRestores(ctx, restores)
 		}

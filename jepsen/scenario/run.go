@@ -146,6 +146,9 @@ func (m *machinery) disturb(ctx context.Context) (*workload.Pool, error) {
 	defer halt()
 	pool := &workload.Pool{Recorder: m.recorder, Seed: m.options.Seed, Workers: cmp.Or(m.scenario.Workers, 4), Rate: cmp.Or(m.scenario.Rate, 100),
 		Open: m.open, Nodes: len(m.cluster.Founders())}
+	if m.scenario.Flawless {
+		pool.Patience = m.scenario.Gap
+	}
 	workloads := append(m.scenario.Workloads(run), workload.CopyCounters(m.scenario.Copiers+m.scenario.Idlers+m.scenario.Askers))
 	done := make(chan error, 1)
 	m.trafficA = m.recorder.Now()
@@ -267,7 +270,7 @@ func (m *machinery) copiers(ctx context.Context, run *Run) *sync.WaitGroup {
 	for i := range m.scenario.Copiers + m.scenario.Idlers + m.scenario.Askers {
 		nodes := map[string]*grpc.ClientConn{}
 		for _, n := range m.cluster.Nodes() {
-			conn, err := grpc.NewClient(n.ProxyAddress(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+			conn, err := grpc.NewClient(n.ProxyAddress(), grpc.WithTransportCredentials(insecure.NewCredentials()), cluster.WithToken())
 			if err != nil {
 				m.trouble = append(m.trouble, err.Error())
 				continue
@@ -349,7 +352,7 @@ func (m *machinery) unmount() (err error) {
 func (m *machinery) basis() check.Basis {
 	windows := []check.Window{{Name: "after the last fault", From: m.healed, Recovery: aliveWithin}}
 	if m.scenario.Gap > 0 {
-		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficA, To: m.trafficZ, Gap: m.scenario.Gap})
+		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficA, To: m.trafficZ, Gap: m.scenario.Gap, Flawless: m.scenario.Flawless})
 	}
 	return check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, Troubles: m.trouble}
 }

@@ -45,6 +45,8 @@ type Scenario struct {
 	Expect check.Expect
 	// Gap bounds the longest time without an acknowledged write, from the start of the traffic to its end; 0 for no bound.
 	Gap time.Duration
+	// Flawless tells that no write may fail or stay unknown for callers who wait as long as Gap, which it needs.
+	Flawless bool
 	// Heartbeat is how long the nodes wait for a leader before they elect another one by themselves, if the run is to show that they don't
 	// wait for that when the leader's process has ended, and elect none otherwise.
 	Heartbeat time.Duration

@@ -16,7 +16,7 @@ import (
 
 func upgrade() *Scenario {
 	return &Scenario{
-		Name: "upgrade", About: "nodes of the released version go to today's one by one, one of them back and forth: the feature level rises when none is left, and shuts that version out",
+		Name: "upgrade", About: "nodes of the released version go to today's one by one, one of them back and forth: the feature level rises when none is left, and shuts that version out; users get rights then, and old requests count once",
 		Released: true, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
 		Workloads: func(r *Run) []workload.Workload { return append(every(r), workload.Messages()) },
 		Workers:   2, Rate: 40, Copiers: 1, Askers: 1,
@@ -51,6 +51,9 @@ func upgradeInTurn(ctx context.Context, r *Run) error {
 		return err
 	}
 	if err := r.acrossVersions(ctx, fault.TooOld(r.Old, first)); err != nil {
+		return err
+	}
+	if err := r.keepRights(ctx); err != nil {
 		return err
 	}
 	return r.join(ctx, r.Cluster.Node("n4"))

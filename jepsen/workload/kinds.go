@@ -228,21 +228,27 @@ const setSize = 600
 
 // Sets puts unique keys and reads them by prefix.
 func Sets() Workload {
+	return sets("set", func(ctx context.Context, w *Worker, key string) {
+		w.write(ctx, history.Operation{Kind: history.Put, Key: key}, func(ctx context.Context) (client.Meta, int64, error) {
+			r, err := w.Client.Put(ctx, key, []byte("x"))
+			return r.Meta, 0, err
+		}, none)
+	})
+}
+
+// sets makes the traffic of Sets with another way to put a key.
+func sets(name string, put func(ctx context.Context, w *Worker, key string)) Workload {
 	used := &keys{group: 1, uses: setSize}
-	prefix := func(i int) string { return "set/" + strconv.Itoa(i) + "/" }
+	prefix := func(i int) string { return name + "/" + strconv.Itoa(i) + "/" }
 	return Workload{
-		Name: "set",
+		Name: name,
 		Step: func(ctx context.Context, w *Worker) {
 			p := prefix(used.pick(0))
 			if w.Random.IntN(10) == 0 {
 				_ = w.scan(ctx, p) // what it saw is recorded
 				return
 			}
-			name := w.unique()
-			w.write(ctx, history.Operation{Kind: history.Put, Key: p + name}, func(ctx context.Context) (client.Meta, int64, error) {
-				r, err := w.Client.Put(ctx, p+name, []byte("x"))
-				return r.Meta, 0, err
-			}, none)
+			put(ctx, w, p+w.unique())
 		},
 		Final: func(ctx context.Context, w *Worker) error {
 			return used.each(func(i int) error { return w.scan(ctx, prefix(i)) })

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ type Pool struct {
 	Workers int
 	// Rate is how many operations a second all workers of a workload make together at most.
 	Rate int
+	// Patience is how long callers wait for a write before they call its outcome unknown; half a second when 0.
+	Patience time.Duration
 	// Open opens a client. Pinned, from 0, is the node that it must stay with; -1 for none.
 	Open func(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error)
 	// Nodes is how many nodes there are.
@@ -56,7 +59,7 @@ func (p *Pool) worker(ctx context.Context, i, j int, l Workload) (*Worker, error
 	if err != nil {
 		return nil, err
 	}
-	w := &Worker{Process: fmt.Sprintf("%c%c", 'a'+i, 'a'+j), Client: c, Recorder: p.Recorder,
+	w := &Worker{Process: fmt.Sprintf("%c%c", 'a'+i, 'a'+j), Client: c, Recorder: p.Recorder, patience: cmp.Or(p.Patience, callTimeout),
 		Random: rand.New(rand.NewPCG(p.Seed, uint64(i*100+j)))}
 	p.workers = append(p.workers, w)
 	return w, nil

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// callTimeout is how long a caller waits before it calls an outcome unknown.
+	// callTimeout is how long a caller waits before it calls an outcome unknown, unless its pool says otherwise.
 	callTimeout = 500 * time.Millisecond
 	// resolveTimeout is how long it then waits for the outcome of the same request.
 	resolveTimeout = 6 * time.Second
@@ -28,6 +28,7 @@ type Worker struct {
 	Random   *rand.Rand
 	Client   *client.Client
 	Recorder *Recorder
+	patience time.Duration
 	made     uint64 // unique elements
 	final    bool   // all others have ended: what is read now must be the newest state
 }
@@ -55,7 +56,7 @@ func (w *Worker) unique() string {
 func (w *Worker) write(ctx context.Context, op history.Operation, c call, number func(client.Result) int64) history.Operation {
 	op.ID, op.Process, op.Client = w.Recorder.NextID(), w.Process, w.Client.ClientID()
 	op.Start = w.Recorder.Now()
-	patience, cancel := context.WithTimeout(ctx, callTimeout)
+	patience, cancel := context.WithTimeout(ctx, w.patience)
 	meta, n, err := c(patience)
 	cancel()
 	var unknown *client.UnknownError

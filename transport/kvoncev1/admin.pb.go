@@ -353,6 +353,94 @@ func (*ClearAlarmRequest) Descriptor() ([]byte, []int) {
 	return file_admin_proto_rawDescGZIP(), []int{4}
 }
 
+type AddAdministratorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	TokenHash     []byte                 `protobuf:"bytes,2,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddAdministratorRequest) Reset() {
+	*x = AddAdministratorRequest{}
+	mi := &file_admin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddAdministratorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddAdministratorRequest) ProtoMessage() {}
+
+func (x *AddAdministratorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddAdministratorRequest.ProtoReflect.Descriptor instead.
+func (*AddAdministratorRequest) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AddAdministratorRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *AddAdministratorRequest) GetTokenHash() []byte {
+	if x != nil {
+		return x.TokenHash
+	}
+	return nil
+}
+
+type AddAdministratorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddAdministratorResponse) Reset() {
+	*x = AddAdministratorResponse{}
+	mi := &file_admin_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddAdministratorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddAdministratorResponse) ProtoMessage() {}
+
+func (x *AddAdministratorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddAdministratorResponse.ProtoReflect.Descriptor instead.
+func (*AddAdministratorResponse) Descriptor() ([]byte, []int) {
+	return file_admin_proto_rawDescGZIP(), []int{6}
+}
+
 type ClearAlarmResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether it stood.
@@ -363,7 +451,7 @@ type ClearAlarmResponse struct {
 
 func (x *ClearAlarmResponse) Reset() {
 	*x = ClearAlarmResponse{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +463,7 @@ func (x *ClearAlarmResponse) String() string {
 func (*ClearAlarmResponse) ProtoMessage() {}
 
 func (x *ClearAlarmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +476,7 @@ func (x *ClearAlarmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearAlarmResponse.ProtoReflect.Descriptor instead.
 func (*ClearAlarmResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClearAlarmResponse) GetStood() bool {
@@ -428,14 +516,20 @@ const file_admin_proto_rawDesc = "" +
 	"\x0fSnapshotRequest\"9\n" +
 	"\x10SnapshotResponse\x12%\n" +
 	"\x0esnapshot_index\x18\x01 \x01(\x04R\rsnapshotIndex\"\x13\n" +
-	"\x11ClearAlarmRequest\"*\n" +
+	"\x11ClearAlarmRequest\"L\n" +
+	"\x17AddAdministratorRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1d\n" +
+	"\n" +
+	"token_hash\x18\x02 \x01(\fR\ttokenHash\"\x1a\n" +
+	"\x18AddAdministratorResponse\"*\n" +
 	"\x12ClearAlarmResponse\x12\x14\n" +
-	"\x05stood\x18\x01 \x01(\bR\x05stood2\xd3\x01\n" +
+	"\x05stood\x18\x01 \x01(\bR\x05stood2\xb0\x02\n" +
 	"\x05Admin\x12:\n" +
 	"\x05State\x12\x17.kvonce.v1.StateRequest\x1a\x18.kvonce.v1.StateResponse\x12C\n" +
 	"\bSnapshot\x12\x1a.kvonce.v1.SnapshotRequest\x1a\x1b.kvonce.v1.SnapshotResponse\x12I\n" +
 	"\n" +
-	"ClearAlarm\x12\x1c.kvonce.v1.ClearAlarmRequest\x1a\x1d.kvonce.v1.ClearAlarmResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
+	"ClearAlarm\x12\x1c.kvonce.v1.ClearAlarmRequest\x1a\x1d.kvonce.v1.ClearAlarmResponse\x12[\n" +
+	"\x10AddAdministrator\x12\".kvonce.v1.AddAdministratorRequest\x1a#.kvonce.v1.AddAdministratorResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
 	file_admin_proto_rawDescOnce sync.Once
@@ -449,24 +543,28 @@ func file_admin_proto_rawDescGZIP() []byte {
 	return file_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_admin_proto_goTypes = []any{
-	(*StateRequest)(nil),       // 0: kvonce.v1.StateRequest
-	(*StateResponse)(nil),      // 1: kvonce.v1.StateResponse
-	(*SnapshotRequest)(nil),    // 2: kvonce.v1.SnapshotRequest
-	(*SnapshotResponse)(nil),   // 3: kvonce.v1.SnapshotResponse
-	(*ClearAlarmRequest)(nil),  // 4: kvonce.v1.ClearAlarmRequest
-	(*ClearAlarmResponse)(nil), // 5: kvonce.v1.ClearAlarmResponse
+	(*StateRequest)(nil),             // 0: kvonce.v1.StateRequest
+	(*StateResponse)(nil),            // 1: kvonce.v1.StateResponse
+	(*SnapshotRequest)(nil),          // 2: kvonce.v1.SnapshotRequest
+	(*SnapshotResponse)(nil),         // 3: kvonce.v1.SnapshotResponse
+	(*ClearAlarmRequest)(nil),        // 4: kvonce.v1.ClearAlarmRequest
+	(*AddAdministratorRequest)(nil),  // 5: kvonce.v1.AddAdministratorRequest
+	(*AddAdministratorResponse)(nil), // 6: kvonce.v1.AddAdministratorResponse
+	(*ClearAlarmResponse)(nil),       // 7: kvonce.v1.ClearAlarmResponse
 }
 var file_admin_proto_depIdxs = []int32{
 	0, // 0: kvonce.v1.Admin.State:input_type -> kvonce.v1.StateRequest
 	2, // 1: kvonce.v1.Admin.Snapshot:input_type -> kvonce.v1.SnapshotRequest
 	4, // 2: kvonce.v1.Admin.ClearAlarm:input_type -> kvonce.v1.ClearAlarmRequest
-	1, // 3: kvonce.v1.Admin.State:output_type -> kvonce.v1.StateResponse
-	3, // 4: kvonce.v1.Admin.Snapshot:output_type -> kvonce.v1.SnapshotResponse
-	5, // 5: kvonce.v1.Admin.ClearAlarm:output_type -> kvonce.v1.ClearAlarmResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
+	5, // 3: kvonce.v1.Admin.AddAdministrator:input_type -> kvonce.v1.AddAdministratorRequest
+	1, // 4: kvonce.v1.Admin.State:output_type -> kvonce.v1.StateResponse
+	3, // 5: kvonce.v1.Admin.Snapshot:output_type -> kvonce.v1.SnapshotResponse
+	7, // 6: kvonce.v1.Admin.ClearAlarm:output_type -> kvonce.v1.ClearAlarmResponse
+	6, // 7: kvonce.v1.Admin.AddAdministrator:output_type -> kvonce.v1.AddAdministratorResponse
+	4, // [4:8] is the sub-list for method output_type
+	0, // [0:4] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -483,7 +581,7 @@ func file_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,9 +21,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_State_FullMethodName      = "/kvonce.v1.Admin/State"
-	Admin_Snapshot_FullMethodName   = "/kvonce.v1.Admin/Snapshot"
-	Admin_ClearAlarm_FullMethodName = "/kvonce.v1.Admin/ClearAlarm"
+	Admin_State_FullMethodName            = "/kvonce.v1.Admin/State"
+	Admin_Snapshot_FullMethodName         = "/kvonce.v1.Admin/Snapshot"
+	Admin_ClearAlarm_FullMethodName       = "/kvonce.v1.Admin/ClearAlarm"
+	Admin_AddAdministrator_FullMethodName = "/kvonce.v1.Admin/AddAdministrator"
 )
 
 // AdminClient is the client API for Admin service.
@@ -39,6 +40,8 @@ type AdminClient interface {
 	// ClearAlarm takes back the alarm that the voters have different states and no majority agrees. While it stands
 	// this node sends no snapshot to another one.
 	ClearAlarm(ctx context.Context, in *ClearAlarmRequest, opts ...grpc.CallOption) (*ClearAlarmResponse, error)
+	// AddAdministrator makes a user who may administer, with a token, on the whole cluster: the way in for who has lost all tokens.
+	AddAdministrator(ctx context.Context, in *AddAdministratorRequest, opts ...grpc.CallOption) (*AddAdministratorResponse, error)
 }
 
 type adminClient struct {
@@ -79,6 +82,16 @@ func (c *adminClient) ClearAlarm(ctx context.Context, in *ClearAlarmRequest, opt
 	return out, nil
 }
 
+func (c *adminClient) AddAdministrator(ctx context.Context, in *AddAdministratorRequest, opts ...grpc.CallOption) (*AddAdministratorResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AddAdministratorResponse)
+	err := c.cc.Invoke(ctx, Admin_AddAdministrator_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -92,6 +105,8 @@ type AdminServer interface {
 	// ClearAlarm takes back the alarm that the voters have different states and no majority agrees. While it stands
 	// this node sends no snapshot to another one.
 	ClearAlarm(context.Context, *ClearAlarmRequest) (*ClearAlarmResponse, error)
+	// AddAdministrator makes a user who may administer, with a token, on the whole cluster: the way in for who has lost all tokens.
+	AddAdministrator(context.Context, *AddAdministratorRequest) (*AddAdministratorResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -110,6 +125,9 @@ func (UnimplementedAdminServer) Snapshot(context.Context, *SnapshotRequest) (*Sn
 }
 func (UnimplementedAdminServer) ClearAlarm(context.Context, *ClearAlarmRequest) (*ClearAlarmResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClearAlarm not implemented")
+}
+func (UnimplementedAdminServer) AddAdministrator(context.Context, *AddAdministratorRequest) (*AddAdministratorResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddAdministrator not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -186,6 +204,24 @@ func _Admin_ClearAlarm_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_AddAdministrator_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddAdministratorRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).AddAdministrator(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_AddAdministrator_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).AddAdministrator(ctx, req.(*AddAdministratorRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -204,6 +240,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClearAlarm",
 			Handler:    _Admin_ClearAlarm_Handler,
+		},
+		{
+			MethodName: "AddAdministrator",
+			Handler:    _Admin_AddAdministrator_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -159,6 +159,10 @@ const (
 	Code_WRONG_CLUSTER Code = 17
 	// A serializable read found its state older than asked for.
 	Code_TOO_OLD Code = 18
+	// The cluster wants to know who asks: the token or certificate is missing, unknown or has ended.
+	Code_UNAUTHENTICATED Code = 19
+	// The user hasn't got the right that the message names.
+	Code_NOT_ALLOWED Code = 20
 	// Said by a node after the proposal; the outcome is always UNKNOWN.
 	Code_LEADERSHIP_LOST Code = 30
 	Code_TIMEOUT         Code = 31
@@ -206,6 +210,12 @@ const (
 	Code_INVALID_COMMAND Code = 80
 	// The sum of an increment would be below its min.
 	Code_BELOW_MIN Code = 81
+	// A change of rights names a role, user or token that isn't there.
+	Code_NAME_UNKNOWN Code = 82
+	// There are as many roles, users or tokens as may be.
+	Code_ACCESS_FULL Code = 83
+	// Nobody could administer the cluster after a change of rights.
+	Code_NO_ADMINISTRATOR Code = 84
 	// Decided by the inbox; the outcome is NOT_APPLIED and nothing was recorded.
 	// No room for a new message, dead letter, entity or consumer; what is known already isn't forgotten for it.
 	Code_INBOX_FULL       Code = 90
@@ -237,6 +247,8 @@ var (
 		16: "REQUEST_TOO_LARGE",
 		17: "WRONG_CLUSTER",
 		18: "TOO_OLD",
+		19: "UNAUTHENTICATED",
+		20: "NOT_ALLOWED",
 		30: "LEADERSHIP_LOST",
 		31: "TIMEOUT",
 		40: "INVALID",
@@ -265,6 +277,9 @@ var (
 		79: "INVALID_SETTING",
 		80: "INVALID_COMMAND",
 		81: "BELOW_MIN",
+		82: "NAME_UNKNOWN",
+		83: "ACCESS_FULL",
+		84: "NO_ADMINISTRATOR",
 		90: "INBOX_FULL",
 		91: "RESULT_TOO_LARGE",
 		92: "RETENTION_TOO_SHORT",
@@ -286,6 +301,8 @@ var (
 		"REQUEST_TOO_LARGE":   16,
 		"WRONG_CLUSTER":       17,
 		"TOO_OLD":             18,
+		"UNAUTHENTICATED":     19,
+		"NOT_ALLOWED":         20,
 		"LEADERSHIP_LOST":     30,
 		"TIMEOUT":             31,
 		"INVALID":             40,
@@ -314,6 +331,9 @@ var (
 		"INVALID_SETTING":     79,
 		"INVALID_COMMAND":     80,
 		"BELOW_MIN":           81,
+		"NAME_UNKNOWN":        82,
+		"ACCESS_FULL":         83,
+		"NO_ADMINISTRATOR":    84,
 		"INBOX_FULL":          90,
 		"RESULT_TOO_LARGE":    91,
 		"RETENTION_TOO_SHORT": 92,
@@ -350,6 +370,114 @@ func (x Code) Number() protoreflect.EnumNumber {
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
 	return file_kvonce_proto_rawDescGZIP(), []int{2}
+}
+
+type Grant_Right int32
+
+const (
+	Grant_RIGHT_UNSPECIFIED Grant_Right = 0
+	Grant_READ              Grant_Right = 1
+	// Includes READ.
+	Grant_WRITE Grant_Right = 2
+	// The status, clients, snapshots, and resolving and redriving messages.
+	Grant_OPERATE Grant_Right = 3
+	// Members, settings and users. Includes everything.
+	Grant_ADMINISTER Grant_Right = 4
+)
+
+// Enum value maps for Grant_Right.
+var (
+	Grant_Right_name = map[int32]string{
+		0: "RIGHT_UNSPECIFIED",
+		1: "READ",
+		2: "WRITE",
+		3: "OPERATE",
+		4: "ADMINISTER",
+	}
+	Grant_Right_value = map[string]int32{
+		"RIGHT_UNSPECIFIED": 0,
+		"READ":              1,
+		"WRITE":             2,
+		"OPERATE":           3,
+		"ADMINISTER":        4,
+	}
+)
+
+func (x Grant_Right) Enum() *Grant_Right {
+	p := new(Grant_Right)
+	*p = x
+	return p
+}
+
+func (x Grant_Right) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Grant_Right) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvonce_proto_enumTypes[3].Descriptor()
+}
+
+func (Grant_Right) Type() protoreflect.EnumType {
+	return &file_kvonce_proto_enumTypes[3]
+}
+
+func (x Grant_Right) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Grant_Right.Descriptor instead.
+func (Grant_Right) EnumDescriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{20, 0}
+}
+
+type Grant_Space int32
+
+const (
+	// With OPERATE and ADMINISTER.
+	Grant_SPACE_UNSPECIFIED Grant_Space = 0
+	Grant_KEYS              Grant_Space = 1
+	Grant_MESSAGES          Grant_Space = 2
+)
+
+// Enum value maps for Grant_Space.
+var (
+	Grant_Space_name = map[int32]string{
+		0: "SPACE_UNSPECIFIED",
+		1: "KEYS",
+		2: "MESSAGES",
+	}
+	Grant_Space_value = map[string]int32{
+		"SPACE_UNSPECIFIED": 0,
+		"KEYS":              1,
+		"MESSAGES":          2,
+	}
+)
+
+func (x Grant_Space) Enum() *Grant_Space {
+	p := new(Grant_Space)
+	*p = x
+	return p
+}
+
+func (x Grant_Space) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Grant_Space) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvonce_proto_enumTypes[4].Descriptor()
+}
+
+func (Grant_Space) Type() protoreflect.EnumType {
+	return &file_kvonce_proto_enumTypes[4]
+}
+
+func (x Grant_Space) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Grant_Space.Descriptor instead.
+func (Grant_Space) EnumDescriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{20, 1}
 }
 
 type Compare_Relation int32
@@ -391,11 +519,11 @@ func (x Compare_Relation) String() string {
 }
 
 func (Compare_Relation) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[3].Descriptor()
+	return file_kvonce_proto_enumTypes[5].Descriptor()
 }
 
 func (Compare_Relation) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[3]
+	return &file_kvonce_proto_enumTypes[5]
 }
 
 func (x Compare_Relation) Number() protoreflect.EnumNumber {
@@ -404,7 +532,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{25, 0}
+	return file_kvonce_proto_rawDescGZIP(), []int{32, 0}
 }
 
 type Resolve_Verdict int32
@@ -446,11 +574,11 @@ func (x Resolve_Verdict) String() string {
 }
 
 func (Resolve_Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[4].Descriptor()
+	return file_kvonce_proto_enumTypes[6].Descriptor()
 }
 
 func (Resolve_Verdict) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[4]
+	return &file_kvonce_proto_enumTypes[6]
 }
 
 func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
@@ -459,7 +587,7 @@ func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Resolve_Verdict.Descriptor instead.
 func (Resolve_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{42, 0}
+	return file_kvonce_proto_rawDescGZIP(), []int{51, 0}
 }
 
 type InboxResult_Status int32
@@ -545,11 +673,11 @@ func (x InboxResult_Status) String() string {
 }
 
 func (InboxResult_Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[5].Descriptor()
+	return file_kvonce_proto_enumTypes[7].Descriptor()
 }
 
 func (InboxResult_Status) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[5]
+	return &file_kvonce_proto_enumTypes[7]
 }
 
 func (x InboxResult_Status) Number() protoreflect.EnumNumber {
@@ -558,7 +686,7 @@ func (x InboxResult_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxResult_Status.Descriptor instead.
 func (InboxResult_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{48, 0}
+	return file_kvonce_proto_rawDescGZIP(), []int{57, 0}
 }
 
 // State is where a message stands.
@@ -613,11 +741,11 @@ func (x MessageRecord_State) String() string {
 }
 
 func (MessageRecord_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[6].Descriptor()
+	return file_kvonce_proto_enumTypes[8].Descriptor()
 }
 
 func (MessageRecord_State) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[6]
+	return &file_kvonce_proto_enumTypes[8]
 }
 
 func (x MessageRecord_State) Number() protoreflect.EnumNumber {
@@ -626,7 +754,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{56, 0}
+	return file_kvonce_proto_rawDescGZIP(), []int{65, 0}
 }
 
 type DeadLetter_Reason int32
@@ -668,11 +796,11 @@ func (x DeadLetter_Reason) String() string {
 }
 
 func (DeadLetter_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[7].Descriptor()
+	return file_kvonce_proto_enumTypes[9].Descriptor()
 }
 
 func (DeadLetter_Reason) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[7]
+	return &file_kvonce_proto_enumTypes[9]
 }
 
 func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
@@ -681,7 +809,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{57, 0}
+	return file_kvonce_proto_rawDescGZIP(), []int{66, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -872,7 +1000,9 @@ type Welcome struct {
 	// Id of the node that answers on this stream.
 	NodeId string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// Where the leader was last known to be; absent when none is known.
-	Leader        *Leader `protobuf:"bytes,6,opt,name=leader,proto3" json:"leader,omitempty"`
+	Leader *Leader `protobuf:"bytes,6,opt,name=leader,proto3" json:"leader,omitempty"`
+	// With WRONG_CLUSTER, when this cluster took the place of the one in the hello: its clients may follow.
+	Succession    *Succession `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -949,6 +1079,67 @@ func (x *Welcome) GetLeader() *Leader {
 	return nil
 }
 
+func (x *Welcome) GetSuccession() *Succession {
+	if x != nil {
+		return x.Succession
+	}
+	return nil
+}
+
+// Succession says how much of another cluster this one has: every entry of its log up to a last one. What that cluster decided later, in a higher
+// term or in the same one at a higher index, is lost. Repeated requests from before still get their answers.
+type Succession struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LastIndex     uint64                 `protobuf:"varint,1,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	LastTerm      uint64                 `protobuf:"varint,2,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Succession) Reset() {
+	*x = Succession{}
+	mi := &file_kvonce_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Succession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Succession) ProtoMessage() {}
+
+func (x *Succession) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Succession.ProtoReflect.Descriptor instead.
+func (*Succession) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Succession) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *Succession) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
 type CallRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hello         *Hello                 `protobuf:"bytes,1,opt,name=hello,proto3" json:"hello,omitempty"`
@@ -959,7 +1150,7 @@ type CallRequest struct {
 
 func (x *CallRequest) Reset() {
 	*x = CallRequest{}
-	mi := &file_kvonce_proto_msgTypes[4]
+	mi := &file_kvonce_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1162,7 @@ func (x *CallRequest) String() string {
 func (*CallRequest) ProtoMessage() {}
 
 func (x *CallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[4]
+	mi := &file_kvonce_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1175,7 @@ func (x *CallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallRequest.ProtoReflect.Descriptor instead.
 func (*CallRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{4}
+	return file_kvonce_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallRequest) GetHello() *Hello {
@@ -1012,7 +1203,7 @@ type CallResponse struct {
 
 func (x *CallResponse) Reset() {
 	*x = CallResponse{}
-	mi := &file_kvonce_proto_msgTypes[5]
+	mi := &file_kvonce_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1024,7 +1215,7 @@ func (x *CallResponse) String() string {
 func (*CallResponse) ProtoMessage() {}
 
 func (x *CallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[5]
+	mi := &file_kvonce_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1037,7 +1228,7 @@ func (x *CallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallResponse.ProtoReflect.Descriptor instead.
 func (*CallResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{5}
+	return file_kvonce_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallResponse) GetWelcome() *Welcome {
@@ -1067,7 +1258,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_kvonce_proto_msgTypes[6]
+	mi := &file_kvonce_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1270,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[6]
+	mi := &file_kvonce_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1283,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{6}
+	return file_kvonce_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Leader) GetNodeId() string {
@@ -1131,14 +1322,17 @@ type Request struct {
 	//	*Request_Close
 	//	*Request_Unregistered
 	//	*Request_Read
-	Kind          isRequest_Kind `protobuf_oneof:"kind"`
+	Kind isRequest_Kind `protobuf_oneof:"kind"`
+	// The place of the caller in a trace, for nodes that trace: its trace id (16 bytes), span id (8) and flags (1), as in W3C Trace Context.
+	// Empty without.
+	Trace         []byte `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_kvonce_proto_msgTypes[7]
+	mi := &file_kvonce_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1344,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[7]
+	mi := &file_kvonce_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1357,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{7}
+	return file_kvonce_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Request) GetTag() uint64 {
@@ -1243,6 +1437,13 @@ func (x *Request) GetRead() *Read {
 	return nil
 }
 
+func (x *Request) GetTrace() []byte {
+	if x != nil {
+		return x.Trace
+	}
+	return nil
+}
+
 type isRequest_Kind interface {
 	isRequest_Kind()
 }
@@ -1302,7 +1503,7 @@ type SequenceRange struct {
 
 func (x *SequenceRange) Reset() {
 	*x = SequenceRange{}
-	mi := &file_kvonce_proto_msgTypes[8]
+	mi := &file_kvonce_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1515,7 @@ func (x *SequenceRange) String() string {
 func (*SequenceRange) ProtoMessage() {}
 
 func (x *SequenceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[8]
+	mi := &file_kvonce_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1528,7 @@ func (x *SequenceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceRange.ProtoReflect.Descriptor instead.
 func (*SequenceRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{8}
+	return file_kvonce_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SequenceRange) GetLow() uint64 {
@@ -1357,7 +1558,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_kvonce_proto_msgTypes[9]
+	mi := &file_kvonce_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1570,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[9]
+	mi := &file_kvonce_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1583,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{9}
+	return file_kvonce_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Progress) GetFirstOutstanding() uint64 {
@@ -1414,7 +1615,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_kvonce_proto_msgTypes[10]
+	mi := &file_kvonce_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1627,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[10]
+	mi := &file_kvonce_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1640,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{10}
+	return file_kvonce_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Write) GetSequence() uint64 {
@@ -1484,7 +1685,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_kvonce_proto_msgTypes[11]
+	mi := &file_kvonce_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1697,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[11]
+	mi := &file_kvonce_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1710,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{11}
+	return file_kvonce_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Cancel) GetSequence() uint64 {
@@ -1550,7 +1751,7 @@ type Touch struct {
 
 func (x *Touch) Reset() {
 	*x = Touch{}
-	mi := &file_kvonce_proto_msgTypes[12]
+	mi := &file_kvonce_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1763,7 @@ func (x *Touch) String() string {
 func (*Touch) ProtoMessage() {}
 
 func (x *Touch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[12]
+	mi := &file_kvonce_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1776,7 @@ func (x *Touch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Touch.ProtoReflect.Descriptor instead.
 func (*Touch) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{12}
+	return file_kvonce_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Touch) GetProgress() *Progress {
@@ -1603,7 +1804,7 @@ type Register struct {
 
 func (x *Register) Reset() {
 	*x = Register{}
-	mi := &file_kvonce_proto_msgTypes[13]
+	mi := &file_kvonce_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1816,7 @@ func (x *Register) String() string {
 func (*Register) ProtoMessage() {}
 
 func (x *Register) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[13]
+	mi := &file_kvonce_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1829,7 @@ func (x *Register) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Register.ProtoReflect.Descriptor instead.
 func (*Register) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{13}
+	return file_kvonce_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Register) GetVerifier() []byte {
@@ -1672,7 +1873,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_kvonce_proto_msgTypes[14]
+	mi := &file_kvonce_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1885,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[14]
+	mi := &file_kvonce_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1898,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{14}
+	return file_kvonce_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Close) GetFirstOutstanding() uint64 {
@@ -1728,6 +1929,7 @@ type Command struct {
 	//	*Command_SetSettings
 	//	*Command_Inbox
 	//	*Command_IncrementWithMin
+	//	*Command_ChangeAccess
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1735,7 +1937,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_kvonce_proto_msgTypes[15]
+	mi := &file_kvonce_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1949,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[15]
+	mi := &file_kvonce_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1962,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{15}
+	return file_kvonce_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -1851,6 +2053,15 @@ func (x *Command) GetIncrementWithMin() *IncrementWithMin {
 	return nil
 }
 
+func (x *Command) GetChangeAccess() *ChangeAccess {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeAccess); ok {
+			return x.ChangeAccess
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1891,6 +2102,10 @@ type Command_IncrementWithMin struct {
 	IncrementWithMin *IncrementWithMin `protobuf:"bytes,9,opt,name=increment_with_min,json=incrementWithMin,proto3,oneof"`
 }
 
+type Command_ChangeAccess struct {
+	ChangeAccess *ChangeAccess `protobuf:"bytes,10,opt,name=change_access,json=changeAccess,proto3,oneof"`
+}
+
 func (*Command_Put) isCommand_Kind() {}
 
 func (*Command_Delete) isCommand_Kind() {}
@@ -1909,6 +2124,461 @@ func (*Command_Inbox) isCommand_Kind() {}
 
 func (*Command_IncrementWithMin) isCommand_Kind() {}
 
+func (*Command_ChangeAccess) isCommand_Kind() {}
+
+// ChangeAccess changes who may do what: all of it, or nothing. Since feature level 2.
+type ChangeAccess struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Changes       []*AccessChange        `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeAccess) Reset() {
+	*x = ChangeAccess{}
+	mi := &file_kvonce_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeAccess) ProtoMessage() {}
+
+func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
+func (*ChangeAccess) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ChangeAccess) GetChanges() []*AccessChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+type AccessChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*AccessChange_SetRole
+	//	*AccessChange_RemoveRole
+	//	*AccessChange_SetUser
+	//	*AccessChange_RemoveUser
+	//	*AccessChange_AddToken
+	//	*AccessChange_RemoveToken
+	//	*AccessChange_Enable
+	Kind          isAccessChange_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessChange) Reset() {
+	*x = AccessChange{}
+	mi := &file_kvonce_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessChange) ProtoMessage() {}
+
+func (x *AccessChange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessChange.ProtoReflect.Descriptor instead.
+func (*AccessChange) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *AccessChange) GetKind() isAccessChange_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *AccessChange) GetSetRole() *Role {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_SetRole); ok {
+			return x.SetRole
+		}
+	}
+	return nil
+}
+
+func (x *AccessChange) GetRemoveRole() string {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_RemoveRole); ok {
+			return x.RemoveRole
+		}
+	}
+	return ""
+}
+
+func (x *AccessChange) GetSetUser() *User {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_SetUser); ok {
+			return x.SetUser
+		}
+	}
+	return nil
+}
+
+func (x *AccessChange) GetRemoveUser() string {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_RemoveUser); ok {
+			return x.RemoveUser
+		}
+	}
+	return ""
+}
+
+func (x *AccessChange) GetAddToken() *Token {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_AddToken); ok {
+			return x.AddToken
+		}
+	}
+	return nil
+}
+
+func (x *AccessChange) GetRemoveToken() []byte {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_RemoveToken); ok {
+			return x.RemoveToken
+		}
+	}
+	return nil
+}
+
+func (x *AccessChange) GetEnable() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*AccessChange_Enable); ok {
+			return x.Enable
+		}
+	}
+	return false
+}
+
+type isAccessChange_Kind interface {
+	isAccessChange_Kind()
+}
+
+type AccessChange_SetRole struct {
+	// Makes or replaces a role.
+	SetRole *Role `protobuf:"bytes,1,opt,name=set_role,json=setRole,proto3,oneof"`
+}
+
+type AccessChange_RemoveRole struct {
+	// Removes it from its users too.
+	RemoveRole string `protobuf:"bytes,2,opt,name=remove_role,json=removeRole,proto3,oneof"`
+}
+
+type AccessChange_SetUser struct {
+	// Makes or replaces a user.
+	SetUser *User `protobuf:"bytes,3,opt,name=set_user,json=setUser,proto3,oneof"`
+}
+
+type AccessChange_RemoveUser struct {
+	// Its tokens go with it.
+	RemoveUser string `protobuf:"bytes,4,opt,name=remove_user,json=removeUser,proto3,oneof"`
+}
+
+type AccessChange_AddToken struct {
+	AddToken *Token `protobuf:"bytes,5,opt,name=add_token,json=addToken,proto3,oneof"`
+}
+
+type AccessChange_RemoveToken struct {
+	// The hash of the token.
+	RemoveToken []byte `protobuf:"bytes,6,opt,name=remove_token,json=removeToken,proto3,oneof"`
+}
+
+type AccessChange_Enable struct {
+	// True to have the rules kept from now on, false to let everybody do everything.
+	Enable bool `protobuf:"varint,7,opt,name=enable,proto3,oneof"`
+}
+
+func (*AccessChange_SetRole) isAccessChange_Kind() {}
+
+func (*AccessChange_RemoveRole) isAccessChange_Kind() {}
+
+func (*AccessChange_SetUser) isAccessChange_Kind() {}
+
+func (*AccessChange_RemoveUser) isAccessChange_Kind() {}
+
+func (*AccessChange_AddToken) isAccessChange_Kind() {}
+
+func (*AccessChange_RemoveToken) isAccessChange_Kind() {}
+
+func (*AccessChange_Enable) isAccessChange_Kind() {}
+
+// Role is a name for several grants.
+type Role struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Grants        []*Grant               `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Role) Reset() {
+	*x = Role{}
+	mi := &file_kvonce_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Role) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Role) ProtoMessage() {}
+
+func (x *Role) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Role.ProtoReflect.Descriptor instead.
+func (*Role) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Role) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Role) GetGrants() []*Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+// Grant gives a right: to read or write keys or the messages of consumers, or to operate or administer the cluster.
+type Grant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Right Grant_Right            `protobuf:"varint,1,opt,name=right,proto3,enum=kvonce.v1.Grant_Right" json:"right,omitempty"`
+	Space Grant_Space            `protobuf:"varint,2,opt,name=space,proto3,enum=kvonce.v1.Grant_Space" json:"space,omitempty"`
+	// A key, or the name of a consumer.
+	Name []byte `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// All that begin with the name, which may be empty then.
+	Beginning     bool `protobuf:"varint,4,opt,name=beginning,proto3" json:"beginning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grant) Reset() {
+	*x = Grant{}
+	mi := &file_kvonce_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grant) ProtoMessage() {}
+
+func (x *Grant) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Grant.ProtoReflect.Descriptor instead.
+func (*Grant) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Grant) GetRight() Grant_Right {
+	if x != nil {
+		return x.Right
+	}
+	return Grant_RIGHT_UNSPECIFIED
+}
+
+func (x *Grant) GetSpace() Grant_Space {
+	if x != nil {
+		return x.Space
+	}
+	return Grant_SPACE_UNSPECIFIED
+}
+
+func (x *Grant) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Grant) GetBeginning() bool {
+	if x != nil {
+		return x.Beginning
+	}
+	return false
+}
+
+// User has what its roles grant.
+type User struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Roles         []string               `protobuf:"bytes,2,rep,name=roles,proto3" json:"roles,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *User) Reset() {
+	*x = User{}
+	mi := &file_kvonce_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *User) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*User) ProtoMessage() {}
+
+func (x *User) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use User.ProtoReflect.Descriptor instead.
+func (*User) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *User) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *User) GetRoles() []string {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+// Token proves who a user is, to whoever knows its hash.
+type Token struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// SHA-256 of the text that is sent as "authorization: Bearer TEXT".
+	Hash []byte `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	// Cluster time until it ends; 0 for never.
+	TtlMs         uint64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Token) Reset() {
+	*x = Token{}
+	mi := &file_kvonce_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Token) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Token) ProtoMessage() {}
+
+func (x *Token) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Token.ProtoReflect.Descriptor instead.
+func (*Token) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Token) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *Token) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Token) GetTtlMs() uint64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
+}
+
 // Put sets a key.
 type Put struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1924,7 +2594,7 @@ type Put struct {
 
 func (x *Put) Reset() {
 	*x = Put{}
-	mi := &file_kvonce_proto_msgTypes[16]
+	mi := &file_kvonce_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2606,7 @@ func (x *Put) String() string {
 func (*Put) ProtoMessage() {}
 
 func (x *Put) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[16]
+	mi := &file_kvonce_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2619,7 @@ func (x *Put) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Put.ProtoReflect.Descriptor instead.
 func (*Put) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{16}
+	return file_kvonce_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Put) GetKey() []byte {
@@ -1991,7 +2661,7 @@ type Delete struct {
 
 func (x *Delete) Reset() {
 	*x = Delete{}
-	mi := &file_kvonce_proto_msgTypes[17]
+	mi := &file_kvonce_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2673,7 @@ func (x *Delete) String() string {
 func (*Delete) ProtoMessage() {}
 
 func (x *Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[17]
+	mi := &file_kvonce_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2686,7 @@ func (x *Delete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delete.ProtoReflect.Descriptor instead.
 func (*Delete) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{17}
+	return file_kvonce_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Delete) GetKey() []byte {
@@ -2045,7 +2715,7 @@ type DeleteRange struct {
 
 func (x *DeleteRange) Reset() {
 	*x = DeleteRange{}
-	mi := &file_kvonce_proto_msgTypes[18]
+	mi := &file_kvonce_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2727,7 @@ func (x *DeleteRange) String() string {
 func (*DeleteRange) ProtoMessage() {}
 
 func (x *DeleteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[18]
+	mi := &file_kvonce_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2740,7 @@ func (x *DeleteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRange.ProtoReflect.Descriptor instead.
 func (*DeleteRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{18}
+	return file_kvonce_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteRange) GetStart() []byte {
@@ -2098,7 +2768,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_kvonce_proto_msgTypes[19]
+	mi := &file_kvonce_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2780,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[19]
+	mi := &file_kvonce_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2793,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{19}
+	return file_kvonce_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Increment) GetKey() []byte {
@@ -2152,7 +2822,7 @@ type IncrementWithMin struct {
 
 func (x *IncrementWithMin) Reset() {
 	*x = IncrementWithMin{}
-	mi := &file_kvonce_proto_msgTypes[20]
+	mi := &file_kvonce_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2834,7 @@ func (x *IncrementWithMin) String() string {
 func (*IncrementWithMin) ProtoMessage() {}
 
 func (x *IncrementWithMin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[20]
+	mi := &file_kvonce_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2847,7 @@ func (x *IncrementWithMin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementWithMin.ProtoReflect.Descriptor instead.
 func (*IncrementWithMin) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{20}
+	return file_kvonce_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *IncrementWithMin) GetKey() []byte {
@@ -2212,7 +2882,7 @@ type Append struct {
 
 func (x *Append) Reset() {
 	*x = Append{}
-	mi := &file_kvonce_proto_msgTypes[21]
+	mi := &file_kvonce_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2894,7 @@ func (x *Append) String() string {
 func (*Append) ProtoMessage() {}
 
 func (x *Append) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[21]
+	mi := &file_kvonce_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2237,7 +2907,7 @@ func (x *Append) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Append.ProtoReflect.Descriptor instead.
 func (*Append) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{21}
+	return file_kvonce_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Append) GetKey() []byte {
@@ -2264,7 +2934,7 @@ type Get struct {
 
 func (x *Get) Reset() {
 	*x = Get{}
-	mi := &file_kvonce_proto_msgTypes[22]
+	mi := &file_kvonce_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2946,7 @@ func (x *Get) String() string {
 func (*Get) ProtoMessage() {}
 
 func (x *Get) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[22]
+	mi := &file_kvonce_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2959,7 @@ func (x *Get) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Get.ProtoReflect.Descriptor instead.
 func (*Get) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{22}
+	return file_kvonce_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Get) GetKey() []byte {
@@ -2311,7 +2981,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_kvonce_proto_msgTypes[23]
+	mi := &file_kvonce_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2323,7 +2993,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[23]
+	mi := &file_kvonce_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2336,7 +3006,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{23}
+	return file_kvonce_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Txn) GetCompares() []*Compare {
@@ -2379,7 +3049,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_kvonce_proto_msgTypes[24]
+	mi := &file_kvonce_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +3061,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[24]
+	mi := &file_kvonce_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +3074,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{24}
+	return file_kvonce_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Op) GetKind() isOp_Kind {
@@ -2558,7 +3228,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvonce_proto_msgTypes[25]
+	mi := &file_kvonce_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2570,7 +3240,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[25]
+	mi := &file_kvonce_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2583,7 +3253,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{25}
+	return file_kvonce_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -2716,7 +3386,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_kvonce_proto_msgTypes[26]
+	mi := &file_kvonce_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +3398,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[26]
+	mi := &file_kvonce_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +3411,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{26}
+	return file_kvonce_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetSettings) GetSettings() []*SetSettings_Setting {
@@ -2762,6 +3432,7 @@ type Read struct {
 	//	*Read_Get
 	//	*Read_Range
 	//	*Read_Inbox
+	//	*Read_Access
 	Kind          isRead_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2769,7 +3440,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_kvonce_proto_msgTypes[27]
+	mi := &file_kvonce_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +3452,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[27]
+	mi := &file_kvonce_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +3465,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{27}
+	return file_kvonce_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Read) GetConsistency() Consistency {
@@ -2845,6 +3516,15 @@ func (x *Read) GetInbox() *InboxRead {
 	return nil
 }
 
+func (x *Read) GetAccess() *AccessRead {
+	if x != nil {
+		if x, ok := x.Kind.(*Read_Access); ok {
+			return x.Access
+		}
+	}
+	return nil
+}
+
 type isRead_Kind interface {
 	isRead_Kind()
 }
@@ -2861,11 +3541,123 @@ type Read_Inbox struct {
 	Inbox *InboxRead `protobuf:"bytes,5,opt,name=inbox,proto3,oneof"`
 }
 
+type Read_Access struct {
+	Access *AccessRead `protobuf:"bytes,6,opt,name=access,proto3,oneof"`
+}
+
 func (*Read_Get) isRead_Kind() {}
 
 func (*Read_Range) isRead_Kind() {}
 
 func (*Read_Inbox) isRead_Kind() {}
+
+func (*Read_Access) isRead_Kind() {}
+
+// AccessRead reads who may do what.
+type AccessRead struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessRead) Reset() {
+	*x = AccessRead{}
+	mi := &file_kvonce_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessRead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessRead) ProtoMessage() {}
+
+func (x *AccessRead) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessRead.ProtoReflect.Descriptor instead.
+func (*AccessRead) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{35}
+}
+
+// Access is who may do what.
+type Access struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Enabled       bool                   `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	Roles         []*Role                `protobuf:"bytes,2,rep,name=roles,proto3" json:"roles,omitempty"`
+	Users         []*User                `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
+	Tokens        []*Token               `protobuf:"bytes,4,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Access) Reset() {
+	*x = Access{}
+	mi := &file_kvonce_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Access) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Access) ProtoMessage() {}
+
+func (x *Access) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Access.ProtoReflect.Descriptor instead.
+func (*Access) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *Access) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+func (x *Access) GetRoles() []*Role {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+func (x *Access) GetUsers() []*User {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *Access) GetTokens() []*Token {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
 
 // Range reads the keys in [start, end) in byte order, a page at a time.
 type Range struct {
@@ -2882,7 +3674,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_kvonce_proto_msgTypes[28]
+	mi := &file_kvonce_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +3686,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[28]
+	mi := &file_kvonce_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +3699,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{28}
+	return file_kvonce_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Range) GetStart() []byte {
@@ -2974,7 +3766,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_kvonce_proto_msgTypes[29]
+	mi := &file_kvonce_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3778,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[29]
+	mi := &file_kvonce_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3791,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{29}
+	return file_kvonce_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Response) GetTag() uint64 {
@@ -3160,7 +3952,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_kvonce_proto_msgTypes[30]
+	mi := &file_kvonce_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3172,7 +3964,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[30]
+	mi := &file_kvonce_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3185,7 +3977,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{30}
+	return file_kvonce_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CommandResult) GetRevision() uint64 {
@@ -3237,7 +4029,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +4041,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +4054,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{31}
+	return file_kvonce_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OpResult) GetDeleted() uint64 {
@@ -3322,7 +4114,7 @@ type KeyValue struct {
 
 func (x *KeyValue) Reset() {
 	*x = KeyValue{}
-	mi := &file_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3334,7 +4126,7 @@ func (x *KeyValue) String() string {
 func (*KeyValue) ProtoMessage() {}
 
 func (x *KeyValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3347,7 +4139,7 @@ func (x *KeyValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyValue.ProtoReflect.Descriptor instead.
 func (*KeyValue) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{32}
+	return file_kvonce_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeyValue) GetKey() []byte {
@@ -3408,7 +4200,7 @@ type Registered struct {
 
 func (x *Registered) Reset() {
 	*x = Registered{}
-	mi := &file_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3420,7 +4212,7 @@ func (x *Registered) String() string {
 func (*Registered) ProtoMessage() {}
 
 func (x *Registered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3433,7 +4225,7 @@ func (x *Registered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registered.ProtoReflect.Descriptor instead.
 func (*Registered) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{33}
+	return file_kvonce_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Registered) GetClientId() uint64 {
@@ -3480,13 +4272,14 @@ type ReadResult struct {
 	// For serializable reads: age of the state in milliseconds; absent when unknown.
 	AgeMs         *uint64    `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
 	Inbox         *InboxView `protobuf:"bytes,5,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	Access        *Access    `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3498,7 +4291,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3511,7 +4304,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{34}
+	return file_kvonce_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadResult) GetRevision() uint64 {
@@ -3549,6 +4342,13 @@ func (x *ReadResult) GetInbox() *InboxView {
 	return nil
 }
 
+func (x *ReadResult) GetAccess() *Access {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
 // InboxCall is a call about one message of a consumer. The outcome of a call that was decided is APPLIED, whatever was
 // decided: the status says what became of the message. A call may be repeated under another client: the message key
 // makes that safe, except for resolve and discard.
@@ -3578,7 +4378,7 @@ type InboxCall struct {
 
 func (x *InboxCall) Reset() {
 	*x = InboxCall{}
-	mi := &file_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +4390,7 @@ func (x *InboxCall) String() string {
 func (*InboxCall) ProtoMessage() {}
 
 func (x *InboxCall) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +4403,7 @@ func (x *InboxCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCall.ProtoReflect.Descriptor instead.
 func (*InboxCall) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{35}
+	return file_kvonce_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *InboxCall) GetConsumer() []byte {
@@ -3802,7 +4602,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4614,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4627,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{36}
+	return file_kvonce_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Delivery) GetFingerprint() []byte {
@@ -3886,7 +4686,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3898,7 +4698,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3911,7 +4711,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{37}
+	return file_kvonce_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Process) GetDelivery() *Delivery {
@@ -3959,7 +4759,7 @@ type Begin struct {
 
 func (x *Begin) Reset() {
 	*x = Begin{}
-	mi := &file_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4771,7 @@ func (x *Begin) String() string {
 func (*Begin) ProtoMessage() {}
 
 func (x *Begin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4784,7 @@ func (x *Begin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Begin.ProtoReflect.Descriptor instead.
 func (*Begin) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{38}
+	return file_kvonce_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Begin) GetDelivery() *Delivery {
@@ -4033,7 +4833,7 @@ type Extend struct {
 
 func (x *Extend) Reset() {
 	*x = Extend{}
-	mi := &file_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +4845,7 @@ func (x *Extend) String() string {
 func (*Extend) ProtoMessage() {}
 
 func (x *Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4058,7 +4858,7 @@ func (x *Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extend.ProtoReflect.Descriptor instead.
 func (*Extend) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{39}
+	return file_kvonce_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Extend) GetFence() uint64 {
@@ -4088,7 +4888,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4900,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4913,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{40}
+	return file_kvonce_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Complete) GetFence() uint64 {
@@ -4161,7 +4961,7 @@ type Abandon struct {
 
 func (x *Abandon) Reset() {
 	*x = Abandon{}
-	mi := &file_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4973,7 @@ func (x *Abandon) String() string {
 func (*Abandon) ProtoMessage() {}
 
 func (x *Abandon) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4986,7 @@ func (x *Abandon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abandon.ProtoReflect.Descriptor instead.
 func (*Abandon) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{41}
+	return file_kvonce_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Abandon) GetFence() uint64 {
@@ -4243,7 +5043,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4255,7 +5055,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4268,7 +5068,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{42}
+	return file_kvonce_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Resolve) GetVerdict() Resolve_Verdict {
@@ -4308,7 +5108,7 @@ type Spans struct {
 
 func (x *Spans) Reset() {
 	*x = Spans{}
-	mi := &file_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4320,7 +5120,7 @@ func (x *Spans) String() string {
 func (*Spans) ProtoMessage() {}
 
 func (x *Spans) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4333,7 +5133,7 @@ func (x *Spans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spans.ProtoReflect.Descriptor instead.
 func (*Spans) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{43}
+	return file_kvonce_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Spans) GetRetentionMs() uint64 {
@@ -4374,7 +5174,7 @@ type SetConsumer struct {
 
 func (x *SetConsumer) Reset() {
 	*x = SetConsumer{}
-	mi := &file_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +5186,7 @@ func (x *SetConsumer) String() string {
 func (*SetConsumer) ProtoMessage() {}
 
 func (x *SetConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +5199,7 @@ func (x *SetConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConsumer.ProtoReflect.Descriptor instead.
 func (*SetConsumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{44}
+	return file_kvonce_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetConsumer) GetSpans() *Spans {
@@ -4422,7 +5222,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4434,7 +5234,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4447,7 +5247,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{45}
+	return file_kvonce_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Redrive) GetFingerprint() []byte {
@@ -4481,7 +5281,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4493,7 +5293,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4506,7 +5306,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{46}
+	return file_kvonce_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Discard) GetFingerprint() []byte {
@@ -4528,7 +5328,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +5340,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4553,7 +5353,7 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{47}
+	return file_kvonce_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Attach) GetFingerprint() []byte {
@@ -4603,7 +5403,7 @@ type InboxResult struct {
 
 func (x *InboxResult) Reset() {
 	*x = InboxResult{}
-	mi := &file_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +5415,7 @@ func (x *InboxResult) String() string {
 func (*InboxResult) ProtoMessage() {}
 
 func (x *InboxResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +5428,7 @@ func (x *InboxResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxResult.ProtoReflect.Descriptor instead.
 func (*InboxResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{48}
+	return file_kvonce_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *InboxResult) GetStatus() InboxResult_Status {
@@ -4719,7 +5519,7 @@ type InboxRead struct {
 
 func (x *InboxRead) Reset() {
 	*x = InboxRead{}
-	mi := &file_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +5531,7 @@ func (x *InboxRead) String() string {
 func (*InboxRead) ProtoMessage() {}
 
 func (x *InboxRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +5544,7 @@ func (x *InboxRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxRead.ProtoReflect.Descriptor instead.
 func (*InboxRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{49}
+	return file_kvonce_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *InboxRead) GetConsumer() []byte {
@@ -4851,7 +5651,7 @@ type GetMessage struct {
 
 func (x *GetMessage) Reset() {
 	*x = GetMessage{}
-	mi := &file_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4863,7 +5663,7 @@ func (x *GetMessage) String() string {
 func (*GetMessage) ProtoMessage() {}
 
 func (x *GetMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4876,7 +5676,7 @@ func (x *GetMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessage.ProtoReflect.Descriptor instead.
 func (*GetMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{50}
+	return file_kvonce_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GetMessage) GetMessageKey() []byte {
@@ -4903,7 +5703,7 @@ type ListMessages struct {
 
 func (x *ListMessages) Reset() {
 	*x = ListMessages{}
-	mi := &file_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +5715,7 @@ func (x *ListMessages) String() string {
 func (*ListMessages) ProtoMessage() {}
 
 func (x *ListMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5728,7 @@ func (x *ListMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessages.ProtoReflect.Descriptor instead.
 func (*ListMessages) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{51}
+	return file_kvonce_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListMessages) GetState() MessageRecord_State {
@@ -4983,7 +5783,7 @@ type ListDeadLetters struct {
 
 func (x *ListDeadLetters) Reset() {
 	*x = ListDeadLetters{}
-	mi := &file_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4995,7 +5795,7 @@ func (x *ListDeadLetters) String() string {
 func (*ListDeadLetters) ProtoMessage() {}
 
 func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5008,7 +5808,7 @@ func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLetters.ProtoReflect.Descriptor instead.
 func (*ListDeadLetters) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{52}
+	return file_kvonce_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListDeadLetters) GetMessageKey() []byte {
@@ -5057,7 +5857,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5069,7 +5869,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5082,7 +5882,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{53}
+	return file_kvonce_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -5107,7 +5907,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5119,7 +5919,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5132,7 +5932,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{54}
+	return file_kvonce_proto_rawDescGZIP(), []int{63}
 }
 
 // InboxView is what an InboxRead found, in the list that belongs to its kind.
@@ -5148,7 +5948,7 @@ type InboxView struct {
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5960,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5973,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{55}
+	return file_kvonce_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -5228,7 +6028,7 @@ type MessageRecord struct {
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5240,7 +6040,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5253,7 +6053,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{56}
+	return file_kvonce_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -5385,7 +6185,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5397,7 +6197,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5410,7 +6210,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{57}
+	return file_kvonce_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -5509,7 +6309,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5521,7 +6321,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5534,7 +6334,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{58}
+	return file_kvonce_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -5579,7 +6379,7 @@ type InboxStats struct {
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +6391,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +6404,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{59}
+	return file_kvonce_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -5692,7 +6492,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +6504,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5717,7 +6517,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{60}
+	return file_kvonce_proto_rawDescGZIP(), []int{69}
 }
 
 type Member struct {
@@ -5736,7 +6536,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5748,7 +6548,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5761,7 +6561,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{61}
+	return file_kvonce_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Member) GetId() string {
@@ -5845,14 +6645,28 @@ type StatusResponse struct {
 	Ready bool `protobuf:"varint,23,opt,name=ready,proto3" json:"ready,omitempty"`
 	// The feature level of the cluster: its nodes do what all of them know. It rises by itself when the last member was replaced by
 	// a newer version, and never falls.
-	FeatureLevel  uint32 `protobuf:"varint,24,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	FeatureLevel uint32 `protobuf:"varint,24,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// Other machines can reach this node in plain text: whoever is in the network between can read and change everything.
+	PlainTextExposed bool `protobuf:"varint,25,opt,name=plain_text_exposed,json=plainTextExposed,proto3" json:"plain_text_exposed,omitempty"`
+	// The caller lacks the right to operate, so that only what nodes and clients need is here: who the node is, whether it leads, which
+	// members there are, and how far it has got.
+	Restricted bool `protobuf:"varint,26,opt,name=restricted,proto3" json:"restricted,omitempty"`
+	// How often this node learned who leads since it started.
+	LeaderChanges uint64 `protobuf:"varint,27,opt,name=leader_changes,json=leaderChanges,proto3" json:"leader_changes,omitempty"`
+	// Writes that this node answered itself since it started.
+	Writes *Times `protobuf:"bytes,28,opt,name=writes,proto3" json:"writes,omitempty"`
+	// The voters have different states and no majority agrees, or the clock of this node is wrong.
+	DigestAlarm bool `protobuf:"varint,29,opt,name=digest_alarm,json=digestAlarm,proto3" json:"digest_alarm,omitempty"`
+	ClockAlarm  bool `protobuf:"varint,30,opt,name=clock_alarm,json=clockAlarm,proto3" json:"clock_alarm,omitempty"`
+	// Why this node knows of no leader, for people, once it has found out.
+	Leaderless    string `protobuf:"bytes,31,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +6678,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +6691,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{62}
+	return file_kvonce_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -6048,18 +6862,174 @@ func (x *StatusResponse) GetFeatureLevel() uint32 {
 	return 0
 }
 
+func (x *StatusResponse) GetPlainTextExposed() bool {
+	if x != nil {
+		return x.PlainTextExposed
+	}
+	return false
+}
+
+func (x *StatusResponse) GetRestricted() bool {
+	if x != nil {
+		return x.Restricted
+	}
+	return false
+}
+
+func (x *StatusResponse) GetLeaderChanges() uint64 {
+	if x != nil {
+		return x.LeaderChanges
+	}
+	return 0
+}
+
+func (x *StatusResponse) GetWrites() *Times {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetDigestAlarm() bool {
+	if x != nil {
+		return x.DigestAlarm
+	}
+	return false
+}
+
+func (x *StatusResponse) GetClockAlarm() bool {
+	if x != nil {
+		return x.ClockAlarm
+	}
+	return false
+}
+
+func (x *StatusResponse) GetLeaderless() string {
+	if x != nil {
+		return x.Leaderless
+	}
+	return ""
+}
+
+// Times counts what took time, in all and up to some bounds.
+type Times struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	AtMost        []*TimeBound           `protobuf:"bytes,2,rep,name=at_most,json=atMost,proto3" json:"at_most,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Times) Reset() {
+	*x = Times{}
+	mi := &file_kvonce_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Times) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Times) ProtoMessage() {}
+
+func (x *Times) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Times.ProtoReflect.Descriptor instead.
+func (*Times) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *Times) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Times) GetAtMost() []*TimeBound {
+	if x != nil {
+		return x.AtMost
+	}
+	return nil
+}
+
+type TimeBound struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seconds       float64                `protobuf:"fixed64,1,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimeBound) Reset() {
+	*x = TimeBound{}
+	mi := &file_kvonce_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimeBound) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimeBound) ProtoMessage() {}
+
+func (x *TimeBound) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
+func (*TimeBound) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *TimeBound) GetSeconds() float64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *TimeBound) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 type AddMemberRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// host:port of its raft port.
-	RaftAddress   string `protobuf:"bytes,2,opt,name=raft_address,json=raftAddress,proto3" json:"raft_address,omitempty"`
+	RaftAddress string `protobuf:"bytes,2,opt,name=raft_address,json=raftAddress,proto3" json:"raft_address,omitempty"`
+	// The node is a member already, and is at this address from now on. Nodes of the first release refuse that.
+	Moves         bool `protobuf:"varint,3,opt,name=moves,proto3" json:"moves,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6071,7 +7041,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6084,7 +7054,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{63}
+	return file_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -6101,6 +7071,13 @@ func (x *AddMemberRequest) GetRaftAddress() string {
 	return ""
 }
 
+func (x *AddMemberRequest) GetMoves() bool {
+	if x != nil {
+		return x.Moves
+	}
+	return false
+}
+
 type AddMemberResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -6109,7 +7086,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6121,7 +7098,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6134,7 +7111,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{64}
+	return file_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 type PromoteMemberRequest struct {
@@ -6146,7 +7123,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +7135,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6171,7 +7148,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{65}
+	return file_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -6189,7 +7166,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6201,7 +7178,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6214,7 +7191,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{66}
+	return file_kvonce_proto_rawDescGZIP(), []int{77}
 }
 
 type RemoveMemberRequest struct {
@@ -6226,7 +7203,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6238,7 +7215,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6251,7 +7228,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{67}
+	return file_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -6269,7 +7246,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6281,7 +7258,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6294,7 +7271,97 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{68}
+	return file_kvonce_proto_rawDescGZIP(), []int{79}
+}
+
+type SaveSnapshotRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A linearizable backup has every write that was acknowledged before the call. A serializable one needs no leader: it has
+	// what the node has applied.
+	Consistency   Consistency `protobuf:"varint,1,opt,name=consistency,proto3,enum=kvonce.v1.Consistency" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveSnapshotRequest) Reset() {
+	*x = SaveSnapshotRequest{}
+	mi := &file_kvonce_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveSnapshotRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveSnapshotRequest) ProtoMessage() {}
+
+func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
+func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *SaveSnapshotRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_LINEARIZABLE
+}
+
+type SaveSnapshotResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveSnapshotResponse) Reset() {
+	*x = SaveSnapshotResponse{}
+	mi := &file_kvonce_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveSnapshotResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveSnapshotResponse) ProtoMessage() {}
+
+func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
+func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *SaveSnapshotResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
 }
 
 type ListClientsRequest struct {
@@ -6309,7 +7376,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6321,7 +7388,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6334,7 +7401,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{69}
+	return file_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -6369,7 +7436,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6381,7 +7448,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6394,7 +7461,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{70}
+	return file_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -6470,7 +7537,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6482,7 +7549,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6495,7 +7562,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{71}
+	return file_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -6520,7 +7587,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +7599,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6545,7 +7612,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 type SettingInfo struct {
@@ -6564,7 +7631,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6576,7 +7643,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6589,7 +7656,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -6650,7 +7717,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6662,7 +7729,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6675,7 +7742,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -6695,7 +7762,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6707,7 +7774,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +7787,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -6739,7 +7806,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6751,7 +7818,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6764,7 +7831,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -6784,7 +7851,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6796,7 +7863,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6809,7 +7876,7 @@ func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings_Setting.ProtoReflect.Descriptor instead.
 func (*SetSettings_Setting) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{26, 0}
+	return file_kvonce_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *SetSettings_Setting) GetName() string {
@@ -6840,14 +7907,22 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x05Hello\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\x04R\bclientId\x12\x16\n" +
-	"\x06secret\x18\x03 \x01(\fR\x06secret\"\xd1\x01\n" +
+	"\x06secret\x18\x03 \x01(\fR\x06secret\"\x88\x02\n" +
 	"\aWelcome\x12#\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\fR\vincarnation\x12!\n" +
 	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\x12\x17\n" +
 	"\anode_id\x18\x05 \x01(\tR\x06nodeId\x12)\n" +
-	"\x06leader\x18\x06 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader\"c\n" +
+	"\x06leader\x18\x06 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader\x125\n" +
+	"\n" +
+	"succession\x18\a \x01(\v2\x15.kvonce.v1.SuccessionR\n" +
+	"succession\"H\n" +
+	"\n" +
+	"Succession\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1b\n" +
+	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\"c\n" +
 	"\vCallRequest\x12&\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.kvonce.v1.HelloR\x05hello\x12,\n" +
 	"\arequest\x18\x02 \x01(\v2\x12.kvonce.v1.RequestR\arequest\"m\n" +
@@ -6857,7 +7932,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x06Leader\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"\xe2\x02\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\"\xf8\x02\n" +
 	"\aRequest\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12(\n" +
 	"\x05write\x18\x02 \x01(\v2\x10.kvonce.v1.WriteH\x00R\x05write\x12+\n" +
@@ -6866,7 +7941,8 @@ const file_kvonce_proto_rawDesc = "" +
 	"\bregister\x18\x05 \x01(\v2\x13.kvonce.v1.RegisterH\x00R\bregister\x12(\n" +
 	"\x05close\x18\x06 \x01(\v2\x10.kvonce.v1.CloseH\x00R\x05close\x128\n" +
 	"\funregistered\x18\a \x01(\v2\x12.kvonce.v1.CommandH\x00R\funregistered\x12%\n" +
-	"\x04read\x18\b \x01(\v2\x0f.kvonce.v1.ReadH\x00R\x04readB\x06\n" +
+	"\x04read\x18\b \x01(\v2\x0f.kvonce.v1.ReadH\x00R\x04read\x12\x14\n" +
+	"\x05trace\x18\t \x01(\fR\x05traceB\x06\n" +
 	"\x04kind\"5\n" +
 	"\rSequenceRange\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\x04R\x03low\x12\x12\n" +
@@ -6895,7 +7971,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x11first_outstanding\x18\x01 \x01(\x04R\x10firstOutstanding\x12\x1e\n" +
 	"\n" +
 	"unresolved\x18\x02 \x01(\bR\n" +
-	"unresolved\"\xde\x03\n" +
+	"unresolved\"\x9e\x04\n" +
 	"\aCommand\x12\"\n" +
 	"\x03put\x18\x01 \x01(\v2\x0e.kvonce.v1.PutH\x00R\x03put\x12+\n" +
 	"\x06delete\x18\x02 \x01(\v2\x11.kvonce.v1.DeleteH\x00R\x06delete\x12;\n" +
@@ -6905,8 +7981,49 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x03txn\x18\x06 \x01(\v2\x0e.kvonce.v1.TxnH\x00R\x03txn\x12;\n" +
 	"\fset_settings\x18\a \x01(\v2\x16.kvonce.v1.SetSettingsH\x00R\vsetSettings\x12,\n" +
 	"\x05inbox\x18\b \x01(\v2\x14.kvonce.v1.InboxCallH\x00R\x05inbox\x12K\n" +
-	"\x12increment_with_min\x18\t \x01(\v2\x1b.kvonce.v1.IncrementWithMinH\x00R\x10incrementWithMinB\x06\n" +
-	"\x04kind\"m\n" +
+	"\x12increment_with_min\x18\t \x01(\v2\x1b.kvonce.v1.IncrementWithMinH\x00R\x10incrementWithMin\x12>\n" +
+	"\rchange_access\x18\n" +
+	" \x01(\v2\x17.kvonce.v1.ChangeAccessH\x00R\fchangeAccessB\x06\n" +
+	"\x04kind\"A\n" +
+	"\fChangeAccess\x121\n" +
+	"\achanges\x18\x01 \x03(\v2\x17.kvonce.v1.AccessChangeR\achanges\"\xa8\x02\n" +
+	"\fAccessChange\x12,\n" +
+	"\bset_role\x18\x01 \x01(\v2\x0f.kvonce.v1.RoleH\x00R\asetRole\x12!\n" +
+	"\vremove_role\x18\x02 \x01(\tH\x00R\n" +
+	"removeRole\x12,\n" +
+	"\bset_user\x18\x03 \x01(\v2\x0f.kvonce.v1.UserH\x00R\asetUser\x12!\n" +
+	"\vremove_user\x18\x04 \x01(\tH\x00R\n" +
+	"removeUser\x12/\n" +
+	"\tadd_token\x18\x05 \x01(\v2\x10.kvonce.v1.TokenH\x00R\baddToken\x12#\n" +
+	"\fremove_token\x18\x06 \x01(\fH\x00R\vremoveToken\x12\x18\n" +
+	"\x06enable\x18\a \x01(\bH\x00R\x06enableB\x06\n" +
+	"\x04kind\"D\n" +
+	"\x04Role\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
+	"\x06grants\x18\x02 \x03(\v2\x10.kvonce.v1.GrantR\x06grants\"\x9f\x02\n" +
+	"\x05Grant\x12,\n" +
+	"\x05right\x18\x01 \x01(\x0e2\x16.kvonce.v1.Grant.RightR\x05right\x12,\n" +
+	"\x05space\x18\x02 \x01(\x0e2\x16.kvonce.v1.Grant.SpaceR\x05space\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12\x1c\n" +
+	"\tbeginning\x18\x04 \x01(\bR\tbeginning\"P\n" +
+	"\x05Right\x12\x15\n" +
+	"\x11RIGHT_UNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04READ\x10\x01\x12\t\n" +
+	"\x05WRITE\x10\x02\x12\v\n" +
+	"\aOPERATE\x10\x03\x12\x0e\n" +
+	"\n" +
+	"ADMINISTER\x10\x04\"6\n" +
+	"\x05Space\x12\x15\n" +
+	"\x11SPACE_UNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04KEYS\x10\x01\x12\f\n" +
+	"\bMESSAGES\x10\x02\"0\n" +
+	"\x04User\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05roles\x18\x02 \x03(\tR\x05roles\"F\n" +
+	"\x05Token\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x15\n" +
+	"\x06ttl_ms\x18\x03 \x01(\x04R\x05ttlMs\"m\n" +
 	"\x03Put\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x15\n" +
@@ -6964,15 +8081,23 @@ const file_kvonce_proto_rawDesc = "" +
 	"\bsettings\x18\x01 \x03(\v2\x1e.kvonce.v1.SetSettings.SettingR\bsettings\x1a3\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value\"\xe2\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value\"\x93\x02\n" +
 	"\x04Read\x128\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x16.kvonce.v1.ConsistencyR\vconsistency\x12\x1c\n" +
 	"\n" +
 	"max_age_ms\x18\x02 \x01(\x04R\bmaxAgeMs\x12\"\n" +
 	"\x03get\x18\x03 \x01(\v2\x0e.kvonce.v1.GetH\x00R\x03get\x12(\n" +
 	"\x05range\x18\x04 \x01(\v2\x10.kvonce.v1.RangeH\x00R\x05range\x12,\n" +
-	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxReadH\x00R\x05inboxB\x06\n" +
-	"\x04kind\"b\n" +
+	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxReadH\x00R\x05inbox\x12/\n" +
+	"\x06access\x18\x06 \x01(\v2\x15.kvonce.v1.AccessReadH\x00R\x06accessB\x06\n" +
+	"\x04kind\"\f\n" +
+	"\n" +
+	"AccessRead\"\x9a\x01\n" +
+	"\x06Access\x12\x18\n" +
+	"\aenabled\x18\x01 \x01(\bR\aenabled\x12%\n" +
+	"\x05roles\x18\x02 \x03(\v2\x0f.kvonce.v1.RoleR\x05roles\x12%\n" +
+	"\x05users\x18\x03 \x03(\v2\x0f.kvonce.v1.UserR\x05users\x12(\n" +
+	"\x06tokens\x18\x04 \x03(\v2\x10.kvonce.v1.TokenR\x06tokens\"b\n" +
 	"\x05Range\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
@@ -7023,14 +8148,15 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\x12\x16\n" +
 	"\x06window\x18\x03 \x01(\x04R\x06window\x12\x18\n" +
 	"\aordered\x18\x04 \x01(\bR\aordered\x12 \n" +
-	"\vincarnation\x18\x05 \x01(\fR\vincarnation\"\xb6\x01\n" +
+	"\vincarnation\x18\x05 \x01(\fR\vincarnation\"\xe1\x01\n" +
 	"\n" +
 	"ReadResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
 	"\x03kvs\x18\x02 \x03(\v2\x13.kvonce.v1.KeyValueR\x03kvs\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x1a\n" +
 	"\x06age_ms\x18\x04 \x01(\x04H\x00R\x05ageMs\x88\x01\x01\x12*\n" +
-	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxViewR\x05inboxB\t\n" +
+	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxViewR\x05inbox\x12)\n" +
+	"\x06access\x18\x06 \x01(\v2\x11.kvonce.v1.AccessR\x06accessB\t\n" +
 	"\a_age_ms\"\xb4\x04\n" +
 	"\tInboxCall\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x12\x1f\n" +
@@ -7250,7 +8376,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\fhttp_address\x18\x04 \x01(\tR\vhttpAddress\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\x83\x06\n" +
+	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\x86\b\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12 \n" +
@@ -7278,17 +8404,40 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x0fcluster_time_ms\x18\x15 \x01(\x04R\rclusterTimeMs\x12+\n" +
 	"\amembers\x18\x16 \x03(\v2\x11.kvonce.v1.MemberR\amembers\x12\x14\n" +
 	"\x05ready\x18\x17 \x01(\bR\x05ready\x12#\n" +
-	"\rfeature_level\x18\x18 \x01(\rR\ffeatureLevel\"N\n" +
+	"\rfeature_level\x18\x18 \x01(\rR\ffeatureLevel\x12,\n" +
+	"\x12plain_text_exposed\x18\x19 \x01(\bR\x10plainTextExposed\x12\x1e\n" +
+	"\n" +
+	"restricted\x18\x1a \x01(\bR\n" +
+	"restricted\x12%\n" +
+	"\x0eleader_changes\x18\x1b \x01(\x04R\rleaderChanges\x12(\n" +
+	"\x06writes\x18\x1c \x01(\v2\x10.kvonce.v1.TimesR\x06writes\x12!\n" +
+	"\fdigest_alarm\x18\x1d \x01(\bR\vdigestAlarm\x12\x1f\n" +
+	"\vclock_alarm\x18\x1e \x01(\bR\n" +
+	"clockAlarm\x12\x1e\n" +
+	"\n" +
+	"leaderless\x18\x1f \x01(\tR\n" +
+	"leaderless\"L\n" +
+	"\x05Times\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12-\n" +
+	"\aat_most\x18\x02 \x03(\v2\x14.kvonce.v1.TimeBoundR\x06atMost\";\n" +
+	"\tTimeBound\x12\x18\n" +
+	"\aseconds\x18\x01 \x01(\x01R\aseconds\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"d\n" +
 	"\x10AddMemberRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
-	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\"\x13\n" +
+	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x14\n" +
+	"\x05moves\x18\x03 \x01(\bR\x05moves\"\x13\n" +
 	"\x11AddMemberResponse\"/\n" +
 	"\x14PromoteMemberRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x17\n" +
 	"\x15PromoteMemberResponse\".\n" +
 	"\x13RemoveMemberRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x16\n" +
-	"\x14RemoveMemberResponse\"E\n" +
+	"\x14RemoveMemberResponse\"O\n" +
+	"\x13SaveSnapshotRequest\x128\n" +
+	"\vconsistency\x18\x01 \x01(\x0e2\x16.kvonce.v1.ConsistencyR\vconsistency\"*\n" +
+	"\x14SaveSnapshotResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"E\n" +
 	"\x12ListClientsRequest\x12\x19\n" +
 	"\bafter_id\x18\x01 \x01(\x04R\aafterId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\"\xfc\x01\n" +
@@ -7329,7 +8478,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\aAPPLIED\x10\x01\x12\x0f\n" +
 	"\vNOT_APPLIED\x10\x02\x12\v\n" +
 	"\aREFUSED\x10\x03\x12\v\n" +
-	"\aUNKNOWN\x10\x04*\xe6\x06\n" +
+	"\aUNKNOWN\x10\x04*\xc5\a\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x06\n" +
 	"\x02OK\x10\x01\x12\x0e\n" +
@@ -7344,6 +8493,8 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x11REQUEST_TOO_LARGE\x10\x10\x12\x11\n" +
 	"\rWRONG_CLUSTER\x10\x11\x12\v\n" +
 	"\aTOO_OLD\x10\x12\x12\x13\n" +
+	"\x0fUNAUTHENTICATED\x10\x13\x12\x0f\n" +
+	"\vNOT_ALLOWED\x10\x14\x12\x13\n" +
 	"\x0fLEADERSHIP_LOST\x10\x1e\x12\v\n" +
 	"\aTIMEOUT\x10\x1f\x12\v\n" +
 	"\aINVALID\x10(\x12\x10\n" +
@@ -7371,7 +8522,10 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x0fUNKNOWN_COMMAND\x10N\x12\x13\n" +
 	"\x0fINVALID_SETTING\x10O\x12\x13\n" +
 	"\x0fINVALID_COMMAND\x10P\x12\r\n" +
-	"\tBELOW_MIN\x10Q\x12\x0e\n" +
+	"\tBELOW_MIN\x10Q\x12\x10\n" +
+	"\fNAME_UNKNOWN\x10R\x12\x0f\n" +
+	"\vACCESS_FULL\x10S\x12\x14\n" +
+	"\x10NO_ADMINISTRATOR\x10T\x12\x0e\n" +
 	"\n" +
 	"INBOX_FULL\x10Z\x12\x14\n" +
 	"\x10RESULT_TOO_LARGE\x10[\x12\x17\n" +
@@ -7383,7 +8537,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\tKEY_TAKEN\x10a2\x83\x01\n" +
 	"\x02KV\x12D\n" +
 	"\aSession\x12\x19.kvonce.v1.SessionRequest\x1a\x1a.kvonce.v1.SessionResponse(\x010\x01\x127\n" +
-	"\x04Call\x12\x16.kvonce.v1.CallRequest\x1a\x17.kvonce.v1.CallResponse2\xa8\x04\n" +
+	"\x04Call\x12\x16.kvonce.v1.CallRequest\x1a\x17.kvonce.v1.CallResponse2\xfb\x04\n" +
 	"\aCluster\x12=\n" +
 	"\x06Status\x12\x18.kvonce.v1.StatusRequest\x1a\x19.kvonce.v1.StatusResponse\x12L\n" +
 	"\vListClients\x12\x1d.kvonce.v1.ListClientsRequest\x1a\x1e.kvonce.v1.ListClientsResponse\x12L\n" +
@@ -7391,7 +8545,8 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x0eTransferLeader\x12 .kvonce.v1.TransferLeaderRequest\x1a!.kvonce.v1.TransferLeaderResponse\x12F\n" +
 	"\tAddMember\x12\x1b.kvonce.v1.AddMemberRequest\x1a\x1c.kvonce.v1.AddMemberResponse\x12R\n" +
 	"\rPromoteMember\x12\x1f.kvonce.v1.PromoteMemberRequest\x1a .kvonce.v1.PromoteMemberResponse\x12O\n" +
-	"\fRemoveMember\x12\x1e.kvonce.v1.RemoveMemberRequest\x1a\x1f.kvonce.v1.RemoveMemberResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
+	"\fRemoveMember\x12\x1e.kvonce.v1.RemoveMemberRequest\x1a\x1f.kvonce.v1.RemoveMemberResponse\x12Q\n" +
+	"\fSaveSnapshot\x12\x1e.kvonce.v1.SaveSnapshotRequest\x1a\x1f.kvonce.v1.SaveSnapshotResponse0\x01B6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
 	file_kvonce_proto_rawDescOnce sync.Once
@@ -7405,216 +8560,250 @@ func file_kvonce_proto_rawDescGZIP() []byte {
 	return file_kvonce_proto_rawDescData
 }
 
-var file_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
 	(Code)(0),                      // 2: kvonce.v1.Code
-	(Compare_Relation)(0),          // 3: kvonce.v1.Compare.Relation
-	(Resolve_Verdict)(0),           // 4: kvonce.v1.Resolve.Verdict
-	(InboxResult_Status)(0),        // 5: kvonce.v1.InboxResult.Status
-	(MessageRecord_State)(0),       // 6: kvonce.v1.MessageRecord.State
-	(DeadLetter_Reason)(0),         // 7: kvonce.v1.DeadLetter.Reason
-	(*SessionRequest)(nil),         // 8: kvonce.v1.SessionRequest
-	(*SessionResponse)(nil),        // 9: kvonce.v1.SessionResponse
-	(*Hello)(nil),                  // 10: kvonce.v1.Hello
-	(*Welcome)(nil),                // 11: kvonce.v1.Welcome
-	(*CallRequest)(nil),            // 12: kvonce.v1.CallRequest
-	(*CallResponse)(nil),           // 13: kvonce.v1.CallResponse
-	(*Leader)(nil),                 // 14: kvonce.v1.Leader
-	(*Request)(nil),                // 15: kvonce.v1.Request
-	(*SequenceRange)(nil),          // 16: kvonce.v1.SequenceRange
-	(*Progress)(nil),               // 17: kvonce.v1.Progress
-	(*Write)(nil),                  // 18: kvonce.v1.Write
-	(*Cancel)(nil),                 // 19: kvonce.v1.Cancel
-	(*Touch)(nil),                  // 20: kvonce.v1.Touch
-	(*Register)(nil),               // 21: kvonce.v1.Register
-	(*Close)(nil),                  // 22: kvonce.v1.Close
-	(*Command)(nil),                // 23: kvonce.v1.Command
-	(*Put)(nil),                    // 24: kvonce.v1.Put
-	(*Delete)(nil),                 // 25: kvonce.v1.Delete
-	(*DeleteRange)(nil),            // 26: kvonce.v1.DeleteRange
-	(*Increment)(nil),              // 27: kvonce.v1.Increment
-	(*IncrementWithMin)(nil),       // 28: kvonce.v1.IncrementWithMin
-	(*Append)(nil),                 // 29: kvonce.v1.Append
-	(*Get)(nil),                    // 30: kvonce.v1.Get
-	(*Txn)(nil),                    // 31: kvonce.v1.Txn
-	(*Op)(nil),                     // 32: kvonce.v1.Op
-	(*Compare)(nil),                // 33: kvonce.v1.Compare
-	(*SetSettings)(nil),            // 34: kvonce.v1.SetSettings
-	(*Read)(nil),                   // 35: kvonce.v1.Read
-	(*Range)(nil),                  // 36: kvonce.v1.Range
-	(*Response)(nil),               // 37: kvonce.v1.Response
-	(*CommandResult)(nil),          // 38: kvonce.v1.CommandResult
-	(*OpResult)(nil),               // 39: kvonce.v1.OpResult
-	(*KeyValue)(nil),               // 40: kvonce.v1.KeyValue
-	(*Registered)(nil),             // 41: kvonce.v1.Registered
-	(*ReadResult)(nil),             // 42: kvonce.v1.ReadResult
-	(*InboxCall)(nil),              // 43: kvonce.v1.InboxCall
-	(*Delivery)(nil),               // 44: kvonce.v1.Delivery
-	(*Process)(nil),                // 45: kvonce.v1.Process
-	(*Begin)(nil),                  // 46: kvonce.v1.Begin
-	(*Extend)(nil),                 // 47: kvonce.v1.Extend
-	(*Complete)(nil),               // 48: kvonce.v1.Complete
-	(*Abandon)(nil),                // 49: kvonce.v1.Abandon
-	(*Resolve)(nil),                // 50: kvonce.v1.Resolve
-	(*Spans)(nil),                  // 51: kvonce.v1.Spans
-	(*SetConsumer)(nil),            // 52: kvonce.v1.SetConsumer
-	(*Redrive)(nil),                // 53: kvonce.v1.Redrive
-	(*Discard)(nil),                // 54: kvonce.v1.Discard
-	(*Attach)(nil),                 // 55: kvonce.v1.Attach
-	(*InboxResult)(nil),            // 56: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 57: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 58: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 59: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 60: kvonce.v1.ListDeadLetters
-	(*ListConsumers)(nil),          // 61: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 62: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 63: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 64: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 65: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 66: kvonce.v1.Consumer
-	(*InboxStats)(nil),             // 67: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 68: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 69: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 70: kvonce.v1.StatusResponse
-	(*AddMemberRequest)(nil),       // 71: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 72: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 73: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 74: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 75: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 76: kvonce.v1.RemoveMemberResponse
-	(*ListClientsRequest)(nil),     // 77: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 78: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 79: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 80: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 81: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 82: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 83: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 84: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 85: kvonce.v1.SetSettings.Setting
+	(Grant_Right)(0),               // 3: kvonce.v1.Grant.Right
+	(Grant_Space)(0),               // 4: kvonce.v1.Grant.Space
+	(Compare_Relation)(0),          // 5: kvonce.v1.Compare.Relation
+	(Resolve_Verdict)(0),           // 6: kvonce.v1.Resolve.Verdict
+	(InboxResult_Status)(0),        // 7: kvonce.v1.InboxResult.Status
+	(MessageRecord_State)(0),       // 8: kvonce.v1.MessageRecord.State
+	(DeadLetter_Reason)(0),         // 9: kvonce.v1.DeadLetter.Reason
+	(*SessionRequest)(nil),         // 10: kvonce.v1.SessionRequest
+	(*SessionResponse)(nil),        // 11: kvonce.v1.SessionResponse
+	(*Hello)(nil),                  // 12: kvonce.v1.Hello
+	(*Welcome)(nil),                // 13: kvonce.v1.Welcome
+	(*Succession)(nil),             // 14: kvonce.v1.Succession
+	(*CallRequest)(nil),            // 15: kvonce.v1.CallRequest
+	(*CallResponse)(nil),           // 16: kvonce.v1.CallResponse
+	(*Leader)(nil),                 // 17: kvonce.v1.Leader
+	(*Request)(nil),                // 18: kvonce.v1.Request
+	(*SequenceRange)(nil),          // 19: kvonce.v1.SequenceRange
+	(*Progress)(nil),               // 20: kvonce.v1.Progress
+	(*Write)(nil),                  // 21: kvonce.v1.Write
+	(*Cancel)(nil),                 // 22: kvonce.v1.Cancel
+	(*Touch)(nil),                  // 23: kvonce.v1.Touch
+	(*Register)(nil),               // 24: kvonce.v1.Register
+	(*Close)(nil),                  // 25: kvonce.v1.Close
+	(*Command)(nil),                // 26: kvonce.v1.Command
+	(*ChangeAccess)(nil),           // 27: kvonce.v1.ChangeAccess
+	(*AccessChange)(nil),           // 28: kvonce.v1.AccessChange
+	(*Role)(nil),                   // 29: kvonce.v1.Role
+	(*Grant)(nil),                  // 30: kvonce.v1.Grant
+	(*User)(nil),                   // 31: kvonce.v1.User
+	(*Token)(nil),                  // 32: kvonce.v1.Token
+	(*Put)(nil),                    // 33: kvonce.v1.Put
+	(*Delete)(nil),                 // 34: kvonce.v1.Delete
+	(*DeleteRange)(nil),            // 35: kvonce.v1.DeleteRange
+	(*Increment)(nil),              // 36: kvonce.v1.Increment
+	(*IncrementWithMin)(nil),       // 37: kvonce.v1.IncrementWithMin
+	(*Append)(nil),                 // 38: kvonce.v1.Append
+	(*Get)(nil),                    // 39: kvonce.v1.Get
+	(*Txn)(nil),                    // 40: kvonce.v1.Txn
+	(*Op)(nil),                     // 41: kvonce.v1.Op
+	(*Compare)(nil),                // 42: kvonce.v1.Compare
+	(*SetSettings)(nil),            // 43: kvonce.v1.SetSettings
+	(*Read)(nil),                   // 44: kvonce.v1.Read
+	(*AccessRead)(nil),             // 45: kvonce.v1.AccessRead
+	(*Access)(nil),                 // 46: kvonce.v1.Access
+	(*Range)(nil),                  // 47: kvonce.v1.Range
+	(*Response)(nil),               // 48: kvonce.v1.Response
+	(*CommandResult)(nil),          // 49: kvonce.v1.CommandResult
+	(*OpResult)(nil),               // 50: kvonce.v1.OpResult
+	(*KeyValue)(nil),               // 51: kvonce.v1.KeyValue
+	(*Registered)(nil),             // 52: kvonce.v1.Registered
+	(*ReadResult)(nil),             // 53: kvonce.v1.ReadResult
+	(*InboxCall)(nil),              // 54: kvonce.v1.InboxCall
+	(*Delivery)(nil),               // 55: kvonce.v1.Delivery
+	(*Process)(nil),                // 56: kvonce.v1.Process
+	(*Begin)(nil),                  // 57: kvonce.v1.Begin
+	(*Extend)(nil),                 // 58: kvonce.v1.Extend
+	(*Complete)(nil),               // 59: kvonce.v1.Complete
+	(*Abandon)(nil),                // 60: kvonce.v1.Abandon
+	(*Resolve)(nil),                // 61: kvonce.v1.Resolve
+	(*Spans)(nil),                  // 62: kvonce.v1.Spans
+	(*SetConsumer)(nil),            // 63: kvonce.v1.SetConsumer
+	(*Redrive)(nil),                // 64: kvonce.v1.Redrive
+	(*Discard)(nil),                // 65: kvonce.v1.Discard
+	(*Attach)(nil),                 // 66: kvonce.v1.Attach
+	(*InboxResult)(nil),            // 67: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 68: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 69: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 70: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 71: kvonce.v1.ListDeadLetters
+	(*ListConsumers)(nil),          // 72: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 73: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 74: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 75: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 76: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 77: kvonce.v1.Consumer
+	(*InboxStats)(nil),             // 78: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 79: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 80: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 81: kvonce.v1.StatusResponse
+	(*Times)(nil),                  // 82: kvonce.v1.Times
+	(*TimeBound)(nil),              // 83: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 84: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 85: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 86: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 87: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 88: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 89: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 90: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 91: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 92: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 93: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 94: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 95: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 96: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 97: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 98: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 99: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 100: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_proto_depIdxs = []int32{
-	10,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
-	15,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
-	11,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
-	37,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
+	12,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
+	18,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
+	13,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
+	48,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
 	2,   // 4: kvonce.v1.Welcome.code:type_name -> kvonce.v1.Code
-	14,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
-	10,  // 6: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
-	15,  // 7: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
-	11,  // 8: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
-	37,  // 9: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
-	18,  // 10: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
-	19,  // 11: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
-	20,  // 12: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
-	21,  // 13: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
-	22,  // 14: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
-	23,  // 15: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
-	35,  // 16: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
-	16,  // 17: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
-	17,  // 18: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
-	23,  // 19: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
-	17,  // 20: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
-	23,  // 21: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
-	17,  // 22: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
-	24,  // 23: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
-	25,  // 24: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
-	26,  // 25: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
-	27,  // 26: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
-	29,  // 27: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
-	31,  // 28: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
-	34,  // 29: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
-	43,  // 30: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
-	28,  // 31: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	33,  // 32: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
-	32,  // 33: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
-	32,  // 34: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
-	24,  // 35: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
-	25,  // 36: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
-	26,  // 37: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
-	27,  // 38: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
-	29,  // 39: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
-	30,  // 40: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
-	36,  // 41: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
-	28,  // 42: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	3,   // 43: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	85,  // 44: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
-	0,   // 45: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
-	30,  // 46: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
-	36,  // 47: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	57,  // 48: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
-	2,   // 49: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
-	1,   // 50: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
-	14,  // 51: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
-	38,  // 52: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
-	41,  // 53: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
-	42,  // 54: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
-	39,  // 55: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	56,  // 56: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
-	40,  // 57: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
-	40,  // 58: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
-	40,  // 59: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	63,  // 60: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
-	45,  // 61: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
-	46,  // 62: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
-	47,  // 63: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
-	48,  // 64: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
-	49,  // 65: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
-	50,  // 66: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
-	52,  // 67: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
-	53,  // 68: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
-	54,  // 69: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
-	55,  // 70: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
-	44,  // 71: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	31,  // 72: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	44,  // 73: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	31,  // 74: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	4,   // 75: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	51,  // 76: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	5,   // 77: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	58,  // 78: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	59,  // 79: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	60,  // 80: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	61,  // 81: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	62,  // 82: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	6,   // 83: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	64,  // 84: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	65,  // 85: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	66,  // 86: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	67,  // 87: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	6,   // 88: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	7,   // 89: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	51,  // 90: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	14,  // 91: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	69,  // 92: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	78,  // 93: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	81,  // 94: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	14,  // 95: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	8,   // 96: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	12,  // 97: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	68,  // 98: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	77,  // 99: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	80,  // 100: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	83,  // 101: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	71,  // 102: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	73,  // 103: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	75,  // 104: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	9,   // 105: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	13,  // 106: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	70,  // 107: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	79,  // 108: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	82,  // 109: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	84,  // 110: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	72,  // 111: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	74,  // 112: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	76,  // 113: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	105, // [105:114] is the sub-list for method output_type
-	96,  // [96:105] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	17,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
+	14,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
+	12,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
+	18,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
+	13,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
+	48,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
+	21,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
+	22,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
+	23,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
+	24,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
+	25,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
+	26,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
+	44,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
+	19,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
+	20,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
+	26,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
+	20,  // 21: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
+	26,  // 22: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
+	20,  // 23: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
+	33,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
+	34,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
+	35,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
+	36,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
+	38,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
+	40,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
+	43,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
+	54,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
+	37,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	27,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
+	28,  // 34: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
+	29,  // 35: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
+	31,  // 36: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
+	32,  // 37: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
+	30,  // 38: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
+	3,   // 39: kvonce.v1.Grant.right:type_name -> kvonce.v1.Grant.Right
+	4,   // 40: kvonce.v1.Grant.space:type_name -> kvonce.v1.Grant.Space
+	42,  // 41: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
+	41,  // 42: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
+	41,  // 43: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
+	33,  // 44: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
+	34,  // 45: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
+	35,  // 46: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
+	36,  // 47: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
+	38,  // 48: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
+	39,  // 49: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
+	47,  // 50: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
+	37,  // 51: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	5,   // 52: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
+	100, // 53: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	0,   // 54: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
+	39,  // 55: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
+	47,  // 56: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
+	68,  // 57: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	45,  // 58: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
+	29,  // 59: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
+	31,  // 60: kvonce.v1.Access.users:type_name -> kvonce.v1.User
+	32,  // 61: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
+	2,   // 62: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
+	1,   // 63: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
+	17,  // 64: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
+	49,  // 65: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
+	52,  // 66: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
+	53,  // 67: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
+	50,  // 68: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
+	67,  // 69: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	51,  // 70: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
+	51,  // 71: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
+	51,  // 72: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
+	74,  // 73: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	46,  // 74: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
+	56,  // 75: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
+	57,  // 76: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
+	58,  // 77: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
+	59,  // 78: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
+	60,  // 79: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
+	61,  // 80: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
+	63,  // 81: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
+	64,  // 82: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
+	65,  // 83: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
+	66,  // 84: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
+	55,  // 85: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	40,  // 86: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	55,  // 87: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	40,  // 88: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	6,   // 89: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	62,  // 90: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	7,   // 91: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	69,  // 92: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	70,  // 93: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	71,  // 94: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	72,  // 95: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	73,  // 96: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	8,   // 97: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	75,  // 98: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	76,  // 99: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	77,  // 100: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	78,  // 101: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	8,   // 102: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	9,   // 103: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	62,  // 104: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	17,  // 105: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	80,  // 106: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	82,  // 107: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	83,  // 108: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 109: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	93,  // 110: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	96,  // 111: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	17,  // 112: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	10,  // 113: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	15,  // 114: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	79,  // 115: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	92,  // 116: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	95,  // 117: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	98,  // 118: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	84,  // 119: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	86,  // 120: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	88,  // 121: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	90,  // 122: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	11,  // 123: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	16,  // 124: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	81,  // 125: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	94,  // 126: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	97,  // 127: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	99,  // 128: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	85,  // 129: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	87,  // 130: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	89,  // 131: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	91,  // 132: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	123, // [123:133] is the sub-list for method output_type
+	113, // [113:123] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_proto_init() }
@@ -7622,7 +8811,7 @@ func file_kvonce_proto_init() {
 	if File_kvonce_proto != nil {
 		return
 	}
-	file_kvonce_proto_msgTypes[7].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[8].OneofWrappers = []any{
 		(*Request_Write)(nil),
 		(*Request_Cancel)(nil),
 		(*Request_Touch)(nil),
@@ -7631,7 +8820,7 @@ func file_kvonce_proto_init() {
 		(*Request_Unregistered)(nil),
 		(*Request_Read)(nil),
 	}
-	file_kvonce_proto_msgTypes[15].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[16].OneofWrappers = []any{
 		(*Command_Put)(nil),
 		(*Command_Delete)(nil),
 		(*Command_DeleteRange)(nil),
@@ -7641,8 +8830,18 @@ func file_kvonce_proto_init() {
 		(*Command_SetSettings)(nil),
 		(*Command_Inbox)(nil),
 		(*Command_IncrementWithMin)(nil),
+		(*Command_ChangeAccess)(nil),
 	}
-	file_kvonce_proto_msgTypes[24].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[18].OneofWrappers = []any{
+		(*AccessChange_SetRole)(nil),
+		(*AccessChange_RemoveRole)(nil),
+		(*AccessChange_SetUser)(nil),
+		(*AccessChange_RemoveUser)(nil),
+		(*AccessChange_AddToken)(nil),
+		(*AccessChange_RemoveToken)(nil),
+		(*AccessChange_Enable)(nil),
+	}
+	file_kvonce_proto_msgTypes[31].OneofWrappers = []any{
 		(*Op_Put)(nil),
 		(*Op_Delete)(nil),
 		(*Op_DeleteRange)(nil),
@@ -7652,7 +8851,7 @@ func file_kvonce_proto_init() {
 		(*Op_Range)(nil),
 		(*Op_IncrementWithMin)(nil),
 	}
-	file_kvonce_proto_msgTypes[25].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[32].OneofWrappers = []any{
 		(*Compare_Value)(nil),
 		(*Compare_Version)(nil),
 		(*Compare_ModRevision)(nil),
@@ -7660,18 +8859,19 @@ func file_kvonce_proto_init() {
 		(*Compare_Exists)(nil),
 		(*Compare_Number)(nil),
 	}
-	file_kvonce_proto_msgTypes[27].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[34].OneofWrappers = []any{
 		(*Read_Get)(nil),
 		(*Read_Range)(nil),
 		(*Read_Inbox)(nil),
+		(*Read_Access)(nil),
 	}
-	file_kvonce_proto_msgTypes[29].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[38].OneofWrappers = []any{
 		(*Response_Command)(nil),
 		(*Response_Registered)(nil),
 		(*Response_Read)(nil),
 	}
-	file_kvonce_proto_msgTypes[34].OneofWrappers = []any{}
-	file_kvonce_proto_msgTypes[35].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[43].OneofWrappers = []any{}
+	file_kvonce_proto_msgTypes[44].OneofWrappers = []any{
 		(*InboxCall_Process)(nil),
 		(*InboxCall_Begin)(nil),
 		(*InboxCall_Extend)(nil),
@@ -7683,7 +8883,7 @@ func file_kvonce_proto_init() {
 		(*InboxCall_Discard)(nil),
 		(*InboxCall_Attach)(nil),
 	}
-	file_kvonce_proto_msgTypes[49].OneofWrappers = []any{
+	file_kvonce_proto_msgTypes[58].OneofWrappers = []any{
 		(*InboxRead_Message)(nil),
 		(*InboxRead_Messages)(nil),
 		(*InboxRead_DeadLetters)(nil),
@@ -7695,8 +8895,8 @@ func file_kvonce_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_proto_rawDesc), len(file_kvonce_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   78,
+			NumEnums:      10,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -105,7 +105,13 @@ type PeerHello struct {
 	Refusal string `protobuf:"bytes,14,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// Up to where nodes have confirmed committed entries, as far as this one knows. A node that finds its own log to end before
 	// that stays out.
-	Confirmed     []*PeerConfirmed `protobuf:"bytes,15,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Confirmed []*PeerConfirmed `protobuf:"bytes,15,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// The node has a certificate, so that it can go on when the cluster refuses plain text.
+	HasCertificate bool `protobuf:"varint,16,opt,name=has_certificate,json=hasCertificate,proto3" json:"has_certificate,omitempty"`
+	// The raft address at which this node can be reached, and where it has found others. Nodes of the first release don't say it.
+	Addresses []*PeerAddress `protobuf:"bytes,17,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// Clusters whose place that of this node took (16 bytes each). A node of one of them that follows no leader ends.
+	Replaced      [][]byte `protobuf:"bytes,18,rep,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -241,6 +247,27 @@ func (x *PeerHello) GetRefusal() string {
 func (x *PeerHello) GetConfirmed() []*PeerConfirmed {
 	if x != nil {
 		return x.Confirmed
+	}
+	return nil
+}
+
+func (x *PeerHello) GetHasCertificate() bool {
+	if x != nil {
+		return x.HasCertificate
+	}
+	return false
+}
+
+func (x *PeerHello) GetAddresses() []*PeerAddress {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *PeerHello) GetReplaced() [][]byte {
+	if x != nil {
+		return x.Replaced
 	}
 	return nil
 }
@@ -401,6 +428,50 @@ func (x *PeerFolder) GetFolderIncarnation() []byte {
 	return nil
 }
 
+type PeerStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Incarnation   []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeerStatusRequest) Reset() {
+	*x = PeerStatusRequest{}
+	mi := &file_peer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeerStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeerStatusRequest) ProtoMessage() {}
+
+func (x *PeerStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeerStatusRequest.ProtoReflect.Descriptor instead.
+func (*PeerStatusRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PeerStatusRequest) GetIncarnation() []byte {
+	if x != nil {
+		return x.Incarnation
+	}
+	return nil
+}
+
 type SuccessionRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -413,7 +484,7 @@ type SuccessionRequest struct {
 
 func (x *SuccessionRequest) Reset() {
 	*x = SuccessionRequest{}
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -425,7 +496,7 @@ func (x *SuccessionRequest) String() string {
 func (*SuccessionRequest) ProtoMessage() {}
 
 func (x *SuccessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -438,7 +509,7 @@ func (x *SuccessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuccessionRequest.ProtoReflect.Descriptor instead.
 func (*SuccessionRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{4}
+	return file_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SuccessionRequest) GetIncarnation() []byte {
@@ -480,7 +551,7 @@ type SuccessionResponse struct {
 
 func (x *SuccessionResponse) Reset() {
 	*x = SuccessionResponse{}
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -492,7 +563,7 @@ func (x *SuccessionResponse) String() string {
 func (*SuccessionResponse) ProtoMessage() {}
 
 func (x *SuccessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -505,7 +576,7 @@ func (x *SuccessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuccessionResponse.ProtoReflect.Descriptor instead.
 func (*SuccessionResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{5}
+	return file_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SuccessionResponse) GetLost() bool {
@@ -550,6 +621,137 @@ func (x *SuccessionResponse) GetStanding() bool {
 	return false
 }
 
+// Caller is who asked another node: the hash of the token that was sent, and the name in the certificate.
+type Caller struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	TokenHash []byte                 `protobuf:"bytes,1,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// It is the operator on the machine of that node.
+	Local bool `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"`
+	// Where it is, for the audit log.
+	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Caller) Reset() {
+	*x = Caller{}
+	mi := &file_peer_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Caller) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Caller) ProtoMessage() {}
+
+func (x *Caller) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Caller.ProtoReflect.Descriptor instead.
+func (*Caller) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Caller) GetTokenHash() []byte {
+	if x != nil {
+		return x.TokenHash
+	}
+	return nil
+}
+
+func (x *Caller) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Caller) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
+func (x *Caller) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type CallForRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Incarnation   []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Caller        *Caller                `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	Request       *Request               `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallForRequest) Reset() {
+	*x = CallForRequest{}
+	mi := &file_peer_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallForRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallForRequest) ProtoMessage() {}
+
+func (x *CallForRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallForRequest.ProtoReflect.Descriptor instead.
+func (*CallForRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CallForRequest) GetIncarnation() []byte {
+	if x != nil {
+		return x.Incarnation
+	}
+	return nil
+}
+
+func (x *CallForRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *CallForRequest) GetRequest() *Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
 type ProcessKeyedRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
@@ -557,14 +759,17 @@ type ProcessKeyedRequest struct {
 	// tells requests apart.
 	Call *InboxCall `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
 	// From feature level 2 on, what tells requests apart. The fingerprint of the call then counts for records from before alone.
-	Identity      []byte `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
+	Identity []byte  `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
+	Caller   *Caller `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
+	// As in Request.
+	Trace         []byte `protobuf:"bytes,5,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ProcessKeyedRequest) Reset() {
 	*x = ProcessKeyedRequest{}
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +781,7 @@ func (x *ProcessKeyedRequest) String() string {
 func (*ProcessKeyedRequest) ProtoMessage() {}
 
 func (x *ProcessKeyedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +794,7 @@ func (x *ProcessKeyedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessKeyedRequest.ProtoReflect.Descriptor instead.
 func (*ProcessKeyedRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{6}
+	return file_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ProcessKeyedRequest) GetIncarnation() []byte {
@@ -613,6 +818,20 @@ func (x *ProcessKeyedRequest) GetIdentity() []byte {
 	return nil
 }
 
+func (x *ProcessKeyedRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *ProcessKeyedRequest) GetTrace() []byte {
+	if x != nil {
+		return x.Trace
+	}
+	return nil
+}
+
 type ClockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Incarnation of the cluster that the caller belongs to.
@@ -623,7 +842,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +854,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +867,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{7}
+	return file_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClockRequest) GetIncarnation() []byte {
@@ -670,7 +889,7 @@ type ClockResponse struct {
 
 func (x *ClockResponse) Reset() {
 	*x = ClockResponse{}
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -682,7 +901,7 @@ func (x *ClockResponse) String() string {
 func (*ClockResponse) ProtoMessage() {}
 
 func (x *ClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -695,7 +914,7 @@ func (x *ClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockResponse.ProtoReflect.Descriptor instead.
 func (*ClockResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{8}
+	return file_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ClockResponse) GetWallMs() int64 {
@@ -724,7 +943,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +955,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +968,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{9}
+	return file_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DigestRequest) GetIncarnation() []byte {
@@ -786,7 +1005,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +1017,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +1030,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{10}
+	return file_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DigestResponse) GetKnown() bool {
@@ -845,7 +1064,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +1076,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +1089,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{11}
+	return file_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadIndexRequest) GetIncarnation() []byte {
@@ -889,7 +1108,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1120,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1133,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{12}
+	return file_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -929,7 +1148,7 @@ var File_peer_proto protoreflect.FileDescriptor
 const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"peer.proto\x12\tkvonce.v1\x1a\fkvonce.proto\"\xb0\x05\n" +
+	"peer.proto\x12\tkvonce.v1\x1a\fkvonce.proto\"\xab\x06\n" +
 	"\tPeerHello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x126\n" +
 	"\apurpose\x18\x02 \x01(\x0e2\x1c.kvonce.v1.PeerHello.PurposeR\apurpose\x12!\n" +
@@ -946,7 +1165,10 @@ const file_peer_proto_rawDesc = "" +
 	"\x0finitial_cluster\x18\f \x03(\v2\x16.kvonce.v1.PeerAddressR\x0einitialCluster\x12/\n" +
 	"\afolders\x18\r \x03(\v2\x15.kvonce.v1.PeerFolderR\afolders\x12\x18\n" +
 	"\arefusal\x18\x0e \x01(\tR\arefusal\x126\n" +
-	"\tconfirmed\x18\x0f \x03(\v2\x18.kvonce.v1.PeerConfirmedR\tconfirmed\"B\n" +
+	"\tconfirmed\x18\x0f \x03(\v2\x18.kvonce.v1.PeerConfirmedR\tconfirmed\x12'\n" +
+	"\x0fhas_certificate\x18\x10 \x01(\bR\x0ehasCertificate\x124\n" +
+	"\taddresses\x18\x11 \x03(\v2\x16.kvonce.v1.PeerAddressR\taddresses\x12\x1a\n" +
+	"\breplaced\x18\x12 \x03(\fR\breplaced\"B\n" +
 	"\aPurpose\x12\x17\n" +
 	"\x13PURPOSE_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05PROBE\x10\x01\x12\b\n" +
@@ -961,7 +1183,9 @@ const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"PeerFolder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12-\n" +
-	"\x12folder_incarnation\x18\x02 \x01(\fR\x11folderIncarnation\"f\n" +
+	"\x12folder_incarnation\x18\x02 \x01(\fR\x11folderIncarnation\"5\n" +
+	"\x11PeerStatusRequest\x12 \n" +
+	"\vincarnation\x18\x01 \x01(\fR\vincarnation\"f\n" +
 	"\x11SuccessionRequest\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12\x1b\n" +
 	"\tleader_id\x18\x02 \x01(\tR\bleaderId\x12\x12\n" +
@@ -972,11 +1196,23 @@ const file_peer_proto_rawDesc = "" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\"\n" +
 	"\rlast_log_term\x18\x04 \x01(\x04R\vlastLogTerm\x12$\n" +
 	"\x0elast_log_index\x18\x05 \x01(\x04R\flastLogIndex\x12\x1a\n" +
-	"\bstanding\x18\x06 \x01(\bR\bstanding\"}\n" +
+	"\bstanding\x18\x06 \x01(\bR\bstanding\"k\n" +
+	"\x06Caller\x12\x1d\n" +
+	"\n" +
+	"token_hash\x18\x01 \x01(\fR\ttokenHash\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05local\x18\x03 \x01(\bR\x05local\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\"\x8b\x01\n" +
+	"\x0eCallForRequest\x12 \n" +
+	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12)\n" +
+	"\x06caller\x18\x02 \x01(\v2\x11.kvonce.v1.CallerR\x06caller\x12,\n" +
+	"\arequest\x18\x03 \x01(\v2\x12.kvonce.v1.RequestR\arequest\"\xbe\x01\n" +
 	"\x13ProcessKeyedRequest\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12(\n" +
 	"\x04call\x18\x02 \x01(\v2\x14.kvonce.v1.InboxCallR\x04call\x12\x1a\n" +
-	"\bidentity\x18\x03 \x01(\fR\bidentity\"0\n" +
+	"\bidentity\x18\x03 \x01(\fR\bidentity\x12)\n" +
+	"\x06caller\x18\x04 \x01(\v2\x11.kvonce.v1.CallerR\x06caller\x12\x14\n" +
+	"\x05trace\x18\x05 \x01(\fR\x05trace\"0\n" +
 	"\fClockRequest\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\"`\n" +
 	"\rClockResponse\x12\x17\n" +
@@ -993,14 +1229,16 @@ const file_peer_proto_rawDesc = "" +
 	"\x10ReadIndexRequest\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\")\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index2\xd9\x02\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index2\xd7\x03\n" +
 	"\x04Peer\x12F\n" +
 	"\tReadIndex\x12\x1b.kvonce.v1.ReadIndexRequest\x1a\x1c.kvonce.v1.ReadIndexResponse\x12=\n" +
 	"\x06Digest\x12\x18.kvonce.v1.DigestRequest\x1a\x19.kvonce.v1.DigestResponse\x12:\n" +
 	"\x05Clock\x12\x17.kvonce.v1.ClockRequest\x1a\x18.kvonce.v1.ClockResponse\x12C\n" +
-	"\fProcessKeyed\x12\x1e.kvonce.v1.ProcessKeyedRequest\x1a\x13.kvonce.v1.Response\x12I\n" +
+	"\fProcessKeyed\x12\x1e.kvonce.v1.ProcessKeyedRequest\x1a\x13.kvonce.v1.Response\x129\n" +
+	"\aCallFor\x12\x19.kvonce.v1.CallForRequest\x1a\x13.kvonce.v1.Response\x12I\n" +
 	"\n" +
-	"Succession\x12\x1c.kvonce.v1.SuccessionRequest\x1a\x1d.kvonce.v1.SuccessionResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
+	"Succession\x12\x1c.kvonce.v1.SuccessionRequest\x1a\x1d.kvonce.v1.SuccessionResponse\x12A\n" +
+	"\x06Status\x12\x1c.kvonce.v1.PeerStatusRequest\x1a\x19.kvonce.v1.StatusResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
 	file_peer_proto_rawDescOnce sync.Once
@@ -1015,47 +1253,60 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_peer_proto_goTypes = []any{
 	(PeerHello_Purpose)(0),      // 0: kvonce.v1.PeerHello.Purpose
 	(*PeerHello)(nil),           // 1: kvonce.v1.PeerHello
 	(*PeerAddress)(nil),         // 2: kvonce.v1.PeerAddress
 	(*PeerConfirmed)(nil),       // 3: kvonce.v1.PeerConfirmed
 	(*PeerFolder)(nil),          // 4: kvonce.v1.PeerFolder
-	(*SuccessionRequest)(nil),   // 5: kvonce.v1.SuccessionRequest
-	(*SuccessionResponse)(nil),  // 6: kvonce.v1.SuccessionResponse
-	(*ProcessKeyedRequest)(nil), // 7: kvonce.v1.ProcessKeyedRequest
-	(*ClockRequest)(nil),        // 8: kvonce.v1.ClockRequest
-	(*ClockResponse)(nil),       // 9: kvonce.v1.ClockResponse
-	(*DigestRequest)(nil),       // 10: kvonce.v1.DigestRequest
-	(*DigestResponse)(nil),      // 11: kvonce.v1.DigestResponse
-	(*ReadIndexRequest)(nil),    // 12: kvonce.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil),   // 13: kvonce.v1.ReadIndexResponse
-	(*InboxCall)(nil),           // 14: kvonce.v1.InboxCall
-	(*Response)(nil),            // 15: kvonce.v1.Response
+	(*PeerStatusRequest)(nil),   // 5: kvonce.v1.PeerStatusRequest
+	(*SuccessionRequest)(nil),   // 6: kvonce.v1.SuccessionRequest
+	(*SuccessionResponse)(nil),  // 7: kvonce.v1.SuccessionResponse
+	(*Caller)(nil),              // 8: kvonce.v1.Caller
+	(*CallForRequest)(nil),      // 9: kvonce.v1.CallForRequest
+	(*ProcessKeyedRequest)(nil), // 10: kvonce.v1.ProcessKeyedRequest
+	(*ClockRequest)(nil),        // 11: kvonce.v1.ClockRequest
+	(*ClockResponse)(nil),       // 12: kvonce.v1.ClockResponse
+	(*DigestRequest)(nil),       // 13: kvonce.v1.DigestRequest
+	(*DigestResponse)(nil),      // 14: kvonce.v1.DigestResponse
+	(*ReadIndexRequest)(nil),    // 15: kvonce.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil),   // 16: kvonce.v1.ReadIndexResponse
+	(*Request)(nil),             // 17: kvonce.v1.Request
+	(*InboxCall)(nil),           // 18: kvonce.v1.InboxCall
+	(*Response)(nil),            // 19: kvonce.v1.Response
+	(*StatusResponse)(nil),      // 20: kvonce.v1.StatusResponse
 }
 var file_peer_proto_depIdxs = []int32{
 	0,  // 0: kvonce.v1.PeerHello.purpose:type_name -> kvonce.v1.PeerHello.Purpose
 	2,  // 1: kvonce.v1.PeerHello.initial_cluster:type_name -> kvonce.v1.PeerAddress
 	4,  // 2: kvonce.v1.PeerHello.folders:type_name -> kvonce.v1.PeerFolder
 	3,  // 3: kvonce.v1.PeerHello.confirmed:type_name -> kvonce.v1.PeerConfirmed
-	14, // 4: kvonce.v1.ProcessKeyedRequest.call:type_name -> kvonce.v1.InboxCall
-	3,  // 5: kvonce.v1.ClockResponse.confirmed:type_name -> kvonce.v1.PeerConfirmed
-	12, // 6: kvonce.v1.Peer.ReadIndex:input_type -> kvonce.v1.ReadIndexRequest
-	10, // 7: kvonce.v1.Peer.Digest:input_type -> kvonce.v1.DigestRequest
-	8,  // 8: kvonce.v1.Peer.Clock:input_type -> kvonce.v1.ClockRequest
-	7,  // 9: kvonce.v1.Peer.ProcessKeyed:input_type -> kvonce.v1.ProcessKeyedRequest
-	5,  // 10: kvonce.v1.Peer.Succession:input_type -> kvonce.v1.SuccessionRequest
-	13, // 11: kvonce.v1.Peer.ReadIndex:output_type -> kvonce.v1.ReadIndexResponse
-	11, // 12: kvonce.v1.Peer.Digest:output_type -> kvonce.v1.DigestResponse
-	9,  // 13: kvonce.v1.Peer.Clock:output_type -> kvonce.v1.ClockResponse
-	15, // 14: kvonce.v1.Peer.ProcessKeyed:output_type -> kvonce.v1.Response
-	6,  // 15: kvonce.v1.Peer.Succession:output_type -> kvonce.v1.SuccessionResponse
-	11, // [11:16] is the sub-list for method output_type
-	6,  // [6:11] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	2,  // 4: kvonce.v1.PeerHello.addresses:type_name -> kvonce.v1.PeerAddress
+	8,  // 5: kvonce.v1.CallForRequest.caller:type_name -> kvonce.v1.Caller
+	17, // 6: kvonce.v1.CallForRequest.request:type_name -> kvonce.v1.Request
+	18, // 7: kvonce.v1.ProcessKeyedRequest.call:type_name -> kvonce.v1.InboxCall
+	8,  // 8: kvonce.v1.ProcessKeyedRequest.caller:type_name -> kvonce.v1.Caller
+	3,  // 9: kvonce.v1.ClockResponse.confirmed:type_name -> kvonce.v1.PeerConfirmed
+	15, // 10: kvonce.v1.Peer.ReadIndex:input_type -> kvonce.v1.ReadIndexRequest
+	13, // 11: kvonce.v1.Peer.Digest:input_type -> kvonce.v1.DigestRequest
+	11, // 12: kvonce.v1.Peer.Clock:input_type -> kvonce.v1.ClockRequest
+	10, // 13: kvonce.v1.Peer.ProcessKeyed:input_type -> kvonce.v1.ProcessKeyedRequest
+	9,  // 14: kvonce.v1.Peer.CallFor:input_type -> kvonce.v1.CallForRequest
+	6,  // 15: kvonce.v1.Peer.Succession:input_type -> kvonce.v1.SuccessionRequest
+	5,  // 16: kvonce.v1.Peer.Status:input_type -> kvonce.v1.PeerStatusRequest
+	16, // 17: kvonce.v1.Peer.ReadIndex:output_type -> kvonce.v1.ReadIndexResponse
+	14, // 18: kvonce.v1.Peer.Digest:output_type -> kvonce.v1.DigestResponse
+	12, // 19: kvonce.v1.Peer.Clock:output_type -> kvonce.v1.ClockResponse
+	19, // 20: kvonce.v1.Peer.ProcessKeyed:output_type -> kvonce.v1.Response
+	19, // 21: kvonce.v1.Peer.CallFor:output_type -> kvonce.v1.Response
+	7,  // 22: kvonce.v1.Peer.Succession:output_type -> kvonce.v1.SuccessionResponse
+	20, // 23: kvonce.v1.Peer.Status:output_type -> kvonce.v1.StatusResponse
+	17, // [17:24] is the sub-list for method output_type
+	10, // [10:17] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -1070,7 +1321,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

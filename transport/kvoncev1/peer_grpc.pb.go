@@ -25,7 +25,9 @@ const (
 	Peer_Digest_FullMethodName       = "/kvonce.v1.Peer/Digest"
 	Peer_Clock_FullMethodName        = "/kvonce.v1.Peer/Clock"
 	Peer_ProcessKeyed_FullMethodName = "/kvonce.v1.Peer/ProcessKeyed"
+	Peer_CallFor_FullMethodName      = "/kvonce.v1.Peer/CallFor"
 	Peer_Succession_FullMethodName   = "/kvonce.v1.Peer/Succession"
+	Peer_Status_FullMethodName       = "/kvonce.v1.Peer/Status"
 )
 
 // PeerClient is the client API for Peer service.
@@ -45,9 +47,14 @@ type PeerClient interface {
 	// ProcessKeyed runs a write that came to another node over HTTP with an Idempotency-Key. A node that doesn't lead refuses
 	// it. It may be repeated.
 	ProcessKeyed(ctx context.Context, in *ProcessKeyedRequest, opts ...grpc.CallOption) (*Response, error)
+	// CallFor runs a request that came to another node, for its caller. A node that doesn't lead refuses it. It is
+	// sent once at most. Since feature level 2.
+	CallFor(ctx context.Context, in *CallForRequest, opts ...grpc.CallOption) (*Response, error)
 	// Succession asks whether a leader is gone, and how far the log of this node goes. Voters that have lost their leader agree so on who
 	// stands for election, and needn't wait for their time-outs.
 	Succession(ctx context.Context, in *SuccessionRequest, opts ...grpc.CallOption) (*SuccessionResponse, error)
+	// Status returns what Cluster.Status tells an operator. Nodes of the first release don't know it.
+	Status(ctx context.Context, in *PeerStatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 }
 
 type peerClient struct {
@@ -98,10 +105,30 @@ func (c *peerClient) ProcessKeyed(ctx context.Context, in *ProcessKeyedRequest, 
 	return out, nil
 }
 
+func (c *peerClient) CallFor(ctx context.Context, in *CallForRequest, opts ...grpc.CallOption) (*Response, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Response)
+	err := c.cc.Invoke(ctx, Peer_CallFor_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *peerClient) Succession(ctx context.Context, in *SuccessionRequest, opts ...grpc.CallOption) (*SuccessionResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SuccessionResponse)
 	err := c.cc.Invoke(ctx, Peer_Succession_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *peerClient) Status(ctx context.Context, in *PeerStatusRequest, opts ...grpc.CallOption) (*StatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StatusResponse)
+	err := c.cc.Invoke(ctx, Peer_Status_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -125,9 +152,14 @@ type PeerServer interface {
 	// ProcessKeyed runs a write that came to another node over HTTP with an Idempotency-Key. A node that doesn't lead refuses
 	// it. It may be repeated.
 	ProcessKeyed(context.Context, *ProcessKeyedRequest) (*Response, error)
+	// CallFor runs a request that came to another node, for its caller. A node that doesn't lead refuses it. It is
+	// sent once at most. Since feature level 2.
+	CallFor(context.Context, *CallForRequest) (*Response, error)
 	// Succession asks whether a leader is gone, and how far the log of this node goes. Voters that have lost their leader agree so on who
 	// stands for election, and needn't wait for their time-outs.
 	Succession(context.Context, *SuccessionRequest) (*SuccessionResponse, error)
+	// Status returns what Cluster.Status tells an operator. Nodes of the first release don't know it.
+	Status(context.Context, *PeerStatusRequest) (*StatusResponse, error)
 	mustEmbedUnimplementedPeerServer()
 }
 
@@ -150,8 +182,14 @@ func (UnimplementedPeerServer) Clock(context.Context, *ClockRequest) (*ClockResp
 func (UnimplementedPeerServer) ProcessKeyed(context.Context, *ProcessKeyedRequest) (*Response, error) {
 	return nil, status.Error(codes.Unimplemented, "method ProcessKeyed not implemented")
 }
+func (UnimplementedPeerServer) CallFor(context.Context, *CallForRequest) (*Response, error) {
+	return nil, status.Error(codes.Unimplemented, "method CallFor not implemented")
+}
 func (UnimplementedPeerServer) Succession(context.Context, *SuccessionRequest) (*SuccessionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Succession not implemented")
+}
+func (UnimplementedPeerServer) Status(context.Context, *PeerStatusRequest) (*StatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
 }
 func (UnimplementedPeerServer) mustEmbedUnimplementedPeerServer() {}
 func (UnimplementedPeerServer) testEmbeddedByValue()              {}
@@ -246,6 +284,24 @@ func _Peer_ProcessKeyed_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Peer_CallFor_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CallForRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeerServer).CallFor(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Peer_CallFor_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeerServer).CallFor(ctx, req.(*CallForRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Peer_Succession_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SuccessionRequest)
 	if err := dec(in); err != nil {
@@ -260,6 +316,24 @@ func _Peer_Succession_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(PeerServer).Succession(ctx, req.(*SuccessionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Peer_Status_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PeerStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeerServer).Status(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Peer_Status_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeerServer).Status(ctx, req.(*PeerStatusRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -288,8 +362,16 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Peer_ProcessKeyed_Handler,
 		},
 		{
+			MethodName: "CallFor",
+			Handler:    _Peer_CallFor_Handler,
+		},
+		{
 			MethodName: "Succession",
 			Handler:    _Peer_Succession_Handler,
+		},
+		{
+			MethodName: "Status",
+			Handler:    _Peer_Status_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"slices"
@@ -30,6 +31,39 @@ func Registered(r *kvoncev1.Registered) Change {
 		b := tx.Bucket(clientBucket)
 		return errors.Join(b.Put(incarnationKey, r.GetIncarnation()), putMessage(b, registeredKey, r))
 	}
+}
+
+// Followed notes that another cluster took the place of the journal's. What that had decided after the last entry of the succession is lost, and
+// nobody knows whether its answer still holds.
+func Followed(cluster []byte, last *kvoncev1.Succession) Change {
+	return func(tx *bbolt.Tx) error {
+		lost, err := lostAnswers(tx.Bucket(answerBucket), last)
+		if err != nil {
+			return err
+		}
+		gone, err := proto.Marshal(&kvoncev1.Response{Code: kvoncev1.Code_WRONG_CLUSTER, Outcome: kvoncev1.Outcome_UNKNOWN,
+			Message: "the cluster that ran it was replaced, and the effect may be lost"})
+		for label, at := range lost {
+			err = errors.Join(err, tx.Bucket(answerBucket).Put([]byte(label), append(at, gone...)))
+		}
+		return errors.Join(err, tx.Bucket(clientBucket).Put(incarnationKey, cluster))
+	}
+}
+
+// lostAnswers returns the labels whose commands took effect after an entry, with the time of each answer.
+func lostAnswers(answers *bbolt.Bucket, last *kvoncev1.Succession) (map[string][]byte, error) {
+	lost := map[string][]byte{}
+	return lost, answers.ForEach(func(label, value []byte) error {
+		var r kvoncev1.Response
+		if err := proto.Unmarshal(value[8:], &r); err != nil {
+			return err
+		}
+		later := r.GetTerm() > last.GetLastTerm() || r.GetTerm() == last.GetLastTerm() && r.GetIndex() > last.GetLastIndex()
+		if later && r.GetOutcome() == kvoncev1.Outcome_APPLIED {
+			lost[string(label)] = slices.Clone(value[:8])
+		}
+		return nil
+	})
 }
 
 // Ended notes that the client is no more and that all its requests are resolved.
@@ -99,11 +133,20 @@ func expire(tx *bbolt.Tx, now uint64) error {
 		if oldest == nil || now < number(oldest)+uint64(Retention.Milliseconds()) {
 			return nil
 		}
-		if err := forget(tx, string(oldest[8:])); err != nil {
+		if err := expireAge(tx, slices.Clone(oldest)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// expireAge removes an age, and its label unless that was decided again since.
+func expireAge(tx *bbolt.Tx, age []byte) error {
+	label := age[8:]
+	if bytes.HasPrefix(tx.Bucket(answerBucket).Get(label), age[:8]) {
+		return forget(tx, string(label))
+	}
+	return tx.Bucket(ageBucket).Delete(age)
 }
 
 // Forget removes a label, so that it may be used for another command. Its request must be resolved.

@@ -94,6 +94,26 @@ func TestRetention(t *testing.T) {
 	require.True(t, known("new"))
 }
 
+// A label that was resolved more than once, as one that is sent under another registration, is forgotten by its last decision, and holds up no
+// other.
+func TestRetentionOfWhatWasResolvedTwice(t *testing.T) {
+	j := open(t, filepath.Join(t.TempDir(), "journal"))
+	week := uint64(Retention.Milliseconds())
+	answer := &kvoncev1.Response{Code: kvoncev1.Code_OK, Index: 5}
+	known := func(label string) bool {
+		e, err := j.Find(label)
+		require.NoError(t, err)
+		return e.Answer != nil
+	}
+	j.write(t, Sent("a", write(1, "a")), Resolved(1, "a", nil, 1000), Resolved(1, "a", nil, 2000))
+	j.write(t, Sent("a", write(2, "a")), Resolved(2, "a", answer, week))
+	j.write(t, Sent("b", write(3, "b")), Resolved(3, "b", answer, week+1000))
+	require.True(t, known("a"), "it was decided a second ago")
+	j.write(t, Sent("c", write(4, "c")), Resolved(4, "c", answer, 2*week+1000))
+	require.False(t, known("a"))
+	require.False(t, known("b"))
+}
+
 // Changes that gather while a write is under way share the next one.
 func TestWritersShareASync(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))

@@ -91,7 +91,11 @@ func build(t testing.TB, command string, flags []string) string {
 	path := filepath.Join(folder, command)
 	// What go run has linked it keeps, for the next package too; go build links each time.
 	args := slices.Concat([]string{"run", "-C", source, "-exec", `sh -c 'cp "$1" "$0"' ` + path}, flags, []string{"./cmd/" + command})
-	out, err := exec.Command("go", args...).CombinedOutput()
+	cmd := exec.Command("go", args...)
+	if slices.Contains(flags, "-race") {
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=1") // it needs that
+	}
+	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	binaries.built[key] = path
 	return path

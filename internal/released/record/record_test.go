@@ -18,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	process "github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/released"
 	"github.com/kvonce/kvonce/internal/slow"
@@ -105,6 +106,15 @@ func TestSnapshotAndLogGiveTheSameDigest(t *testing.T) {
 			}
 		}
 		require.Equal(t, s.Last.Digest, fmt.Sprintf("%016x", state.Digest()))
+	})
+}
+
+// What a node has can be read without its cluster, and is the same.
+func TestDataCanBeRecovered(t *testing.T) {
+	each(t, func(t *testing.T, data string, s *said) {
+		left, err := process.Recover(filepath.Join(data, "node"), "", false)
+		require.NoError(t, err)
+		require.Equal(t, s.Last.Digest, fmt.Sprintf("%016x", left.State.Digest()))
 	})
 }
 

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -31,14 +30,18 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 	if err != nil {
 		return "", err
 	}
+	if o.compile {
+		if err := planted.Compile(ctx, faults...); err != nil {
+			return "", err
+		}
+		fmt.Printf("%d planted faults compile\n", len(faults))
+		return history.Pass, nil
+	}
 	work, err := os.MkdirTemp("", "jepsen-planted-")
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = os.RemoveAll(work) }() // a leftover spoils no run
-	if o.compile {
-		return history.Pass, compileAll(ctx, faults, work)
-	}
 	worst := history.Pass
 	fmt.Print("| planted fault | caught by | seconds |\n|---|---|---|\n")
 	for _, f := range faults {
@@ -54,34 +57,6 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 		fmt.Printf("| `%s` | %s | %.0f |\n", f.Name, by, time.Since(began).Seconds())
 	}
 	return worst, nil
-}
-
-// compileAll compiles faults, with the tests that must catch them, and runs nothing.
-func compileAll(ctx context.Context, faults []*planted.Fault, work string) error {
-	var all error
-	for _, f := range faults {
-		overlay, err := f.Overlay(work)
-		if err == nil {
-			err = compile(ctx, f, overlay)
-		}
-		all = errors.Join(all, err)
-	}
-	if all == nil {
-		fmt.Printf("%d planted faults compile\n", len(faults))
-	}
-	return all
-}
-
-// compile checks the types of what a fault changes. A fault may return early, and leave code that isn't reached.
-func compile(ctx context.Context, f *planted.Fault, overlay string) error {
-	args := []string{"vet", "-unreachable=false", "-tags=faults", overlay}
-	for _, dir := range f.Packages() {
-		args = append(args, module+"/"+dir)
-	}
-	if out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("planted fault %s doesn't compile: %w: %s", f.Name, err, out)
-	}
-	return nil
 }
 
 // caught says what caught a fault, "" for nothing.
@@ -133,7 +108,7 @@ func failed(verdicts []history.Verdict) (by []string) {
 
 // caughtByTest runs a test, which must fail. Not to compile isn't failing, nor is to take too long.
 func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string, error) {
-	if err := compile(ctx, f, overlay); err != nil {
+	if err := planted.Compile(ctx, f); err != nil {
 		return "", err
 	}
 	test := exec.CommandContext(ctx, "go", "test", "-count=1", "-timeout", testTimeout.String(), "-run", "^"+f.Test+"$", overlay, module+"/"+f.Package)

@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"strings"
+
+	"google.golang.org/grpc"
+
+	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// WithToken says who asks, in a cluster that has users. A token isn't sent in plain text to another machine: see WithTLS.
+func WithToken(token string) Option {
+	return func(c *config) { c.token = func() (string, error) { return token, nil } }
+}
+
+// WithTokenFile is WithToken with what a file holds, which is read again for each connection and when the token has ended. Spaces and line ends
+// around it don't count, nor does the mark with which Windows begins a file.
+func WithTokenFile(path string) Option {
+	return func(c *config) {
+		c.token = func() (string, error) {
+			b, err := os.ReadFile(path)
+			return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), err
+		}
+	}
+}
+
+// bearer sends a token with each call (RFC 6750, section 2.1).
+type bearer struct {
+	token func() (string, error)
+	// here tells that the node is on this machine, so that the connection needn't be encrypted.
+	here bool
+}
+
+// GetRequestMetadata implements credentials.PerRPCCredentials.
+func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	token, err := b.token()
+	if err != nil {
+		return nil, fmt.Errorf("token: %w", err)
+	}
+	return map[string]string{"authorization": "Bearer " + token}, nil
+}
+
+// RequireTransportSecurity implements credentials.PerRPCCredentials.
+func (b bearer) RequireTransportSecurity() bool { return !b.here }
+
+// identification returns the dial options that say who asks.
+func (c *config) identification(addr string) []grpc.DialOption {
+	if c.token == nil {
+		return nil
+	}
+	return []grpc.DialOption{grpc.WithPerRPCCredentials(bearer{c.token, onThisMachine(addr)})}
+}
+
+// NewToken draws a token. The cluster is told its hash alone.
+func NewToken() (token string, hash []byte) {
+	token = "kvonce_" + rand.Text() + rand.Text()
+	return token, []byte(access.HashOf(token))
+}
+
+// ChangeAccess changes who may do what: all of it, or nothing. It needs the right to administer.
+func (c Commands) ChangeAccess(ctx context.Context, changes ...*kvoncev1.AccessChange) (Meta, error) {
+	r, err := c.submit(ctx, command{op: "change access", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{
+		ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}}})
+	return r.Meta, err
+}
+
+// Access returns who may do what. It needs the right to administer.
+func (c *Client) Access(ctx context.Context, options ...ReadOption) (*kvoncev1.Access, error) {
+	o := readOptionsOf(options)
+	o.read.Kind = &kvoncev1.Read_Access{Access: &kvoncev1.AccessRead{}}
+	_, r, err := c.read(ctx, "access", o)
+	return r.GetRead().GetAccess(), err
+}

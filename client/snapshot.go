@@ -1,0 +1,88 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Snapshot returns a backup of one state, as a file: one with every write that was acknowledged before the call, or with Serializable, which needs no
+// leader, what a node has applied. Writes go on meanwhile. The file is whole when reading ends with io.EOF. It must be closed, and ends with ctx.
+func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCloser, error) {
+	o := readOptionsOf(options)
+	if o.invalid != nil || o.read.MaxAgeMs > 0 || o.limit > 0 || o.keysOnly {
+		return nil, invalidField("snapshot", "of the options of a read it takes Serializable alone")
+	}
+	r := &kvoncev1.SaveSnapshotRequest{Consistency: o.read.Consistency}
+	s, err := eachNode(ctx, c, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, func(addr string) (*snapshot, error) {
+		return c.openSnapshot(ctx, addr, r)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// snapshot is a backup that comes in pieces.
+type snapshot struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	conn   *grpc.ClientConn
+	stream kvoncev1.Cluster_SaveSnapshotClient
+	piece  []byte // what is left of the last one
+}
+
+// openSnapshot returns when a node has sent the beginning.
+func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest) (*snapshot, error) {
+	conn, err := c.dial(addr)
+	if err != nil {
+		return nil, err
+	}
+	s := &snapshot{conn: conn}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	silent := time.AfterFunc(askTimeout, s.cancel)
+	if s.stream, err = kvoncev1.NewClusterClient(conn).SaveSnapshot(s.ctx, r); err == nil {
+		err = s.next()
+	}
+	if err == nil && !silent.Stop() {
+		err = s.ctx.Err()
+	}
+	if err != nil {
+		silent.Stop()
+		_ = s.Close() // there is nothing to lose
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *snapshot) next() error {
+	m, err := s.stream.Recv()
+	s.piece = m.GetData()
+	return err
+}
+
+// Read implements io.Reader.
+func (s *snapshot) Read(b []byte) (int, error) {
+	for len(s.piece) == 0 {
+		if err := s.next(); errors.Is(err, io.EOF) {
+			return 0, io.EOF
+		} else if err != nil {
+			return 0, askError(s.ctx, "snapshot", err)
+		}
+	}
+	n := copy(b, s.piece)
+	s.piece = s.piece[n:]
+	return n, nil
+}
+
+// Close implements io.Closer.
+func (s *snapshot) Close() error {
+	s.cancel()
+	return s.conn.Close()
+}

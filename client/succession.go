@@ -1,0 +1,56 @@
+package client
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/kvonce/kvonce/client/internal/journal"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// successorError says that a node belongs to the cluster that took the place of this client's.
+type successorError struct{ welcome *kvoncev1.Welcome }
+
+func (*successorError) Error() string {
+	return "the node belongs to the cluster that took the place of this one"
+}
+
+// follow goes over to the cluster that took the place of the one in a hello. It still has the answers that it took over, and runs nothing more under
+// the old registration.
+func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
+	if !bytes.Equal(from.GetIncarnation(), e.incarnation) {
+		return // another node was first
+	}
+	e.config.log.Warn("another cluster took the place of this client's, which follows it", "node", w.GetNodeId())
+	e.incarnation = w.GetIncarnation()
+	e.recorder.note(journal.Followed(w.GetIncarnation(), w.GetSuccession()))
+	if e.id != nil {
+		e.id.ended = true
+		e.settle()
+	}
+}
+
+// behind tells whether an identity belongs to a cluster before this one.
+func (e *engine) behind(id *identity) bool {
+	return id != nil && e.incarnation != nil && !bytes.Equal(id.incarnation, e.incarnation)
+}
+
+// inherit reads what a successor says of a request that it doesn't know: the cluster before may have run it.
+func (e *engine) inherit(c *call, r *kvoncev1.Response) {
+	if r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN && e.behind(c.identity) {
+		r.Code, r.Message = kvoncev1.Code_WRONG_CLUSTER, clusterGone
+	}
+}
+
+// releaseHarmless takes back the requests of which no copy has run: they go on under the next identity, unless their callers have given up.
+func (e *engine) releaseHarmless() {
+	for _, c := range slices.Clone(e.resends.calls) {
+		switch {
+		case !c.copies.harmless():
+		case e.closing || c.abandoned:
+			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
+		default:
+			e.reissue(c)
+		}
+	}
+}

@@ -1,0 +1,36 @@
+package client
+
+import (
+	"context"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvonce/kvonce/internal/tracecontext"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// WithTracerProvider makes a span of each call, below that of its context, and has nodes that trace continue it. Spans hold no keys and
+// values.
+func WithTracerProvider(p trace.TracerProvider) Option {
+	return func(c *config) { c.tracer = p.Tracer("github.com/kvonce/kvonce/client") }
+}
+
+// do runs a call until it is finished or ctx ends, in a span if there is a tracer.
+func (c *Client) do(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
+	if c.config.tracer == nil {
+		return c.await(ctx, x)
+	}
+	ctx, span := c.config.tracer.Start(ctx, "kvonce "+x.op, trace.WithSpanKind(trace.SpanKindClient))
+	defer span.End()
+	x.trace = tracecontext.Of(ctx)
+	x.size += proto.Size(&kvoncev1.Request{Trace: x.trace})
+	out, err := c.await(ctx, x)
+	if err != nil {
+		span.SetStatus(codes.Error, string(err.Code))
+		span.SetAttributes(attribute.String("kvonce.outcome", err.Outcome.String()))
+	}
+	return out, err
+}

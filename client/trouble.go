@@ -1,0 +1,30 @@
+package client
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/kvonce/kvonce/internal/secure"
+)
+
+// wireStatus is what gRPC writes before the message of a status.
+var wireStatus = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+
+// reasonIn says why there is no connection, without what gRPC has round the reason.
+func reasonIn(text string) string {
+	text = wireStatus.ReplaceAllString(text, "")
+	if strings.HasSuffix(text, secure.ErrPlain.Error()) {
+		return text + ": name the authority of the cluster (--tls-ca, client.WithTLS)"
+	}
+	before, quoted, _ := strings.Cut(text, "connection error: desc = ")
+	reason, err := strconv.Unquote(quoted)
+	if err != nil {
+		return text
+	}
+	if strings.Contains(reason, "looked like an HTTP/1.1 header") || strings.Contains(reason, "missing selected ALPN property") {
+		reason = "what answers there is neither the client port of a node (--listen-client) nor a proxy with HTTP/2"
+	}
+	reason = strings.TrimPrefix(strings.TrimPrefix(reason, "transport: "), "Error while dialing: ")
+	return before + reason
+}

@@ -1,0 +1,58 @@
+package client
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Whoever takes the HTTP port for that of clients is told so.
+func TestPortThatIsntForClients(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	address := server.Listener.Addr().String()
+	c, err := Open(t.Context(), WithEndpoints(address))
+	require.NoError(t, err)
+	defer c.Close(t.Context())
+	_, err = c.Status(t.Context(), address)
+	require.ErrorContains(t, err, "UNAVAILABLE: what answers there is neither the client port of a node")
+}
+
+func TestReasonStandsAlone(t *testing.T) {
+	for text, reason := range map[string]string{
+		`a:1: rpc error: code = Unavailable desc = connection error: desc = "transport: Error while dialing: dial tcp a:1: connect: connection refused"`: "a:1: dial tcp a:1: connect: connection refused",
+		`connection error: desc = "transport: authentication handshake failed: x509: \"a\""`:                                                             `authentication handshake failed: x509: "a"`,
+		"a:1: rpc error: code = Unauthenticated desc = this port takes TLS alone":                                                                        "a:1: this port takes TLS alone: name the authority of the cluster (--tls-ca, client.WithTLS)",
+		"the node doesn't know its cluster yet":                                                                                                          "the node doesn't know its cluster yet",
+	} {
+		require.Equal(t, reason, reasonIn(text))
+	}
+}
+
+// A client that moves from node to node in a cluster without a leader may have no connection when its time is over.
+func TestRefusedRegistrationIsTheReason(t *testing.T) {
+	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming()})
+	e.registering = newCall(kindRegister, "register")
+	e.registering.refusal = &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY, Message: "the cluster has no leader"}
+	require.EqualError(t, e.reason(newCall(kindWrite, "put")), "put: NOT_READY: registration: the cluster has no leader (outcome not_applied)")
+	e.registering.refusal = &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "this node doesn't lead"}
+	require.ErrorContains(t, e.reason(newCall(kindWrite, "put")), "registration: this node doesn't lead and knows of no leader")
+}
+
+func TestTokenFileAsEditorsSaveIt(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	for _, text := range []string{"kvonce_A", " kvonce_A\n", "\ufeffkvonce_A\r\n"} {
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		var c config
+		WithTokenFile(path)(&c)
+		token, err := c.token()
+		require.NoError(t, err)
+		require.Equal(t, "kvonce_A", token)
+	}
+}

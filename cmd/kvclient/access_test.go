@@ -1,0 +1,22 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/cli"
+)
+
+// Who enables rights and gets no answer would be shut out without the token.
+func TestATokenThatMayCountIsShown(t *testing.T) {
+	for outcome, printed := range map[client.Outcome]string{client.Unknown: "secret\n", client.NotApplied: ""} {
+		var out, hint strings.Builder
+		a := &app{stdout: &cli.Output{Writer: &out}, stderr: &hint, output: "plain"}
+		err := a.say("secret", "root", client.Meta{}, &client.Error{Outcome: outcome})
+		require.Equal(t, outcome, client.OutcomeOf(err))
+		require.Equal(t, printed, out.String())
+	}
+}

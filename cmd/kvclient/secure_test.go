@@ -1,0 +1,42 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/certs"
+	"github.com/kvonce/kvonce/internal/freeport"
+)
+
+// The authority of the local cluster in this folder counts unless another one, or none, is named; and whoever can't connect hears of it.
+func TestAuthorityOfThisFolder(t *testing.T) {
+	t.Chdir(t.TempDir())
+	port := freeport.Block(t)
+	require.NoError(t, certs.Init(filepath.Join("kvonce-data", "certs"), "test"))
+	state := fmt.Sprintf(`{"format":1,"nodes":1,"base_port":%d}`, port)
+	require.NoError(t, os.WriteFile(filepath.Join("kvonce-data", "local.json"), []byte(state), 0o600))
+	const says = "encrypted because of kvonce-data/certs/ca.crt"
+	get := []string{"get", "k", "--timeout", "100ms", "--endpoints", freeport.Address(port + 1)}
+	for _, c := range []struct {
+		env   []string
+		more  string
+		found bool
+	}{
+		{nil, "--consistency=linearizable", true},
+		{[]string{"KVCLIENT_TLS_CA="}, "--consistency=linearizable", true},
+		{nil, "--output=json", false}, // programs get errors alone
+		{nil, "--tls-ca=", false},
+		{nil, "--tls-ca=kvonce-data/certs/ca.crt", false},
+		{[]string{"KVCLIENT_TLS_CA=kvonce-data/certs/ca.crt"}, "--consistency=linearizable", false},
+		{nil, "--endpoints=" + freeport.Address(port+2), false},
+	} {
+		r := kvclientIn(c.env, "", append(get[:len(get):len(get)], c.more)...)
+		require.Equal(t, exitUnavailable, r.code, r.stderr)
+		require.Equal(t, c.found, strings.Contains(r.stderr, says), "%v: %s", c, r.stderr)
+	}
+}

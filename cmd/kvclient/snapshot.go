@@ -1,0 +1,161 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/durable"
+)
+
+// codeDamaged is what a backup fails with that can't be used.
+const codeDamaged client.Code = "DAMAGED"
+
+var snapshotCommand = &command{
+	name: "snapshot", args: "COMMAND ...", summary: "Save a backup of the cluster, or look into one.", minArgs: 1, maxArgs: -1,
+	examples: "kvclient snapshot save kvonce.backup\nkvclient snapshot inspect kvonce.backup\n",
+	commands: snapshotCommands, words: lastWords(snapshotCommands),
+	prepare: unknownOf("snapshot"),
+}
+
+var snapshotCommands = []*command{snapshotSaveCommand, snapshotInspectCommand}
+
+var snapshotSaveCommand = &command{
+	name: "snapshot save", args: "FILE", summary: "Save a backup while writes go on; - writes it to standard output.",
+	examples: "kvclient snapshot save kvonce.backup\nkvclient snapshot save - | ssh store 'cat > kvonce.backup'\n", minArgs: 1, maxArgs: 1,
+	prepare: func(fs *pflag.FlagSet) runner {
+		var r readFlags
+		fs.StringVar(&r.consistency, "consistency", "linearizable", "linearizable, or serializable: what a node has, also without a leader")
+		return func(ctx context.Context, a *app, args []string) error {
+			options, err := r.options()
+			if err != nil {
+				return err
+			}
+			return a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+				from, err := c.Snapshot(ctx, options...)
+				if err != nil {
+					return err
+				}
+				defer from.Close()
+				return a.save(&waited{from, a.patience}, args[0])
+			})
+		}
+	},
+}
+
+// waited is read while the cluster is waited for. What is done with a piece costs no patience.
+type waited struct {
+	io.Reader
+	patience *patience
+}
+
+// Read implements io.Reader.
+func (w *waited) Read(b []byte) (int, error) {
+	w.patience.renew()
+	n, err := w.Reader.Read(b)
+	w.patience.pause()
+	return n, err
+}
+
+// save puts a backup in its place when it has been checked to its end.
+func (a *app) save(from io.Reader, name string) error {
+	switch {
+	case name == "-" && isTerminal(a.stdout.Writer):
+		return usagef("standard output is a terminal: name a file, or pipe the backup on")
+	case name == "-":
+		_, _, err := inspect("the backup", io.TeeReader(from, a.stdout))
+		return err
+	}
+	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
+		return usagef("%s isn't a file that can be replaced; - writes to standard output", name)
+	}
+	file, err := durable.Create(name)
+	if err != nil {
+		return err
+	}
+	size := &counted{Writer: file}
+	c, h, err := inspect("the backup", io.TeeReader(from, size))
+	if err != nil {
+		return errors.Join(err, file.Discard())
+	}
+	if err := file.Commit(); err != nil {
+		return err
+	}
+	return a.contents(c, h, size.n)
+}
+
+// counted counts the bytes that are written.
+type counted struct {
+	io.Writer
+	n int64
+}
+
+// Write implements io.Writer.
+func (c *counted) Write(b []byte) (int, error) {
+	n, err := c.Writer.Write(b)
+	c.n += int64(n)
+	return n, err
+}
+
+var snapshotInspectCommand = &command{
+	name: "snapshot inspect", args: "FILE", summary: "Read a backup to its end, and say what is in it; exit 8 if it is damaged.",
+	examples: "kvclient snapshot inspect kvonce.backup\nkvclient snapshot inspect - < kvonce.backup\n", minArgs: 1, maxArgs: 1,
+	prepare: noFlags(func(_ context.Context, a *app, args []string) error {
+		name, file := args[0], a.stdin
+		if name != "-" {
+			f, err := os.Open(name)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			file = f
+		}
+		size := &counted{Writer: io.Discard}
+		c, h, err := inspect(name, io.TeeReader(file, size))
+		if err != nil {
+			return err
+		}
+		return a.contents(c, h, size.n)
+	}),
+}
+
+// inspect reads a backup to its end.
+func inspect(name string, r io.Reader) (*fsm.Contents, backup.Header, error) {
+	c, h, err := backup.Inspect(r)
+	if _, bad := errors.AsType[*backup.InvalidError](err); bad {
+		err = failure("snapshot", codeDamaged, client.NotApplied, "%s: %v", name, err)
+	}
+	return c, h, err
+}
+
+// contents says what is in a backup.
+func (a *app) contents(c *fsm.Contents, h backup.Header, size int64) error {
+	rows := []struct {
+		name  string
+		value any
+	}{
+		{"cluster_name", h.ClusterName}, {"cluster_id", h.Cluster}, {"time", h.Time.Format(time.RFC3339)}, {"node", h.Node}, {"version", h.Version},
+		{"index", c.Index}, {"revision", c.Revision}, {"feature_level", c.Level},
+		{"keys", c.Keys}, {"clients", c.Clients}, {"messages", c.Messages}, {"dead_letters", c.DeadLetters}, {"keyed_requests", c.Requests},
+		{"bytes", size}, {"digest", fmt.Sprintf("%016x", c.Digest)}, {"data_digest", fmt.Sprintf("%016x", c.DataDigest)},
+	}
+	if a.output == "json" {
+		f := fields{}
+		for _, r := range rows {
+			f[r.name] = r.value
+		}
+		return a.json(f)
+	}
+	for _, r := range rows {
+		a.printf("%-14s %v\n", r.name, r.value)
+	}
+	return nil
+}

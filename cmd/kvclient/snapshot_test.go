@@ -1,0 +1,49 @@
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// savesABackup saves one to a file and to standard output, and damages it.
+func (b *binary) savesABackup() {
+	b.t.Helper()
+	name := filepath.Join(b.t.TempDir(), "kvonce.backup")
+	saved := b.run("", "snapshot", "save", name, "-o", "json")
+	require.Zero(b.t, saved.code, saved.stderr)
+	inspected := b.run("", "snapshot", "inspect", name, "-o", "json")
+	require.Equal(b.t, saved, inspected)
+	var c struct{ Keys, Bytes int }
+	require.NoError(b.t, json.Unmarshal([]byte(inspected.stdout), &c))
+	require.Greater(b.t, c.Keys, 5)
+	piped := b.run("", "snapshot", "save", "-", "--consistency", "serializable")
+	require.Zero(b.t, piped.code, piped.stderr)
+	require.Contains(b.t, b.run(piped.stdout, "snapshot", "inspect", "-").stdout, "data_digest")
+
+	file, err := os.ReadFile(name)
+	require.NoError(b.t, err)
+	require.Len(b.t, file, c.Bytes)
+	require.NoError(b.t, os.WriteFile(name, file[:len(file)/2], 0o600))
+	cut := b.run("", "snapshot", "inspect", name)
+	require.Equal(b.t, exitDamaged, cut.code)
+	require.Contains(b.t, cut.stderr, "it is cut off")
+	require.Zero(b.t, b.run("", "snapshot", "save", name).code, "it takes the place of an older one")
+	require.Zero(b.t, b.run("", "snapshot", "inspect", name).code)
+}
+
+func TestSnapshotOfNothing(t *testing.T) {
+	dir := t.TempDir()
+	name := filepath.Join(dir, "kvonce.backup")
+	r := kvclient("", "snapshot", "save", name, "--endpoints", "127.0.0.1:1", "--timeout", "300ms")
+	require.Equal(t, exitUnavailable, r.code, r.stderr)
+	left, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	require.Empty(t, left)
+	require.Equal(t, exitOther, kvclient("", "snapshot", "inspect", name).code, "there is no such file")
+	require.Equal(t, exitDamaged, kvclient("", "snapshot", "inspect", "snapshot_test.go").code)
+	require.Equal(t, exitUsage, kvclient("", "snapshot", "load", name).code)
+}

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/certs"
+	"github.com/kvonce/kvonce/internal/freeport"
+	"github.com/kvonce/kvonce/internal/lockedbuffer"
+	"github.com/kvonce/kvonce/internal/node"
+)
+
+const someConfig = `id: n1
+data-dir: /var/lib/kvonce
+log-level: warn
+initial-cluster:
+  n1: 127.0.0.1:4201
+  n2: 127.0.0.1:4202
+setting:
+  page_keys: 7
+`
+
+func TestConfigFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "kvnode.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(someConfig), 0o600))
+	code, out, errs := runMain(nil, "config", "check", "--config", path)
+	require.Zero(t, code, errs)
+	require.Equal(t, "OK\n", out)
+
+	env := []string{"KVNODE_CONFIG=" + path, "KVNODE_LOG_LEVEL=error", "KVNODE_LOG_FORMAT=json"}
+	code, shown, errs := runMain(env, "config", "show", "--log-level", "debug")
+	require.Zero(t, code, errs)
+	for _, line := range []string{"id: n1 # kvnode.yaml, line 1, id", "log-level: debug # --log-level", "log-format: json # KVNODE_LOG_FORMAT", "tls-cert: \"\" # default", "    - n2=127.0.0.1:4202"} {
+		require.Contains(t, shown, line+"\n")
+	}
+
+	again := filepath.Join(t.TempDir(), "shown.yaml")
+	require.NoError(t, os.WriteFile(again, []byte(shown), 0o600))
+	code, out, errs = runMain(nil, "config", "show", "--config", again)
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "log-level: debug # shown.yaml")
+
+	require.NoError(t, os.WriteFile(path, []byte("id: n1\ndata_dri: x\n"), 0o600))
+	code, _, errs = runMain(nil, "--config", path)
+	require.Equal(t, node.ExitUsage, code)
+	require.Contains(t, errs, "kvnode.yaml, line 2, data_dri: there is no such option; is it data-dir?")
+}
+
+// A node that has data needs to be told neither its addresses nor its cluster again; what it is told replaces that alone.
+func TestDataFolderRemembersHowItsNodeIsReached(t *testing.T) {
+	dir := t.TempDir()
+	base := freeport.Block(t)
+	args := nodeArgs(dir, base)
+	require.NoError(t, certs.Init(dir, "test"))
+	require.NoError(t, certs.Issue(dir, "n1", certs.Node, []string{"127.0.0.1"}))
+	file := filepath.Join(dir, "n1.")
+	args = append(args, "--tls-cert="+file+"crt", "--tls-key="+file+"key", "--tls-ca="+filepath.Join(dir, certs.AuthorityCertificate))
+	run := func(args ...string) (ready bool, errs string) {
+		stdin, stop := io.Pipe()
+		defer stop.Close()
+		var log lockedbuffer.Buffer
+		m := &Main{Args: args, Stdin: stdin, Stdout: io.Discard, Stderr: &log}
+		ended := make(chan int, 1)
+		go func() { ended <- m.Run(t.Context()) }()
+		require.Eventually(t, func() bool {
+			ready = strings.Contains(log.String(), "msg=leading")
+			return ready || len(ended) > 0
+		}, time.Minute, 10*time.Millisecond)
+		_ = stop.Close()
+		<-ended
+		return ready, log.String()
+	}
+	data := "--data-dir=" + filepath.Join(dir, "n1")
+	_, errs := run("--id=n1", data, "--parent-pipe")
+	require.Contains(t, errs, "--initial-cluster is missing")
+	ready, errs := run(args...)
+	require.True(t, ready, errs)
+	ready, errs = run("--id=n1", data, "--parent-pipe")
+	require.True(t, ready, errs)
+	moved := freeport.Address(base + 250)
+	ready, errs = run("--id=n1", data, "--parent-pipe", "--listen-http="+moved)
+	require.True(t, ready, errs)
+	shown := func(args ...string) string {
+		code, out, errs := runMain(nil, append([]string{"config", "show", "--id=n1", data}, args...)...)
+		require.Zero(t, code, errs)
+		return out
+	}
+	require.Contains(t, shown(), "\nlisten-http: "+moved+" # flags.yaml")
+	require.Contains(t, shown(), "\ntls-cert: "+file+"crt # flags.yaml")
+
+	whole := filepath.Join(dir, "kvnode.yaml")
+	require.NoError(t, os.WriteFile(whole, []byte("listen-http: "+moved), 0o600))
+	require.Contains(t, shown("--config", whole), "\ntls-cert: \"\" # default", "it was taken out of the file")
+
+	ready, errs = run("--id=n1", data, "--parent-pipe", "--tls-cert=", "--tls-key=", "--tls-ca=")
+	require.True(t, ready, errs)
+	require.Contains(t, shown(), "\ntls-cert: \"\" # default")
+
+	require.NoError(t, os.Remove(filepath.Join(dir, "n1", flagsFile)))
+	ready, errs = run(args[:6]...)
+	require.True(t, ready, "data need no --initial-cluster: %s", errs)
+}

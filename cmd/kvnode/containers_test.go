@@ -1,0 +1,244 @@
+//go:build unix
+
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/kvonce/kvonce/internal/freeport"
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+// Modules that have the schemas of our files.
+const (
+	composeSchemas    = "github.com/compose-spec/compose-go/v2@v2.16.2"
+	kubernetesSchemas = "sigs.k8s.io/kubectl-validate@v0.0.4"
+)
+
+// schema reads a file of a module, and finds a schema in it. It refuses fields that it doesn't name if it is strict.
+func schema(t *testing.T, module, file, pointer string, strict bool) *jsonschema.Schema {
+	out, err := exec.Command("go", "mod", "download", "-json", module).Output()
+	require.NoError(t, err, "%s", out)
+	var at struct{ Dir string }
+	require.NoError(t, json.Unmarshal(out, &at))
+	text, err := os.Open(filepath.Join(at.Dir, file))
+	require.NoError(t, err)
+	defer text.Close()
+	doc, err := jsonschema.UnmarshalJSON(text)
+	require.NoError(t, err)
+	if strict {
+		closeObjects(doc)
+	}
+	c := jsonschema.NewCompiler()
+	require.NoError(t, c.AddResource(file, doc))
+	s, err := c.Compile(file + pointer)
+	require.NoError(t, err)
+	return s
+}
+
+// closeObjects has the schemas in a document refuse fields that they don't name.
+func closeObjects(doc any) {
+	switch doc := doc.(type) {
+	case []any:
+		for _, x := range doc {
+			closeObjects(x)
+		}
+	case map[string]any:
+		_, object := doc["properties"].(map[string]any)
+		if _, said := doc["additionalProperties"]; object && !said {
+			doc["additionalProperties"] = false
+		}
+		for _, x := range doc {
+			closeObjects(x)
+		}
+	}
+}
+
+// asJSON returns what was read from YAML as schemas take it.
+func asJSON(t *testing.T, value any) any {
+	text, err := json.Marshal(value)
+	require.NoError(t, err)
+	out, err := jsonschema.UnmarshalJSON(strings.NewReader(string(text)))
+	require.NoError(t, err)
+	return out
+}
+
+// image is what the Dockerfile makes, in a folder.
+type image struct {
+	root        string
+	env, health []string
+}
+
+// instruction returns what follows a word of the Dockerfile, for the last time that it stands there.
+func instruction(t *testing.T, file, word string) string {
+	found := regexp.MustCompile(`(?m)^`+word+` (.*)$`).FindAllStringSubmatch(file, -1)
+	require.NotEmpty(t, found, word)
+	return found[len(found)-1][1]
+}
+
+// newImage does what the Dockerfile says, but for a container.
+func newImage(t *testing.T) *image {
+	text, err := os.ReadFile(deploy + "Dockerfile")
+	require.NoError(t, err)
+	file := strings.ReplaceAll(string(text), "\\\n", "")
+	i := &image{root: t.TempDir(), env: strings.Fields(instruction(t, file, "ENV"))}
+	require.NoError(t, os.Chmod(i.root, 0o755))
+	build := regexp.MustCompile(`CGO_ENABLED=0 go build .*`).FindString(file)
+	cmd := exec.Command("sh", "-c", strings.ReplaceAll(build, "/out/", i.root+"/usr/bin/"))
+	cmd.Dir = "../.."
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	_, health, _ := strings.Cut(instruction(t, file, "HEALTHCHECK"), "CMD ")
+	require.NoError(t, json.Unmarshal([]byte(health), &i.health))
+	data := filepath.Join(i.root, instruction(t, file, "VOLUME"))
+	require.NoError(t, os.MkdirAll(data, 0o755))
+	require.Equal(t, "65532:65532", instruction(t, file, "USER"))
+	require.NoError(t, os.Chown(data, 65532, 65532))
+	return i
+}
+
+// command runs a program of the image as its user, who sees nothing but the image.
+func (i *image) command(args ...string) *exec.Cmd {
+	cmd := exec.Command("/usr/bin/"+args[0], args[1:]...)
+	cmd.Dir, cmd.Env = "/", i.env
+	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: i.root, Credential: &syscall.Credential{Uid: 65532, Gid: 65532}}
+	return cmd
+}
+
+// The binaries that the Dockerfile builds need nothing else, and the image says when its node serves.
+func TestImage(t *testing.T) {
+	slow.Test(t)
+	if os.Getuid() != 0 {
+		t.Skip("only root can give a process another root folder")
+	}
+	i, base := newImage(t), freeport.Block(t)
+	require.Error(t, i.command(i.health...).Run(), "no node runs")
+	node := i.command("kvnode", "--id=n1", "--initial-cluster=n1="+freeport.Address(base+2),
+		"--listen-client="+freeport.Address(base+1), "--listen-raft="+freeport.Address(base+2), "--listen-http="+freeport.Address(base+3))
+	node.Stdout, node.Stderr = t.Output(), t.Output()
+	require.NoError(t, node.Start())
+	defer func() { _ = node.Process.Kill(); _ = node.Wait() }()
+	require.Eventually(t, func() bool { return i.command(i.health...).Run() == nil }, clustertest.ReadyTimeout, 100*time.Millisecond)
+	out, err := i.command("kvclient", "--endpoints", freeport.Address(base+1), "put", "greeting", "olá").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.NoError(t, node.Process.Signal(syscall.SIGTERM))
+	require.NoError(t, node.Wait())
+}
+
+// configured requires that a node of the image starts with these arguments and variables.
+func configured(t *testing.T, env []string, args ...string) {
+	t.Helper()
+	text, err := os.ReadFile(deploy + "Dockerfile")
+	require.NoError(t, err)
+	image := strings.Fields(instruction(t, strings.ReplaceAll(string(text), "\\\n", ""), "ENV"))
+	code, _, errs := runMain(append(image, env...), append([]string{"config", "check"}, args...)...)
+	require.Zero(t, code, errs)
+}
+
+func TestCompose(t *testing.T) {
+	text, err := os.ReadFile(deploy + "compose.yaml")
+	require.NoError(t, err)
+	var file struct {
+		Services map[string]struct{ Environment map[string]string }
+	}
+	require.NoError(t, yaml.Unmarshal(text, &file))
+	require.Len(t, file.Services, 3)
+	for name, s := range file.Services {
+		require.Equal(t, name, s.Environment["KVNODE_ID"])
+		var env []string
+		for variable, value := range s.Environment {
+			env = append(env, variable+"="+value)
+		}
+		configured(t, env)
+	}
+	slow.Test(t) // the schema has to be fetched
+	var whole map[string]any
+	require.NoError(t, yaml.Unmarshal(text, &whole))
+	require.NoError(t, schema(t, composeSchemas, "schema/compose-spec.json", "", false).Validate(asJSON(t, whole)))
+}
+
+// object is what the test needs to know of an object of Kubernetes.
+type object struct {
+	APIVersion string `yaml:"apiVersion"`
+	Kind       string
+	Data       map[string]string
+	Spec       struct {
+		Replicas int
+		Template struct {
+			Spec struct{ Containers []struct{ Args []string } }
+		}
+	}
+}
+
+// objects reads the file for Kubernetes, as what the test needs and as what it says.
+func objects(t *testing.T) (known []object, whole []any) {
+	file, err := os.Open(deploy + "kubernetes.yaml")
+	require.NoError(t, err)
+	defer file.Close()
+	for d := yaml.NewDecoder(file); ; {
+		var n yaml.Node
+		if err := d.Decode(&n); errors.Is(err, io.EOF) {
+			return known, whole
+		} else {
+			require.NoError(t, err)
+		}
+		var o object
+		var w any
+		require.NoError(t, n.Decode(&o))
+		require.NoError(t, n.Decode(&w))
+		known, whole = append(known, o), append(whole, w)
+	}
+}
+
+// Every pod has a file of its own, and starts with it.
+func TestKubernetesStartsNodes(t *testing.T) {
+	dir := t.TempDir()
+	known, _ := objects(t)
+	pods := 0
+	for _, o := range known {
+		for name, text := range o.Data {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		}
+		for pods = range o.Spec.Replicas {
+			pod := strings.NewReplacer("$(POD)", fmt.Sprint("kvonce-", pods), "$(NAMESPACE)", "shop", "/etc/kvonce", dir)
+			var args []string
+			for _, a := range o.Spec.Template.Spec.Containers[0].Args {
+				args = append(args, pod.Replace(a))
+			}
+			configured(t, nil, args...)
+		}
+	}
+	require.Equal(t, 2, pods)
+}
+
+func TestKubernetesSchemas(t *testing.T) {
+	slow.Test(t)
+	known, whole := objects(t)
+	for i, o := range known {
+		group, version := path.Split(o.APIVersion)
+		file := path.Join("pkg/openapiclient/builtins/1.30/apis", o.APIVersion+".json")
+		if group == "" {
+			group, file = "core", path.Join("pkg/openapiclient/builtins/1.30/api", version+".json")
+		}
+		group, _, _ = strings.Cut(strings.TrimSuffix(group, "/"), ".")
+		s := schema(t, kubernetesSchemas, file, fmt.Sprintf("#/components/schemas/io.k8s.api.%s.%s.%s", group, version, o.Kind), true)
+		require.NoError(t, s.Validate(asJSON(t, whole[i])), o.Kind)
+	}
+}

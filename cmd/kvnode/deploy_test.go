@@ -1,0 +1,138 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/kvonce/kvonce/internal/freeport"
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+const deploy = "../../deploy/"
+
+func TestUnit(t *testing.T) {
+	unit, err := os.ReadFile(deploy + "kvonce.service")
+	require.NoError(t, err)
+	verifyUnit(t, string(unit), "/bin/true")
+}
+
+// verifyUnit requires a unit that systemd takes as it is, with a binary where it looks for it.
+func verifyUnit(t *testing.T, unit, binary string) {
+	t.Helper()
+	if _, err := exec.LookPath("systemd-analyze"); err != nil {
+		t.Skip("systemd-analyze isn't installed")
+	}
+	path := filepath.Join(t.TempDir(), "kvonce.service")
+	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(unit, "/usr/bin/kvnode", binary)), 0o600))
+	out, err := exec.Command("systemd-analyze", "verify", "--man=no", path).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.Empty(t, string(out))
+}
+
+// The sample has only what kvnode knows.
+func TestSampleConfiguration(t *testing.T) {
+	sample, err := os.ReadFile(deploy + "kvnode.yaml")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	code, _, errs := runMain(nil, "certs", "init", "--dir", dir)
+	require.Zero(t, code, errs)
+	code, _, errs = runMain(nil, "certs", "node", "n1", "--host", "10.0.0.1", "--dir", dir)
+	require.Zero(t, code, errs)
+	path := filepath.Join(dir, "kvnode.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(string(sample), "/etc/kvonce", dir)), 0o600))
+	code, _, errs = runMain(nil, "config", "check", "--config", path)
+	require.Zero(t, code, errs)
+}
+
+// Each alert goes off when it should, and not before.
+func TestAlerts(t *testing.T) {
+	promtool(t, "test", "rules", deploy+"alerts_test.yaml")
+	var rules struct {
+		Groups []struct{ Rules []struct{ Alert string } }
+	}
+	var tests struct {
+		Tests []struct {
+			Cases []struct {
+				Alert    string `yaml:"alertname"`
+				Expected []any  `yaml:"exp_alerts"`
+			} `yaml:"alert_rule_test"`
+		}
+	}
+	readYAML(t, "alerts.yaml", &rules)
+	readYAML(t, "alerts_test.yaml", &tests)
+	quiet, loud := map[string]bool{}, map[string]bool{}
+	for _, x := range tests.Tests {
+		for _, c := range x.Cases {
+			quiet[c.Alert] = quiet[c.Alert] || c.Expected == nil
+			loud[c.Alert] = loud[c.Alert] || c.Expected != nil
+		}
+	}
+	for _, r := range rules.Groups[0].Rules {
+		require.True(t, quiet[r.Alert] && loud[r.Alert], "%s has no test", r.Alert)
+	}
+}
+
+// Prometheus can read what the panels ask it.
+func TestDashboard(t *testing.T) {
+	text, err := os.ReadFile(deploy + "grafana.json")
+	require.NoError(t, err)
+	var board struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	require.NoError(t, json.Unmarshal(text, &board))
+	rules := "groups:\n- name: panels\n  rules:\n"
+	for _, p := range board.Panels {
+		for _, target := range p.Targets {
+			rules += fmt.Sprintf("  - { record: panel, expr: %q }\n", strings.ReplaceAll(target.Expr, "$__rate_interval", "1m"))
+		}
+	}
+	path := filepath.Join(t.TempDir(), "rules.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(rules), 0o600))
+	promtool(t, "check", "rules", "--lint=none", path)
+}
+
+func readYAML(t *testing.T, name string, into any) {
+	text, err := os.ReadFile(deploy + name)
+	require.NoError(t, err)
+	require.NoError(t, yaml.Unmarshal(text, into))
+}
+
+func promtool(t *testing.T, args ...string) {
+	if _, err := exec.LookPath("promtool"); err != nil {
+		t.Skip("promtool isn't installed: it is in the Debian package prometheus")
+	}
+	out, err := exec.Command("promtool", args...).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+// A node tells systemd when it serves.
+func TestNodeTellsSystemd(t *testing.T) {
+	slow.Test(t)
+	socket := filepath.Join(t.TempDir(), "notify")
+	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
+	require.NoError(t, err)
+	defer manager.Close()
+	require.NoError(t, manager.SetReadDeadline(time.Now().Add(2*time.Minute)))
+	cmd := exec.Command(clustertest.Build(t), nodeArgs(t.TempDir(), freeport.Block(t))...)
+	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+socket)
+	_, err = cmd.StdinPipe() // the node stops when it ends
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
+	for b, said := make([]byte, 1024), ""; !strings.Contains(said, "READY=1"); {
+		n, err := manager.Read(b)
+		require.NoError(t, err, said)
+		said = string(b[:n])
+	}
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// metrics returns what a node exports.
+func (l local) metrics(t require.TestingT, query ...string) string {
+	r, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics%s", l.base+201, strings.Join(query, "")))
+	require.NoError(t, err)
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	require.NoError(t, err)
+	return string(text)
+}
+
+// namesExist requires that a node exports every metric that the alerts, the dashboard and the docs name.
+func namesExist(t *testing.T, exported string) {
+	pages, err := filepath.Glob("../../docs/*.md")
+	require.NoError(t, err)
+	named := 0
+	for _, page := range append(pages, deploy+"alerts.yaml", deploy+"grafana.json") {
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		for _, name := range regexp.MustCompile(`\b(kvonce|process)_[a-z_]+\b`).FindAllString(string(text), -1) {
+			if !strings.HasPrefix(name, "kvonce_raft_") { // they appear when something happens
+				require.True(t, regexp.MustCompile("(?m)^(# TYPE )?"+name+"[ {]").MatchString(exported), "%s names %s", page, name)
+				named++
+			}
+		}
+	}
+	require.Greater(t, named, 50)
+}
+
+func TestMetrics(t *testing.T) {
+	slow.Test(t)
+	l := newLocal(t, 1)
+	p := l.start(t)
+	p.says("ready")
+	brief := put("brief", "v")
+	brief.GetUnregistered().GetPut().TtlMs = 1
+	l.call(t, brief)
+	require.Equal(t, kvoncev1.Code_OK, l.call(t, get("other")).Code)
+	out, err := exec.Command(clustertest.Build(t), "admin", "snapshot", "--data-dir", filepath.Join(l.dir, "n1")).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		text := l.metrics(t)
+		for _, line := range []string{
+			`request_seconds_count{code="OK",method="write"} 1`, `request_seconds_count{code="OK",method="read"} 1`, `expired_total{reason="key_ttl"} 1`,
+			`disk_sync_seconds_count [1-9]`, `commit_seconds_count [1-9]`, `apply_seconds_count [1-9]`,
+			`leader_changes_total [1-9]`, `snapshot_bytes [1-9]`, `snapshot_timestamp_seconds [1-9]`,
+		} {
+			require.Regexp(t, "(?m)^kvonce_"+strings.NewReplacer("{", `\{`, "}", `\}`).Replace(line), text)
+		}
+	}, clustertest.ReadyTimeout, 100*time.Millisecond)
+	namesExist(t, l.metrics(t))
+	tidy := l.metrics(t, "?names=snake_case")
+	require.Contains(t, tidy, "\nkvonce_raft_commit_time_count ")
+	problems, err := promlint.New(strings.NewReader(tidy)).Lint()
+	require.NoError(t, err)
+	require.Empty(t, problems)
+	p.signal(syscall.SIGTERM)
+	p.exits(0)
+}

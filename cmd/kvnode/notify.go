@@ -1,0 +1,31 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+
+	"github.com/kvonce/kvonce/internal/service"
+)
+
+// readyCheck is how often a node looks whether it serves, until it does.
+const readyCheck = 100 * time.Millisecond
+
+// tellManager tells systemd, if that has started the process, when the node serves.
+func tellManager(ctx context.Context, s *service.Service) {
+	if told, err := daemon.SdNotify(false, "STATUS=waiting for the cluster"); !told || err != nil {
+		return
+	}
+	tick := time.NewTicker(readyCheck)
+	defer tick.Stop()
+	for slices.ContainsFunc(s.Checks(), func(c service.Check) bool { return !c.OK }) {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady+"\nSTATUS=serving") // it answered before
+}

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/replica"
+)
+
+// recoverOptions are the flags that say which node goes on alone.
+type recoverOptions struct {
+	id, dir string
+	confirm bool
+}
+
+func (o *recoverOptions) flags() *pflag.FlagSet {
+	fs := newFlagSet("kvnode recover")
+	fs.StringVar(&o.id, "id", "", "`name` of the node; that in the folder when empty")
+	fs.StringVar(&o.dir, "data-dir", "./kvonce-node", "`folder` of the node")
+	fs.BoolVar(&o.confirm, "confirm", false, "go on with this node alone: what only others have is lost")
+	return fs
+}
+
+// runRecover says what a node has, and makes a cluster of it when that is confirmed.
+func (m *Main) runRecover(args []string) error {
+	var o recoverOptions
+	fs := o.flags()
+	if err := parse(fs, args, m.Env); errors.Is(err, pflag.ErrHelp) {
+		return m.help([]string{"recover"})
+	} else if err != nil {
+		return err
+	}
+	if fs.NArg() > 0 {
+		return usagef("%q isn't a flag", fs.Arg(0))
+	}
+	s, err := node.Recover(o.dir, o.id, o.confirm)
+	if exitCode(err) == node.ExitDoNotRestart {
+		return fmt.Errorf("%w. While there is no majority, take another node that is left", err)
+	} else if err != nil {
+		return err
+	}
+	m.describe(s)
+	switch {
+	case s.Alone:
+		m.out.Printf("\nThis node is the only voter of its cluster: there is nothing to recover. Start it:\n  kvnode --id %s --data-dir %s\n", s.ID, o.dir)
+	case o.confirm:
+		m.out.Printf(recoveredText, s.Successor, s.ID, o.dir, o.dir, s.Successor)
+	default:
+		m.out.Printf(unconfirmedText, o.dir)
+	}
+	return nil
+}
+
+// describe prints what is compared between the nodes that are left.
+func (m *Main) describe(s *node.Survivor) {
+	var members []string
+	for _, p := range s.Members {
+		members = append(members, fmt.Sprintf("%s=%s", p.ID, replica.AddressOf(p)))
+	}
+	m.out.Printf("node        %s of cluster %x (%s)\nlast entry  term %d, index %d, %s\nmembers     %s\nkeys        %d\n",
+		s.ID, s.State.Incarnation(), s.State.ClusterName(), s.Term, s.Index, time.UnixMilli(int64(s.State.Wall())).UTC().Format(time.DateTime+" UTC"),
+		strings.Join(members, ","), s.State.Keys())
+}
+
+const unconfirmedText = `
+Nothing was changed. Run this for each node that is left, and choose the one whose last entry has the highest term; among equal terms,
+the highest index. Writes that were acknowledged later than its last entry are lost. Stop the other nodes. Then, for the chosen one alone:
+  kvnode recover --data-dir %s --confirm
+`
+
+const recoveredText = `
+This node is now the first one of a new cluster, %x. Start it:
+  kvnode --id %s --data-dir %s
+Start each other node with --join and an empty data folder, and add it with kvclient member add and promote.
+The data of before are in %s/before-%x: remove them when the cluster is whole again.
+`

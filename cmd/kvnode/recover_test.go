@@ -1,0 +1,121 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/certs"
+	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/freeport"
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+// documentedRecovery returns the commands on the page about lost majorities, in order.
+func documentedRecovery(t *testing.T) (lines []string) {
+	page, err := os.ReadFile("../../docs/recovery.md")
+	require.NoError(t, err)
+	text := regexp.MustCompile(`\\\n\s*`).ReplaceAllString(string(page), "")
+	for _, m := range regexp.MustCompile(`(?m)^   (kv(node|client) .*)$`).FindAllStringSubmatch(text, -1) {
+		lines = append(lines, m[1])
+	}
+	return lines
+}
+
+// Two of three nodes are lost with their disks. Whoever types what the page says has the data again, and a second node.
+func TestRecoverAsTheDocsSay(t *testing.T) {
+	slow.Test(t)
+	clustertest.Exclusive(t)
+	dir, base := t.TempDir(), freeport.Block(t)
+	address := func(node, port int) string { return fmt.Sprint("127.0.0.1:", base+node+port) }
+	require.NoError(t, certs.Init(dir, "test"))
+	authority := filepath.Join(dir, certs.AuthorityCertificate)
+	listen := func(node int) []string {
+		file := filepath.Join(dir, fmt.Sprint("n", node))
+		require.NoError(t, certs.Issue(dir, fmt.Sprint("n", node), certs.Node, []string{"127.0.0.1"}))
+		return []string{"--tls-cert=" + file + ".crt", "--tls-key=" + file + ".key", "--tls-ca=" + authority,
+			"--listen-client=" + address(node, 0), "--listen-raft=" + address(node, 100), "--listen-http=" + address(node, 200)}
+	}
+	list := fmt.Sprintf("n1=%s,n2=%s,n3=%s", address(1, 100), address(2, 100), address(3, 100))
+	var nodes []*program
+	for i := 1; i <= 3; i++ {
+		nodes = append(nodes, start(t, append(listen(i), fmt.Sprint("--id=n", i), "--data-dir="+filepath.Join(dir, fmt.Sprint("data", i)), "--initial-cluster="+list)...))
+	}
+	config, err := secure.Caller(secure.Files{Authority: authority})
+	require.NoError(t, err)
+	caller := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
+	ask := func(method string) bool {
+		r, err := http.NewRequestWithContext(t.Context(), method, "https://"+address(1, 200)+"/v1/kv/k", strings.NewReader("v"))
+		require.NoError(t, err)
+		out, err := caller.Do(r)
+		return err == nil && out.Body.Close() == nil && out.StatusCode < 300
+	}
+	require.Eventually(t, func() bool { return ask(http.MethodPut) && ask(http.MethodGet) }, clustertest.ReadyTimeout, 20*time.Millisecond)
+	kvclient := func(args ...string) {
+		require.Eventually(t, func() bool {
+			cmd := exec.Command(clustertest.BuildClient(t), args...)
+			cmd.Env = append(os.Environ(), "KVCLIENT_ENDPOINTS="+address(1, 0), "KVCLIENT_TLS_CA="+authority)
+			return cmd.Run() == nil
+		}, clustertest.ReadyTimeout, 100*time.Millisecond, args)
+	}
+	kvclient("settings", "set", "require_tls=1")
+	for _, p := range nodes {
+		p.signal(os.Kill)
+		<-p.done
+	}
+
+	here := strings.NewReplacer("/var/lib/kvonce-new", filepath.Join(dir, "new"), "/var/lib/kvonce", filepath.Join(dir, "data1"), "/etc/kvonce", dir,
+		"10.0.0.2:4201", address(2, 100), "10.0.0.2:4101", address(2, 0), "10.0.0.2:4301", address(2, 200))
+	lines := documentedRecovery(t)
+	require.Len(t, lines, 6)
+	for _, line := range lines {
+		args := strings.Fields(here.Replace(line))
+		switch {
+		case args[0] == "kvclient":
+			kvclient(args[1:]...)
+		case args[1] == "recover":
+			code, out, errs := runMain(nil, args[1:]...)
+			require.Zero(t, code, errs)
+			require.Regexp(t, `last entry  term \d+, index \d+, 20`, out)
+			require.Equal(t, strings.Contains(line, "--confirm"), strings.Contains(out, "first one of a new cluster"), out)
+		default:
+			start(t, args[1:]...)
+			require.Eventually(t, func() bool { return ask(http.MethodGet) }, clustertest.ReadyTimeout, 20*time.Millisecond, "the data are there")
+		}
+	}
+}
+
+// The usual way out of damage, another node instead of this one, needs the majority that is gone.
+func TestRecoverOfADamagedNode(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "node.json"), []byte("{"), 0o600))
+	var said bytes.Buffer
+	m := &Main{Args: []string{"recover", "--data-dir", dir}, Stdout: &said, Stderr: &said}
+	require.Equal(t, node.ExitDoNotRestart, m.Run(t.Context()))
+	require.Contains(t, said.String(), "another node that is left")
+}
+
+// A member whose address belongs to another one by now has none that means anything.
+func TestRecoverNamesNoAddressThatIsMadeUp(t *testing.T) {
+	var said bytes.Buffer
+	m := &Main{out: &cli.Output{Writer: &said}}
+	m.describe(&node.Survivor{ID: "n1", Stored: replica.Stored{State: fsm.New(), Members: []raft.Server{{ID: "n1", Address: "10.0.0.1:4201"}, {ID: "n2", Address: "n2.invalid:0"}}}})
+	require.Contains(t, said.String(), "n1=10.0.0.1:4201,n2=\n")
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/pflag"
+
+	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/durable"
+)
+
+// flagsFile is where a data folder remembers how its node is reached.
+const flagsFile = "flags.yaml"
+
+// remembered are the flags that say how a node is reached and by whom. Those that aren't given are as the last time.
+var remembered = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
+	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca"}
+
+// recall fills in how the node was reached the last time, where nothing else is said now. A file of --config that says some of it says all: who
+// takes a line out means it.
+func (o *nodeOptions) recall(flags *pflag.FlagSet) error {
+	written := new(nodeOptions).flags()
+	var err error
+	if o.file != "" {
+		err = cli.FillFile(written, o.file)
+	}
+	if err == nil && !slices.ContainsFunc(remembered, written.Changed) {
+		err = cli.FillFile(flags, filepath.Join(o.config.DataDir, flagsFile))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return &usageError{err}
+	}
+	return nil
+}
+
+// remember writes down how the node is reached.
+func (o *nodeOptions) remember(flags *pflag.FlagSet) error {
+	for _, path := range []string{"tls-cert", "tls-key", "tls-ca"} {
+		if f := flags.Lookup(path); f.Value.String() != "" {
+			full, err := filepath.Abs(f.Value.String())
+			if err != nil {
+				return err
+			}
+			if err := flags.Set(path, full); err != nil {
+				return err
+			}
+		}
+	}
+	text, err := asFile(flags, func(f *pflag.Flag) bool { return f.Changed && slices.Contains(remembered, f.Name) }, false)
+	if err != nil {
+		return err
+	}
+	name := filepath.Join(o.config.DataDir, flagsFile)
+	if old, err := os.ReadFile(name); err == nil && string(old) == string(text) {
+		return nil
+	}
+	return durable.WriteFile(name, text)
+}

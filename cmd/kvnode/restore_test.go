@@ -1,0 +1,96 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/freeport"
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+// aBackup returns one of a cluster with one key.
+func aBackup(t *testing.T) []byte {
+	s := fsm.New()
+	put := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: []byte("v")}}
+	e := &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Settings: fsm.DefaultSettings()}},
+		{Kind: fsm.ItemUnregistered, Command: put.Encode()}}}
+	_, err := s.Apply(7, 3, e.Encode(nil))
+	require.NoError(t, err)
+	var b bytes.Buffer
+	require.NoError(t, backup.Write(&b, s, "n1", "test", time.Now()))
+	return b.Bytes()
+}
+
+// documentedRestore returns the arguments of the command on the page about backups.
+func documentedRestore(t *testing.T) string {
+	page, err := os.ReadFile("../../docs/backup.md")
+	require.NoError(t, err)
+	line := regexp.MustCompile(`(?m)^kvnode (restore .*) \\\n  (.*)$`).FindStringSubmatch(string(page))
+	require.NotNil(t, line)
+	return line[1] + " " + line[2]
+}
+
+// Each node of a new cluster is restored by the command of the docs, and started by the one that it prints.
+func TestRestoreAsTheDocsSay(t *testing.T) {
+	slow.Test(t)
+	clustertest.Exclusive(t)
+	dir, base := t.TempDir(), freeport.Block(t)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "kvonce.backup"), aBackup(t), 0o600))
+	digest := ""
+	var programs []*program
+	for i := range 3 {
+		here := strings.NewReplacer("kvonce.backup", filepath.Join(dir, "kvonce.backup"), "--id n1", fmt.Sprint("--id n", i+1),
+			"/var/lib/kvonce-restored", filepath.Join(dir, fmt.Sprint("n", i+1)),
+			"10.0.0.1:4201", fmt.Sprint("127.0.0.1:", base+101), "10.0.0.2:4201", fmt.Sprint("127.0.0.1:", base+102), "10.0.0.3:4201", fmt.Sprint("127.0.0.1:", base+103))
+		code, out, errs := runMain(nil, strings.Fields(here.Replace(documentedRestore(t)))...)
+		require.Zero(t, code, errs)
+		said := regexp.MustCompile(`(?m)^digest .*$`).FindString(out)
+		require.NotEmpty(t, said)
+		if digest == "" {
+			digest = said
+		}
+		require.Equal(t, digest, said)
+		command := regexp.MustCompile(`(?m)^  kvnode (.*) \.\.\.$`).FindStringSubmatch(out)
+		require.NotNil(t, command, out)
+		programs = append(programs, start(t, append(strings.Fields(command[1]), fmt.Sprint("--listen-client=127.0.0.1:", base+i+1),
+			fmt.Sprint("--listen-raft=127.0.0.1:", base+i+101), fmt.Sprint("--listen-http=127.0.0.1:", base+i+201))...))
+	}
+	require.Eventually(t, func() bool {
+		r, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/v1/kv/k", base+203))
+		if err != nil {
+			return false
+		}
+		defer r.Body.Close()
+		return r.StatusCode == http.StatusOK
+	}, clustertest.ReadyTimeout, 20*time.Millisecond)
+	for _, p := range programs {
+		p.signal(os.Interrupt)
+		p.exits(0)
+	}
+}
+
+func TestRestoreOfSomethingElse(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"restore", "restore_test.go", "--id=n1", "--data-dir=" + filepath.Join(dir, "n1"), "--initial-cluster=n1=127.0.0.1:4201"}
+	code, _, errs := runMain(nil, args...)
+	require.Equal(t, 1, code)
+	require.Contains(t, errs, "restore_test.go can't be restored: it isn't a backup of kvonce")
+	require.NoDirExists(t, filepath.Join(dir, "n1"))
+	args[1] = "-"
+	_, _, errs = runMain(nil, args...)
+	require.Contains(t, errs, "it is empty", "standard input is read")
+}

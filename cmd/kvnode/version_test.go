@@ -1,0 +1,42 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/slow"
+	"github.com/kvonce/kvonce/internal/testcache"
+)
+
+// Binaries know the tag that they were built from, or else the commit. This is all that packages and the image need for it.
+func TestBinariesKnowTheirVersion(t *testing.T) {
+	slow.Test(t)
+	testcache.DependsOn(t, "../..")
+	source, programs := t.TempDir(), t.TempDir()
+	run := func(dir, command string) string {
+		t.Helper()
+		cmd := exec.Command("sh", "-ec", command)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "SOURCE="+source, "GOFLAGS=-trimpath", "GIT_CONFIG_GLOBAL=/dev/null",
+			"GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a")
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		return strings.TrimSpace(string(out))
+	}
+	version := func(program string) string {
+		t.Helper()
+		run(source, "go build -o "+programs+" ./cmd/"+program)
+		return strings.Fields(run(programs, filepath.Join(programs, program)+" version"))[1]
+	}
+	run("../..", `git ls-files -z --cached --others --exclude-standard | xargs -0 cp --parents --target-directory "$SOURCE"`)
+	run(source, "git init --quiet && git add --all && git commit --quiet --message first && git tag v1.2.3")
+	require.Equal(t, "v1.2.3", version("kvnode"))
+	require.Equal(t, "v1.2.3", version("kvclient"))
+	run(source, "git commit --quiet --allow-empty --message second")
+	require.Contains(t, version("kvclient"), "-"+run(source, "git rev-parse --short=12 HEAD"))
+}

@@ -1,0 +1,23 @@
+# syntax=docker/dockerfile:1
+# One node of kvonce, and kvclient: docker build -t kvonce -f deploy/Dockerfile .
+FROM golang:1.26 AS build
+WORKDIR /src
+COPY . .
+# The folder .git tells the binaries which version they are.
+RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
+    CGO_ENABLED=0 go build -trimpath -o /out/ ./cmd/kvnode ./cmd/kvclient
+RUN install -d -m 0700 /state/kvonce
+
+FROM scratch
+COPY --from=build /out/ /usr/bin/
+COPY --from=build --chown=65532:65532 /state/ /var/lib/
+USER 65532:65532
+ENV PATH=/usr/bin \
+    KVNODE_DATA_DIR=/var/lib/kvonce \
+    KVNODE_LISTEN_CLIENT=:4101 KVNODE_LISTEN_RAFT=:4201 KVNODE_LISTEN_HTTP=:4301 \
+    KVCLIENT_ENDPOINTS=127.0.0.1:4101
+VOLUME /var/lib/kvonce
+EXPOSE 4101 4201 4301
+# It answers once the node has found its cluster.
+HEALTHCHECK --interval=10s --start-interval=1s --start-period=5m CMD ["kvnode", "admin", "state"]
+ENTRYPOINT ["kvnode"]

@@ -1,0 +1,104 @@
+# Alerts of a kvonce cluster, for rule_files of Prometheus. The job that scrapes a cluster is named kvonce, or kvonce- and anything.
+# critical: wake somebody up. warning: look at it in the morning. docs/monitoring.md says what to do.
+groups:
+  - name: kvonce
+    rules:
+      - alert: KvonceNoLeader
+        expr: max by (job) (kvonce_leader or up{job=~"kvonce(-.+)?"} * 0) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: No node of {{ $labels.job }} leads. Nothing can be written.
+      - alert: KvonceDigestAlarm
+        expr: max by (job) (kvonce_digest_alarm) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: The nodes of {{ $labels.job }} have different states, and no majority agrees.
+      - alert: KvonceNodeDown
+        expr: up{job=~"kvonce(-.+)?"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} doesn't answer. The cluster serves as long as a majority does."
+      - alert: KvonceLeaderChanges
+        expr: max by (job) (increase(kvonce_leader_changes_total[15m])) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has had {{ $value | printf \"%.0f\" }} changes of leader in 15 minutes."
+      - alert: KvonceNodeBehind
+        expr: max by (job) (kvonce_applied_index offset 1m) - on (job) group_right kvonce_applied_index > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} log entries of a minute ago."
+      - alert: KvonceDiskSlow
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(kvonce_disk_sync_seconds_bucket[5m]))) > 0.2
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "One in a hundred writes to the log of {{ $labels.instance }} takes {{ $value | humanizeDuration }}."
+      - alert: KvonceSnapshotFails
+        expr: increase(kvonce_snapshot_failures_total[30m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} can't write snapshots, so its log grows until the disk is full."
+      - alert: KvonceBusy
+        expr: sum by (job) (rate(kvonce_request_seconds_count{code="BUSY"}[5m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} gets more requests than it can handle."
+      - alert: KvonceNearLimit
+        expr: |
+          max by (job, name) (
+              label_replace(kvonce_clients, "name", "max_clients", "", "")
+            or label_replace(kvonce_answer_bytes, "name", "total_answer_bytes", "", "")
+            or label_replace(kvonce_key_space_bytes, "name", "key_space_bytes", "", "")
+            or label_replace(kvonce_inbox_records, "name", "inbox_records", "", "")
+            or label_replace(kvonce_inbox_bytes, "name", "inbox_bytes", "", "")
+          ) / max by (job, name) (kvonce_setting) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of the setting {{ $labels.name }}. At the limit it refuses."
+      - alert: KvonceUncertainMessages
+        expr: max by (job) (kvonce_inbox_uncertain) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} messages of {{ $labels.job }} may have taken effect outside, or not. They wait for somebody to find out."
+      - alert: KvonceDeadLetters
+        expr: max by (job) (delta(kvonce_inbox_dead_letters[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Messages of {{ $labels.job }} were put aside.
+      - alert: KvonceMessagesAlmostForgotten
+        expr: |
+          sum by (job) (increase(kvonce_inbox_duplicate_age_ratio_count[1h]))
+            - sum by (job) (increase(kvonce_inbox_duplicate_age_ratio_bucket{le="0.9"}[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Messages of {{ $labels.job }} came again shortly before they would have been forgotten, and taken effect twice.
+      - alert: KvonceBackupOld
+        expr: time() - max by (job) (kvonce_last_backup_timestamp_seconds > 0) > 7200
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The newest backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
+      - alert: KvonceClockAlarm
+        expr: kvonce_clock_alarm == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The clock of {{ $labels.instance }} is wrong. It leads only when no other node can.
+      - alert: KvonceCertificateEnds
+        expr: (kvonce_certificate_end_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
+      - alert: KvoncePlainText
+        expr: kvonce_plain_text_exposed == 1 and kvonce_certificate_end_timestamp_seconds > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: Other machines can still reach {{ $labels.instance }} in plain text.

@@ -1,0 +1,31 @@
+# Three nodes on this machine, to try them: docker compose -f deploy/compose.yaml up --build --wait
+name: kvonce
+
+x-node: &node
+  image: kvonce
+  build: {context: .., dockerfile: deploy/Dockerfile}
+  restart: unless-stopped
+  stop_grace_period: 30s
+
+x-cluster: &cluster
+  KVNODE_INITIAL_CLUSTER: n1=n1:4201,n2=n2:4201,n3=n3:4201
+  KVCLIENT_ENDPOINTS: n1:4101,n2:4101,n3:4101
+
+services:
+  n1:
+    <<: *node
+    environment: {<<: *cluster, KVNODE_ID: n1, KVNODE_ADVERTISE_CLIENT: "n1:4101", KVNODE_ADVERTISE_RAFT: "n1:4201", KVNODE_ADVERTISE_HTTP: "n1:4301"}
+    ports: ["127.0.0.1:4301:4301"]
+    volumes: ["n1:/var/lib/kvonce"]
+  n2:
+    <<: *node
+    environment: {<<: *cluster, KVNODE_ID: n2, KVNODE_ADVERTISE_CLIENT: "n2:4101", KVNODE_ADVERTISE_RAFT: "n2:4201", KVNODE_ADVERTISE_HTTP: "n2:4301"}
+    ports: ["127.0.0.1:4302:4301"]
+    volumes: ["n2:/var/lib/kvonce"]
+  n3:
+    <<: *node
+    environment: {<<: *cluster, KVNODE_ID: n3, KVNODE_ADVERTISE_CLIENT: "n3:4101", KVNODE_ADVERTISE_RAFT: "n3:4201", KVNODE_ADVERTISE_HTTP: "n3:4301"}
+    ports: ["127.0.0.1:4303:4301"]
+    volumes: ["n3:/var/lib/kvonce"]
+
+volumes: {n1: , n2: , n3: }

@@ -1,0 +1,104 @@
+# Three nodes of kvonce in the namespace into which this is applied. docs/containers.md says how to add, replace and upgrade nodes.
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: kvonce}
+data:
+  # A file for each pod, in which any flag of its node can stand. An id belongs to one volume for ever.
+  kvonce-0.yaml: "id: kvonce-0"
+  kvonce-1.yaml: "id: kvonce-1"
+  kvonce-2.yaml: "id: kvonce-2"
+---
+# The names of the nodes. They find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata: {name: kvonce}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: kvonce}
+  ports:
+    - {name: client, port: 4101}
+    - {name: raft, port: 4201}
+    - {name: http, port: 4301}
+---
+# For callers over HTTP: any node that is ready.
+apiVersion: v1
+kind: Service
+metadata: {name: kvonce-http}
+spec:
+  selector: {app: kvonce}
+  ports:
+    - {name: http, port: 4301}
+---
+# Whoever reaches the raft port of a node without TLS can change everything.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: kvonce}
+spec:
+  podSelector: {matchLabels: {app: kvonce}}
+  ingress:
+    - ports: [{port: 4101}, {port: 4301}]
+    - ports: [{port: 4201}]
+      from: [{podSelector: {matchLabels: {app: kvonce}}}]
+---
+# Machines are drained one at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: kvonce}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: kvonce}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: kvonce}
+spec:
+  serviceName: kvonce
+  replicas: 3
+  podManagementPolicy: Parallel # a new cluster is ready when all its nodes run; an upgrade still goes pod by pod
+  selector: {matchLabels: {app: kvonce}}
+  template:
+    metadata: {labels: {app: kvonce}}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 30
+      securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: kvonce}}}
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: kvonce}}}
+      containers:
+        - name: kvnode
+          image: kvonce # where you have pushed what deploy/Dockerfile builds
+          args:
+            - --config=/etc/kvonce/$(POD).yaml
+            - --initial-cluster=kvonce-0=kvonce-0.kvonce.$(NAMESPACE).svc:4201,kvonce-1=kvonce-1.kvonce.$(NAMESPACE).svc:4201,kvonce-2=kvonce-2.kvonce.$(NAMESPACE).svc:4201
+            - --advertise-client=$(POD).kvonce.$(NAMESPACE).svc:4101
+            - --advertise-raft=$(POD).kvonce.$(NAMESPACE).svc:4201
+            - --advertise-http=$(POD).kvonce.$(NAMESPACE).svc:4301
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+          ports:
+            - {name: client, containerPort: 4101}
+            - {name: raft, containerPort: 4201}
+            - {name: http, containerPort: 4301}
+          livenessProbe: {httpGet: {path: /livez, port: http}, timeoutSeconds: 5, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
+          # Callers hear of the end before the node does. After SIGTERM it hands leadership over and ends within 14 s.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          resources: {requests: {cpu: 500m, memory: 2Gi}, limits: {memory: 2Gi}}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kvonce}
+            - {name: config, mountPath: /etc/kvonce}
+      volumes:
+        - {name: config, configMap: {name: kvonce}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 10Gi}}

@@ -1,0 +1,1 @@
+. <(kvclient completion bash)

@@ -1,0 +1,115 @@
+package fsm
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/registry"
+)
+
+// contents reads what a state's snapshot says of itself.
+func contents(t testing.TB, s *State) *Contents {
+	t.Helper()
+	c, err := ReadContents(bytes.NewReader(snapshotOf(t, s)))
+	require.NoError(t, err)
+	return c
+}
+
+func TestContentsOfASnapshot(t *testing.T) {
+	s := full(t)
+	c := contents(t, s)
+	require.Equal(t, s.Digest(), c.Digest)
+	require.Equal(t, []uint64{uint64(s.Keys()), 1, 1, 0, 1}, []uint64{c.Keys, c.Clients, c.Messages, c.Requests, c.DeadLetters})
+	require.Equal(t, []any{s.Index(), s.Term(), s.Time(), s.Revision(), s.ClusterName(), s.Incarnation()},
+		[]any{c.Index, c.Term, c.Time, c.Revision, c.ClusterName, c.Incarnation})
+	snapshot := snapshotOf(t, s)
+	for i := range snapshot {
+		damaged := bytes.Clone(snapshot)
+		damaged[i] ^= 1
+		_, err := ReadContents(bytes.NewReader(damaged))
+		require.Error(t, err, "byte %d", i)
+	}
+}
+
+// Data, answers by key and time stay; nodes, clients and numbers are those of another cluster.
+func TestRestoredState(t *testing.T) {
+	w := &world{t: t, s: full(t)}
+	a := w.register(3)
+	w.request(3, a, 1, 1, plain(increment("n", 1)))
+	before, time := contents(t, w.s), w.s.Time()
+	revision := w.s.Revision()
+	w.s.Restore("other", Incarnation{9})
+	w.s = restored(t, snapshotOf(t, w.s))
+
+	after := contents(t, w.s)
+	require.Equal(t, before.DataDigest, after.DataDigest)
+	require.NotEqual(t, before.Digest, after.Digest)
+	require.Equal(t, []any{"other", Incarnation{9}, time}, []any{w.s.ClusterName(), w.s.Incarnation(), w.s.Time()})
+	require.GreaterOrEqual(t, w.s.Level(), uint64(restoredLevel), "versions that don't know what ended its clients must not read it")
+	_, known := w.s.Node("n1")
+	require.False(t, known, "or a node with this id couldn't have another folder")
+
+	require.Equal(t, "2", w.value("n"))
+	require.Equal(t, inbox.Duplicate, w.run(message(about(inbox.Process, "m1", "x"), increment("n", 1))).Inbox.Status)
+	require.Equal(t, "2", w.value("n"))
+	require.Greater(t, w.run(plain(put("k", "new"))).Revision, revision+leap/2, "a revision that somebody has from the old cluster is of nothing else")
+	granted := w.run(message(about(inbox.Begin, "m2", "x")))
+	require.Greater(t, granted.Inbox.Fence, uint64(leap))
+	require.Greater(t, w.register(4), uint64(leap))
+}
+
+// The other cluster may have gone on, so that what it did later for a client is unknown here. Nothing of it runs again, and answers are still given.
+func TestRestoredClientsHearWhatIsCertain(t *testing.T) {
+	w := newWorld(t)
+	a, expired := w.register(1), w.register(2)
+	w.request(1, a, 1, 1, plain(increment("n", 1)))
+	first := w.request(1, a, 2, 2, plain(increment("n", 1)))
+	w.apply(&Entry{Items: []Item{{Kind: ItemClose, Close: Close{Client: expired, Verifier: verifierOf(2), First: 1, Unresolved: true}}}})
+	for id := range byte(2) { // a client may be behind by more than one
+		w.s.Restore("test", Incarnation{9, id})
+		w.s = restored(t, snapshotOf(t, w.s))
+		for _, c := range []struct {
+			verifier, client, seq uint64
+			code                  registry.Code
+			outcome               registry.Outcome
+		}{{1, a, 1, registry.Stale, registry.Unknown}, {1, a, 2, registry.Done, registry.Applied}, {1, a, 3, registry.Expired, registry.Unknown},
+			{2, expired, 1, registry.Expired, registry.Unknown}, {7, a, 2, registry.WrongSecret, registry.Refused}} {
+			r := w.request(c.verifier, c.client, c.seq, 1, plain(increment("n", 1)))
+			require.Equal(t, []any{c.code, c.outcome}, []any{r.Code, r.Outcome}, "%+v", c)
+			if c.code == registry.Done {
+				require.True(t, r.Replayed)
+				require.Equal(t, first.Bytes, r.Bytes)
+			}
+			cancel := Request{Seq: c.seq, Progress: registry.Progress{First: 1}, Cancel: true}
+			r = w.apply(&Entry{Items: []Item{{Kind: ItemGroup, Group: Group{Client: c.client, Verifier: verifierOf(c.verifier), Requests: []Request{cancel}}}}})[0]
+			require.Equal(t, c.outcome, r.Outcome, "%+v", c)
+		}
+		require.Equal(t, "2", w.value("n"))
+	}
+}
+
+// Whoever takes the place of a cluster says so, in snapshots too. A copy under another name does not.
+func TestPredecessors(t *testing.T) {
+	s := full(t)
+	name, first := s.ClusterName(), s.Incarnation()
+	last := Replaced{first, s.Index(), s.Term()}
+	replaces := func(s *State, id Incarnation) bool { _, ok := s.Replaces(id); return ok }
+	require.False(t, replaces(s, first))
+	s.Restore(name, Incarnation{1})
+	other := s.Copy()
+	s.Restore(name, Incarnation{2})
+	other.Restore("copy", Incarnation{3})
+	s, other = restored(t, snapshotOf(t, s)), restored(t, snapshotOf(t, other))
+	got, ok := s.Replaces(first)
+	require.Equal(t, []any{last, true}, []any{got, ok})
+	require.True(t, replaces(s, Incarnation{1}))
+	require.False(t, replaces(s, Incarnation{2}) || replaces(s, Incarnation{3}))
+	require.False(t, replaces(other, first) || replaces(other, Incarnation{1}))
+	r := canon.NewReader([]byte{0})
+	decodeReplaced(r)
+	require.ErrorIs(t, r.Err(), canon.ErrNotCanonical, "none has one form")
+}

@@ -1,0 +1,156 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"os"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+)
+
+// state returns one with a few keys.
+func state(t testing.TB) *fsm.State {
+	s := fsm.New()
+	e := &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Settings: fsm.DefaultSettings()}}}}
+	for _, key := range []string{"a", "b", "c"} {
+		c := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte(key), Value: []byte("value")}}
+		e.Items = append(e.Items, fsm.Item{Kind: fsm.ItemUnregistered, Command: c.Encode()})
+	}
+	_, err := s.Apply(7, 1, e.Encode(nil))
+	require.NoError(t, err)
+	return s
+}
+
+func written(t testing.TB, s *fsm.State) []byte {
+	var b bytes.Buffer
+	require.NoError(t, Write(&b, s, "n1", "v1", time.Unix(1_800_000_000, 0)))
+	return b.Bytes()
+}
+
+func TestBackupIsReadAsItWasWritten(t *testing.T) {
+	s := state(t)
+	file := written(t, s)
+	got, h, err := Read(bytes.NewReader(file))
+	require.NoError(t, err)
+	require.Equal(t, s.Digest(), got.Digest())
+	require.Equal(t, Header{ClusterName: "shop", Cluster: strings.Repeat("0", 32), Node: "n1", Version: "v1", Time: time.Unix(1_800_000_000, 0).UTC(), Index: 7, FeatureLevel: 1}, h)
+	c, h2, err := Inspect(iotest.OneByteReader(bytes.NewReader(file)))
+	require.NoError(t, err)
+	require.Equal(t, []any{uint64(3), s.Digest(), h}, []any{c.Keys, c.Digest, h2})
+}
+
+var update = flag.Bool("update", false, "write the golden file anew; a format that was released must not change")
+
+// What a version has written, later ones read. The compressed bytes may differ.
+func TestFormatStays(t *testing.T) {
+	const name = "testdata/backup.v1"
+	if *update {
+		require.NoError(t, os.MkdirAll("testdata", 0o755))
+		require.NoError(t, os.WriteFile(name, written(t, state(t)), 0o644))
+	}
+	file, err := os.ReadFile(name)
+	require.NoError(t, err)
+	s, h, err := Read(bytes.NewReader(file))
+	require.NoError(t, err)
+	require.Equal(t, state(t).Digest(), s.Digest())
+	line, _, _ := strings.Cut(string(file), "\n")
+	now, _, _ := strings.Cut(string(written(t, state(t))), "\n")
+	require.Equal(t, line, now)
+	require.Equal(t, "shop", h.ClusterName)
+}
+
+// FuzzRead looks for a file that makes a reader panic, or that is taken for whole by one alone.
+func FuzzRead(f *testing.F) {
+	file := written(f, state(f))
+	f.Add(file)
+	f.Add(file[:len(file)/2])
+	f.Add([]byte("kvonce backup 1 \n"))
+	f.Fuzz(func(t *testing.T, file []byte) {
+		c, _, err := Inspect(bytes.NewReader(file))
+		s, _, other := Read(bytes.NewReader(file))
+		if other == nil {
+			require.NoError(t, err)
+			require.Equal(t, s.Digest(), c.Digest)
+		}
+	})
+}
+
+func TestDamagedBackupIsRefused(t *testing.T) {
+	file := written(t, state(t))
+	whole, _, err := Inspect(bytes.NewReader(file))
+	require.NoError(t, err)
+	unnoticed := 0
+	for i := range file {
+		damaged := bytes.Clone(file)
+		damaged[i] ^= 1
+		if got, _, err := Inspect(bytes.NewReader(damaged)); err == nil { // a bit that says nothing, such as a larger window
+			require.Equal(t, whole, got)
+			unnoticed++
+		} else {
+			requireInvalid(t, err, "")
+		}
+	}
+	require.Less(t, unnoticed, 5)
+	for i := len(magic); i < len(file); i++ {
+		_, _, err := Inspect(bytes.NewReader(file[:i]))
+		requireInvalid(t, err, "cut off")
+	}
+	for _, more := range [][]byte{{0}, file} {
+		_, _, err := Inspect(bytes.NewReader(append(bytes.Clone(file), more...)))
+		requireInvalid(t, err, "after the end")
+	}
+}
+
+func requireInvalid(t *testing.T, err error, says string) {
+	t.Helper()
+	var bad *InvalidError
+	require.ErrorAs(t, err, &bad)
+	require.ErrorContains(t, err, says)
+}
+
+func TestOtherFilesAreNamed(t *testing.T) {
+	var snapshot bytes.Buffer
+	require.NoError(t, state(t).WriteSnapshot(&snapshot))
+	for content, says := range map[string]string{
+		"":                                     "empty",
+		"kvonce":                               "isn't a backup",
+		snapshot.String():                      "isn't a backup",
+		"kvonce backup 2 anything \n":          "newer version",
+		"kvonce backup 1 {} 0123\n":            "first line is damaged",
+		"kvonce backup 1\n":                    "first line is damaged",
+		magic + strings.Repeat("x", maxHeader): "first line is damaged",
+	} {
+		_, _, err := Read(strings.NewReader(content))
+		require.ErrorContains(t, err, says, "%.40q", content)
+	}
+}
+
+// A disk that fails says nothing about the file.
+func TestUnreadableIsNotDamaged(t *testing.T) {
+	file, broken := written(t, state(t)), errors.New("input/output error")
+	for _, n := range []int{0, 20, len(file) - 5} {
+		_, _, err := Read(iotest.DataErrReader(&failing{bytes.NewReader(file[:n]), broken}))
+		require.ErrorIs(t, err, broken)
+	}
+}
+
+// failing ends with an error of its own.
+type failing struct {
+	*bytes.Reader
+	err error
+}
+
+func (f *failing) Read(b []byte) (int, error) {
+	n, err := f.Reader.Read(b)
+	if err != nil {
+		err = f.err
+	}
+	return n, err
+}

@@ -1,0 +1,122 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/agnivade/levenshtein"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+)
+
+// maxFile bounds a configuration file, in bytes.
+const maxFile = 1 << 20
+
+// FillFile sets the flags that weren't given by a YAML file, in which each has its own name. A flag that takes a list takes one there too, or
+// names with values. A name without a value is as if it weren't there.
+func FillFile(fs *pflag.FlagSet, path string) error {
+	root, err := readYAML(path)
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	seen := map[string]bool{}
+	for i := 0; i+1 < len(root.Content); i += 2 {
+		key, value := root.Content[i], root.Content[i+1]
+		where := fmt.Sprintf("%s, line %d, %s", filepath.Base(path), key.Line, key.Value)
+		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(key.Value)), "_", "-")
+		f := fs.Lookup(name)
+		if f == nil || f.Hidden || name == "config" {
+			return fmt.Errorf("%s: there is no such option%s", where, nearest(fs, "", name))
+		}
+		if seen[name] {
+			return fmt.Errorf("%s: it stands there twice", where)
+		}
+		seen[name] = true
+		if err := fillOne(fs, f, where, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readYAML returns the names and values of a file, none if it is empty.
+func readYAML(path string) (*yaml.Node, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, errors.Unwrap(err) // the caller names the file
+	}
+	defer f.Close()
+	from := &io.LimitedReader{R: f, N: maxFile + 1}
+	var doc yaml.Node
+	err = yaml.NewDecoder(from).Decode(&doc)
+	switch {
+	case from.N == 0:
+		return nil, fmt.Errorf("it is larger than the %d bytes that a configuration may have", maxFile)
+	case errors.Is(err, io.EOF) || err == nil && doc.Content[0].Tag == "!!null":
+		return &yaml.Node{}, nil
+	case err != nil:
+		return nil, err
+	case doc.Content[0].Kind != yaml.MappingNode:
+		return nil, errors.New("it must have lines such as \"id: n1\"")
+	}
+	return doc.Content[0], nil
+}
+
+func fillOne(fs *pflag.FlagSet, f *pflag.Flag, where string, value *yaml.Node) error {
+	text, err := textOf(f, value)
+	if err != nil {
+		return fmt.Errorf("%s %w", where, err)
+	}
+	if f.Changed || text == "" {
+		return nil
+	}
+	if err := set(fs, f, where, text); err != nil {
+		return err
+	}
+	return fs.SetAnnotation(f.Name, origin, []string{where})
+}
+
+// textOf returns a value as it would be typed for a flag.
+func textOf(f *pflag.Flag, value *yaml.Node) (string, error) {
+	list := strings.HasSuffix(f.Value.Type(), "Slice")
+	switch {
+	case value.Kind == yaml.AliasNode:
+		return textOf(f, value.Alias)
+	case value.Kind == yaml.ScalarNode && value.Tag == "!!null":
+		return "", nil
+	case value.Kind == yaml.ScalarNode:
+		return value.Value, nil
+	case !list:
+		return "", errors.New("must have one value")
+	}
+	var parts []string
+	for i, item := range value.Content {
+		if item.Kind != yaml.ScalarNode {
+			return "", errors.New("must have a list of single values")
+		}
+		if value.Kind == yaml.MappingNode && i%2 == 1 {
+			parts[len(parts)-1] += "=" + item.Value
+		} else {
+			parts = append(parts, item.Value)
+		}
+	}
+	return strings.Join(parts, ","), nil
+}
+
+// maxTypos is how many letters may be wrong in what is taken for a mistyped name, of a short one no more than half.
+const maxTypos = 3
+
+// nearest proposes the flag that was meant.
+func nearest(fs *pflag.FlagSet, dashes, name string) (hint string) {
+	least := min(maxTypos, len(name)/2) + 1
+	fs.VisitAll(func(f *pflag.Flag) {
+		if d := levenshtein.ComputeDistance(f.Name, name); d < least && !f.Hidden {
+			least, hint = d, "; is it "+dashes+f.Name+"?"
+		}
+	})
+	return hint
+}

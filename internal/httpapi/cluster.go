@@ -1,0 +1,59 @@
+package httpapi
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/kvonce/kvonce/internal/kvjson"
+	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// maxWaiting bounds the messages that are shown of those that wait for somebody.
+const maxWaiting = 10
+
+// cluster shows how all members are, and what somebody may have to do.
+func (a *api) cluster(w http.ResponseWriter, r *request) *problem {
+	now, all := a.node.Stats(), a.node.Survey(r.Context())
+	leader := &kvoncev1.StatusResponse{}
+	var newest, replayed uint64
+	for _, m := range all {
+		newest, replayed = max(newest, m.GetAppliedIndex()), replayed+m.GetReplayed()
+		if m.GetRole() == "leader" && m.GetTerm() >= leader.GetTerm() { // one that is cut off may not know that it leads no more
+			leader = m
+		}
+	}
+	nodes := make([]kvjson.Object, 0, len(all))
+	for _, m := range all {
+		nodes = append(nodes, kvjson.Object{"id": m.GetNodeId(), "answers": m.GetRole() != "", "role": m.GetRole(), "ready": m.GetReady(),
+			"behind": newest - m.GetAppliedIndex(), "version": m.GetVersion(), "digest_alarm": m.GetDigestAlarm(), "clock_alarm": m.GetClockAlarm()})
+	}
+	writeJSON(w, jsonText, http.StatusOK, kvjson.Object{
+		"cluster_name": a.node.Describe().GetClusterName(), "leader": leader.GetNodeId(),
+		"term": cmp.Or(leader.GetTerm(), now.Term), "leader_changes": now.LeaderChanges,
+		"nodes": nodes, "writes": times(leader.GetWrites()), "replayed": replayed, "clients": now.Clients, "keys": now.Keys,
+		"messages": kvjson.Object{"uncertain": now.Inbox.Uncertain, "dead_letters": now.Inbox.Letters,
+			"in_progress": now.Inbox.InProgress, "completed": now.Inbox.Completed},
+		"waiting": showWaiting(a.node.Waiting(maxWaiting)),
+	})
+	return nil
+}
+
+func showWaiting(messages []service.Waiting) []kvjson.Object {
+	list := make([]kvjson.Object, 0, len(messages))
+	for _, m := range messages {
+		o := kvjson.Object{"reason": m.Reason}
+		o.Bytes("consumer", []byte(m.Consumer))
+		o.Bytes("key", []byte(m.Message))
+		list = append(list, o)
+	}
+	return list
+}
+
+func times(t *kvoncev1.Times) kvjson.Object {
+	bounds := make([]kvjson.Object, 0, len(t.GetAtMost()))
+	for _, b := range t.GetAtMost() {
+		bounds = append(bounds, kvjson.Object{"seconds": b.GetSeconds(), "count": b.GetCount()})
+	}
+	return kvjson.Object{"count": t.GetCount(), "at_most": bounds}
+}

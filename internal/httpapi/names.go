@@ -1,0 +1,63 @@
+package httpapi
+
+import (
+	"net/http"
+	"regexp"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
+)
+
+// serveMetrics serves metrics by the names they have had from the first release on, or with ?names=snake_case by those that
+// Prometheus wants: the raft library has others.
+func serveMetrics(metrics prometheus.Gatherer) http.Handler {
+	asEver := promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})
+	renamed := promhttp.HandlerFor(snakeCase(metrics), promhttp.HandlerOpts{})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch names := r.URL.Query()["names"]; {
+		case len(names) == 0:
+			asEver.ServeHTTP(w, r)
+		case len(names) == 1 && names[0] == "snake_case":
+			renamed.ServeHTTP(w, r)
+		default:
+			http.Error(w, "names can be snake_case, or left out", http.StatusBadRequest)
+		}
+	})
+}
+
+// snakeCase renames kvonce_raft_commitTime to kvonce_raft_commit_time, and has all counters end in _total.
+func snakeCase(metrics prometheus.Gatherer) prometheus.Gatherer {
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		families, err := metrics.Gather()
+		for _, f := range families {
+			name := snake(f.GetName())
+			if f.GetType() == dto.MetricType_COUNTER && !strings.HasSuffix(name, "_total") {
+				name += "_total"
+			}
+			f.Name = &name
+			for _, m := range f.Metric {
+				m.Label = snakeLabels(m.Label)
+			}
+		}
+		return families, err
+	})
+}
+
+// snakeLabels copies labels, as the next call gets the same ones.
+func snakeLabels(labels []*dto.LabelPair) []*dto.LabelPair {
+	renamed := make([]*dto.LabelPair, len(labels))
+	for i, l := range labels {
+		name := snake(l.GetName())
+		renamed[i] = &dto.LabelPair{Name: &name, Value: l.Value}
+	}
+	return renamed
+}
+
+// hump is where a word begins in electSelf, and in RPCType.
+var hump = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
+
+func snake(name string) string {
+	return strings.ToLower(hump.ReplaceAllString(name, "${1}${3}_${2}${4}"))
+}

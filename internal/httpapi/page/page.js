@@ -1,0 +1,143 @@
+"use strict";
+
+const pause = 2000; // milliseconds between two looks at the cluster
+const shown = 149; // rates that the chart shows
+const latest = 5; // looks that the numbers about writes are about
+
+let token = "";
+let next; // the timer of the next look
+let looks = []; // what the leader had counted at the newest looks, oldest first
+let rates = []; // writes a second between two looks
+
+const at = (id) => document.getElementById(id);
+const number = new Intl.NumberFormat("en");
+
+// put changes a text only when it differs, so that nobody hears or selects it anew.
+function put(element, text, mood = "") {
+  if (element.textContent !== text) element.textContent = text;
+  element.className = mood;
+}
+
+// ask returns the answer about the cluster. Without one there is no status.
+async function ask() {
+  const headers = token ? { Authorization: "Bearer " + token } : {};
+  try {
+    const answer = await fetch("v1/cluster", { headers, cache: "no-store", signal: AbortSignal.timeout(10_000) });
+    return { status: answer.status, body: await answer.json() };
+  } catch {
+    return { body: { title: "This node doesn’t answer." } };
+  }
+}
+
+// fill writes the cells of a table into the rows that are there; the first cell names its row. A cell is a text, or one with its mood.
+function fill(body, rows) {
+  while (body.rows.length > rows.length) body.deleteRow(-1);
+  rows.forEach((cells, i) => {
+    const row = body.rows[i] ?? body.insertRow();
+    cells.forEach((text, j) => {
+      let cell = row.cells[j];
+      if (!cell) {
+        cell = row.appendChild(document.createElement(j ? "td" : "th"));
+        if (!j) cell.scope = "row";
+      }
+      put(cell, ...[text].flat());
+    });
+  });
+}
+
+// verdict says in a sentence how the cluster is, and whether somebody has to act.
+function verdict(c) {
+  const down = c.nodes.filter((n) => !n.answers).map((n) => n.id);
+  const silent = down.length ? ` ${down.join(" and ")} ${down.length > 1 ? "don’t" : "doesn’t"} answer.` : "";
+  const alarms = c.nodes.flatMap((n) => [n.digest_alarm && `${n.id}: states differ`, n.clock_alarm && `The clock of ${n.id} is wrong`]).filter(Boolean);
+  if (!c.leader) return ["This node finds no leader, and can’t write." + silent, "act"];
+  if (alarms.length) return [alarms.join(", ") + ".", "act"];
+  if (silent) return [`${c.leader} leads.${silent}`, "mind"];
+  if (c.waiting.length) return [`${c.leader} leads. ${c.waiting.length > 1 ? "Messages wait" : "A message waits"} for somebody.`, "mind"];
+  return [`All is well. ${c.leader} leads ${c.nodes.length} ${c.nodes.length > 1 ? "nodes" : "node"}.`, "calm"];
+}
+
+// within returns the time that a part of the writes between two looks took at most.
+function within(part, before, now) {
+  const count = now.count - before.count;
+  const bound = now.at_most.find((b, i) => b.count - before.at_most[i].count >= part * count);
+  if (!count) return "–";
+  if (!bound) return "longer";
+  return bound.seconds < 1 ? `${number.format(bound.seconds * 1000)} ms` : `${bound.seconds} s`;
+}
+
+function rate(before, now) {
+  return (1000 * (now.count - before.count)) / (now.time - before.time);
+}
+
+function showWrites(c) {
+  const now = { ...c.writes, by: `${c.leader} ${c.term}`, time: performance.now() };
+  if (looks.at(-1)?.by !== now.by) looks = []; // each leader counts its own
+  looks = [...looks, now].slice(-1 - latest);
+  const before = looks[0];
+  put(at("rate"), before === now ? "–" : number.format(Math.round(rate(before, now))));
+  put(at("half"), within(0.5, before, now));
+  put(at("most"), within(0.99, before, now));
+  if (before === now) return;
+  rates = [...rates, rate(looks.at(-2), now)].slice(-shown);
+  draw();
+}
+
+function draw() {
+  const top = Math.max(...rates, 1);
+  const left = 300 - (300 * (rates.length - 1)) / (shown - 1);
+  const points = rates.map((r, i) => `${(left + (300 * i) / (shown - 1)).toFixed(1)} ${(39 - (37 * r) / top).toFixed(1)}`);
+  at("line").setAttribute("d", "M" + points.join("L"));
+  at("area").setAttribute("d", `M${left} 40L${points.join("L")}L300 40Z`);
+}
+
+const named = (o, name) => o[name] ?? o[name + "_base64"];
+
+function showMessages(c) {
+  for (const name of ["uncertain", "dead_letters", "in_progress", "completed"]) put(at(name), number.format(c.messages[name]));
+  at("care").hidden = !c.waiting.length;
+  const what = (m) => (m.reason ? "was put aside: " + m.reason : "may have taken effect outside");
+  fill(at("waiting"), c.waiting.map((m) => [named(m, "key"), named(m, "consumer"), what(m)]));
+}
+
+function show(c) {
+  document.title = c.cluster_name || "kvonce";
+  put(at("name"), document.title);
+  put(at("state"), ...verdict(c));
+  showWrites(c);
+  for (const name of ["clients", "keys", "leader_changes", "term", "replayed"]) put(at(name), number.format(c[name]));
+  fill(at("nodes"), c.nodes.map((n) => [n.id, n.answers ? n.role : ["no answer", "mind"], n.answers ? number.format(n.behind) : "–", n.version]));
+  showMessages(c);
+  at("entry").hidden = true;
+  at("cluster").hidden = false;
+}
+
+// wantToken asks for one, unless others could read it on its way.
+function wantToken(status) {
+  at("cluster").hidden = true;
+  at("entry").hidden = !isSecureContext;
+  if (!isSecureContext) return put(at("state"), "This cluster has users. Open the page over https, so that nobody reads your token.");
+  if (!token) return put(at("state"), "This cluster has users.");
+  put(at("state"), status === 401 ? "This token is nobody’s, or has ended." : "This user may not operate.", "mind");
+}
+
+async function look() {
+  const { status, body } = await ask();
+  if (status === 401 || status === 403) return wantToken(status);
+  try {
+    if (status === 200) show(body);
+    else put(at("state"), body.detail ?? body.title, "act");
+  } catch (e) {
+    put(at("state"), `This page has a fault, which says nothing of the cluster: ${e.message}`, "mind");
+  }
+  clearTimeout(next); // of a look that was begun at the same time
+  next = setTimeout(look, pause);
+}
+
+at("entry").addEventListener("submit", (e) => {
+  e.preventDefault();
+  token = at("token").value.trim();
+  if (/[^!-~]/.test(token)) return put(at("state"), "This can’t be a token: it has characters that no token has.", "mind");
+  look();
+});
+look();

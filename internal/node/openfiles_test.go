@@ -1,0 +1,16 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/transport"
+)
+
+func TestCallersLeaveFilesForTheNode(t *testing.T) {
+	for files, want := range map[uint64]int{0: fewest, 256: fewest, 1024: 256, 4096: 1792, 1 << 20: transport.DefaultMaxConnections, unlimited: transport.DefaultMaxConnections} {
+		require.Equal(t, want, maxConnections(files), files)
+	}
+	require.NotZero(t, openFiles())
+}

@@ -1,0 +1,173 @@
+package node
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const poll = 20 * time.Millisecond
+
+// survivors runs a cluster until a key is written, and stops it.
+func survivors(t *testing.T, nodes int, store string) *netCluster {
+	c := newNetCluster(t, nodes)
+	for _, m := range c.nodes {
+		m.config.LogStore = store
+	}
+	c.start(c.nodes...)
+	c.ready(c.nodes...)
+	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
+	for _, m := range c.nodes {
+		require.NoError(t, c.halt(m))
+	}
+	return c
+}
+
+// One node is left of three. It goes on alone with all it has, the others come back with empty folders, and with old ones they hear why not.
+func TestRecoverOneOfThree(t *testing.T) {
+	t.Parallel()
+	for _, store := range []string{LogInWAL, LogInBolt} {
+		t.Run(store, func(t *testing.T) {
+			t.Parallel()
+			c := survivors(t, 3, store)
+			m, old := c.nodes[0], c.nodes[1]
+			seen, err := Recover(m.config.DataDir, "n1", false)
+			require.NoError(t, err)
+			before := seen.State.Incarnation()
+			again, err := Recover(m.config.DataDir, "", true)
+			require.NoError(t, err)
+			require.Equal(t, []any{seen.Index, seen.Term, seen.Members}, []any{again.Index, again.Term, again.Members}, "to look changes nothing")
+			require.Equal(t, before, again.State.Incarnation())
+
+			c.start(m)
+			c.ready(m)
+			now := m.node.replica.Load().View()
+			require.Equal(t, again.Successor, now.Incarnation())
+			_, follows := now.Replaces(before)
+			require.True(t, follows)
+			require.Equal(t, "v", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
+			c.start(old)
+			err = <-old.ended
+			old.stop = nil
+			require.ErrorContains(t, err, "start n2 with --join and an empty data folder")
+			require.Equal(t, ExitDoNotRestart, ExitCode(err))
+
+			require.NoError(t, os.RemoveAll(old.config.DataDir))
+			other := c.replacement("n2")
+			c.start(other)
+			k := c.open()
+			require.Eventually(t, func() bool { return k.AddMember(soon(t), "n2", other.config.ListenRaft) == nil }, patience, poll)
+			c.ready(other)
+			require.NoError(t, k.PromoteMember(soon(t), "n2"), "ids are free again")
+		})
+	}
+}
+
+// Wherever a crash comes, the folder is that of one of the two clusters at the next start, and the data of before are whole.
+func TestRecoveryIsCompletedAfterACrash(t *testing.T) {
+	t.Parallel()
+	c := survivors(t, 3, "")
+	source := c.nodes[0].config.DataDir
+	steps := []func(t *testing.T, f *folder, aside string){
+		func(t *testing.T, f *folder, _ string) {
+			s, err := f.survivor()
+			require.NoError(t, err)
+			require.NoError(t, f.makeNext(s))
+		},
+		func(t *testing.T, f *folder, aside string) { require.NoError(t, f.setAside(aside)) },
+		func(t *testing.T, f *folder, _ string) {
+			require.NoError(t, os.Rename(filepath.Join(f.dir, recoveredFolder, raftFolder), f.raft()))
+		},
+	}
+	for done := range len(steps) + 1 {
+		t.Run(fmt.Sprint(done), func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "n1")
+			require.NoError(t, os.CopyFS(dir, os.DirFS(source)))
+			f, err := openFolder(dir, "n1", "test")
+			require.NoError(t, err)
+			old := f.id
+			aside := ""
+			for _, step := range steps[:done] {
+				step(t, f, aside)
+				text, err := os.ReadFile(filepath.Join(dir, recoveredFolder, identityFile))
+				require.NoError(t, err)
+				var next identity
+				require.NoError(t, json.Unmarshal(text, &next))
+				aside = fmt.Sprintf("%s%x", beforeFolder, next.Cluster)
+			}
+			require.NoError(t, f.Close())
+			require.NoError(t, os.MkdirAll(filepath.Join(dir, recoveredFolder, raftNew), 0o700))
+			again := c.nodes[0].config
+			again.DataDir, again.InitialCluster = dir, nil
+			require.NoError(t, again.Validate(), "a node with data starts with these alone")
+
+			s, err := Recover(dir, "n1", true)
+			require.NoError(t, err)
+			require.Equal(t, done > 0, s.Alone, "the first attempt counts")
+			s, err = Recover(dir, "n1", true)
+			require.NoError(t, err)
+			require.True(t, s.Alone)
+			require.Equal(t, "v", valueOf(s, "k"))
+			require.NoDirExists(t, filepath.Join(dir, recoveredFolder))
+			kept, err := filepath.Glob(filepath.Join(dir, beforeFolder+"*"))
+			require.NoError(t, err)
+			require.Len(t, kept, 1)
+			before, err := Recover(kept[0], "n1", false)
+			require.NoError(t, err)
+			require.Equal(t, old.Cluster, hexID(before.State.Incarnation()))
+			require.Len(t, before.Members, 3)
+		})
+	}
+}
+
+func valueOf(s *Survivor, key string) string {
+	kv, _ := s.State.Read([]byte(key))
+	return string(kv.Value)
+}
+
+func TestRecoverRefusals(t *testing.T) {
+	t.Parallel()
+	c := survivors(t, 1, "")
+	m := c.nodes[0]
+	_, err := Recover(t.TempDir(), "", true)
+	require.ErrorContains(t, err, "no data of a node")
+	waiting := t.TempDir()
+	f, err := openFolder(waiting, "n1", "test")
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
+	_, err = Recover(waiting, "", true)
+	require.ErrorContains(t, err, "nothing of a cluster")
+	require.NoDirExists(t, filepath.Join(waiting, raftFolder))
+	_, err = Recover(m.config.DataDir, "n2", true)
+	require.ErrorContains(t, err, "belongs to node n1")
+	s, err := Recover(m.config.DataDir, "n1", true)
+	require.NoError(t, err)
+	require.True(t, s.Alone)
+	c.start(m)
+	c.ready(m)
+	_, err = Recover(m.config.DataDir, "n1", true)
+	require.ErrorContains(t, err, "in use by another process")
+	require.NoError(t, c.halt(m))
+
+	files, err := filepath.Glob(filepath.Join(m.config.DataDir, raftFolder, "snapshots", "*", "state.bin"))
+	require.NoError(t, err)
+	if len(files) == 0 {
+		files, err = filepath.Glob(filepath.Join(m.config.DataDir, raftFolder, walFolder, "*.wal"))
+		require.NoError(t, err)
+	}
+	damaged, err := os.ReadFile(files[0])
+	require.NoError(t, err)
+	damaged[bytes.Index(damaged, []byte("test"))] ^= 1 // the name of the cluster
+	require.NoError(t, os.WriteFile(files[0], damaged, 0o600))
+	_, err = Recover(m.config.DataDir, "n1", true)
+	require.Equal(t, ExitDoNotRestart, ExitCode(err), "%v", err)
+}

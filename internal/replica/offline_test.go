@@ -1,0 +1,34 @@
+package replica_test
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/transport"
+)
+
+// A node has entries that were never committed, and was just sent a snapshot when it ended: raft hasn't cut them off yet. Who compares it with other
+// nodes must see how far it really is.
+func TestReadStoredStopsWhereTheSnapshotContradictsTheLog(t *testing.T) {
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		l.Do(transport.Caller{}, Put("k", "v"))
+		require.NoError(t, l.Replica.Snapshot(t.Context()))
+		list, err := l.Snapshots.List()
+		require.NoError(t, err)
+		snapshot := list[0]
+		require.Greater(t, snapshot.Term, uint64(1))
+
+		logs := raft.NewInmemStore()
+		for i := snapshot.Index - 1; i <= snapshot.Index+3; i++ {
+			require.NoError(t, logs.StoreLog(&raft.Log{Index: i, Term: snapshot.Term - 1, Type: raft.LogNoop}))
+		}
+		s, err := replica.ReadStored(replica.Stores{Logs: logs, Snapshots: l.Snapshots})
+		require.NoError(t, err)
+		require.Equal(t, []uint64{snapshot.Index, snapshot.Term}, []uint64{s.Index, s.Term})
+	})
+}

@@ -1,0 +1,87 @@
+package replica_test
+
+import (
+	"io"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// A node that is started again while the others are down doesn't say that there is nothing where it had shown a value.
+func TestLocalReadsAfterAStartAlone(t *testing.T) {
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		local := Get("k")
+		local.GetRead().Consistency = kvoncev1.Consistency_SERIALIZABLE
+		l := c.Leader()
+		m := c.Others(l)[0]
+		require.NoError(t, m.Replica.Snapshot(t.Context()))
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
+		c.Applied(m, l)
+		require.Equal(t, "v", string(m.Do(transport.Caller{}, local).GetRead().Kvs[0].Value))
+		for _, n := range c.Nodes {
+			c.Crash(n)
+		}
+		c.Start(m)
+		m.Lookups.Store(0)
+		var waiting sync.WaitGroup
+		for range 100 {
+			waiting.Go(func() {
+				out := m.Do(transport.Caller{}, local)
+				require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code)
+				require.Contains(t, out.Message, "start the others")
+			})
+		}
+		waiting.Wait()
+		require.Less(t, m.Lookups.Load(), int64(1000), "all wait for one thing")
+
+		c.Start(l)
+		c.Leader()
+		require.Equal(t, "v", string(m.Do(transport.Caller{}, local).GetRead().Kvs[0].Value))
+	})
+}
+
+// received is a snapshot store that calls then when a snapshot is opened for the second time: the first is that of the start, the next one that
+// which the node was sent, and which isn't restored yet.
+type received struct {
+	raft.SnapshotStore
+	opened atomic.Int64
+	then   func()
+}
+
+// Open implements raft.SnapshotStore.
+func (s *received) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if s.opened.Add(1) == 2 {
+		s.then()
+	}
+	return s.SnapshotStore.Open(id)
+}
+
+// A node that was away gets a snapshot. While it restores that, its log is gone already, and its state is still the one from before.
+func TestLocalReadsWhileASnapshotIsRestored(t *testing.T) {
+	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+		local := serializable("k", 0)
+		l := c.Leader()
+		m := c.Others(l)[0]
+		require.NoError(t, m.Replica.Snapshot(t.Context()))
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
+		c.Applied(m, l)
+		c.Crash(m)
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("other", "v")).Code)
+		require.NoError(t, l.Replica.Snapshot(t.Context()))
+
+		during := make(chan *kvoncev1.Response, 1)
+		m.Snapshots = &received{SnapshotStore: m.Snapshots, then: func() { during <- m.Do(transport.Caller{}, local) }}
+		c.Start(m)
+		out := <-during
+		require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code, "%v", out.GetRead())
+		c.Applied(m, l)
+		require.Equal(t, "v", string(m.Do(transport.Caller{}, local).GetRead().Kvs[0].Value))
+	})
+}

@@ -1,0 +1,32 @@
+package replica_test
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Of four voters one is down. Each of two others can be removed, but not both: there would be no majority.
+func TestMembersRemovedAtTheSameTimeLeaveAMajority(t *testing.T) {
+	Replay(t, 4, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		others := c.Others(l)
+		c.Crash(others[0])
+		var removals sync.WaitGroup
+		for _, m := range others[1:] {
+			removals.Go(func() { _ = l.RemoveMember(soon(t), m.ID) })
+		}
+		removals.Wait()
+		<-time.After(time.Minute) // a leader without a majority is none any more
+		l = c.Leader()
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
+		require.Len(t, l.Members().Servers, 3)
+	})
+}

@@ -1,0 +1,199 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/audit"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// audited returns a reply that has the audit log record a request too, if this node decides it.
+func (q *requests) audited(who access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+	if q.audit == nil {
+		return reply
+	}
+	caller := q.caller(who) // the request may remove that user
+	return func(out *kvoncev1.Response) {
+		for _, e := range q.events(r, out) {
+			e.User, e.Address = caller.User, caller.Address
+			e.Outcome, e.Code, e.Replayed = out.GetOutcome().String(), out.GetCode().String(), out.GetReplayed()
+			if s := out.GetCommand().GetInbox().GetStatus(); s != 0 {
+				e.Status = s.String()
+			}
+			q.audit.Add(e)
+		}
+		reply(out)
+	}
+}
+
+// caller returns an event with who asks.
+func (q *requests) caller(who access.Claim) audit.Event {
+	if who.Local {
+		return audit.Event{Address: "local"}
+	}
+	e := audit.Event{Address: who.Address}
+	view := q.replica.View()
+	if u, ok := view.Access().Who(who, view.Time()); ok {
+		e.User = u.Name
+	}
+	return e
+}
+
+// events returns what a request did that is to be recorded: what operators and administrators do, writes if they are asked for, and
+// what was refused to somebody who hasn't the right to it.
+func (q *requests) events(r *kvoncev1.Request, out *kvoncev1.Response) []audit.Event {
+	if out.GetOutcome() == kvoncev1.Outcome_REFUSED && passes(out.GetCode()) {
+		return nil // another node decides, or a later copy
+	}
+	m := r.GetUnregistered()
+	if w := r.GetWrite(); w != nil {
+		m = w.GetCommand()
+	}
+	refused := slices.Contains([]kvoncev1.Code{kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Code_NOT_ALLOWED, kvoncev1.Code_WRONG_SECRET}, out.GetCode())
+	switch {
+	case !refused && (m == nil || !q.audit.Writes() && !operates(m)):
+		return nil
+	case m != nil:
+		c, err := commandOf(m)
+		if err != nil {
+			return nil // it means nothing
+		}
+		return eventsOf(&c)
+	case r.GetRead() != nil:
+		return []audit.Event{{Action: "read", About: namesIn([]access.Need{needOfRead(r.GetRead())})}}
+	}
+	return []audit.Event{{Action: "client"}}
+}
+
+// operates tells whether a command is one of operators or administrators.
+func operates(m *kvoncev1.Command) bool {
+	switch k := m.GetKind().(type) {
+	case *kvoncev1.Command_SetSettings, *kvoncev1.Command_ChangeAccess:
+		return true
+	case *kvoncev1.Command_Inbox:
+		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil
+	}
+	return false
+}
+
+// eventsOf returns what a command does, under the names that kvclient has for it.
+func eventsOf(c *fsm.Command) (list []audit.Event) {
+	switch {
+	case c.Kind == fsm.SetSettings:
+		e := audit.Event{Action: "settings set"}
+		for _, x := range c.Changes {
+			e.About = append(e.About, fmt.Sprintf("%s=%d", fsm.SettingInfos()[x.Setting].Name, x.Value))
+		}
+		return []audit.Event{e}
+	case c.Kind == fsm.SetAccess:
+		for i := range c.Access {
+			list = append(list, eventOfAccess(&c.Access[i]))
+		}
+		return list
+	case c.Inbox != nil:
+		return []audit.Event{eventOfCall(c)}
+	}
+	return []audit.Event{{Action: "write", About: namesIn(needsOf(c))}}
+}
+
+func eventOfAccess(c *access.Change) audit.Event {
+	switch c.Verb {
+	case access.SetRole:
+		e := audit.Event{Action: "role set", About: []string{c.Role.Name}}
+		for i := range c.Role.Grants {
+			e.About = append(e.About, plain(c.Role.Grants[i].String()))
+		}
+		return e
+	case access.RemoveRole:
+		return audit.Event{Action: "role delete", About: []string{c.Role.Name}}
+	case access.SetUser:
+		return audit.Event{Action: "user set", About: append([]string{c.User.Name}, c.User.Roles...)}
+	case access.RemoveUser:
+		return audit.Event{Action: "user delete", About: []string{c.User.Name}}
+	case access.AddToken:
+		return audit.Event{Action: "token create", About: []string{c.Token.User, c.Token.Hash.ID()}}
+	case access.RemoveToken:
+		return audit.Event{Action: "token delete", About: []string{c.Token.Hash.ID()}}
+	case access.Enable:
+		return audit.Event{Action: "auth enable"}
+	}
+	return audit.Event{Action: "auth disable"}
+}
+
+// eventOfCall names the consumer and the message first.
+func eventOfCall(c *fsm.Command) audit.Event {
+	x := c.Inbox
+	e := audit.Event{Action: "message", About: []string{plain(x.Name), plain(x.Message)}}
+	switch x.Kind {
+	case inbox.Resolve:
+		e.Action, e.About = "inbox resolve", append(e.About, kvoncev1.Resolve_Verdict(x.Verdict).String())
+	case inbox.Redrive:
+		e.Action, e.About = "inbox redrive", append(e.About, plain(x.NewMessage))
+	case inbox.Discard:
+		e.Action = "inbox discard"
+	case inbox.SetConsumer:
+		e.Action, e.About = "inbox consumer", e.About[:1]
+	default:
+		e.About = append(e.About, namesIn(needsOf(c)[1:])...) // the first is for the consumer
+	}
+	return e
+}
+
+// namesIn returns the keys or consumers that some rights are for, each once.
+func namesIn(needs []access.Need) (names []string) {
+	for _, n := range needs {
+		name := plain(n.Name)
+		if n.Range {
+			name += ".." + plain(n.End)
+		}
+		if n.Space != 0 {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// plain returns a name as it is if it is text, and else in quotes, as in Go.
+func plain(name string) string {
+	if utf8.ValidString(name) && !strings.HasPrefix(name, `"`) {
+		return name
+	}
+	return strconv.Quote(name)
+}
+
+// record has the audit log record a call about the whole cluster, if this node has decided it. The error is what was answered.
+func (s *Service) record(ctx context.Context, err error, action string, about ...string) {
+	q := s.started.Load()
+	if q == nil || q.audit == nil || errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition {
+		return
+	}
+	e := q.caller(transport.ClaimOf(ctx))
+	about = slices.DeleteFunc(about, func(name string) bool { return name == "" }) // it wasn't given
+	e.Action, e.About, e.Outcome, e.Code = action, about, kvoncev1.Outcome_REFUSED.String(), kvoncev1.Code_NOT_ALLOWED.String()
+	switch status.Code(err) {
+	case codes.OK:
+		e.Outcome, e.Code = kvoncev1.Outcome_APPLIED.String(), kvoncev1.Code_OK.String()
+	case codes.PermissionDenied:
+	case codes.Unauthenticated:
+		e.Code = kvoncev1.Code_UNAUTHENTICATED.String()
+	case codes.Aborted:
+		e.Outcome, e.Code = kvoncev1.Outcome_NOT_APPLIED.String(), "REFUSED"
+	default:
+		e.Outcome, e.Code = kvoncev1.Outcome_UNKNOWN.String(), "UNANSWERED"
+	}
+	q.audit.Add(e)
+}

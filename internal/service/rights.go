@@ -1,0 +1,229 @@
+package service
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/registry"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// errUnauthenticated means that the cluster has users, and the caller is none of them.
+var errUnauthenticated = errors.New("the cluster wants to know who asks, and this token or certificate isn't that of a user, or has ended")
+
+// notAllowedError says which right a user lacks.
+type notAllowedError struct {
+	user string
+	need access.Need
+}
+
+func (e *notAllowedError) Error() string { return "user " + e.user + " needs " + e.need.String() }
+
+func callerTo(c access.Claim) *kvoncev1.Caller {
+	return &kvoncev1.Caller{TokenHash: []byte(c.Token), Name: c.Name, Local: c.Local, Address: c.Address}
+}
+
+func claimFrom(m *kvoncev1.Caller) access.Claim {
+	return access.Claim{Token: access.Hash(m.GetTokenHash()), Name: m.GetName(), Local: m.GetLocal(), Address: m.GetAddress()}
+}
+
+// may refuses a caller who isn't known, or lacks one of some rights, as a state has them.
+func may(view *fsm.State, who access.Claim, needs ...access.Need) error {
+	rules := view.Access()
+	if !rules.Enabled || who.Local {
+		return nil
+	}
+	u, ok := rules.Who(who, view.Time())
+	if !ok {
+		return errUnauthenticated
+	}
+	for _, n := range needs {
+		if !rules.May(u, n) {
+			return &notAllowedError{u.Name, n}
+		}
+	}
+	return nil
+}
+
+// Refusal is the answer to a caller who lacks a right to the whole cluster, which a path needs, and nil to one who has it.
+func (s *Service) Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response {
+	err := s.lacks(ctx, right)
+	if err == nil {
+		return nil
+	}
+	s.record(ctx, statusOf(err), "read", path)
+	return responseToError(err)
+}
+
+// lacks returns why a caller hasn't a right to the whole cluster.
+func (s *Service) lacks(ctx context.Context, right access.Right) error {
+	if q := s.started.Load(); q != nil {
+		return may(q.replica.View(), transport.ClaimOf(ctx), access.Need{Right: right})
+	}
+	return nil
+}
+
+// permit refuses a caller who lacks a right to the whole cluster, with a gRPC status.
+func (s *Service) permit(ctx context.Context, right access.Right) error {
+	return statusOf(s.lacks(ctx, right))
+}
+
+func statusOf(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, errUnauthenticated):
+		return status.Error(codes.Unauthenticated, err.Error())
+	}
+	return status.Error(codes.PermissionDenied, err.Error())
+}
+
+// admit refuses a command that the state doesn't know at its feature level, so that no older version finds it in the log, one that the caller
+// hasn't the right to, and one that would cut nodes off. Only a leader surely knows all that; another node says that it doesn't lead.
+func (q *requests) admit(who access.Claim, c *fsm.Command) error {
+	if err := q.replica.Leads(); err != nil {
+		return err
+	}
+	view := q.replica.View()
+	if needs, has := c.Level(), view.Level(); needs > has {
+		return &levelError{needs, has}
+	}
+	if view.Access().Enabled {
+		if err := may(view, who, needsOf(c)...); err != nil {
+			return err
+		}
+	} else if shutsOut(view, who, c.Access) {
+		return invalid("change of rights", "would shut you out: enable them with the token or certificate of an administrator, or make a token for one in the same change")
+	}
+	return q.cutsOff(c)
+}
+
+// shutsOut tells whether changes enable the rules without proof that an administrator gets in.
+func shutsOut(view *fsm.State, who access.Claim, changes []access.Change) bool {
+	if len(changes) == 0 {
+		return false // as with nearly all commands
+	}
+	next, why, _ := view.Access().With(view.Time(), changes)
+	if why != access.None || !next.Enabled {
+		return false // or the state says why not
+	}
+	claims := []access.Claim{who}
+	for _, c := range changes {
+		if c.Verb == access.AddToken {
+			claims = append(claims, access.Claim{Token: c.Token.Hash})
+		}
+	}
+	return !slices.ContainsFunc(claims, func(c access.Claim) bool {
+		u, ok := next.Who(c, view.Time())
+		return ok && next.May(u, access.Need{Right: access.Administer})
+	})
+}
+
+// admitClient refuses who isn't a user, for requests that need no other right.
+func (q *requests) admitClient(who access.Claim) error {
+	if err := q.replica.Leads(); err != nil {
+		return err
+	}
+	return may(q.replica.View(), who)
+}
+
+// needsOf returns the rights that a command needs.
+func needsOf(c *fsm.Command) (needs []access.Need) {
+	switch {
+	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess:
+		return []access.Need{{Right: access.Administer}}
+	case c.Inbox != nil:
+		needs = append(needs, needOfCall(c.Inbox)...)
+	case c.Kind != fsm.Transaction:
+		return []access.Need{needOf(&c.Op)}
+	}
+	for i := range c.Txn.Compares {
+		needs = append(needs, access.Need{Right: access.Read, Space: access.Keys, Name: string(c.Txn.Compares[i].Key)})
+	}
+	for _, ops := range [...][]fsm.Op{c.Txn.Then, c.Txn.Else} {
+		for i := range ops {
+			needs = append(needs, needOf(&ops[i]))
+		}
+	}
+	return needs
+}
+
+func needOf(o *fsm.Op) access.Need {
+	right := access.Write
+	if o.Kind == fsm.Get || o.Kind == fsm.ReadRange {
+		right = access.Read
+	}
+	if o.Kind == fsm.DeleteRange || o.Kind == fsm.ReadRange {
+		return needOfRange(right, o.Key, o.End)
+	}
+	return access.Need{Right: right, Space: access.Keys, Name: string(o.Key)}
+}
+
+// needOfRange takes a range that has room for one key alone for that key.
+func needOfRange(right access.Right, start, end []byte) access.Need {
+	n := access.Need{Right: right, Space: access.Keys, Name: string(start)}
+	if string(end) != n.Name+"\x00" {
+		n.Range, n.End = true, string(end)
+	}
+	return n
+}
+
+// needOfCall returns what a call of the inbox needs besides its transaction. A key of the HTTP interface needs nothing.
+func needOfCall(c *inbox.Call) []access.Need {
+	switch {
+	case c.Scope == inbox.ScopeHTTP:
+		return nil
+	case c.Kind == inbox.Resolve, c.Kind == inbox.Redrive:
+		return []access.Need{{Right: access.Operate}}
+	}
+	// Workers discard dead letters whose senders they have told.
+	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: c.Kind == inbox.Discard}}
+}
+
+// needOfRead returns what a read needs.
+func needOfRead(m *kvoncev1.Read) access.Need {
+	n := access.Need{Right: access.Read, Space: access.Keys}
+	switch k := m.GetKind().(type) {
+	case *kvoncev1.Read_Get:
+		n.Name = string(k.Get.GetKey())
+	case *kvoncev1.Read_Range:
+		return needOfRange(access.Read, k.Range.GetStart(), k.Range.GetEnd())
+	case *kvoncev1.Read_Inbox:
+		n.Space, n.Name = access.Messages, string(k.Inbox.GetConsumer())
+		if l, ok := k.Inbox.GetKind().(*kvoncev1.InboxRead_Consumers); ok {
+			n.Range = !l.Consumers.GetOnly()
+		}
+	default:
+		return access.Need{Right: access.Administer}
+	}
+	return n
+}
+
+// verifier returns what proves the requests of a registered client. A client that a user has registered belongs to that user: with
+// another's token the secret isn't the right one. One that was registered while there were no users belongs to whoever has its secret.
+func (q *requests) verifier(c transport.Caller) registry.Verifier {
+	view := q.replica.View()
+	u, ok := view.Access().Who(c.Claim, view.Time())
+	if !ok {
+		return c.Verifier
+	}
+	if v, known := view.Registry().Verifier(c.ClientID); known && v == c.Verifier {
+		return v
+	}
+	return ownedBy(u.Name, c.Verifier)
+}
+
+// ownedBy returns the verifier of a client that belongs to a user.
+func ownedBy(user string, v registry.Verifier) registry.Verifier {
+	return sha256.Sum256(append(canon.AppendBytes([]byte("kvonce registration\x00"), user), v[:]...))
+}

@@ -1,0 +1,87 @@
+package service
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// maxSaves bounds the backups that are under way: each holds a state in memory of which writes have changed more and more.
+const maxSaves = 4
+
+var errAlarm = status.Error(codes.Aborted,
+	"the nodes have different states, and no majority agrees (digest alarm): choose a node, and save what it has with consistency serializable")
+
+// SaveSnapshot implements transport.SnapshotSaver. The state that is written doesn't change, and writes go on meanwhile.
+func (s *Service) SaveSnapshot(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
+	defer s.saves.Add(-1)
+	if s.saves.Add(1) > maxSaves {
+		return status.Errorf(codes.ResourceExhausted, "%d backups are under way, as many as may be", maxSaves)
+	}
+	err := s.save(ctx, r, w)
+	s.record(ctx, err, "snapshot save")
+	return err
+}
+
+func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
+	k, err := s.bornFor(ctx, access.Operate)
+	if err != nil {
+		return err
+	}
+	view, err := toSave(ctx, k, r.GetConsistency())
+	if err != nil {
+		return err
+	}
+	if err := s.permit(ctx, access.Operate); err != nil { // by a state that is no older: the one before may have been
+		return err
+	}
+	return backup.Write(w, view, s.self.ID, s.self.Version, time.Now())
+}
+
+// toSave returns the newest state of the cluster, or what this node has.
+func toSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*fsm.State, error) {
+	if c == kvoncev1.Consistency_SERIALIZABLE {
+		recalled := make(chan error, 1)
+		k.Recall(func(err error) { recalled <- err })
+		if err := <-recalled; err != nil {
+			return nil, status.Errorf(codes.Unavailable, "%v; if a majority is lost for good, kvnode recover takes all that this node has", err)
+		}
+		return k.View(), nil
+	}
+	if k.Stats().DigestAlarm { // regular backups would take the places of good ones
+		return nil, errAlarm
+	}
+	view, err := newest(ctx, k)
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	return view, nil
+}
+
+// newest returns a state with every write that was acknowledged before the call.
+func newest(ctx context.Context, k *replica.Replica) (*fsm.State, error) {
+	type read struct {
+		view *fsm.State
+		err  error
+	}
+	done := make(chan read, 1)
+	k.Read(func(view *fsm.State, err error) { done <- read{view, err} })
+	select {
+	case r := <-done:
+		return r.view, r.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// BackedUp takes when the newest regular backup was taken, for the metrics; the zero time if there is none.
+func (s *Service) BackedUp(at time.Time) { s.backedUp.Store(&at) }

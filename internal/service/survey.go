@@ -1,0 +1,44 @@
+package service
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// surveyTimeout is how long a member may take to say how it is.
+const surveyTimeout = time.Second
+
+// Survey asks every member how it is. Of one that doesn't answer in time only its id is known.
+func (s *Service) Survey(ctx context.Context) []*kvoncev1.StatusResponse {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	own := s.Describe()
+	all := make([]*kvoncev1.StatusResponse, len(own.GetMembers()))
+	var wg sync.WaitGroup
+	for i, m := range own.GetMembers() {
+		if m.GetId() == own.GetNodeId() {
+			all[i] = own
+			continue
+		}
+		wg.Go(func() { all[i] = s.started.Load().ask(ctx, m) })
+	}
+	wg.Wait()
+	return all
+}
+
+func (q *requests) ask(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
+	out, err := q.remotes.PeerStatus(ctx, m.GetId())
+	if status.Code(err) == codes.Unimplemented { // by the first release
+		out, err = q.remotes.Status(ctx, m.GetClientAddress())
+	}
+	if err != nil {
+		return &kvoncev1.StatusResponse{NodeId: m.GetId()}
+	}
+	return out
+}

@@ -1,0 +1,84 @@
+package service
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// answerTimes are the bounds in seconds by which answers are counted.
+var answerTimes = []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .2, .5, 1, 2, 5, 10}
+
+func newTook() *prometheus.HistogramVec {
+	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "kvonce_request_seconds",
+		Help:    "How long requests took that this node answered itself, by what they were and the code of the answer.",
+		Buckets: answerTimes}, []string{"method", "code"})
+}
+
+// timed returns a reply that measures how long the answer took.
+func (q *requests) timed(method string, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+	began := time.Now()
+	return func(out *kvoncev1.Response) {
+		q.took.WithLabelValues(method, kvoncev1.Code_name[int32(out.GetCode())]).Observe(time.Since(began).Seconds())
+		reply(out)
+	}
+}
+
+// writes returns how long it took this node to have writes and calls about messages applied.
+func (q *requests) writes() *kvoncev1.Times {
+	out := &kvoncev1.Times{AtMost: make([]*kvoncev1.TimeBound, len(answerTimes))}
+	for i, bound := range answerTimes {
+		out.AtMost[i] = &kvoncev1.TimeBound{Seconds: bound}
+	}
+	for _, method := range []string{"write", "message"} {
+		var m dto.Metric
+		_ = q.took.WithLabelValues(method, kvoncev1.Code_OK.String()).(prometheus.Histogram).Write(&m) // nothing can fail here
+		out.Count += m.GetHistogram().GetSampleCount()
+		for i, b := range m.GetHistogram().GetBucket() {
+			out.AtMost[i].Count += b.GetCumulativeCount()
+		}
+	}
+	return out
+}
+
+// methodOf returns what a request is for whoever watches a node: one that came over HTTP is like one of a registered client.
+func methodOf(r *kvoncev1.Request) string {
+	command := r.GetUnregistered()
+	switch k := r.GetKind().(type) {
+	case *kvoncev1.Request_Read:
+		return "read"
+	case *kvoncev1.Request_Write:
+		command = k.Write.GetCommand()
+	case *kvoncev1.Request_Register:
+		return "register"
+	case *kvoncev1.Request_Touch:
+		return "touch"
+	case *kvoncev1.Request_Cancel:
+		return "cancel"
+	case *kvoncev1.Request_Close:
+		return "close"
+	}
+	if command.GetInbox() != nil {
+		return "message"
+	}
+	return "write"
+}
+
+// Times returns how long requests and the steps of writes took on this node.
+func (s *Service) Times() prometheus.Collector { return times{s} }
+
+type times struct{ service *Service }
+
+// Describe implements prometheus.Collector. A node has nothing to measure before it has started, so it promises nothing.
+func (times) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (t times) Collect(ch chan<- prometheus.Metric) {
+	if q := t.service.started.Load(); q != nil {
+		q.took.Collect(ch)
+		q.replica.Collect(ch)
+	}
+}

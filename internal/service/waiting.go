@@ -1,0 +1,47 @@
+package service
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Waiting is a message that somebody has to decide about.
+type Waiting struct {
+	Consumer, Message string
+	// Reason is why it was put aside, for people; empty for one that is uncertain.
+	Reason string
+}
+
+// Waiting returns the messages of all consumers that wait for somebody, up to a limit, uncertain ones first. A dead letter that was
+// handed out again is settled.
+func (s *Service) Waiting(limit int) []Waiting {
+	if q := s.started.Load(); q != nil {
+		return waitingIn(q.replica.View().Inbox(), limit)
+	}
+	return nil
+}
+
+func waitingIn(box *inbox.Inbox, limit int) []Waiting {
+	var uncertain, dead []Waiting
+	if n := box.Stats(); n.Uncertain+n.Letters == 0 {
+		return nil
+	}
+	box.Consumers(consumerOf(nil), func(c *inbox.Consumer) bool {
+		box.List(c.ConsumerKey, inbox.Uncertain, inbox.Place{}, func(r *inbox.Record) bool {
+			uncertain = append(uncertain, Waiting{Consumer: c.Name, Message: r.Message})
+			return len(uncertain) < limit
+		})
+		box.Letters(c.ConsumerKey, "", "", func(d *inbox.DeadLetter) bool {
+			if d.Redrive == "" && len(dead) < limit {
+				dead = append(dead, Waiting{c.Name, d.Message, cmp.Or(d.Text, strings.ToLower(kvoncev1.DeadLetter_Reason(d.Reason).String()))})
+			}
+			return len(dead) < limit
+		})
+		return len(uncertain) < limit
+	})
+	list := append(uncertain, dead...)
+	return list[:min(limit, len(list))]
+}

@@ -1,0 +1,36 @@
+//go:build linux
+
+package scenario
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvonce/kvonce/jepsen/check"
+	"github.com/kvonce/kvonce/jepsen/cluster"
+	"github.com/kvonce/kvonce/jepsen/fault"
+)
+
+func newAddresses() *Scenario {
+	return &Scenario{
+		Name: "new-addresses", About: "nodes come back at other addresses, one by one, the last with an operator's help, and then all at the same time: they find each other, and callers go on",
+		Workloads: mixed,
+		Workers:   1, // every second one would stay with an address that nobody has any more
+		Steps:     moveAll,
+		Expect:    check.Expect{Applied: common, Kills: 6, FaultWindows: true},
+		Gap:       10 * time.Second,
+	}
+}
+
+func moveAll(ctx context.Context, r *Run) error {
+	nodes := r.Cluster.Nodes()
+	r.Random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	move := func(n *cluster.Node, to cluster.Move) fault.Fault {
+		return fault.Move(fault.Only(n), func(int) cluster.Move { return to })
+	}
+	return During(500*time.Millisecond, 0,
+		move(nodes[0], cluster.Move{Clients: true}),
+		move(nodes[1], cluster.Move{Clients: true}),
+		move(nodes[2], cluster.Move{Astray: true}), // callers need one of the addresses that they were given
+		fault.Move(fault.Everyone, func(i int) cluster.Move { return cluster.Move{Untold: i > 0} }))(ctx, r)
+}

@@ -1,0 +1,71 @@
+package transport
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// bounded registers services whose calls keep to the room of their connection.
+type bounded struct {
+	*grpc.Server
+	server *Server
+}
+
+// RegisterService implements grpc.ServiceRegistrar. Streams are bounded by boundStream.
+func (b bounded) RegisterService(d *grpc.ServiceDesc, implementation any) {
+	service := *d
+	service.Methods = slices.Clone(d.Methods)
+	for i := range service.Methods {
+		m := &service.Methods[i]
+		m.Handler = b.server.boundCall(m.Handler)
+	}
+	b.Server.RegisterService(&service, implementation)
+}
+
+func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
+	return func(service any, ctx context.Context, _ func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
+		in := s.newIntake(ctx)
+		defer in.close()
+		out, err := h(service, ctx, in.receiveOnly, i)
+		if err != nil {
+			return nil, err
+		}
+		return &outgoing{in, out}, nil
+	}
+}
+
+func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
+	b := &boundedStream{ServerStream: stream, in: s.newIntake(stream.Context())}
+	b.out.intake, b.ctx = b.in, context.WithValue(stream.Context(), intakeKey{}, b.in)
+	if info.FullMethod != kvoncev1.KV_Session_FullMethodName { // whose receiver outlives this call by a moment
+		defer b.in.close()
+	}
+	return h(service, b)
+}
+
+type boundedStream struct {
+	grpc.ServerStream
+	ctx context.Context
+	in  *intake
+	out outgoing // one at a time
+}
+
+// intakeOf is the key of a stream's intake in its context.
+type intakeKey struct{}
+
+// Context implements grpc.ServerStream.
+func (b *boundedStream) Context() context.Context { return b.ctx }
+
+// RecvMsg implements grpc.ServerStream.
+func (b *boundedStream) RecvMsg(m any) error { return b.in.receive(m) }
+
+// SendMsg implements grpc.ServerStream.
+func (b *boundedStream) SendMsg(m any) error {
+	b.out.message = m
+	defer func() { b.out.message = nil }()
+	return b.ServerStream.SendMsg(&b.out)
+}

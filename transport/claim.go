@@ -1,0 +1,47 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+
+	"github.com/kvonce/kvonce/internal/access"
+)
+
+type claimKey struct{}
+
+// WithClaim says who asks, for calls that don't come over gRPC.
+func WithClaim(ctx context.Context, c access.Claim) context.Context {
+	return context.WithValue(ctx, claimKey{}, c)
+}
+
+// ClaimOf returns who asks, by what was said with the call and the certificate of the connection.
+func ClaimOf(ctx context.Context) access.Claim {
+	if c, ok := ctx.Value(claimKey{}).(access.Claim); ok {
+		return c
+	}
+	var authorization, name, address string
+	if said := metadata.ValueFromIncomingContext(ctx, "authorization"); len(said) > 0 {
+		authorization = said[0]
+	}
+	if p, ok := peer.FromContext(ctx); ok {
+		address = p.Addr.String()
+		if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
+			name = NameIn(&info.State)
+		}
+	}
+	c := access.ClaimOf(authorization, name)
+	c.Address = address
+	return c
+}
+
+// NameIn returns the name in the certificate of a caller, if it has shown one that is good.
+func NameIn(s *tls.ConnectionState) string {
+	if s == nil || len(s.VerifiedChains) == 0 {
+		return ""
+	}
+	return s.VerifiedChains[0][0].Subject.CommonName
+}

@@ -1,0 +1,11 @@
+package kvoncev1
+
+// NewAdministrator returns the changes that make a user who may administer, with a token of which the hash is given.
+func NewAdministrator(user string, tokenHash []byte) []*AccessChange {
+	const role = "administrator"
+	return []*AccessChange{
+		{Kind: &AccessChange_SetRole{SetRole: &Role{Name: role, Grants: []*Grant{{Right: Grant_ADMINISTER}}}}},
+		{Kind: &AccessChange_SetUser{SetUser: &User{Name: user, Roles: []string{role}}}},
+		{Kind: &AccessChange_AddToken{AddToken: &Token{User: user, Hash: tokenHash}}},
+	}
+}

@@ -1,0 +1,66 @@
+package transport
+
+import (
+	"context"
+	"net"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/peer"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func TestEachCallerRegistersSoMany(t *testing.T) {
+	var r registrations
+	now := time.Now()
+	for range RegistrationBurst {
+		require.True(t, r.allow("a", now))
+	}
+	require.False(t, r.allow("a", now))
+	require.True(t, r.allow("b", now))
+	now = now.Add(time.Second)
+	for range RegistrationsPerSecond {
+		require.True(t, r.allow("a", now))
+	}
+	require.False(t, r.allow("a", now))
+
+	for i := range 2 * maxRegistrars {
+		r.allow(strconv.Itoa(i), now)
+	}
+	require.LessOrEqual(t, len(r.callers), maxRegistrars+1)
+	now = now.Add(time.Minute) // who has his whole allowance again is forgotten
+	require.True(t, r.allow("c", now))
+	require.Len(t, r.callers, 1)
+}
+
+func TestRegistrar(t *testing.T) {
+	for address, want := range map[string]string{
+		"10.0.0.1:4711": "10.0.0.1", "[::ffff:10.0.0.1]:1": "10.0.0.1", "[2001:db8::1]:1": "2001:db8::/64", "[fe80::1%eth0]:1": "fe80::/64"} {
+		a, err := net.ResolveTCPAddr("tcp", address)
+		require.NoError(t, err)
+		require.Equal(t, want, registrar(peer.NewContext(t.Context(), &peer.Peer{Addr: a})))
+	}
+	require.Empty(t, registrar(context.Background()))
+}
+
+func TestRegistrationsBeyondTheAllowanceAreRefused(t *testing.T) {
+	b := newScripted()
+	b.do = func(w work) { w.ok(1) }
+	s := serveTest(t, b, nil)
+	register := func() *kvoncev1.Response {
+		out, err := kvoncev1.NewKVClient(s.conn).Call(t.Context(), &kvoncev1.CallRequest{Request: &kvoncev1.Request{Kind: &kvoncev1.Request_Register{Register: &kvoncev1.Register{}}}})
+		require.NoError(t, err)
+		return out.GetResponse()
+	}
+	require.Equal(t, kvoncev1.Code_OK, register().GetCode())
+	later := time.Now().Add(time.Hour) // what is taken then is missing now
+	for s.server.registrations.allow("bufconn", later) {
+	}
+	out := register()
+	require.Equal(t, kvoncev1.Code_BUSY, out.GetCode())
+	require.Equal(t, kvoncev1.Outcome_REFUSED, out.GetOutcome())
+	require.EqualValues(t, registrationPause.Milliseconds(), out.GetRetryAfterMs())
+}

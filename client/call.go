@@ -93,7 +93,7 @@ func newCall(k kind, op string) *call {
 func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
 	c.command, c.conditional = owned(cmd.pb), cmd.conditional
-	c.size += proto.Size(c.command)
+	c.size += c.command.SizeVT()
 	if k == kindWrite {
 		c.salt = drawSalt()
 	}
@@ -111,7 +111,7 @@ func owned(c *kvoncev1.Command) *kvoncev1.Command {
 func newRead(op string, r *kvoncev1.Read) *call {
 	c := newCall(kindRead, op)
 	c.read = r
-	c.size += proto.Size(r)
+	c.size += r.SizeVT()
 	return c
 }
 
@@ -142,7 +142,7 @@ func (c *call) heldBytes() int {
 	if c.response == nil {
 		return answerOverhead
 	}
-	return answerOverhead + proto.Size(c.response)
+	return answerOverhead + c.response.SizeVT()
 }
 
 // fail makes the error with which the library itself ends a call.

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -144,7 +142,7 @@ func (e *engine) writeAnswered(l *link, f flight, r *kvoncev1.Response, now time
 	case expired:
 		e.expire(c, r)
 	case answered:
-		e.finish(c, r, nil, answerOverhead+proto.Size(r))
+		e.finish(c, r, nil, answerOverhead+r.SizeVT())
 	case gone:
 		e.finish(c, nil, responseError(c, l.node, r, Applied), answerOverhead)
 	case failed:

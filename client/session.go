@@ -14,11 +14,16 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/kvonce/kvonce/internal/protocodec"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // maxResponseBytes is the largest frame that a node sends, in bytes.
 const maxResponseBytes = 32 << 20
+
+// flowWindow is how many bytes a node may send ahead: as far as gRPC would let a window grow. To measure how far it should, it would send a
+// ping for nearly every answer.
+const flowWindow = 16 << 20
 
 var errWrongCluster = errors.New("the node belongs to another cluster")
 
@@ -46,6 +51,7 @@ func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithDisableServiceConfig(),
+		grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
 	}
 	if onThisMachine(addr) {
 		options = append(options, grpc.WithNoProxy())
@@ -87,7 +93,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 
 // greet opens the stream, sends the hello and returns the node's welcome.
 func (s *session) greet(ctx context.Context, hello *kvoncev1.Hello) (*kvoncev1.Welcome, error) {
-	stream, err := kvoncev1.NewKVClient(s.conn).Session(ctx)
+	stream, err := kvoncev1.NewKVClient(s.conn).Session(ctx, grpc.ForceCodecV2(protocodec.Codec{}))
 	if err != nil {
 		return nil, err
 	}

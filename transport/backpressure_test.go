@@ -76,10 +76,10 @@ func TestCutSplitsByBytes(t *testing.T) {
 
 // A frame that takes no more than its limit by our count is no larger when it is encoded.
 func TestAnswerSizeIsAnUpperBound(t *testing.T) {
-	o := newOutbox(defaultLimits())
+	l := defaultLimits()
 	for _, size := range []int{0, 100, 200, 1 << 14, 1 << 20, 4 << 20} {
 		r := &kvoncev1.Response{Message: string(make([]byte, size))}
-		a := o.weigh(r)
+		a := l.weigh(1, r)
 		frame := &kvoncev1.SessionResponse{Responses: []*kvoncev1.Response{r, r}}
 		require.LessOrEqual(t, proto.Size(frame), 2*a.size)
 	}
@@ -104,7 +104,7 @@ func TestSlowReaderIsEnded(t *testing.T) {
 func TestOutboxNeverPassesItsLimit(t *testing.T) {
 	l := defaultLimits()
 	l.heldBytes = 10_000
-	o := newOutbox(l)
+	o := newOutbox(l, &backlog{})
 	for tag := range uint64(4) {
 		require.NoError(t, o.admit(tag))
 	}
@@ -142,7 +142,7 @@ func TestOverflowEndsTheStream(t *testing.T) {
 
 // While its outbox is over the limit, a session takes no further request, and then all of them.
 func TestSessionStopsReadingWhileItsOutboxIsFull(t *testing.T) {
-	o := newOutbox(limits{inFlight: 10, outboxBytes: 1000, heldBytes: 1 << 20, responseBytes: 1 << 20})
+	o := newOutbox(limits{inFlight: 10, outboxBytes: 1000, heldBytes: 1 << 20, responseBytes: 1 << 20}, &backlog{})
 	require.NoError(t, o.admit(1))
 	require.NoError(t, o.respond(1, &kvoncev1.Response{Message: string(make([]byte, 1000))}))
 	require.ErrorIs(t, o.admit(2), errNoRoom)

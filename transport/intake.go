@@ -9,12 +9,15 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/encoding"
-	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvonce/kvonce/internal/protocodec"
 )
+
+var errTooManyParts = status.Errorf(codes.ResourceExhausted, "a request has more than %d parts", MaxParts)
 
 // wire is a stream as gRPC reads it. By itself gRPC lets the client send a message whole as soon as its length is known, on all streams at once,
 // and waits for the rest for ever. So messages are read here, in the same two steps, and the second has to wait for room.
@@ -32,12 +35,17 @@ type intake struct {
 	limits *limits
 	header [5]byte     // whether a message is compressed, and its length
 	last   *hold       // of the message that was received last
+	parts  int64       // the room of what was decoded last
 	timer  *time.Timer // ends the stream; nil before its first use
 }
 
 func (s *Server) newIntake(ctx context.Context) *intake {
+	return &intake{ctx: ctx, stream: grpc.ServerTransportStreamFromContext(ctx).(wire), conn: connOf(ctx), limits: &s.limits}
+}
+
+func connOf(ctx context.Context) *clientConn {
 	p, _ := peer.FromContext(ctx)
-	return &intake{ctx: ctx, stream: grpc.ServerTransportStreamFromContext(ctx).(wire), conn: p.Addr.(clientAddr).conn, limits: &s.limits}
+	return p.Addr.(clientAddr).conn
 }
 
 func intakeOf(ctx context.Context) *intake { return ctx.Value(intakeKey{}).(*intake) }
@@ -46,6 +54,7 @@ func intakeOf(ctx context.Context) *intake { return ctx.Value(intakeKey{}).(*int
 func (in *intake) close() {
 	in.last.done()
 	in.last = nil
+	in.releaseParts()
 }
 
 // receiveOnly receives the message of a call that has one.
@@ -80,13 +89,46 @@ func (in *intake) receive(m any) error {
 	}
 	in.last = h
 	in.within(in.limits.frameTimeout + time.Duration(size)*time.Second/slowestClient)
-	defer in.anyTime()
 	data, err := in.stream.Read(int(size))
+	in.anyTime()
 	if err != nil {
 		return in.failed(err)
 	}
-	defer data.Free()
-	if err := encoding.GetCodecV2(proto.Name).Unmarshal(data, m); err != nil {
+	b := data.Materialize()
+	data.Free()
+	if f, ok := m.(*frame); ok {
+		return unreadable(f.open(b))
+	}
+	message := m.(proto.Message) // as those of all services are
+	return in.decode(b, protocodec.ShapeOf(message), message)
+}
+
+// decode waits until there is room for the parts of a message, and decodes it. The room is held until releaseParts.
+func (in *intake) decode(b []byte, shape *protocodec.Shape, m proto.Message) error {
+	parts, err := shape.Parts(b)
+	switch {
+	case err != nil:
+		return unreadable(err)
+	case parts > MaxParts:
+		return errTooManyParts
+	case parts > fewParts:
+		if err := in.conn.room.parts.Acquire(in.ctx, int64(parts)); err != nil {
+			return status.FromContextError(err).Err()
+		}
+		in.parts = int64(parts)
+	}
+	return unreadable(protocodec.Decode(b, m))
+}
+
+func (in *intake) releaseParts() {
+	if in.parts > 0 {
+		in.conn.room.parts.Release(in.parts)
+		in.parts = 0
+	}
+}
+
+func unreadable(err error) error {
+	if err != nil {
 		return status.Errorf(codes.Internal, "the message can't be read: %v", err)
 	}
 	return nil

@@ -3,11 +3,13 @@ package transport
 import (
 	"bytes"
 	"io"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -38,13 +40,19 @@ func FuzzIntake(f *testing.F) {
 	f.Add(prefix(MaxMessageBytes))
 	f.Add([]byte{1, 0, 0, 0, 0})
 	f.Add(append([]byte{0, 0, 0, 0, 0}, "\x00\x00\x00\x00\x02\x0a\x00"...))
+	f.Add(append(prefix(12), "\x12\x02\x08\x07\x0a\x02\x10\x01\x12\x00\x0a\x00"...))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		rest, room := bytes.NewReader(in), newRoom()
 		limits := defaultLimits()
 		stream := &intake{ctx: t.Context(), stream: recorded{rest}, conn: &clientConn{room: room}, limits: &limits}
 		var err error
 		for err == nil {
-			err = stream.receive(&kvoncev1.SessionRequest{})
+			var f frame
+			err = stream.receive(&f)
+			if want := (&kvoncev1.SessionRequest{}); f.encoded != nil && proto.Unmarshal(f.encoded, want) == nil {
+				require.NoError(t, err)
+				requireFrame(t, want, &f)
+			}
 		}
 		if err == io.EOF {
 			require.Zero(t, rest.Len())
@@ -52,4 +60,14 @@ func FuzzIntake(f *testing.F) {
 		stream.close()
 		require.True(t, room.small.TryAcquire(smallBytes) && room.large.TryAcquire(largeBytes) && room.uploads.TryAcquire(MaxMessageBytes))
 	})
+}
+
+func requireFrame(t *testing.T, want *kvoncev1.SessionRequest, f *frame) {
+	require.Equal(t, want.GetHello() == nil, f.hello == nil)
+	require.Equal(t, want.GetHello().GetClientId(), f.hello.GetClientId())
+	requests := slices.Collect(f.requests())
+	require.Len(t, requests, len(want.GetRequests()))
+	for i, r := range want.GetRequests() {
+		require.Equal(t, r.GetTag(), tagOf(requests[i]))
+	}
 }

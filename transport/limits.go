@@ -16,9 +16,9 @@ const (
 	// MaxOutboxBytes is the size of waiting answers at which a session stops reading, in bytes.
 	MaxOutboxBytes = 8 << 20
 
-	// MaxHeldBytes is the size that the waiting answers of one session never pass, in bytes. Requests that were
+	// MaxHeldBytes bounds the waiting answers of all sessions and calls of a connection, in bytes. Requests that were
 	// let in while there was room can add up to more than MaxOutboxBytes; past this limit a read is refused
-	// with BUSY, and any other answer ends the session.
+	// with BUSY, and any other answer ends its session or call. Brief answers have 8 MiB more.
 	MaxHeldBytes = 2 * MaxMessageBytes
 
 	// FrameBytes is the size that a frame of several answers stays below, in bytes. A larger answer has a frame
@@ -52,9 +52,17 @@ const (
 	// ends with DeadlineExceeded.
 	FrameTimeout = 30 * time.Second
 
-	// MaxConnectionBytes is what one connection can hold in memory: requests until they are answered, and answers until the client takes them.
-	// Whatever is more waits.
-	MaxConnectionBytes = smallBytes + largeBytes + MaxStreams*(windowBytes+MaxHeaderBytes)
+	// MaxParts bounds the messages and strings in one request, of which an operation of a transaction has two. A session refuses a request with
+	// more as REQUEST_TOO_LARGE, and a call ends with ResourceExhausted.
+	MaxParts = 1 << 17
+
+	// MaxConnectionBytes is what the messages of one connection can hold in memory: requests until they are answered, and answers until the client
+	// takes them.
+	MaxConnectionBytes = smallBytes + largeBytes + MaxParts*partBytes + MaxHeldBytes + briefBytes
+
+	// MaxStreamBytes is what each open stream or call can hold on top of that: its headers, a window of requests, one that is decoded, and
+	// the answers that gRPC takes before it has the sender wait, which are 64 KiB and one more.
+	MaxStreamBytes = MaxHeaderBytes + 3*windowBytes + fewParts*partBytes
 )
 
 const (

@@ -24,12 +24,16 @@ import (
 
 // serveTCP starts a server on a port, which answers each request with the same value of so many bytes.
 func serveTCP(t *testing.T, answer int, change func(*limits)) (*service, string) {
+	value := make([]byte, answer)
+	return serveValues(t, func() []byte { return value }, change)
+}
+
+func serveValues(t *testing.T, value func() []byte, change func(*limits)) (*service, string) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	b := newScripted()
-	value := make([]byte, answer)
 	b.do = func(w work) {
-		w.reply(&kvoncev1.Response{Result: &kvoncev1.Response_Read{Read: &kvoncev1.ReadResult{Kvs: []*kvoncev1.KeyValue{{Value: value}}}}})
+		w.reply(&kvoncev1.Response{Result: &kvoncev1.Response_Read{Read: &kvoncev1.ReadResult{Kvs: []*kvoncev1.KeyValue{{Value: value()}}}}})
 	}
 	s := NewServer(b, ServerOptions{Logger: quiet()})
 	if change != nil {
@@ -231,6 +235,7 @@ func TestCancelledAnswersLeaveNoTrace(t *testing.T) {
 			return all.TryAcquire(size)
 		}, patience, time.Millisecond)
 	}
+	require.Eventually(t, func() bool { return room.backlog.bytes.Load() == 0 }, patience, time.Millisecond)
 }
 
 // Programs may share one connection for all of their sessions.

@@ -6,32 +6,22 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// fieldOverhead is more than the key and the length of one response in a frame take, in bytes.
-const fieldOverhead = 16
 
 var (
 	errNoRoom       = errors.New("transport: no room in the outbox")
 	errOutboxClosed = errors.New("transport: session has ended")
 
 	errDuplicateTag = status.Error(codes.InvalidArgument, "two unanswered requests have the same tag")
-	errOverflow     = status.Error(codes.ResourceExhausted, "the client takes its answers too slowly")
 )
-
-// sizedResponse is a response and its size in a frame, in bytes.
-type sizedResponse struct {
-	response *kvoncev1.Response
-	size     int
-}
 
 // outbox holds what a session owes its client: the tags that wait for a response and the responses that wait for
 // the sender. Nobody who responds ever blocks on it.
 type outbox struct {
-	limits limits
+	limits  limits
+	backlog *backlog // of the connection
 	// ready holds a token when the sender should look.
 	ready chan struct{}
 	// room holds a token when the receiver, having found no room, should look again.
@@ -45,9 +35,10 @@ type outbox struct {
 	closed      bool
 }
 
-func newOutbox(l limits) *outbox {
+func newOutbox(l limits, b *backlog) *outbox {
 	return &outbox{
 		limits:  l,
+		backlog: b,
 		ready:   make(chan struct{}, 1),
 		room:    make(chan struct{}, 1),
 		pending: make(map[uint64]struct{}),
@@ -93,8 +84,7 @@ func (o *outbox) idle() bool {
 // respond files the response to the request with this tag, and drops it when the session has ended or the tag
 // has been answered. It returns errOverflow when the response can't be kept.
 func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
-	r.Tag = tag
-	a := o.weigh(r)
+	a := o.limits.weigh(tag, r)
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -102,13 +92,9 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 		return nil
 	}
 	delete(o.pending, tag)
-	if o.bytes+a.size > o.limits.heldBytes {
-		if r.GetRead() == nil {
-			return errOverflow
-		}
-		busy := refuse(kvoncev1.Code_BUSY, "too many bytes wait to be taken on this stream")
-		busy.Tag = tag
-		a = o.weigh(busy)
+	a, err := o.backlog.keep(a, &o.limits)
+	if err != nil {
+		return err
 	}
 	o.waiting = append(o.waiting, a)
 	o.held++
@@ -116,18 +102,6 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	signal(o.ready)
 	return nil
 }
-
-// weigh sizes a response and replaces one that no frame can hold.
-func (o *outbox) weigh(r *kvoncev1.Response) sizedResponse {
-	size := proto.Size(r) + fieldOverhead
-	if size > o.limits.responseBytes {
-		r = withoutResult(r, o.limits.responseBytes)
-		size = proto.Size(r) + fieldOverhead
-	}
-	return sizedResponse{response: r, size: size}
-}
-
-func (r sizedResponse) charge() int { return r.size + responseOverhead }
 
 // take gives the sender all responses that wait, and keeps spare for the next ones.
 func (o *outbox) take(spare []sizedResponse) []sizedResponse {
@@ -146,6 +120,10 @@ func (o *outbox) sent(responses []sizedResponse) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.closed {
+		return
+	}
+	o.backlog.release(charged)
 	o.held -= len(responses)
 	o.bytes -= charged
 	signal(o.room)
@@ -155,7 +133,8 @@ func (o *outbox) sent(responses []sizedResponse) {
 func (o *outbox) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.closed = true
+	o.backlog.release(o.bytes)
+	o.closed, o.bytes = true, 0
 	o.waiting = nil
 	o.pending = nil
 }

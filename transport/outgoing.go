@@ -7,6 +7,8 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvonce/kvonce/internal/protocodec"
 )
 
 // outgoing is a message for a client. A large one isn't encoded before there is room on its connection.
@@ -28,42 +30,39 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return nil, fmt.Errorf("transport: %T is no message", out.message)
 	}
-	size, pool := proto.Size(m), mem.DefaultBufferPool()
-	if mem.IsBelowBufferPoolingThreshold(size) {
-		b, err := proto.MarshalOptions{UseCachedSize: true}.Marshal(m)
+	size := protocodec.Size(m)
+	if size <= windowBytes {
+		b, err := protocodec.Encode(m, size)
 		return mem.BufferSlice{mem.SliceBuffer(b)}, err
 	}
-	if size > windowBytes {
-		if err := out.conn.awaitRoom(out.ctx, int64(size), out.limits.stallTimeout); err != nil {
-			return nil, err
-		}
-	}
-	b := pool.Get(size)
-	if size > windowBytes {
-		pool = newReturning(pool, b, func() { out.conn.room.large.Release(int64(size)) })
-	}
-	if _, err := (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend((*b)[:0], m); err != nil {
-		pool.Put(b)
+	if err := out.conn.awaitRoom(out.ctx, int64(size), out.limits.stallTimeout); err != nil {
 		return nil, err
 	}
-	return mem.BufferSlice{mem.NewBuffer(b, pool)}, nil
+	room := out.conn.room.large
+	back := func() { room.Release(int64(size)) }
+	b, err := protocodec.Encode(m, size) // gRPC's pool would give 1 MiB for anything above 32 KiB
+	if err != nil {
+		back()
+		return nil, err
+	}
+	return mem.BufferSlice{mem.NewBuffer(&b, newReturning(&b, back))}, nil
 }
 
 // returning is the pool of one buffer, and tells when gRPC has put it back. When a client cancels a call, gRPC may lose the buffer instead; then the
 // garbage collector finds it.
 type returning struct {
-	mem.BufferPool
+	mem.NopBufferPool
 	lost runtime.Cleanup
 	back func()
 }
 
-func newReturning(pool mem.BufferPool, b *[]byte, back func()) *returning {
-	return &returning{BufferPool: pool, lost: runtime.AddCleanup(b, func(back func()) { back() }, back), back: back}
+func newReturning(b *[]byte, back func()) *returning {
+	return &returning{lost: runtime.AddCleanup(b, func(back func()) { back() }, back), back: back}
 }
 
 // Put implements mem.BufferPool.
 func (r *returning) Put(b *[]byte) {
 	r.lost.Stop()
-	r.BufferPool.Put(b)
+	runtime.KeepAlive(b) // or the cleanup could run as well
 	r.back()
 }

@@ -8,22 +8,28 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// room is what one connection may hold in memory, beside a window and headers for each of its streams: MaxConnectionBytes in all. Requests no
+// room is what one connection may hold in memory, beside what its streams do: MaxConnectionBytes in all. Requests no
 // larger than a window have a share of their own, so that they never wait for large ones.
 type room struct {
 	small *semaphore.Weighted
 	large *semaphore.Weighted // requests from when their length is known until they are answered, and answers until the client has taken them
 	// uploads bounds the large requests alone, so that answers find room beside them.
 	uploads *semaphore.Weighted
+	parts   *semaphore.Weighted // of the requests that have many, from before they are decoded until they are handed on
+	backlog backlog
 }
 
 const (
 	smallBytes = 4 << 20
 	largeBytes = MaxMessageBytes + MaxOutboxBytes
+	// partBytes is about what a part of a message takes once it is decoded. Each stream has room for fewParts of its own.
+	partBytes = 128
+	fewParts  = 32
 )
 
 func newRoom() *room {
-	return &room{small: semaphore.NewWeighted(smallBytes), large: semaphore.NewWeighted(largeBytes), uploads: semaphore.NewWeighted(MaxMessageBytes)}
+	return &room{small: semaphore.NewWeighted(smallBytes), large: semaphore.NewWeighted(largeBytes), uploads: semaphore.NewWeighted(MaxMessageBytes),
+		parts: semaphore.NewWeighted(MaxParts)}
 }
 
 // admit waits for room for a message with requests.

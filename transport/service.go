@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -29,19 +28,28 @@ func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1
 	if w.GetCode() != kvoncev1.Code_OK {
 		return &kvoncev1.CallResponse{Welcome: w}, nil
 	}
-	answered := make(chan *kvoncev1.Response, 1)
+	out := newOutbox(k.server.limits, &connOf(ctx).room.backlog)
+	context.AfterFunc(ctx, out.close) // which ends when the answer is encoded, at the latest
+	tag := c.GetRequest().GetTag()
+	if out.admit(tag) != nil {
+		return nil, status.FromContextError(ctx.Err()).Err()
+	}
+	overflow := make(chan error, 1)
 	k.server.start(caller, c.GetRequest(), func(r *kvoncev1.Response) {
-		select {
-		case answered <- r:
-		default: // a second answer
+		if err := out.respond(tag, r); err != nil {
+			overflow <- err // once for a tag
 		}
 	})
 	select {
-	case r := <-answered:
-		return &kvoncev1.CallResponse{Welcome: w, Response: k.server.fit(c.GetRequest().GetTag(), r)}, nil
+	case <-out.ready:
+		if answers := out.take(nil); len(answers) > 0 {
+			return &kvoncev1.CallResponse{Welcome: w, Response: answers[0].response}, nil
+		}
+	case err := <-overflow:
+		return nil, err
 	case <-ctx.Done():
-		return nil, status.FromContextError(ctx.Err()).Err()
 	}
+	return nil, status.FromContextError(ctx.Err()).Err()
 }
 
 // start refuses a request or gives it to the backend.
@@ -51,15 +59,6 @@ func (s *Server) start(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Respo
 		return
 	}
 	s.backend.Do(c, r, reply)
-}
-
-// fit gives a response its tag and makes sure that a message can hold it.
-func (s *Server) fit(tag uint64, r *kvoncev1.Response) *kvoncev1.Response {
-	r.Tag = tag
-	if proto.Size(r) > s.limits.responseBytes {
-		return withoutResult(r, s.limits.responseBytes)
-	}
-	return r
 }
 
 // clusterService is the Cluster service of a backend.

@@ -43,7 +43,7 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 		server:   s,
 		stream:   stream,
 		in:       intakeOf(stream.Context()),
-		out:      newOutbox(s.limits),
+		out:      newOutbox(s.limits, &connOf(stream.Context()).room.backlog),
 		greeting: make(chan *kvoncev1.Welcome, 1),
 		done:     make(chan struct{}),
 	}
@@ -115,7 +115,8 @@ func (ss *session) finish() {
 // receive reads frames until the client has sent its last, or the session ends.
 func (ss *session) receive() {
 	defer ss.in.close()
-	frame, err := ss.stream.Recv()
+	first := &frame{}
+	err := ss.stream.RecvMsg(first)
 	if errors.Is(err, io.EOF) {
 		ss.end(nil) // a stream without a hello
 		return
@@ -124,52 +125,59 @@ func (ss *session) receive() {
 		ss.end(err)
 		return
 	}
-	caller, w := ss.greetFirst(frame)
+	caller, w := ss.greetFirst(first)
 	ss.greeting <- w
 	if w.GetCode() != kvoncev1.Code_OK {
 		return
 	}
-	if err := ss.serve(caller, frame); errors.Is(err, io.EOF) {
+	if err := ss.serve(caller, first); errors.Is(err, io.EOF) {
 		ss.finish()
 	} else {
 		ss.end(err)
 	}
 }
 
-func (ss *session) greetFirst(frame *kvoncev1.SessionRequest) (Caller, *kvoncev1.Welcome) {
-	if frame.GetHello() == nil {
+func (ss *session) greetFirst(f *frame) (Caller, *kvoncev1.Welcome) {
+	if f.hello == nil {
 		return Caller{}, refuseHello("hello: missing in the first frame")
 	}
-	return ss.server.greet(ss.stream.Context(), frame.GetHello())
+	return ss.server.greet(ss.stream.Context(), f.hello)
 }
 
-// serve starts the requests of frame and of those that follow.
-func (ss *session) serve(caller Caller, frame *kvoncev1.SessionRequest) error {
+// serve starts the requests of a frame and of those that follow.
+func (ss *session) serve(caller Caller, f *frame) error {
 	for {
-		for _, r := range frame.GetRequests() {
+		for r := range f.requests() {
 			if err := ss.startRequest(caller, r); err != nil {
 				return err
 			}
 		}
-		var err error
-		if frame, err = ss.stream.Recv(); err != nil {
+		*f = frame{} // its room is given back, and the next one may never come
+		if err := ss.stream.RecvMsg(f); err != nil {
 			return err
 		}
-		if frame.GetHello() != nil {
+		if f.hello != nil {
 			return errSecondHello
 		}
 	}
 }
 
-func (ss *session) startRequest(caller Caller, r *kvoncev1.Request) error {
-	tag := r.GetTag()
+func (ss *session) startRequest(caller Caller, encoded []byte) error {
+	tag := tagOf(encoded)
 	if err := ss.admit(tag); err != nil {
 		return err
 	}
-	frame := ss.in.last
-	frame.use()
+	r := &kvoncev1.Request{}
+	defer ss.in.releaseParts()
+	if err := ss.in.decode(encoded, requestShape, r); errors.Is(err, errTooManyParts) {
+		return ss.out.respond(tag, refuse(kvoncev1.Code_REQUEST_TOO_LARGE, status.Convert(err).Message()))
+	} else if err != nil {
+		return err
+	}
+	room := ss.in.last
+	room.use()
 	ss.server.start(caller, r, func(resp *kvoncev1.Response) {
-		frame.done()
+		room.done()
 		if err := ss.out.respond(tag, resp); err != nil {
 			ss.end(err)
 		}
@@ -208,7 +216,6 @@ func (ss *session) send() {
 			ss.end(err)
 			return
 		}
-		clear(batch)
 		if ss.finishing.Load() && ss.out.idle() {
 			ss.end(nil)
 			return
@@ -231,6 +238,7 @@ func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 			return err
 		}
 		ss.out.sent(now)
+		clear(now)
 	}
 	return nil
 }

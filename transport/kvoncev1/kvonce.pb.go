@@ -144,7 +144,7 @@ const (
 	Code_OK               Code = 1
 	// Said by a node before the log; the outcome is always REFUSED.
 	Code_NOT_LEADER Code = 10
-	// The node's queue is full, or the stream holds as many answers as it may.
+	// The node's queue is full, or the connection holds as many answers as it may.
 	Code_BUSY Code = 11
 	// Leadership is being handed over.
 	Code_TRANSFERRING Code = 12

@@ -157,7 +157,7 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 // Every field of the state is in the digest, or is the position in the log, or doesn't outlive a command, or is a number for operators.
 func TestG6DigestCoversTheState(t *testing.T) {
 	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "rights": true}
-	outside := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldRights": true, "call": true, "message": true, "scratch": true,
+	outside := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldRights": true, "call": true, "message": true, "reader": true, "scratch": true,
 		"expired": true}
 	s := full(t)
 	typ := reflect.TypeFor[State]()

@@ -103,19 +103,16 @@ func (k Kind) allowed() (fields uint64, ok bool) {
 	return 0, false
 }
 
-func (o *Op) fields() (f uint64) {
-	for _, x := range [...]struct {
-		set bool
-		bit uint64
-	}{
-		{len(o.Value) > 0, hasValue}, {len(o.End) > 0, hasEnd}, {o.Delta != 0, hasDelta}, {o.TTL != 0, hasTTL},
-		{o.Previous, hasPrevious}, {o.Limit != 0, hasLimit}, {o.KeysOnly, hasKeysOnly}, {o.Min != 0, hasMin},
-	} {
-		if x.set {
-			f |= x.bit
-		}
+func (o *Op) fields() uint64 {
+	return bit(len(o.Value) > 0, hasValue) | bit(len(o.End) > 0, hasEnd) | bit(o.Delta != 0, hasDelta) | bit(o.TTL != 0, hasTTL) |
+		bit(o.Previous, hasPrevious) | bit(o.Limit != 0, hasLimit) | bit(o.KeysOnly, hasKeysOnly) | bit(o.Min != 0, hasMin)
+}
+
+func bit(set bool, field uint64) uint64 {
+	if set {
+		return field
 	}
-	return f
+	return 0
 }
 
 func (o *Op) append(b []byte) []byte {
@@ -272,12 +269,17 @@ type Command struct {
 	Access []access.Change
 }
 
-// usualBytes is what most commands fit into.
-const usualBytes = 256
+// likelyBytes is what the canonical bytes of most such commands fit into.
+func (c *Command) likelyBytes() int {
+	if len(c.Op.Key) > 0 {
+		return len(c.Op.Key) + len(c.Op.Value) + 12
+	}
+	return 256
+}
 
 // Encode returns the canonical bytes of the command.
 func (c *Command) Encode() []byte {
-	b := make([]byte, 0, usualBytes)
+	b := make([]byte, 0, c.likelyBytes())
 	switch c.Kind {
 	case Transaction:
 		return c.Txn.append(append(b, byte(c.Kind)))
@@ -309,12 +311,12 @@ func (l atLevel) decodeTxn(r *canon.Reader) Txn {
 
 // DecodeCommand reads canonical bytes; nothing else decodes.
 func DecodeCommand(b []byte) (Command, error) {
-	return atLevel(FeatureLevel).decodeCommand(b, new(inbox.Call))
+	return atLevel(FeatureLevel).decodeCommand(b, new(canon.Reader), new(inbox.Call))
 }
 
-// decodeCommand puts a call of the inbox, if the command is one, into call.
-func (l atLevel) decodeCommand(b []byte, call *inbox.Call) (c Command, err error) {
-	r := canon.NewReader(b)
+// decodeCommand reads with r, and puts a call of the inbox, if the command is one, into call.
+func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c Command, err error) {
+	*r = *canon.NewReader(b)
 	if len(b) > 0 {
 		c.Kind = Kind(b[0])
 	}

@@ -157,7 +157,7 @@ func appendProgress(b []byte, p registry.Progress) []byte {
 
 // append writes the kind, the length of the body and the body, so that a node that doesn't know a kind can skip it.
 func (it *Item) append(b []byte) []byte {
-	return canon.AppendBytes(append(b, byte(it.Kind)), it.body(nil))
+	return canon.AppendMade(append(b, byte(it.Kind)), it.body)
 }
 
 func (it *Item) body(b []byte) []byte {

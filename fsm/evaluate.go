@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/registry"
 )
 
@@ -67,11 +68,13 @@ func (e *evaluation) Discard() {
 }
 
 // forgetCall lets go of what a call of the inbox and the decision on it refer to.
-func (s *State) forgetCall() { s.call, s.message = inbox.Call{}, inbox.Decision{} }
+func (s *State) forgetCall() {
+	s.reader, s.call, s.message = canon.Reader{}, inbox.Call{}, inbox.Decision{}
+}
 
 // evaluate runs a command. Effects stand in the state, to be kept or discarded.
 func (s *State) evaluate(command []byte) *Answer {
-	c, err := atLevel(s.Level()).decodeCommand(command, &s.call)
+	c, err := atLevel(s.Level()).decodeCommand(command, &s.reader, &s.call)
 	limit := s.settings[MaxRequestBytes]
 	large := uint64(len(command)) > limit
 	switch {
@@ -117,11 +120,15 @@ func (s *State) dispatch(c *Command) *Answer {
 	case SetAccess:
 		return s.setAccess(c.Access)
 	}
-	a := &Answer{Succeeded: true, Ops: make([]OpResult, 1)}
+	a := &struct { // one allocation
+		Answer
+		only [1]OpResult
+	}{}
+	a.Succeeded, a.Ops = true, a.only[:]
 	if f := s.op(&c.Op, &a.Ops[0]); f != nil {
 		return f
 	}
-	return a
+	return &a.Answer
 }
 
 func (s *State) setSettings(changes []Change) *Answer {
@@ -281,7 +288,7 @@ func (s *State) put(o *Op, key string, was *record, out *OpResult) *Answer {
 		deadline = s.time + o.TTL
 	}
 	out.previous(o.Previous, was, s.time)
-	return s.write(key, was, string(o.Value), deadline)
+	return s.write(key, was, o.Value, deadline)
 }
 
 func (s *State) increment(o *Op, key string, was *record, out *OpResult) *Answer {
@@ -296,7 +303,7 @@ func (s *State) increment(o *Op, key string, was *record, out *OpResult) *Answer
 	if o.Kind == IncrementWithMin && out.Number < o.Min {
 		return failed(BelowMin, 0, "value")
 	}
-	return s.write(key, was, strconv.FormatInt(out.Number, 10), was.deadline)
+	return s.write(key, was, strconv.AppendInt(make([]byte, 0, 20), out.Number, 10), was.deadline)
 }
 
 // number returns the value as a number, or the failure that it is none. A missing key counts as 0.
@@ -322,22 +329,22 @@ func parseDecimal(s string) (int64, bool) {
 }
 
 func (s *State) append(o *Op, key string, was *record, out *OpResult) *Answer {
-	value := was.value + string(o.Value)
+	value := append(append(make([]byte, 0, len(was.value)+len(o.Value)), was.value...), o.Value...)
 	out.Length = uint64(len(value))
 	return s.write(key, was, value, was.deadline)
 }
 
 // write puts a new record in the place of was.
-func (s *State) write(key string, was *record, value string, deadline uint64) *Answer {
+func (s *State) write(key string, was *record, value []byte, deadline uint64) *Answer {
 	if limit := s.settings[MaxValueBytes]; uint64(len(value)) > limit {
 		return failed(ValueTooLarge, limit, "value")
 	}
 	next := s.keys.revision + 1
-	r := record{key: key, value: value, create: next, mod: next, version: was.version + 1, deadline: deadline}
+	r := record{key: key, create: next, mod: next, version: was.version + 1, deadline: deadline}
 	if was.exists() {
 		r.create = was.create
 	}
-	s.keys.set(&r)
+	s.keys.set(&r, value)
 	return nil
 }
 

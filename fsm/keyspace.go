@@ -43,8 +43,8 @@ func (k *keyspace) get(key string, now uint64) record {
 }
 
 // set, remove and removeRange are the only ways in which keys change.
-func (k *keyspace) set(r *record) {
-	k.scratch = r.append(k.scratch[:0])
+func (k *keyspace) set(r *record, value []byte) {
+	k.scratch = r.appendWith(k.scratch[:0], value)
 	p := packed(k.scratch)
 	key, was := p.Key(), k.keys.Set(p)
 	if n := len(k.undo); n == 0 || k.undo[n-1].key != key { // otherwise what stood there first is known

@@ -151,3 +151,6 @@ func TestKeySpaceAgainstAMap(t *testing.T) {
 		}
 	})
 }
+
+// append appends the canonical bytes of a record with its own value.
+func (r *record) append(b []byte) []byte { return r.appendWith(b, []byte(r.value)) }

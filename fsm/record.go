@@ -16,10 +16,10 @@ type packed string
 // keyOverhead is what a key counts against the key space besides its own bytes and its value's.
 const keyOverhead = 96
 
-// append appends the canonical bytes of the record.
-func (r *record) append(b []byte) []byte {
+// appendWith appends the canonical bytes that the record has with a value, which so needn't become a string first.
+func (r *record) appendWith(b, value []byte) []byte {
 	b = canon.AppendBytes(b, r.key)
-	b = canon.AppendBytes(b, r.value)
+	b = canon.AppendBytes(b, value)
 	for _, n := range [...]uint64{r.create, r.mod, r.version, r.deadline} {
 		b = canon.AppendUint(b, n)
 	}

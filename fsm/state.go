@@ -32,6 +32,7 @@ type State struct {
 	inbox       *inbox.Inbox
 	call        inbox.Call     // of the command that is being evaluated
 	message     inbox.Decision // on that call
+	reader      canon.Reader   // of that command
 	scratch     []byte         // for answers
 
 	expired [kindAccess + 1]uint64 // by kind, see Expired

@@ -7,6 +7,7 @@ package canon
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 )
 
 // Errors of a Reader. They are sticky: after the first one every read returns zero values.
@@ -30,6 +31,14 @@ func AppendInt(b []byte, v int64) []byte { return binary.AppendVarint(b, v) }
 // AppendBytes appends a byte string with its length.
 func AppendBytes[T ~string | ~[]byte](b []byte, v T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
+}
+
+// AppendMade is AppendBytes for what body appends, without a buffer between them.
+func AppendMade(b []byte, body func([]byte) []byte) []byte {
+	at := len(b)
+	b = body(b)
+	var length [binary.MaxVarintLen64]byte
+	return slices.Insert(b, at, AppendUint(length[:0], uint64(len(b)-at))...)
 }
 
 // AppendBool appends a truth value as one byte.

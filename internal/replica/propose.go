@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -156,7 +157,7 @@ func (p *proposer) refuseQueue() {
 
 // gather takes what is queued, up to the size of an entry, and returns it with its size.
 func (p *proposer) gather(first Proposal) (batch []Proposal, size int) {
-	batch, size = []Proposal{first}, first.Size
+	batch, size = append(make([]Proposal, 0, min(1+len(p.queue), p.limits.BatchRequests)), first), first.Size
 	defer func() { p.queued.Add(-int64(size)) }()
 	for len(batch) < p.limits.BatchRequests && size < p.limits.BatchBytes {
 		select {
@@ -203,38 +204,43 @@ func refuse(batch []Proposal, err error) {
 // each other become a group.
 func build(batch []Proposal) (*fsm.Entry, []Proposal) {
 	e := &fsm.Entry{}
-	order := make([]Proposal, 0, len(batch))
-	for _, x := range batch {
+	requests := make([]fsm.Request, 0, len(batch)) // of all groups
+	for i := range batch {
+		x := &batch[i]
 		e.Rise = max(e.Rise, x.rise)
-		if x.Touch != nil {
-			e.Touches = append(e.Touches, *x.Touch)
-			order = append(order, x)
-		}
-	}
-	for _, x := range batch {
 		switch {
+		case x.Touch != nil:
+			e.Touches = append(e.Touches, *x.Touch)
 		case x.Request != nil:
-			addRequest(e, x)
+			requests = append(requests, *x.Request)
+			g := groupOf(e, x)
+			g.Requests = requests[len(requests)-len(g.Requests)-1:]
 		case x.Item != nil:
 			e.Items = append(e.Items, *x.Item)
-		default:
-			continue
 		}
-		order = append(order, x)
 	}
-	return e, order
+	return e, answered(batch)
 }
 
-func addRequest(e *fsm.Entry, x Proposal) {
-	if n := len(e.Items); n > 0 {
-		g := &e.Items[n-1].Group
-		if e.Items[n-1].Kind == fsm.ItemGroup && g.Client == x.Client && g.Verifier == x.Verifier {
-			g.Requests = append(g.Requests, *x.Request)
-			return
+// groupOf returns the group at the end of an entry, or begins one if that isn't of the proposal's client.
+func groupOf(e *fsm.Entry, x *Proposal) *fsm.Group {
+	if n := len(e.Items); n > 0 && e.Items[n-1].Kind == fsm.ItemGroup {
+		if g := &e.Items[n-1].Group; g.Client == x.Client && g.Verifier == x.Verifier {
+			return g
 		}
 	}
-	e.Items = append(e.Items, fsm.Item{Kind: fsm.ItemGroup,
-		Group: fsm.Group{Client: x.Client, Verifier: x.Verifier, Requests: []fsm.Request{*x.Request}}})
+	e.Items = append(e.Items, fsm.Item{Kind: fsm.ItemGroup, Group: fsm.Group{Client: x.Client, Verifier: x.Verifier}})
+	return &e.Items[len(e.Items)-1].Group
+}
+
+// answered returns the proposals that have results, in the order of those: touches first.
+func answered(batch []Proposal) []Proposal {
+	noTouch := func(x Proposal) bool { return x.Touch == nil }
+	noItem := func(x Proposal) bool { return x.Request == nil && x.Item == nil }
+	if !slices.ContainsFunc(batch, noItem) {
+		return batch
+	}
+	return append(slices.DeleteFunc(slices.Clone(batch), noTouch), slices.DeleteFunc(slices.Clone(batch), noItem)...)
 }
 
 // await waits for an entry that was proposed at some time and answers its callers, also when ctx ends: raft may never answer after a

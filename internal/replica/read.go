@@ -91,7 +91,7 @@ func (r *reader) Run(ctx context.Context) {
 }
 
 func (r *reader) gather(first read) []read {
-	reads := []read{first}
+	reads := append(make([]read, 0, 1+len(r.queue)), first)
 	for {
 		select {
 		case x := <-r.queue:

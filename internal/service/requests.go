@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -32,7 +31,7 @@ type requests struct {
 	leaderless atomic.Pointer[string]
 	// delivered counts what became of messages.
 	delivered deliveries
-	took      *prometheus.HistogramVec
+	took      *took
 	tracer    trace.Tracer // nil for none
 }
 

@@ -12,17 +12,36 @@ import (
 // answerTimes are the bounds in seconds by which answers are counted.
 var answerTimes = []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .2, .5, 1, 2, 5, 10}
 
-func newTook() *prometheus.HistogramVec {
-	return prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "kvonce_request_seconds",
+// took is how long answers took, by method and code.
+type took struct {
+	*prometheus.HistogramVec
+	// ok has the series that nearly all answers go to: finding one by its labels takes longer than the rest.
+	ok map[string]prometheus.Observer
+}
+
+func newTook() *took {
+	t := &took{ok: map[string]prometheus.Observer{}}
+	t.HistogramVec = prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "kvonce_request_seconds",
 		Help:    "How long requests took that this node answered itself, by what they were and the code of the answer.",
 		Buckets: answerTimes}, []string{"method", "code"})
+	for _, method := range []string{"read", "write", "message"} {
+		t.ok[method] = t.series(method, kvoncev1.Code_OK)
+	}
+	return t
+}
+
+func (t *took) series(method string, code kvoncev1.Code) prometheus.Observer {
+	if s := t.ok[method]; s != nil && code == kvoncev1.Code_OK {
+		return s
+	}
+	return t.WithLabelValues(method, kvoncev1.Code_name[int32(code)])
 }
 
 // timed returns a reply that measures how long the answer took.
 func (q *requests) timed(method string, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	began := time.Now()
 	return func(out *kvoncev1.Response) {
-		q.took.WithLabelValues(method, kvoncev1.Code_name[int32(out.GetCode())]).Observe(time.Since(began).Seconds())
+		q.took.series(method, out.GetCode()).Observe(time.Since(began).Seconds())
 		reply(out)
 	}
 }
@@ -35,7 +54,7 @@ func (q *requests) writes() *kvoncev1.Times {
 	}
 	for _, method := range []string{"write", "message"} {
 		var m dto.Metric
-		_ = q.took.WithLabelValues(method, kvoncev1.Code_OK.String()).(prometheus.Histogram).Write(&m) // nothing can fail here
+		_ = q.took.ok[method].(prometheus.Histogram).Write(&m) // nothing can fail here
 		out.Count += m.GetHistogram().GetSampleCount()
 		for i, b := range m.GetHistogram().GetBucket() {
 			out.AtMost[i].Count += b.GetCumulativeCount()

@@ -21,7 +21,7 @@ type Caller struct {
 	ClientID uint64
 	// Verifier is the SHA-256 of the secret; zero when ClientID is 0.
 	Verifier [sha256.Size]byte
-	// Registrar is whose allowance a registration takes from.
+	// Registrar is whose allowance a registration takes from, unless the caller is a user.
 	Registrar string
 	// Claim is who asks, by token or certificate.
 	Claim access.Claim

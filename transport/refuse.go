@@ -1,10 +1,6 @@
 package transport
 
-import (
-	"time"
-
-	"github.com/kvonce/kvonce/transport/kvoncev1"
-)
+import "github.com/kvonce/kvonce/transport/kvoncev1"
 
 // refusal says what is wrong with a request as far as the stream can tell, or nil. The fields of a request are
 // for the backend to judge.
@@ -20,10 +16,8 @@ func (s *Server) refusal(c Caller, r *kvoncev1.Request) *kvoncev1.Response {
 	if s.isDraining() {
 		return refuse(kvoncev1.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
-	if r.GetRegister() != nil && !s.registrations.allow(c.Registrar, time.Now()) {
-		out := refuse(kvoncev1.Code_BUSY, "too many clients are registered from "+c.Registrar+" at once")
-		out.RetryAfterMs = uint64(registrationPause.Milliseconds())
-		return out
+	if r.GetRegister() != nil {
+		return s.refuseRegistration(c)
 	}
 	return nil
 }

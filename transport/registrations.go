@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/peer"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 const (
@@ -22,6 +24,29 @@ const (
 	// maxRegistrars bounds the callers that are remembered. When more than that register at the same time, the rest share one allowance.
 	maxRegistrars = 10_000
 )
+
+// UserNamer is a Backend that has users.
+type UserNamer interface {
+	// UserOf returns the name of the user who calls, "" when it is none or rights aren't kept. It doesn't wait.
+	UserOf(Caller) string
+}
+
+// refuseRegistration takes one from the caller's allowance, or returns the refusal. Users have their own, so that strangers behind the same
+// proxy can't use it up.
+func (s *Server) refuseRegistration(c Caller) *kvoncev1.Response {
+	who := c.Registrar
+	if users, ok := s.backend.(UserNamer); ok {
+		if name := users.UserOf(c); name != "" {
+			who = "user " + name
+		}
+	}
+	if s.registrations.allow(who, time.Now()) {
+		return nil
+	}
+	out := refuse(kvoncev1.Code_BUSY, "too many clients are registered by "+who+" at once")
+	out.RetryAfterMs = uint64(registrationPause.Milliseconds())
+	return out
+}
 
 // registrations are what each caller may still register.
 type registrations struct {
@@ -52,7 +77,7 @@ func (r *registrations) allow(caller string, now time.Time) bool {
 	return l.AllowN(now, 1)
 }
 
-// registrar names the caller whose allowance a registration takes from: the machine that it comes from, or the network in IPv6, where one machine
+// registrar names a caller who is no user: the machine that it comes from, or the network in IPv6, where one machine
 // has many addresses.
 func registrar(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)

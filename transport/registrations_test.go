@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/peer"
 
+	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -63,4 +64,22 @@ func TestRegistrationsBeyondTheAllowanceAreRefused(t *testing.T) {
 	require.Equal(t, kvoncev1.Code_BUSY, out.GetCode())
 	require.Equal(t, kvoncev1.Outcome_REFUSED, out.GetOutcome())
 	require.EqualValues(t, registrationPause.Milliseconds(), out.GetRetryAfterMs())
+}
+
+// certified takes the names in certificates for users.
+type certified struct{ Backend }
+
+func (certified) UserOf(c Caller) string { return c.Claim.Name }
+
+func TestUsersHaveTheirOwnAllowance(t *testing.T) {
+	s := &Server{backend: certified{}}
+	refused := func(user, address string) bool {
+		return s.refuseRegistration(Caller{Registrar: address, Claim: access.Claim{Name: user}}) != nil
+	}
+	later := time.Now().Add(time.Hour)
+	for s.registrations.allow("proxy", later) || s.registrations.allow("user bob", later) {
+	}
+	require.False(t, refused("anna", "proxy"))
+	require.True(t, refused("", "proxy"))
+	require.True(t, refused("bob", "elsewhere"))
 }

@@ -55,6 +55,17 @@ func may(view *fsm.State, who access.Claim, needs ...access.Need) error {
 	return nil
 }
 
+var _ transport.UserNamer = (*Service)(nil)
+
+// UserOf implements transport.UserNamer.
+func (s *Service) UserOf(c transport.Caller) string {
+	q := s.started.Load()
+	if q == nil || !q.replica.View().Access().Enabled {
+		return ""
+	}
+	return q.caller(c.Claim).User
+}
+
 // Refusal is the answer to a caller who lacks a right to the whole cluster, which a path needs, and nil to one who has it.
 func (s *Service) Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response {
 	err := s.lacks(ctx, right)

@@ -335,3 +335,14 @@ func TestWritesCopyNoRules(t *testing.T) {
 	require.Len(t, s.Access().Users, 1)
 	require.Zero(t, testing.AllocsPerRun(1000, func() { service.ShutsOut(s, access.Claim{}, nil) }))
 }
+
+func TestUserOfACaller(t *testing.T) {
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := closed(t, c)
+		chief := transport.Caller{Claim: said("chief")}
+		require.Equal(t, "chief", l.Service.UserOf(chief))
+		require.Empty(t, l.Service.UserOf(transport.Caller{Claim: said("made up")}))
+		require.Equal(t, kvoncev1.Code_OK, l.Do(chief, changes(enable(false))).GetCode())
+		require.Empty(t, l.Service.UserOf(chief), "anybody could make users now")
+	})
+}

@@ -255,8 +255,7 @@ func (o *OpenClient) dropBytes(g Range) {
 
 // stored returns the client's answers in a range. It walks the answers, of which there are at most a window, never
 // the range.
-func (o *OpenClient) stored(g Range) []*answer {
-	found := make([]*answer, 0, min(o.now.answers, g.High-g.Low+1))
+func (o *OpenClient) stored(g Range) (found []*answer) {
 	o.r.answers.Ascend(answerKey{o.now.ID, g.Low}, func(a *answer) bool {
 		if a.client != o.now.ID || a.seq > g.High {
 			return false

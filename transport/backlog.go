@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
@@ -15,6 +16,8 @@ const (
 	// Answers of up to briefAnswer bytes, such as refusals and those to most writes, have briefBytes beyond what the others may hold.
 	briefAnswer = 256
 	briefBytes  = 8 << 20
+
+	backlogFull = "too many bytes wait to be taken on this connection"
 )
 
 var errOverflow = status.Error(codes.ResourceExhausted, "the client takes its answers too slowly")
@@ -38,11 +41,12 @@ func (l *limits) weigh(tag uint64, r *kvoncev1.Response) sizedResponse {
 
 // charge is about what the response takes in memory, in bytes.
 func (r sizedResponse) charge() int {
-	keys := len(r.response.GetRead().GetKvs())
+	read := r.response.GetRead()
+	parts := len(read.GetKvs()) + len(read.GetInbox().GetMessages()) + len(read.GetInbox().GetDeadLetters()) + len(read.GetInbox().GetConsumers())
 	for _, op := range r.response.GetCommand().GetOps() {
-		keys += 1 + len(op.GetKvs())
+		parts += 1 + len(op.GetKvs())
 	}
-	return r.size + responseOverhead + min(keys, MaxParts)*partBytes // the largest still has room by itself
+	return r.size + responseOverhead + min(parts, MaxParts)*partBytes // the largest still has room by itself
 }
 
 // backlog counts the bytes of the answers that wait to be encoded, in all sessions and calls of a connection. How large an answer is nobody
@@ -61,7 +65,7 @@ func (b *backlog) keep(a sizedResponse, l *limits) (sizedResponse, error) {
 	case a.response.GetRead() == nil:
 		return sizedResponse{}, errOverflow
 	}
-	return b.keep(l.weigh(a.response.GetTag(), refuse(kvoncev1.Code_BUSY, "too many bytes wait to be taken on this connection")), l)
+	return b.keep(l.weigh(a.response.GetTag(), refuse(kvoncev1.Code_BUSY, backlogFull)), l)
 }
 
 func (b *backlog) take(charge, limit int64) bool {
@@ -75,3 +79,8 @@ func (b *backlog) take(charge, limit int64) bool {
 
 // release gives back what answers were charged.
 func (b *backlog) release(charge int) { b.bytes.Add(-int64(charge)) }
+
+// releaseAfter does so when a call ends, which is right after its answer was encoded.
+func (b *backlog) releaseAfter(call context.Context, charge int) {
+	context.AfterFunc(call, func() { b.release(charge) })
+}

@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/internal/protocodec"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -30,12 +32,29 @@ func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
 	return func(service any, ctx context.Context, _ func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
 		in := s.newIntake(ctx)
 		defer in.close()
-		out, err := h(service, ctx, in.receiveOnly, i)
+		out, err := h(service, context.WithValue(ctx, intakeKey{}, in), in.receiveOnly, i)
+		if err == nil {
+			err = in.keepLarge(out.(proto.Message))
+		}
 		if err != nil {
 			return nil, err
 		}
 		return &outgoing{in, out}, nil
 	}
+}
+
+// keepLarge charges the connection with an answer that may have to wait for room, such as a page of clients.
+func (in *intake) keepLarge(answer proto.Message) error {
+	if _, charged := answer.(*kvoncev1.CallResponse); charged {
+		return nil
+	}
+	if size, b := protocodec.Size(answer), &in.conn.room.backlog; size > windowBytes {
+		if !b.take(int64(size), int64(in.limits.heldBytes)) {
+			return errOverflow
+		}
+		b.releaseAfter(in.ctx, size)
+	}
+	return nil
 }
 
 func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
@@ -54,7 +73,7 @@ type boundedStream struct {
 	out outgoing // one at a time
 }
 
-// intakeOf is the key of a stream's intake in its context.
+// intakeKey is the key of a stream's intake in its context.
 type intakeKey struct{}
 
 // Context implements grpc.ServerStream.

@@ -40,6 +40,9 @@ func (f *frame) open(b []byte) (err error) {
 	if f.hello == nil {
 		return nil
 	}
+	if _, err := protocodec.ShapeOf(f.hello).Parts(hello); err != nil {
+		return err
+	}
 	return protocodec.Decode(hello, f.hello)
 }
 
@@ -56,7 +59,7 @@ func tagOf(request []byte) (tag uint64) {
 	return tag
 }
 
-// values returns those of one field, in a message that was checked.
+// values returns those of one field, as far as a message can be read.
 func values(message []byte, n protowire.Number, t protowire.Type) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for f, rest, err := protocodec.Next(message); err == nil; f, rest, err = protocodec.Next(rest) {

@@ -52,9 +52,8 @@ func intakeOf(ctx context.Context) *intake { return ctx.Value(intakeKey{}).(*int
 
 // close gives back the room of the last message, once its requests are answered.
 func (in *intake) close() {
-	in.last.done()
-	in.last = nil
-	in.releaseParts()
+	loan{in.last, in.parts}.done()
+	in.last, in.parts = nil, 0
 }
 
 // receiveOnly receives the message of a call that has one.
@@ -103,7 +102,7 @@ func (in *intake) receive(m any) error {
 	return in.decode(b, protocodec.ShapeOf(message), message)
 }
 
-// decode waits until there is room for the parts of a message, and decodes it. The room is held until releaseParts.
+// decode waits until there is room for the parts of a message, and decodes it. Lend or close must come before the next one.
 func (in *intake) decode(b []byte, shape *protocodec.Shape, m proto.Message) error {
 	parts, err := shape.Parts(b)
 	switch {
@@ -120,11 +119,12 @@ func (in *intake) decode(b []byte, shape *protocodec.Shape, m proto.Message) err
 	return unreadable(protocodec.Decode(b, m))
 }
 
-func (in *intake) releaseParts() {
-	if in.parts > 0 {
-		in.conn.room.parts.Release(in.parts)
-		in.parts = 0
-	}
+// lend hands the room of what was decoded last to whoever works on it, which may take longer than its stream lasts.
+func (in *intake) lend() loan {
+	l := loan{in.last, in.parts}
+	in.last.use()
+	in.parts = 0
+	return l
 }
 
 func unreadable(err error) error {

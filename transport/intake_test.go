@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/internal/protocodec"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -50,6 +51,9 @@ func FuzzIntake(f *testing.F) {
 			var f frame
 			err = stream.receive(&f)
 			if want := (&kvoncev1.SessionRequest{}); f.encoded != nil && proto.Unmarshal(f.encoded, want) == nil {
+				if _, err := protocodec.ShapeOf(want).Parts(f.encoded); err == protocodec.ErrGroup {
+					continue
+				}
 				require.NoError(t, err)
 				requireFrame(t, want, &f)
 			}

@@ -2,11 +2,9 @@ package transport
 
 import (
 	"context"
-	"maps"
 	"net"
 	"os"
 	"runtime"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -224,11 +222,7 @@ func TestCancelledAnswersLeaveNoTrace(t *testing.T) {
 		}
 		all.Wait()
 	}
-	s.server.conns.mu.Lock()
-	conns := slices.Collect(maps.Keys(s.server.conns.conns))
-	s.server.conns.mu.Unlock()
-	require.Len(t, conns, 1)
-	room := conns[0].room
+	room := s.onlyRoom(t)
 	for all, size := range map[*semaphore.Weighted]int64{room.large: largeBytes, room.uploads: MaxMessageBytes, room.small: smallBytes} {
 		require.Eventually(t, func() bool {
 			runtime.GC()

@@ -2,6 +2,9 @@ package transport
 
 import (
 	"bytes"
+	"context"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -46,13 +49,14 @@ func TestUnreadAnswersOfManyStreams(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var answered atomic.Int64
-			_, address := serveValues(t, func() []byte { defer answered.Add(1); return make([]byte, test.answer) }, nil)
+			_, address := serveValues(t, func() []byte { defer answered.Add(1); return make([]byte, test.answer) }, func(l *limits) { l.stallTimeout = time.Hour })
 			c, before := dialH2(t, address), heap()
 			for range streams {
 				c.send(c.call(test.method, 0), message(t, test.message), true)
 			}
 			require.Eventually(t, func() bool { return answered.Load() == streams }, patience, time.Millisecond)
-			require.Less(t, heap()-before, MaxConnectionBytes)
+			// The last answers may be on their way to their refusal. After 30 s keepalive would end the connection.
+			require.Eventually(t, func() bool { return heap()-before < MaxConnectionBytes }, 15*time.Second, time.Millisecond)
 		})
 	}
 }
@@ -95,4 +99,79 @@ func TestEndedSessionGivesItsAnswersRoomBackOnce(t *testing.T) {
 	o.close()
 	o.sent(taken)
 	require.Zero(t, b.bytes.Load())
+}
+
+func (s *service) onlyRoom(t *testing.T) *room {
+	s.server.conns.mu.Lock()
+	defer s.server.conns.mu.Unlock()
+	require.Len(t, s.server.conns.conns, 1)
+	return slices.Collect(maps.Keys(s.server.conns.conns))[0].room
+}
+
+// The backend holds a request until it has answered, whoever still waits for that.
+func TestRequestKeepsItsRoomUntilItIsAnswered(t *testing.T) {
+	for name, send := range map[string]func(context.Context, kvoncev1.KVClient, *kvoncev1.Request){
+		"call": func(ctx context.Context, c kvoncev1.KVClient, r *kvoncev1.Request) {
+			_, _ = c.Call(ctx, &kvoncev1.CallRequest{Request: r}) // it is cancelled
+		},
+		"session": func(ctx context.Context, c kvoncev1.KVClient, r *kvoncev1.Request) {
+			if stream, err := c.Session(ctx); err == nil {
+				_ = stream.Send(&kvoncev1.SessionRequest{Hello: registeredHello(), Requests: []*kvoncev1.Request{r}}) // or nothing arrives
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newScripted()
+			s := serveTest(t, b, nil)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			go send(ctx, kvoncev1.NewKVClient(s.conn), withParts(t, 1, 100))
+			request := b.waitFor(t, 1)[0]
+			room := s.onlyRoom(t)
+			cancel()
+			s.server.GracefulStop(ctx) // returns when no handler runs
+			require.False(t, room.parts.TryAcquire(MaxParts) || room.small.TryAcquire(smallBytes))
+			request.ok(1)
+			require.True(t, room.parts.TryAcquire(MaxParts) && room.small.TryAcquire(smallBytes))
+		})
+	}
+}
+
+// A registered write can be sent again for its answer; an unregistered one keeps its outcome (G4).
+func TestCallWhoseAnswerFindsNoRoom(t *testing.T) {
+	b := newScripted()
+	b.do = func(w work) {
+		w.reply(&kvoncev1.Response{Outcome: kvoncev1.Outcome_APPLIED, Message: string(make([]byte, 2000))})
+	}
+	c := kvoncev1.NewKVClient(serveTest(t, b, func(l *limits) { l.heldBytes = 1000 }).conn)
+	_, err := c.Call(t.Context(), &kvoncev1.CallRequest{Hello: registeredHello(), Request: write(1)})
+	require.Equal(t, codes.ResourceExhausted, status.Code(err))
+	out, err := c.Call(t.Context(), &kvoncev1.CallRequest{Request: withParts(t, 1, 3)})
+	require.NoError(t, err)
+	require.Equal(t, kvoncev1.Code_ANSWER_GONE, out.GetResponse().GetCode())
+	require.Equal(t, kvoncev1.Outcome_APPLIED, out.GetResponse().GetOutcome())
+}
+
+func TestLargeAnswersOfOtherCallsShareTheBacklog(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	in := &intake{ctx: ctx, conn: &clientConn{room: newRoom()}, limits: &limits{heldBytes: 2 * windowBytes}}
+	page := &kvoncev1.ListClientsResponse{Clients: []*kvoncev1.ClientInfo{{Name: string(make([]byte, windowBytes))}}}
+	require.NoError(t, in.keepLarge(page))
+	require.ErrorIs(t, in.keepLarge(page), errOverflow)
+	cancel()
+	require.Eventually(t, func() bool { return in.conn.room.backlog.bytes.Load() == 0 }, patience, time.Millisecond)
+}
+
+func TestUnreadableRequestIsRefusedAlone(t *testing.T) {
+	b := newScripted()
+	b.do = func(w work) { w.ok(1) }
+	stream := serveTest(t, b, nil).session(t)
+	bad := &kvoncev1.Request{Tag: 1}
+	bad.ProtoReflect().SetUnknown([]byte("\x2a\x03\x12\x01\xff")) // a registration whose name is no text
+	require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Requests: []*kvoncev1.Request{bad, write(2)}}))
+	got := answers(t, stream, 2)
+	require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, got[0].GetCode())
+	require.Contains(t, got[0].GetMessage(), "UTF-8")
+	require.Equal(t, kvoncev1.Code_OK, got[1].GetCode())
 }

@@ -91,11 +91,11 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	if _, ok := o.pending[tag]; !ok || o.closed {
 		return nil
 	}
-	delete(o.pending, tag)
 	a, err := o.backlog.keep(a, &o.limits)
 	if err != nil {
-		return err
+		return err // the tag stays owed, so that the session can't end as if all were well
 	}
+	delete(o.pending, tag)
 	o.waiting = append(o.waiting, a)
 	o.held++
 	o.bytes += a.charge()

@@ -15,7 +15,7 @@ type room struct {
 	large *semaphore.Weighted // requests from when their length is known until they are answered, and answers until the client has taken them
 	// uploads bounds the large requests alone, so that answers find room beside them.
 	uploads *semaphore.Weighted
-	parts   *semaphore.Weighted // of the requests that have many, from before they are decoded until they are handed on
+	parts   *semaphore.Weighted // of the requests that have many, from before they are decoded until they are answered
 	backlog backlog
 }
 
@@ -94,4 +94,17 @@ func (h *hold) done() {
 	}
 	h.room.uploads.Release(h.size)
 	h.room.large.Release(h.size)
+}
+
+// loan is the room of one request: a share in that of its message, and its parts.
+type loan struct {
+	message *hold
+	parts   int64
+}
+
+func (l loan) done() {
+	if l.parts > 0 {
+		l.message.room.parts.Release(l.parts)
+	}
+	l.message.done()
 }

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"sync"
 
 	"google.golang.org/grpc/status"
 
@@ -28,28 +29,40 @@ func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1
 	if w.GetCode() != kvoncev1.Code_OK {
 		return &kvoncev1.CallResponse{Welcome: w}, nil
 	}
-	out := newOutbox(k.server.limits, &connOf(ctx).room.backlog)
-	context.AfterFunc(ctx, out.close) // which ends when the answer is encoded, at the latest
-	tag := c.GetRequest().GetTag()
-	if out.admit(tag) != nil {
-		return nil, status.FromContextError(ctx.Err()).Err()
-	}
-	overflow := make(chan error, 1)
+	var (
+		once   sync.Once
+		answer *kvoncev1.Response
+		err    error
+	)
+	room, answered := intakeOf(ctx).lend(), make(chan struct{})
 	k.server.start(caller, c.GetRequest(), func(r *kvoncev1.Response) {
-		if err := out.respond(tag, r); err != nil {
-			overflow <- err // once for a tag
-		}
+		once.Do(func() {
+			room.done()
+			answer, err = k.server.keepAnswer(ctx, c.GetRequest(), r)
+			close(answered)
+		})
 	})
 	select {
-	case <-out.ready:
-		if answers := out.take(nil); len(answers) > 0 {
-			return &kvoncev1.CallResponse{Welcome: w, Response: answers[0].response}, nil
-		}
-	case err := <-overflow:
-		return nil, err
+	case <-answered:
+		return &kvoncev1.CallResponse{Welcome: w, Response: answer}, err
 	case <-ctx.Done():
+		return nil, status.FromContextError(ctx.Err()).Err()
 	}
-	return nil, status.FromContextError(ctx.Err()).Err()
+}
+
+// keepAnswer charges the connection with the answer to a call, until that ends.
+func (s *Server) keepAnswer(ctx context.Context, q *kvoncev1.Request, r *kvoncev1.Response) (*kvoncev1.Response, error) {
+	b := &connOf(ctx).room.backlog
+	a, err := b.keep(s.limits.weigh(q.GetTag(), r), &s.limits)
+	switch {
+	case err == nil:
+		b.releaseAfter(ctx, a.charge())
+	case q.GetUnregistered() != nil: // nobody can ask for its outcome again
+		r = withoutResult(r, s.limits.heldBytes)
+		r.Message = backlogFull
+		return r, nil
+	}
+	return a.response, err
 }
 
 // start refuses a request or gives it to the backend.

@@ -168,20 +168,25 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 		return err
 	}
 	r := &kvoncev1.Request{}
-	defer ss.in.releaseParts()
-	if err := ss.in.decode(encoded, requestShape, r); errors.Is(err, errTooManyParts) {
-		return ss.out.respond(tag, refuse(kvoncev1.Code_REQUEST_TOO_LARGE, status.Convert(err).Message()))
-	} else if err != nil {
-		return err
-	}
-	room := ss.in.last
-	room.use()
-	ss.server.start(caller, r, func(resp *kvoncev1.Response) {
+	err := ss.in.decode(encoded, requestShape, r)
+	room := ss.in.lend()
+	reply := func(resp *kvoncev1.Response) {
 		room.done()
 		if err := ss.out.respond(tag, resp); err != nil {
 			ss.end(err)
 		}
-	})
+	}
+	switch status.Code(err) { // were the stream to end, the client would send the same on the next one
+	case codes.OK:
+		ss.server.start(caller, r, reply)
+	case codes.ResourceExhausted:
+		reply(refuse(kvoncev1.Code_REQUEST_TOO_LARGE, status.Convert(err).Message()))
+	case codes.Internal:
+		reply(refuse(kvoncev1.Code_INVALID_ARGUMENT, status.Convert(err).Message()))
+	default:
+		room.done()
+		return err
+	}
 	return nil
 }
 

@@ -24,7 +24,7 @@ func (c *Change) Check() error {
 
 func (r *Role) check() error {
 	if len(r.Grants) > MaxParts {
-		return fmt.Errorf("gives role %q %d rights, at most %d are allowed", r.Name, len(r.Grants), MaxParts)
+		return fmt.Errorf("gives role %.256q %d rights, at most %d are allowed", r.Name, len(r.Grants), MaxParts)
 	}
 	for i := range r.Grants {
 		if err := r.Grants[i].check(); err != nil {
@@ -53,7 +53,7 @@ func (g *Grant) check() error {
 
 func (u *User) check() error {
 	if len(u.Roles) > MaxParts {
-		return fmt.Errorf("gives user %q %d roles, at most %d are allowed", u.Name, len(u.Roles), MaxParts)
+		return fmt.Errorf("gives user %.256q %d roles, at most %d are allowed", u.Name, len(u.Roles), MaxParts)
 	}
 	return checkName("user", u.Name)
 }
@@ -70,7 +70,7 @@ func (t *Token) check() error {
 
 func checkName(what, name string) error {
 	if name == "" || len(name) > MaxName || !utf8.ValidString(name) {
-		return fmt.Errorf("names a %s %q: names must be UTF-8 of 1 to %d bytes", what, name, MaxName)
+		return fmt.Errorf("names a %s %.256q: names must be UTF-8 of 1 to %d bytes", what, name, MaxName)
 	}
 	return nil
 }

@@ -1,9 +1,11 @@
 package kvjson
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
@@ -128,14 +130,27 @@ func among[T any](things map[string]T) func(value) T {
 // list reads a list of what each reads.
 func list[T any](each func(value) T) func(value) []T {
 	return func(v value) (out []T) {
-		var raw []jsontext.Value
-		if v.raw.Kind() != jsontext.KindBeginArray || json.Unmarshal(v.raw, &raw) != nil {
+		if v.raw.Kind() != jsontext.KindBeginArray {
 			v.mustBe("a list")
 		}
-		for i, r := range raw {
-			out = append(out, each(value{r, v.path + "[" + strconv.Itoa(i) + "]", v.problem}))
+		for raw := range elements(v.raw) {
+			if *v.problem != nil {
+				break
+			}
+			out = append(out, each(value{raw, v.path + "[" + strconv.Itoa(len(out)) + "]", v.problem}))
 		}
 		return out
+	}
+}
+
+// elements returns those of a list whose syntax is right. Each counts until the next one
+// comes: all at once could take thirty times the text.
+func elements(raw jsontext.Value) iter.Seq[jsontext.Value] {
+	return func(yield func(jsontext.Value) bool) {
+		d := jsontext.NewDecoder(bytes.NewBuffer(raw))
+		_, _ = d.ReadToken() // the bracket; an error comes again
+		for v, err := d.ReadValue(); err == nil && yield(v); v, err = d.ReadValue() {
+		}
 	}
 }
 
@@ -176,7 +191,7 @@ func (f *fields) open() bool {
 func (f *fields) close() {
 	for _, name := range slices.Sorted(maps.Keys(f.there)) {
 		if !slices.Contains(f.known, name) {
-			f.refuse("has no field %q, only %s", name, strings.Join(f.known, ", "))
+			f.refuse("has no field %.64q, only %s", name, strings.Join(f.known, ", "))
 		}
 	}
 	if f.lacks != "" {

@@ -173,3 +173,12 @@ func FuzzParseTxn(f *testing.F) {
 		require.Equal(t, canonical, fixed)
 	})
 }
+
+// Anybody may send this, before rights are looked at.
+func TestListIsLeftAtItsFirstProblem(t *testing.T) {
+	text := []byte(`{"then":[0` + strings.Repeat(",0", 100_000) + `]}`)
+	require.Less(t, testing.AllocsPerRun(1, func() {
+		_, err := ParseTxn(text)
+		require.ErrorContains(t, err, "then[0] must be an object")
+	}), 1000.0)
+}

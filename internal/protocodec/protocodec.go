@@ -44,8 +44,8 @@ func Decode(b []byte, m proto.Message) error {
 // Codec is an encoding.CodecV2 of gRPC for clients.
 type Codec struct{}
 
-// Name returns that of gRPC's own codec: the bytes mean the same.
-func (Codec) Name() string { return "proto" }
+// Name is empty, so that the content type stays application/grpc, as without this codec.
+func (Codec) Name() string { return "" }
 
 // Marshal encodes a proto.Message.
 func (Codec) Marshal(v any) (mem.BufferSlice, error) {

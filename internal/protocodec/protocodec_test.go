@@ -86,7 +86,12 @@ func TestKindWithoutContentKeepsItsKind(t *testing.T) {
 	requireEncodes(t, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{}}}, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{}})
 }
 
-// Any bytes are refused by both, or mean the same to both.
+func TestGroupsAreRefused(t *testing.T) {
+	_, err := ShapeOf(&kvoncev1.Request{}).Parts([]byte("\x7b\x7c"))
+	require.ErrorIs(t, err, ErrGroup)
+}
+
+// Any bytes without a group are refused by both, or mean the same to both.
 func FuzzDecode(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 50 {
@@ -101,6 +106,9 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		want, got := &kvoncev1.Request{}, &kvoncev1.Request{}
 		_, err := ShapeOf(got).Parts(b)
+		if err == ErrGroup {
+			return
+		}
 		require.Equal(t, proto.Unmarshal(b, want) == nil, err == nil, "%v", err)
 		if err == nil {
 			require.NoError(t, Decode(b, got))

@@ -10,6 +10,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
+// ErrGroup refuses what proto3 never writes. To skip groups in groups would take a hundred bytes of stack for each one of theirs.
+var ErrGroup = errors.New("it has a group")
+
 var (
 	errMalformed = errors.New("it isn't in the wire format of protobuf")
 	errNoText    = errors.New("a string isn't UTF-8")
@@ -30,9 +33,12 @@ func Next(b []byte) (f Field, rest []byte, err error) {
 		return Field{}, nil, errMalformed
 	}
 	b = b[n:]
-	if f.Type == protowire.BytesType {
+	switch f.Type {
+	case protowire.StartGroupType:
+		return Field{}, nil, ErrGroup
+	case protowire.BytesType:
 		f.Value, n = protowire.ConsumeBytes(b)
-	} else {
+	default:
 		n = protowire.ConsumeFieldValue(f.Number, f.Type, b)
 		f.Value = b[:max(n, 0)]
 	}
@@ -77,7 +83,7 @@ func shapeOf(d protoreflect.MessageDescriptor) *Shape {
 }
 
 // Parts counts the messages and strings in an encoded message: each may take two bytes there, and a hundred once it is decoded. It fails where
-// proto.Unmarshal would, and allocates nothing.
+// proto.Unmarshal would and with ErrGroup, and allocates nothing.
 func (s *Shape) Parts(b []byte) (parts int, err error) {
 	if s == text {
 		if !utf8.Valid(b) {

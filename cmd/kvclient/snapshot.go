@@ -106,7 +106,7 @@ func (c *counted) Write(b []byte) (int, error) {
 }
 
 var snapshotInspectCommand = &command{
-	name: "snapshot inspect", args: "FILE", summary: "Read a backup to its end, and say what is in it; exit 8 if it is damaged.",
+	name: "snapshot inspect", args: "FILE", summary: "Read a backup to its end, and say what is in it; exit 10 if it is damaged.",
 	examples: "kvclient snapshot inspect kvonce.backup\nkvclient snapshot inspect - < kvonce.backup\n", minArgs: 1, maxArgs: 1,
 	prepare: noFlags(func(_ context.Context, a *app, args []string) error {
 		name, file := args[0], a.stdin

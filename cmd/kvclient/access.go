@@ -163,13 +163,15 @@ func newToken(user string, ttl time.Duration) (token string, add *kvoncev1.Acces
 
 // change changes the rules.
 func (a *app) change(ctx context.Context, changes ...*kvoncev1.AccessChange) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
-		m, err := c.ChangeAccess(ctx, changes...)
-		if err != nil {
-			return err
-		}
-		return a.answer("OK\n", fields{}, m)
-	})
+	return a.with(ctx, func(ctx context.Context, c *client.Client) error { return a.changeThrough(ctx, c, changes...) })
+}
+
+func (a *app) changeThrough(ctx context.Context, c *client.Client, changes ...*kvoncev1.AccessChange) error {
+	m, err := c.ChangeAccess(ctx, changes...)
+	if err != nil {
+		return err
+	}
+	return a.answer("OK\n", fields{}, m)
 }
 
 // changeAndSay changes the rules, and then prints a token that was made with that.
@@ -279,10 +281,6 @@ func (a *app) deleteToken(ctx context.Context, id string) error {
 		if len(found) != 1 {
 			return failure("token delete", client.CodeNotFound, client.NotApplied, "%d tokens have the id %s", len(found), id)
 		}
-		m, err := c.ChangeAccess(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: found[0].GetHash()}})
-		if err != nil {
-			return err
-		}
-		return a.answer("OK\n", fields{}, m)
+		return a.changeThrough(ctx, c, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: found[0].GetHash()}})
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/pflag"
+
 	"github.com/kvonce/kvonce/fsm"
 )
 
@@ -131,32 +133,35 @@ The data of before stay in a folder below DIR. When it is interrupted, run it ag
 Flags:
 `
 
+// commandHelp is what there is to say about a command.
+type commandHelp struct {
+	text  string
+	flags *pflag.FlagSet
+}
+
+// commandHelps returns that of each command, by its name.
+func commandHelps() map[string]commandHelp {
+	return map[string]commandHelp{
+		"local":   {localHelp, new(localOptions).flags()},
+		"admin":   {adminHelp, new(adminOptions).flags()},
+		"certs":   {certsHelp, new(certsOptions).flags()},
+		"config":  {configHelp, new(nodeOptions).flags()},
+		"restore": {restoreHelp, new(restoreOptions).flags()},
+		"recover": {recoverHelp, new(recoverOptions).flags()},
+	}
+}
+
 // help prints the help of a command.
 func (m *Main) help(args []string) error {
-	switch {
+	name := strings.Join(args, " ")
+	switch c, known := commandHelps()[name]; {
 	case len(args) == 0:
 		var o nodeOptions
 		m.out.Printf("%s%s\nSettings of a new cluster (--setting name=value):\n%s", nodeHelp, o.flags().FlagUsagesWrapped(helpWidth), settingsHelp())
-	case len(args) == 1 && args[0] == "local":
-		var o localOptions
-		m.out.Printf("%s%s", localHelp, o.flags().FlagUsagesWrapped(helpWidth))
-	case len(args) == 1 && args[0] == "admin":
-		var o adminOptions
-		m.out.Printf("%s%s", adminHelp, o.flags().FlagUsagesWrapped(helpWidth))
-	case len(args) == 1 && args[0] == "certs":
-		var o certsOptions
-		m.out.Printf("%s%s", certsHelp, o.flags().FlagUsagesWrapped(helpWidth))
-	case len(args) == 1 && args[0] == "config":
-		var o nodeOptions
-		m.out.Printf("%s%s", configHelp, o.flags().FlagUsagesWrapped(helpWidth))
-	case len(args) == 1 && args[0] == "restore":
-		var o restoreOptions
-		m.out.Printf("%s%s", restoreHelp, o.flags().FlagUsagesWrapped(helpWidth))
-	case len(args) == 1 && args[0] == "recover":
-		var o recoverOptions
-		m.out.Printf("%s%s", recoverHelp, o.flags().FlagUsagesWrapped(helpWidth))
+	case known:
+		m.out.Printf("%s%s", c.text, c.flags.FlagUsagesWrapped(helpWidth))
 	default:
-		return usagef("there is no help on %q", strings.Join(args, " "))
+		return usagef("there is no help on %q", name)
 	}
 	return nil
 }

@@ -200,6 +200,15 @@ func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := r.Leads(); err != nil {
 		return 0, err
 	}
+	view, err := r.Newest(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return view.Index(), nil
+}
+
+// Newest is Read for who can wait: it returns the view, or the cause of ctx when that ends first.
+func (r *Replica) Newest(ctx context.Context) (*fsm.State, error) {
 	type answer struct {
 		view *fsm.State
 		err  error
@@ -208,11 +217,8 @@ func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	r.Read(func(view *fsm.State, err error) { done <- answer{view, err} })
 	select {
 	case a := <-done:
-		if a.err != nil {
-			return 0, a.err
-		}
-		return a.view.Index(), nil
+		return a.view, a.err
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	}
 }

@@ -60,27 +60,11 @@ func toSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*f
 	if k.Stats().DigestAlarm { // regular backups would take the places of good ones
 		return nil, errAlarm
 	}
-	view, err := newest(ctx, k)
+	view, err := k.Newest(ctx)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	return view, nil
-}
-
-// newest returns a state with every write that was acknowledged before the call.
-func newest(ctx context.Context, k *replica.Replica) (*fsm.State, error) {
-	type read struct {
-		view *fsm.State
-		err  error
-	}
-	done := make(chan read, 1)
-	k.Read(func(view *fsm.State, err error) { done <- read{view, err} })
-	select {
-	case r := <-done:
-		return r.view, r.err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
 }
 
 // BackedUp takes when the newest regular backup was taken, for the metrics; the zero time if there is none.

@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"slices"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -13,9 +11,6 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// askTimeout bounds one question to one node when there are others to ask.
-const askTimeout = 2 * time.Second
 
 // Status asks the node at an endpoint how it is. It needs no leader.
 func (c *Client) Status(ctx context.Context, endpoint string) (*kvoncev1.StatusResponse, error) {
@@ -149,19 +144,17 @@ func changeError(ctx context.Context, op string, err error, sent bool) error {
 
 // findLeader returns the client address of the leader.
 func (c *Client) findLeader(ctx context.Context) (string, error) {
-	var address string
-	_, err := askAny(ctx, c, "find leader", func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.StatusResponse, error) {
+	return askAny(ctx, c, "find leader", func(ctx context.Context, n kvoncev1.ClusterClient) (string, error) {
 		r, err := n.Status(ctx, &kvoncev1.StatusRequest{})
-		address = r.GetLeader().GetClientAddress()
+		address := r.GetLeader().GetClientAddress()
 		switch {
 		case err == nil && c.foreign(r.GetIncarnation()):
 			err = status.Error(codes.Unavailable, errWrongCluster.Error())
 		case err == nil && address == "":
 			err = status.Error(codes.Unavailable, "the node knows no leader")
 		}
-		return r, err
+		return address, err
 	})
-	return address, err
 }
 
 // foreign tells whether a node that names its cluster belongs to another one than this client.
@@ -175,96 +168,4 @@ func (c *Client) foreign(incarnation []byte) bool {
 		c.wakeLocked()
 	}
 	return foreign
-}
-
-// ask asks one node.
-func ask[R any](ctx context.Context, c *Client, addr string, question func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
-	var none R
-	if c.ctx.Err() != nil {
-		return none, ErrClosed
-	}
-	conn, err := c.dial(addr)
-	if err != nil {
-		return none, err
-	}
-	defer conn.Close()
-	return question(ctx, kvoncev1.NewClusterClient(conn))
-}
-
-// askAny asks one node after the other until one answers, ctx ends, or one says that the question is invalid.
-func askAny[R any](ctx context.Context, c *Client, op string, question func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
-	return eachNode(ctx, c, op, []codes.Code{codes.InvalidArgument}, func(addr string) (R, error) { return askBriefly(ctx, c, addr, question) })
-}
-
-// eachNode tries one node after the other until one answers, ctx ends, or one fails in a way that another would too: with one of these codes, or
-// because of who asks.
-func eachNode[R any](ctx context.Context, c *Client, op string, final []codes.Code, try func(addr string) (R, error)) (R, error) {
-	var none R
-	err := errors.New("no node was asked")
-	for n := 0; ; n++ {
-		for _, addr := range c.known() {
-			if ctx.Err() != nil || c.ctx.Err() != nil {
-				return none, c.askEnded(ctx, op, err)
-			}
-			var r R
-			if r, err = try(addr); err == nil {
-				return r, nil
-			}
-			if code := status.Code(err); code == codes.Unauthenticated || code == codes.PermissionDenied || slices.Contains(final, code) {
-				return none, askError(ctx, op, err)
-			}
-		}
-		c.sleep(ctx, c.config.timing.reconnect.delay(n))
-	}
-}
-
-func askBriefly[R any](ctx context.Context, c *Client, addr string, question func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	return ask(ctx, c, addr, question)
-}
-
-// known returns the addresses of nodes, the current one first.
-func (c *Client) known() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.engine
-	var addrs []string
-	if e.link != nil {
-		addrs = append(addrs, e.link.addr)
-	}
-	return append(append(addrs, e.endpoints.configured...), e.endpoints.learned...)
-}
-
-func (c *Client) sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	case <-c.ctx.Done():
-	}
-}
-
-func (c *Client) askEnded(ctx context.Context, op string, last error) error {
-	if c.ctx.Err() != nil {
-		last = ErrClosed
-	}
-	return askError(ctx, op, last)
-}
-
-// askError makes the error for a question that wasn't answered. Questions change nothing.
-func askError(ctx context.Context, op string, err error) *Error {
-	code := status.Code(err)
-	out := &Error{Op: op, Code: clusterCode(code), Outcome: NotApplied, Message: reasonIn(status.Convert(err).Message())}
-	if errors.Is(err, ErrClosed) {
-		out.Code, out.Message = CodeClosed, ""
-	}
-	if ctx.Err() != nil {
-		out.Cause = contextError(ctx)
-		if code == codes.Canceled || code == codes.DeadlineExceeded { // the transport says how it ended the call
-			out.Message = "the node gave no answer"
-		}
-	}
-	return out
 }

@@ -20,9 +20,8 @@ func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCl
 		return nil, invalidField("snapshot", "of the options of a read it takes Serializable alone")
 	}
 	r := &kvoncev1.SaveSnapshotRequest{Consistency: o.read.Consistency}
-	s, err := eachNode(ctx, c, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, func(addr string) (*snapshot, error) {
-		return c.openSnapshot(ctx, addr, r)
-	})
+	open := func(addr string) (*snapshot, error) { return c.openSnapshot(ctx, addr, r) }
+	s, err := firstAnswer(ctx, c, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, inTurn(c.known, open)) // it is work for a node
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,73 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// What a node does goes by its host. Names in their place would be looked up by gRPC.
+const (
+	wellHost   = "127.0.0.1"
+	downHost   = "127.0.0.2"
+	silentHost = "127.0.0.3"
+	slowHost   = "127.0.0.4"
+)
+
+// dialByHost connects to nodes in memory. Those that answer name themselves as the leader.
+func dialByHost(t *testing.T) Option {
+	return WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		switch host, _, _ := strings.Cut(addr, ":"); host {
+		case downHost:
+			return nil, errors.New("connection refused")
+		case silentHost:
+			<-ctx.Done()
+			return nil, ctx.Err()
+		case slowHost:
+			time.Sleep(3 * headStart)
+		}
+		port, s := bufconn.Listen(1<<16), grpc.NewServer()
+		kvoncev1.RegisterClusterServer(s, &operator{address: addr})
+		go func() { _ = s.Serve(port) }()
+		t.Cleanup(s.Stop)
+		return port.DialContext(ctx)
+	}))
+}
+
+func TestSilentNodesDoNotHoldUpAQuestion(t *testing.T) {
+	hosts := strings.NewReplacer("well", wellHost, "down", downHost, "silent", silentHost, "slow", slowHost)
+	for endpoints, want := range map[string]struct {
+		from  string
+		after time.Duration
+	}{
+		"well:1 well:2":            {"well:1", 0},
+		"down:1 down:2 well:3":     {"well:3", 0},
+		"silent:1 silent:2 well:3": {"well:3", 2 * headStart},
+		"silent:1 silent:1 well:2": {"well:2", headStart},
+		"silent:1 down:2 well:3":   {"well:3", headStart},
+		"slow:1 silent:2 down:3":   {"slow:1", 3 * headStart},
+	} {
+		t.Run(endpoints, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, err := Open(t.Context(), WithEndpoints(strings.Fields(hosts.Replace(endpoints))...), dialByHost(t))
+				require.NoError(t, err)
+				defer c.Close(t.Context())
+				began := time.Now()
+				leader, err := c.findLeader(soon(t))
+				require.NoError(t, err)
+				require.Equal(t, hosts.Replace(want.from), leader)
+				require.Equal(t, want.after, time.Since(began))
+			})
+		})
+	}
+}

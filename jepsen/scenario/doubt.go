@@ -20,31 +20,32 @@ func changeInDoubt() *Scenario {
 	return &Scenario{
 		Name: "change-in-doubt", About: "a node is added while no follower answers, and the caller gives up: what may happen yet isn't called \"not applied\"",
 		Nodes: 4, Joining: 1, Workloads: mixed,
+		Flags:  timeouts(2 * doubts * patience), // the leader outlasts the most patient caller
 		Steps:  addInDoubt,
 		Expect: check.Expect{Applied: atLeast(10, history.Append, history.List, history.Increment, history.Count), FaultWindows: true},
 	}
 }
 
-// doubts is how often the change is tried until it was made after its caller had given up. The caller is more patient each time: it
-// must have found the leader, which must still lead when the followers go on.
+// doubts is how often the change is tried until it was made after its caller had given up. The caller is more patient each time: its
+// request must have reached the leader.
 const (
 	doubts   = 20
 	patience = 50 * time.Millisecond
 )
 
 func addInDoubt(ctx context.Context, r *Run) error {
-	c, err := r.Open(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = c.Close(ctx) }()
 	joins, late := r.Cluster.Node("n4"), false
 	for i := 0; i < doubts && !late; i++ {
 		outcome := client.Applied
-		add := func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, time.Duration(i+1)*patience)
+		add := func(ctx context.Context, leader *cluster.Node) error {
+			c, err := r.Open(ctx, client.WithEndpoints(leader.ClientAddress())) // no other node would answer
+			if err != nil {
+				return err
+			}
+			defer func() { _ = c.Close(ctx) }()
+			brief, cancel := context.WithTimeout(ctx, time.Duration(i+1)*patience)
 			defer cancel()
-			outcome = client.OutcomeOf(c.AddMember(ctx, joins.ID(), joins.RaftAddress()))
+			outcome = client.OutcomeOf(c.AddMember(brief, joins.ID(), joins.RaftAddress()))
 			return nil
 		}
 		if err := followersSilent(joins, add).For(ctx, r.Env, 0); err != nil {
@@ -68,9 +69,10 @@ func addInDoubt(ctx context.Context, r *Run) error {
 }
 
 // followersSilent starts a node that waits to be added, pauses all followers, and does something once they are.
-func followersSilent(joins *cluster.Node, meanwhile func(context.Context) error) fault.Fault {
-	f := fault.Pause(func(ctx context.Context, e *fault.Env) ([]*cluster.Node, error) {
-		leader, err := fault.Leader(ctx, e)
+func followersSilent(joins *cluster.Node, meanwhile func(ctx context.Context, leader *cluster.Node) error) fault.Fault {
+	var leader []*cluster.Node
+	f := fault.Pause(func(ctx context.Context, e *fault.Env) (_ []*cluster.Node, err error) {
+		leader, err = fault.Leader(ctx, e)
 		return slices.DeleteFunc(e.Cluster.Nodes(), func(n *cluster.Node) bool { return e.Retired[n.ID()] || slices.Contains(leader, n) }), err
 	})
 	inject, confirm := f.Inject, f.Confirm
@@ -85,7 +87,7 @@ func followersSilent(joins *cluster.Node, meanwhile func(context.Context) error)
 		if err := confirm(ctx, e, nodes); err != nil {
 			return err
 		}
-		return meanwhile(ctx)
+		return meanwhile(ctx, leader[0])
 	}
 	return f
 }

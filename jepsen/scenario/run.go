@@ -200,7 +200,7 @@ func (m *machinery) start(ctx context.Context) (err error) {
 		flags = append([]string{"--disk-stall-timeout=" + fault.StallTimeout.String()}, flags...)
 	}
 	if d := m.scenario.Heartbeat; d > 0 {
-		flags = append(flags, fmt.Sprintf("--heartbeat-timeout=%v", d), fmt.Sprintf("--election-timeout=%v", d), fmt.Sprintf("--leader-lease-timeout=%v", d))
+		flags = append(flags, timeouts(d)...)
 	}
 	first := m.options.Binary
 	// Both stores of the log go through all faults.
@@ -232,6 +232,11 @@ func (m *machinery) start(ctx context.Context) (err error) {
 	defer cancel()
 	_, err = m.cluster.WaitReady(ctx)
 	return err
+}
+
+// timeouts are the flags with which leaders and followers wait so long for each other.
+func timeouts(d time.Duration) []string {
+	return []string{fmt.Sprintf("--heartbeat-timeout=%v", d), fmt.Sprintf("--election-timeout=%v", d), fmt.Sprintf("--leader-lease-timeout=%v", d)}
 }
 
 func (m *machinery) mount() error {

@@ -102,3 +102,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Other machines can still reach {{ $labels.instance }} in plain text.
+      - alert: KvonceOpenToAll
+        expr: max by (job) (kvonce_open_to_all) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: Whoever reaches a node of {{ $labels.job }} may do everything.

@@ -187,3 +187,15 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "Other machines can still reach n1 in plain text." }
+  - name: rights were disabled
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_open_to_all{job="kvonce", instance="n1"}', values: "0x20 1x280" }
+      - { series: 'kvonce_open_to_all{job="kvonce", instance="n2"}', values: "0x20 1x280" }
+    alert_rule_test:
+      - { alertname: KvonceOpenToAll, eval_time: 1h4m }
+      - alertname: KvonceOpenToAll
+        eval_time: 1h6m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: warning }
+            exp_annotations: { summary: "Whoever reaches a node of kvonce may do everything." }

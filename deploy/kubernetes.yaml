@@ -1,4 +1,5 @@
-# Three nodes of kvonce in the namespace into which this is applied. docs/containers.md says how to add, replace and upgrade nodes.
+# Three nodes of kvonce in the namespace into which this is applied. They wait for the secret kvonce-tls: docs/containers.md says how to make it,
+# and how to add, replace and upgrade nodes.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: kvonce}
@@ -30,7 +31,7 @@ spec:
   ports:
     - {name: http, port: 4301}
 ---
-# Whoever reaches the raft port of a node without TLS can change everything.
+# The raft port is for nodes alone.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: kvonce}
@@ -79,15 +80,22 @@ spec:
             - --advertise-client=$(POD).kvonce.$(NAMESPACE).svc:4101
             - --advertise-raft=$(POD).kvonce.$(NAMESPACE).svc:4201
             - --advertise-http=$(POD).kvonce.$(NAMESPACE).svc:4301
+            - --tls-cert=/tls/kvonce.crt
+            - --tls-key=/tls/kvonce.key
+            - --tls-ca=/tls/ca.crt
+            - --require-tls
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            # For kvclient in a pod. Who may run commands there can make an administrator anyway.
+            - {name: KVCLIENT_TLS_CA, value: /tls/ca.crt}
+            - {name: KVCLIENT_TOKEN, valueFrom: {secretKeyRef: {name: kvonce-root, key: token, optional: true}}}
           ports:
             - {name: client, containerPort: 4101}
             - {name: raft, containerPort: 4201}
             - {name: http, containerPort: 4301}
-          livenessProbe: {httpGet: {path: /livez, port: http}, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
+          livenessProbe: {httpGet: {path: /livez, port: http, scheme: HTTPS}, timeoutSeconds: 5, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http, scheme: HTTPS}, periodSeconds: 2, timeoutSeconds: 5}
           # Callers hear of the end before the node does. After SIGTERM it hands leadership over and ends within 14 s.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           resources: {requests: {cpu: 500m, memory: 2Gi}, limits: {memory: 2Gi}}
@@ -95,8 +103,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/kvonce}
             - {name: config, mountPath: /etc/kvonce}
+            - {name: tls, mountPath: /tls, readOnly: true}
       volumes:
         - {name: config, configMap: {name: kvonce}}
+        - {name: tls, secret: {secretName: kvonce-tls, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -12,7 +12,8 @@ listen-raft: 10.0.0.1:4201
 listen-client: 10.0.0.1:4101
 listen-http: 10.0.0.1:4301
 
-# From 'kvnode certs'. When all nodes have them: kvclient settings set require_tls=1
+# From 'kvnode certs'.
 tls-cert: /etc/kvonce/n1.crt
 tls-key: /etc/kvonce/n1.key
 tls-ca: /etc/kvonce/ca.crt
+require-tls: true

@@ -184,20 +184,23 @@ func TestStatusNamesANodeOfAnotherCluster(t *testing.T) {
 	require.NoError(t, judge([]nodeStatus{node("n2", "own", "leader"), node("n3", "own", "follower")}))
 }
 
-func TestStatusNamesNodesInPlainText(t *testing.T) {
-	var all []nodeStatus
-	for id, exposed := range map[string]bool{"n1": true, "n2": false} {
-		all = append(all, nodeStatus{id: id, answer: &kvoncev1.StatusResponse{NodeId: id, PlainTextExposed: exposed}})
+func TestStatusNamesNodesThatAreUnprotected(t *testing.T) {
+	all := []nodeStatus{
+		{id: "n1", answer: &kvoncev1.StatusResponse{NodeId: "n1", PlainTextExposed: true}},
+		{id: "n2", answer: &kvoncev1.StatusResponse{NodeId: "n2", OpenToAll: true}},
+		{id: "n3", answer: &kvoncev1.StatusResponse{NodeId: "n3"}},
 	}
-	for output, says := range map[string]string{"plain": "can reach n1 in plain text", "table": "can reach n1 in plain text", "json": `"plain_text_exposed":true`} {
+	words := []string{"can reach n1 in plain text", "can reach n2, and whoever does may do everything"}
+	for output, says := range map[string][]string{"plain": words, "table": words, "json": {`"plain_text_exposed":true`, `"open_to_all":true`}} {
 		var out bytes.Buffer
 		require.NoError(t, (&app{output: output, stdout: &cli.Output{Writer: &out}}).showStatus(all))
-		require.Contains(t, out.String(), says)
-		require.Equal(t, 1, strings.Count(out.String(), says))
+		for _, s := range says {
+			require.Equal(t, 1, strings.Count(out.String(), s), out.String())
+		}
 	}
 	var out bytes.Buffer
-	require.NoError(t, (&app{stdout: &cli.Output{Writer: &out}}).showStatus(nil))
-	require.NotContains(t, out.String(), "plain text")
+	require.NoError(t, (&app{stdout: &cli.Output{Writer: &out}}).showStatus(all[2:]))
+	require.NotContains(t, out.String(), "Other machines")
 }
 
 func TestStatusSaysWhyANodeHasNoLeader(t *testing.T) {

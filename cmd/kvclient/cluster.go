@@ -197,8 +197,11 @@ func (a *app) showStatus(all []nodeStatus) error {
 			a.printf("\n%s has no leader: %s.\n", s.id, why)
 		}
 	}
-	if list := exposed(all); len(list) > 0 {
-		a.printf("\nOther machines can reach %s in plain text: whoever is in the network between can read and change everything.\n", strings.Join(list, ", "))
+	if list := those(all, (*kvoncev1.StatusResponse).GetPlainTextExposed); list != "" {
+		a.printf("\nOther machines can reach %s in plain text: whoever is in the network between can read and change everything.\n", list)
+	}
+	if list := those(all, (*kvoncev1.StatusResponse).GetOpenToAll); list != "" {
+		a.printf("\nOther machines can reach %s, and whoever does may do everything: 'kvclient auth enable' ends that.\n", list)
 	}
 	return nil
 }
@@ -211,14 +214,15 @@ func because(err error) string {
 	return err.Error()
 }
 
-// exposed returns the nodes that other machines can reach in plain text.
-func exposed(all []nodeStatus) (list []string) {
+// those names the nodes that say something of themselves.
+func those(all []nodeStatus, says func(*kvoncev1.StatusResponse) bool) string {
+	var list []string
 	for _, s := range all {
-		if s.answer.GetPlainTextExposed() {
+		if says(s.answer) {
 			list = append(list, s.id)
 		}
 	}
-	return list
+	return strings.Join(list, ", ")
 }
 
 // heldBack returns the highest feature level that a member knows, and the members that don't know it.

@@ -34,7 +34,7 @@ var elsewhere = map[string]string{
 	"go run -C bench .":                               "by hand: it builds etcd",
 	"kvnode certs init":                               "cmd/kvnode, TestCertsAreMadeAsTheDocsSay",
 	"kvnode certs node n1 --host 10.0.0.1,n1.example": "the same",
-	"kvnode certs node kvonce --host '*.kvonce.NAMESPACE.svc,kvonce-http.NAMESPACE.svc,127.0.0.1'": "the same",
+	"kvnode certs node kvonce --host '*.kvonce.NAMESPACE.svc,kvonce-http.NAMESPACE.svc,127.0.0.1'": "cmd/kvnode, TestKubernetesStartsNodes",
 	"go run github.com/goreleaser/goreleaser/v2@v2.17.0 release --snapshot --clean":                "by hand: it takes minutes. cmd/kvnode, TestDebianPackage, makes the same package",
 	"go install ./cmd/kvnode ./cmd/kvclient":                                                       "the gate builds them",
 	"kvnode certs node n1 --host 10.0.0.1":                                                         "cmd/kvnode, TestThreeMachinesAsTheDocsSay",

@@ -207,9 +207,16 @@ func objects(t *testing.T) (known []object, whole []any) {
 	}
 }
 
-// Every pod has a file of its own, and starts with it.
+// Every pod has a file of its own, and starts with it and with the certificate that the docs make.
 func TestKubernetesStartsNodes(t *testing.T) {
 	dir := t.TempDir()
+	page, err := os.ReadFile("../../docs/containers.md")
+	require.NoError(t, err)
+	for _, command := range regexp.MustCompile(`(?m)^kvnode (certs .*)$`).FindAllStringSubmatch(string(page), -1) {
+		args := strings.Fields(strings.NewReplacer("NAMESPACE", "shop", "'", "").Replace(command[1]))
+		code, _, errs := runMain(nil, append(args, "--dir", dir)...)
+		require.Zero(t, code, errs)
+	}
 	known, _ := objects(t)
 	pods := 0
 	for _, o := range known {
@@ -217,11 +224,12 @@ func TestKubernetesStartsNodes(t *testing.T) {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		}
 		for pods = range o.Spec.Replicas {
-			pod := strings.NewReplacer("$(POD)", fmt.Sprint("kvonce-", pods), "$(NAMESPACE)", "shop", "/etc/kvonce", dir)
+			pod := strings.NewReplacer("$(POD)", fmt.Sprint("kvonce-", pods), "$(NAMESPACE)", "shop", "/etc/kvonce", dir, "/tls", dir)
 			var args []string
 			for _, a := range o.Spec.Template.Spec.Containers[0].Args {
 				args = append(args, pod.Replace(a))
 			}
+			require.Contains(t, args, "--require-tls")
 			configured(t, nil, args...)
 		}
 	}

@@ -67,6 +67,7 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.TLS.Certificate, "tls-cert", "", "`file` with the certificate of this node, in PEM; see 'kvnode certs'")
 	fs.StringVar(&c.TLS.Key, "tls-key", "", "`file` with its key")
 	fs.StringVar(&c.TLS.Authority, "tls-ca", "", "`file` with the authority that signs the certificates of nodes and callers")
+	fs.BoolVar(&c.RequireTLS, "require-tls", false, "refuse plain text from the start, and as the leader keep the setting require_tls at 1: give the flag to all nodes")
 	fs.StringVar(&c.Backups.Dir, "backup-dir", "", "`folder` for regular backups, which the leader makes: give the flag to all nodes. They may share the folder")
 	fs.DurationVar(&c.Backups.Every, "backup-every", time.Hour, "time between two regular backups, at least 1s")
 	fs.IntVar(&c.Backups.Keep, "backup-keep", 24, "`number` of regular backups that stay, at least 1")

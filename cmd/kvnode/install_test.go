@@ -48,9 +48,14 @@ func TestThreeMachinesAsTheDocsSay(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(here, "kvnode.yaml"), []byte(loopback(config)), 0o600))
 		script += "(cd kvonce-certs; MACHINE=" + here + "\n" + of.Replace(commands(steps[3])) + ")\n"
 	}
-	// People take longer than a new cluster until it has a leader and its feature level.
-	shut := regexp.MustCompile(`(?m)^kvclient s.*$`).ReplaceAllString(commands(steps[4]), "until $0; do sleep 0.1; done")
-	script += shut + "! KVCLIENT_TOKEN= kvclient get greeting\n! KVCLIENT_TLS_CA= kvclient get greeting\n"
+	// People take longer than a new cluster until it has a leader and its feature level, which the setting waits for.
+	script += strings.Replace(commands(steps[4]), "kvclient status\n", `
+until kvclient status && kvclient settings | grep -E '^require_tls[ =]+1'; do [ $SECONDS -lt 120 ]; sleep 0.1; done
+`, 1)
+	script += `
+if KVCLIENT_TOKEN= kvclient get greeting; then exit 1; fi
+if KVCLIENT_TLS_CA= kvclient get greeting; then exit 1; fi
+`
 
 	cmd := exec.Command("bash", "-exc", loopback(script))
 	cmd.Dir = dir

@@ -18,7 +18,7 @@ const flagsFile = "flags.yaml"
 
 // remembered are the flags that say how a node is reached and by whom. Those that aren't given are as the last time.
 var remembered = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
-	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca"}
+	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
 
 // recall fills in how the node was reached the last time, where nothing else is said now. A file of --config that says some of it says all: who
 // takes a line out means it.

@@ -93,6 +93,9 @@ func TestMetricsShowTheNumbersOfTheNode(t *testing.T) {
 	require.Contains(t, body, "kvonce_plain_text_exposed 0\n")
 	_, body = ask(t, fixed{stats: service.Stats{PlainTextExposed: true}}, "/metrics")
 	require.Contains(t, body, "kvonce_plain_text_exposed 1\n")
+	require.Contains(t, body, "kvonce_open_to_all 0\n")
+	_, body = ask(t, fixed{stats: service.Stats{Started: true, OpenToAll: true}}, "/metrics")
+	require.Contains(t, body, "kvonce_open_to_all 1\n")
 	code, _ = ask(t, fixed{}, "/other")
 	require.Equal(t, http.StatusNotFound, code)
 }

@@ -36,6 +36,7 @@ var metrics = []metric{
 	gauge("started", "1 once the node is part of a cluster.", func(s *service.Stats) float64 { return flag(s.Started) }),
 	gauge("certificate_end_timestamp_seconds", "When the certificate of this node ends, in seconds since 1970; 0 without one.", func(s *service.Stats) float64 { return float64(max(s.CertificateEnd.Unix(), 0)) }),
 	gauge("plain_text_exposed", "1 while other machines can reach this node in plain text.", func(s *service.Stats) float64 { return flag(s.PlainTextExposed) }),
+	gauge("open_to_all", "1 while other machines can reach this node and rights aren't enabled.", func(s *service.Stats) float64 { return flag(s.OpenToAll) }),
 	gauge("leader", "1 while this node leads.", func(s *service.Stats) float64 { return flag(s.Leader) }),
 	gauge("term", "Raft term.", func(s *service.Stats) float64 { return float64(s.Term) }),
 	gauge("commit_index", "Last entry known to be committed.", func(s *service.Stats) float64 { return float64(s.CommitIndex) }),

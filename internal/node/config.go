@@ -49,6 +49,8 @@ type Config struct {
 	LogStore string
 	// TLS names the files that encrypt all ports of this node; without them they are in plain text.
 	TLS secure.Files
+	// RequireTLS refuses plain text whatever the cluster says, and has the cluster refuse it when this node leads. It needs TLS.
+	RequireTLS bool
 	// Settings are the values of the replicated settings that a new cluster gets.
 	Settings fsm.Settings
 	// Backups are those that this node makes by itself.
@@ -74,6 +76,9 @@ func (c *Config) Validate() error {
 	}
 	if c.TLS != (secure.Files{}) && (c.TLS.Certificate == "" || c.TLS.Key == "" || c.TLS.Authority == "") {
 		return errors.New("--tls-cert, --tls-key and --tls-ca belong together: give all three, or none")
+	}
+	if c.RequireTLS && c.TLS == (secure.Files{}) {
+		return errors.New("--require-tls needs --tls-cert, --tls-key and --tls-ca; see 'kvnode certs'")
 	}
 	if err := c.Backups.validate(); err != nil {
 		return err
@@ -108,6 +113,9 @@ func (c *Config) Validate() error {
 
 // validateLevel refuses what older versions among the first nodes couldn't read.
 func (c *Config) validateLevel() error {
+	if c.Settings[fsm.RequireTLS] != 0 {
+		return errors.New("--setting require_tls: write --require-tls")
+	}
 	for i, s := range fsm.SettingInfos() {
 		set := fsm.Command{Changes: []fsm.Change{{Setting: fsm.Setting(i)}}}
 		if value := c.Settings[i]; value != s.Default && set.Level() > 1 {

@@ -21,8 +21,9 @@ func TestWhatIsMissingIsNamed(t *testing.T) {
 		"--id is missing":                      func(c *Config) { c.ID = "" },
 		"--initial-cluster is missing":         func(c *Config) { c.InitialCluster = nil },
 		"give --listen-raft":                   func(c *Config) { c.ListenRaft = "127.0.0.1:4201" },
-		"kvclient settings set require_tls=1":  func(c *Config) { c.Settings[fsm.RequireTLS] = 1 },
+		"--require-tls needs --tls-cert":       func(c *Config) { c.RequireTLS = true },
 		"kvclient settings set open_metrics=0": func(c *Config) { c.Settings[fsm.OpenMetrics] = 0 },
+		"write --require-tls":                  func(c *Config) { c.Settings[fsm.RequireTLS] = 1 },
 		"n1 and n2 are both at 10.0":           func(c *Config) { c.InitialCluster = append(c.InitialCluster, Peer{"n2", c.ListenRaft}) },
 	} {
 		c := addressed("10.0.0.1:4201", "10.0.0.1:4101")

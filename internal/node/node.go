@@ -55,6 +55,7 @@ type Node struct {
 	fatal   chan error
 	dial    func(address string) string // the address to dial for one that a node advertises
 	keys    *secure.Keys
+	tlsAt   atomic.Uint64 // as in the identity of the folder
 }
 
 // New makes a node. It reads the certificate and makes the audit log, if there are any; everything else begins with Run.
@@ -74,7 +75,7 @@ func New(c Config) (*Node, error) {
 	if n.audit, err = audit.New(c.ID, c.Audit, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
-	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Exposed: n.exposed,
+	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
@@ -103,6 +104,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.tlsAt.Store(dir.id.TLSRequiredAt)
 	r := &running{Node: n, dir: dir}
 	if r.peers, err = peersOf(&n.config, dir); err == nil {
 		err = r.listen()
@@ -185,7 +187,8 @@ func (r *running) run(ctx context.Context) error {
 		return err
 	}
 	r.wg.Go(func() { r.watchBirth(alive, k) })
-	r.wg.Go(func() { r.watchPlain(alive) })
+	r.wg.Go(func() { r.watchPlain(alive, k) })
+	r.wg.Go(func() { r.watchExposure(alive) })
 	r.wg.Go(func() { r.watchLeader(alive, k) })
 	r.wg.Go(func() { r.keepBackups(ctx) })
 	inner, end := context.WithCancel(alive)

@@ -2,43 +2,45 @@ package node
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
 )
 
 // plainCheck is how often a node looks whether the cluster has come to refuse plain text.
 const plainCheck = time.Second
 
-// requiresTLS tells whether the cluster refuses plain text, as far as this node knows.
+// requiresTLS tells whether this node refuses plain text.
 func (n *Node) requiresTLS() bool {
 	k := n.replica.Load()
-	return k != nil && k.View().Settings()[fsm.RequireTLS] == 1
+	switch {
+	case n.config.RequireTLS:
+		return true
+	case k == nil:
+		return n.tlsAt.Load() > 0
+	}
+	return n.clusterRequiresTLS(k.View())
 }
 
-// exposed tells whether other machines can reach this node in plain text.
-func (n *Node) exposed() bool {
-	c := &n.config
-	here := !slices.ContainsFunc([]string{c.ListenClient, c.ListenRaft, c.ListenHTTP}, func(a string) bool { return !isLoopback(a) })
-	return !here && !n.keys.RefusesPlain()
+// clusterRequiresTLS goes by a state, unless this node has known a later one that refused plain text.
+func (n *Node) clusterRequiresTLS(view *fsm.State) bool {
+	return view.Settings()[fsm.RequireTLS] == 1 || view.Index() < n.tlsAt.Load()
 }
 
-// watchPlain warns when other machines can reach this node in plain text, and closes the connections with other nodes that are in it once it is
-// refused. New ones are refused where they begin.
-func (r *running) watchPlain(ctx context.Context) {
+// watchPlain closes the connections with other nodes that are in plain text once it is refused. New ones are refused where they begin.
+func (r *running) watchPlain(ctx context.Context, k *replica.Replica) {
 	tick := time.NewTicker(plainCheck)
 	defer tick.Stop()
-	for warned, required := false, false; ; {
-		if !warned && r.exposed() && r.service.Describe().GetReady() { // before that, it may not know the setting yet
-			warned = true
-			r.log.Warn("other machines can connect in plain text: whoever is in this network can read and change everything; see --tls-cert and the setting require_tls")
-		}
+	for required := false; ; {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
+		}
+		if r.config.RequireTLS {
+			r.service.RequireTLS(ctx)
 		}
 		if now := r.requiresTLS(); now != required {
 			required = now
@@ -47,5 +49,22 @@ func (r *running) watchPlain(ctx context.Context) {
 			}
 			r.layer.Recheck()
 		}
+		r.rememberTLS(k.View())
 	}
+}
+
+// rememberTLS writes into the folder whether the cluster refuses plain text, when that has changed.
+func (r *running) rememberTLS(view *fsm.State) {
+	var at uint64
+	if r.clusterRequiresTLS(view) {
+		at = max(view.Index(), 1)
+	}
+	if (at > 0) == (r.tlsAt.Load() > 0) {
+		return
+	}
+	if err := r.dir.setTLSRequired(at); err != nil {
+		r.log.Warn("the setting require_tls can't be noted for the next start", "error", err)
+		return
+	}
+	r.tlsAt.Store(at)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,8 +14,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/memcluster"
@@ -92,6 +96,92 @@ func TestNodesSayThatTheyAreExposed(t *testing.T) {
 	says(true)
 	m.certify(t, dir)
 	says(true)
+}
+
+// Encryption alone keeps nobody out, and the node says so for as long as rights aren't enabled.
+func TestNodesSayThatTheyAreOpenToAll(t *testing.T) {
+	t.Parallel()
+	c := newNetCluster(t, 1)
+	m := c.nodes[0]
+	var log lockedbuffer.Buffer
+	m.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	says := func(open bool, warnings int) {
+		t.Helper()
+		require.Eventually(t, func() bool { return strings.Count(log.String(), "rights aren't enabled") == warnings }, patience, 20*time.Millisecond)
+		require.Equal(t, open, m.node.Service().Describe().OpenToAll)
+		require.Equal(t, open, m.node.Service().Stats().OpenToAll)
+	}
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	m.certify(t, dir)
+	m.config.RequireTLS = true
+	c.believe(t, dir)
+	c.start(m)
+	c.ready(m)
+	says(false, 0)
+	require.NoError(t, c.halt(m))
+
+	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // which the process serves, not the node
+	c.start(m)
+	c.ready(m)
+	says(true, 1)
+	require.NotContains(t, log.String(), "plain text")
+	_, hash := client.NewToken()
+	changes := append(kvoncev1.NewAdministrator("root", hash), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
+	enable := memcluster.Put("", "")
+	enable.GetUnregistered().Kind = &kvoncev1.Command_ChangeAccess{ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}
+	require.Eventually(t, func() bool { return c.call(enable).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
+	says(false, 1)
+}
+
+// refusesPlain requires that the first thing that a node answers to plain text is a refusal.
+func (m *netNode) refusesPlain(t *testing.T) {
+	t.Helper()
+	var err error
+	require.Eventually(t, func() bool {
+		conn, _ := grpc.NewClient(m.config.ListenClient, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		defer conn.Close()
+		_, err = kvoncev1.NewClusterClient(conn).Status(t.Context(), &kvoncev1.StatusRequest{})
+		return status.Code(err) != codes.Unavailable
+	}, patience, 5*time.Millisecond)
+	require.Equal(t, codes.Unauthenticated, status.Code(err), "%v", err)
+}
+
+// There is no moment in which plain text is taken: neither before the cluster has begun, nor after a crash, while the setting is in entries that the node
+// can't apply yet.
+func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	c := newNetCluster(t, 3)
+	for _, m := range c.nodes {
+		m.certify(t, dir)
+		m.config.RequireTLS = true
+	}
+	c.believe(t, dir)
+	first := c.nodes[0]
+	c.start(first)
+	first.refusesPlain(t)
+	c.start(c.nodes[1:]...)
+	require.Eventually(t, func() bool { return first.node.tlsAt.Load() > 0 }, patience, 20*time.Millisecond, "the leader makes it a setting")
+	for _, m := range c.nodes {
+		require.NoError(t, c.halt(m))
+		m.config.RequireTLS = false
+	}
+
+	require.NoError(t, os.RemoveAll(filepath.Join(first.config.DataDir, raftFolder, "snapshots"))) // a crash takes none
+	c.start(first)
+	first.refusesPlain(t)
+	require.Eventually(t, func() bool { return first.node.replica.Load() != nil }, patience, 20*time.Millisecond)
+	require.Zero(t, first.node.replica.Load().View().Settings()[fsm.RequireTLS], "the state doesn't know")
+	first.refusesPlain(t)
+
+	c.start(c.nodes[1:]...)
+	c.ready(c.nodes...)
+	allow := requireTLS()
+	allow.GetUnregistered().GetSetSettings().Settings[0].Value = 0
+	require.Equal(t, kvoncev1.Code_OK, c.call(allow).Code)
+	require.Eventually(t, func() bool { return first.node.tlsAt.Load() == 0 && !first.node.requiresTLS() }, patience, 20*time.Millisecond)
 }
 
 // A node that was started without its certificate serves nobody who could be overheard, and works again with it.

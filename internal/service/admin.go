@@ -94,11 +94,15 @@ func (a *admin) ClearAlarm(ctx context.Context, _ *kvoncev1.ClearAlarmRequest) (
 // AddAdministrator implements the Admin service.
 func (a *admin) AddAdministrator(ctx context.Context, r *kvoncev1.AddAdministratorRequest) (*kvoncev1.AddAdministratorResponse, error) {
 	changes := &kvoncev1.ChangeAccess{Changes: kvoncev1.NewAdministrator(r.GetUser(), r.GetTokenHash())}
-	command := &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{ChangeAccess: changes}}
-	out := a.service.Call(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}})
+	out := a.service.callLocally(ctx, &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{ChangeAccess: changes}})
 	if out.GetCode() != kvoncev1.Code_OK {
-		return nil, status.Errorf(codes.Unavailable, "%v: %s", out.GetCode(), out.GetMessage())
+		return nil, status.Errorf(codes.Aborted, "%v: %s", out.GetCode(), out.GetMessage())
 	}
 	a.log.Warn("an operator on this machine has made an administrator", "user", r.GetUser())
 	return &kvoncev1.AddAdministratorResponse{}, nil
+}
+
+// callLocally runs a command for the operator on this machine, who may do everything.
+func (s *Service) callLocally(ctx context.Context, c *kvoncev1.Command) *kvoncev1.Response {
+	return s.Call(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
 }

@@ -1,11 +1,13 @@
 package service
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 func (s *Service) exposed() bool { return s.self.Exposed != nil && s.self.Exposed() }
@@ -15,6 +17,21 @@ func (s *Service) certificateEnd() time.Time {
 		return time.Time{}
 	}
 	return s.self.CertificateEnd()
+}
+
+// RequireTLS sets require_tls to 1 in the name of the operator on this machine, if this node leads and the cluster is ready for it. It is to be called
+// again and again.
+func (s *Service) RequireTLS(ctx context.Context) {
+	q := s.started.Load()
+	if q == nil || q.replica.Leads() != nil {
+		return
+	}
+	view, change := q.replica.View(), &fsm.Command{Changes: []fsm.Change{{Setting: fsm.RequireTLS, Value: 1}}}
+	if view.Settings()[fsm.RequireTLS] == 1 || view.Level() < change.Level() || q.cutsOff(change) != nil {
+		return
+	}
+	set := &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}
+	s.callLocally(ctx, &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: set}})
 }
 
 // cutsOff refuses a change of the settings after which nobody would talk with some of the members: plain text would be refused, and they

@@ -20,6 +20,8 @@ import (
 // Identity is what a node says of itself.
 type Identity struct {
 	ID, ClusterName, Version string
+	// Networked tells that the node listens where other machines can reach it.
+	Networked bool
 	// Exposed tells whether other machines can reach the node in plain text now; nil for never.
 	Exposed func() bool
 	// CertificateEnd returns when the certificate of the node ends, the zero time if it has none; nil for the same.

@@ -16,12 +16,22 @@ import (
 
 // Describe says what the node knows of itself and the cluster.
 func (s *Service) Describe() *kvoncev1.StatusResponse {
-	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
-		PlainTextExposed: s.exposed()}
+	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting"}
 	if q := s.started.Load(); q != nil {
 		q.describe(out)
 	}
+	out.PlainTextExposed, out.OpenToAll = s.exposed(), s.OpenToAll() // by a state that is no older than the one that was found ready
 	return out
+}
+
+// OpenToAll tells whether callers on other machines may do everything. Before the first entry there is nothing to do.
+func (s *Service) OpenToAll() bool {
+	q := s.started.Load()
+	if q == nil || !s.self.Networked {
+		return false
+	}
+	view := q.replica.View()
+	return view.Born() && !view.Access().Enabled
 }
 
 // describe fills in what raft and the state say.
@@ -108,6 +118,8 @@ type Stats struct {
 	// Version is that of the node, PlainTextExposed tells that other machines can reach it in plain text, both also before it has started.
 	Version          string
 	PlainTextExposed bool
+	// OpenToAll tells that other machines can reach the node, and rights aren't enabled.
+	OpenToAll bool
 	// CertificateEnd is when the certificate of the node ends, the zero time if it has none.
 	CertificateEnd time.Time
 	replica.Stats
@@ -126,7 +138,7 @@ type Stats struct {
 
 // Stats returns the numbers of the node.
 func (s *Service) Stats() Stats {
-	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), CertificateEnd: s.certificateEnd()}
+	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateEnd()}
 	if q := s.started.Load(); q != nil {
 		q.count(&out)
 		if at := s.backedUp.Load(); at != nil {

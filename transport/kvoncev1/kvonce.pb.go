@@ -6659,7 +6659,9 @@ type StatusResponse struct {
 	DigestAlarm bool `protobuf:"varint,29,opt,name=digest_alarm,json=digestAlarm,proto3" json:"digest_alarm,omitempty"`
 	ClockAlarm  bool `protobuf:"varint,30,opt,name=clock_alarm,json=clockAlarm,proto3" json:"clock_alarm,omitempty"`
 	// Why this node knows of no leader, for people, once it has found out.
-	Leaderless    string `protobuf:"bytes,31,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
+	Leaderless string `protobuf:"bytes,31,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
+	// Other machines can reach this node, and rights aren't enabled: whoever connects may do everything.
+	OpenToAll     bool `protobuf:"varint,32,opt,name=open_to_all,json=openToAll,proto3" json:"open_to_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6909,6 +6911,13 @@ func (x *StatusResponse) GetLeaderless() string {
 		return x.Leaderless
 	}
 	return ""
+}
+
+func (x *StatusResponse) GetOpenToAll() bool {
+	if x != nil {
+		return x.OpenToAll
+	}
+	return false
 }
 
 // Times counts what took time, in all and up to some bounds.
@@ -8376,7 +8385,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\fhttp_address\x18\x04 \x01(\tR\vhttpAddress\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\x86\b\n" +
+	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\xa6\b\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12 \n" +
@@ -8416,7 +8425,8 @@ const file_kvonce_proto_rawDesc = "" +
 	"clockAlarm\x12\x1e\n" +
 	"\n" +
 	"leaderless\x18\x1f \x01(\tR\n" +
-	"leaderless\"L\n" +
+	"leaderless\x12\x1e\n" +
+	"\vopen_to_all\x18  \x01(\bR\topenToAll\"L\n" +
 	"\x05Times\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12-\n" +
 	"\aat_most\x18\x02 \x03(\v2\x14.kvonce.v1.TimeBoundR\x06atMost\";\n" +

@@ -1,0 +1,46 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// networked tells whether the node listens where other machines can reach it.
+func (c *Config) networked() bool {
+	return slices.ContainsFunc([]string{c.ListenClient, c.ListenRaft, c.ListenHTTP}, func(a string) bool { return !isLoopback(a) })
+}
+
+// exposed tells whether other machines can reach this node in plain text.
+func (n *Node) exposed() bool { return n.config.networked() && !n.keys.RefusesPlain() }
+
+// watchExposure warns when other machines can reach this node in plain text or without rights: at the start, and whenever it is so again.
+func (r *running) watchExposure(ctx context.Context) {
+	tick := time.NewTicker(plainCheck)
+	defer tick.Stop()
+	for plain, open := false, false; r.config.networked(); {
+		if r.exposed() != plain || r.service.OpenToAll() != open {
+			plain, open = r.warnOfExposure(plain, open)
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// warnOfExposure says what wasn't said yet, and returns what stands.
+func (r *running) warnOfExposure(saidPlain, saidOpen bool) (plain, open bool) {
+	s := r.service.Describe()
+	if !s.GetReady() { // it may not know yet what the cluster has decided
+		return saidPlain, saidOpen
+	}
+	if s.GetPlainTextExposed() && !saidPlain {
+		r.log.Warn("other machines can connect in plain text: whoever is in this network can read and change everything; see --tls-cert and --require-tls")
+	}
+	if s.GetOpenToAll() && !saidOpen {
+		r.log.Warn("other machines can connect and rights aren't enabled: whoever reaches this node may do everything; see 'kvclient auth enable'")
+	}
+	return s.GetPlainTextExposed(), s.GetOpenToAll()
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -105,8 +106,8 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, *kvoncev1.StatusResponse, 
 }
 
 // WaitReady waits until every node that is wanted serves requests and all name one leader, and returns that. Stopped
-// nodes and those that were given up don't count. A secure cluster refuses plain text by then. The error says what was
-// missing when ctx ended.
+// nodes and those that were given up don't count. By then a new cluster has its feature level, and a secure one refuses
+// plain text. The error says what was missing when ctx ended.
 func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 	err = c.poll(ctx, func(all Survey) error {
 		if err := c.ready(all); err != nil {
@@ -154,5 +155,16 @@ func (c *Cluster) ready(all Survey) error {
 			return fmt.Errorf("node %s doesn't know the leader", n.id)
 		}
 	}
+	if all.rises(all[leader]) {
+		return errors.New("the feature level hasn't risen yet")
+	}
 	return nil
+}
+
+// rises tells whether the feature level is about to rise: all members answer, and none is known to hold it back.
+func (all Survey) rises(leader *kvoncev1.StatusResponse) bool {
+	level := leader.GetFeatureLevel() // 0 from who doesn't say
+	return level > 0 && !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {
+		return all[m.GetId()] == nil || m.GetFeatureLevel() == level
+	})
 }

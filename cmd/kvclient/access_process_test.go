@@ -18,7 +18,7 @@ import (
 func TestUsersAndRights(t *testing.T) {
 	slow.Test(t)
 	dir := t.TempDir()
-	c := clustertest.Start(t, localcluster.Config{DataDir: dir})
+	c := clustertest.Start(t, localcluster.Config{DataDir: dir, Flags: clustertest.Steady()})
 	b := newBinary(t, c)
 	as := func(token string, args ...string) result {
 		b.env = []string{"KVCLIENT_TOKEN=" + token}

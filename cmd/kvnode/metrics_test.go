@@ -54,7 +54,7 @@ func TestMetrics(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("ready")
+	p.says("cluster is ready")
 	brief := put("brief", "v")
 	brief.GetUnregistered().GetPut().TtlMs = 1
 	l.call(t, brief)

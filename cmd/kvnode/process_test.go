@@ -303,7 +303,7 @@ func TestOperatorAsksOneNode(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("ready")
+	p.says("cluster is ready")
 	l.call(t, put("k", "v"))
 	ask := func(args ...string) (string, error) {
 		out, err := exec.Command(clustertest.Build(t), append([]string{"admin", "--data-dir", filepath.Join(l.dir, "n1")}, args...)...).CombinedOutput()
@@ -377,7 +377,7 @@ func TestG4ExtremesOfSequences(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("ready")
+	p.says("cluster is ready")
 	secret := []byte("0123456789abcdef")
 	verifier := sha256.Sum256(secret)
 	me := l.call(t, &kvoncev1.Request{Kind: &kvoncev1.Request_Register{Register: &kvoncev1.Register{Verifier: verifier[:]}}}).GetRegistered()

@@ -68,8 +68,8 @@ func TestTraces(t *testing.T) {
 	go func() { _ = server.Serve(port) }()
 	defer server.Stop()
 	l := newLocal(t, 2)
-	p := l.start(t, "--", "--otlp-endpoint=http://"+port.Addr().String())
-	p.says("ready")
+	p := l.start(t, append([]string{"--", "--otlp-endpoint=http://" + port.Addr().String()}, clustertest.Steady()...)...)
+	p.says("cluster is ready")
 
 	own := tracetest.NewInMemoryExporter()
 	c, err := client.Open(t.Context(), client.WithEndpoints(fmt.Sprintf("127.0.0.1:%d", l.base+1)),

@@ -66,6 +66,9 @@ func startClosed(t *testing.T) *closed {
 	require.NoError(t, err)
 	_, err = c.root.ChangeAccess(within(t, clustertest.ReadyTimeout), append(changes, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})...)
 	require.NoError(t, err)
+	for _, n := range c.Nodes() {
+		require.Eventually(t, func() bool { s, _ := n.Status(t.Context()); return s.GetRestricted() }, clustertest.ReadyTimeout, 10*time.Millisecond)
+	}
 	return c
 }
 

@@ -3,6 +3,7 @@ package localcluster_test
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -29,6 +30,7 @@ func TestIntruders(t *testing.T) {
 	id := c.register("root", registration)
 	secret := Get("secret")
 	large := Put("k", strings.Repeat("v", transport.MaxMessageBytes))
+	require.Eventually(t, func() bool { return letIn.MatchString(c.call(none, "root", Put("k", "v"))) }, clustertest.ReadyTimeout, time.Millisecond)
 
 	for name, x := range map[string]struct {
 		gets string
@@ -67,7 +69,7 @@ func TestIntruders(t *testing.T) {
 		"node of another cluster":             {`belongs to cluster "other"`, func() string { return c.join(node, hello("other")) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			gets(t, x.gets, x.try)
+			c.gets(t, x.gets, x.try)
 			l.progress(t, 50)
 		})
 	}
@@ -79,16 +81,18 @@ func TestIntruders(t *testing.T) {
 	}
 }
 
-// gets tries something until that ends as it must: a leader may just be elected. Nothing gives the treasure.
-func gets(t *testing.T, want string, try func() string) {
+// letIn is what somebody gets who isn't refused. A peer then hears no reason.
+var letIn = regexp.MustCompile(`^$|^2\d\d |response:{[^}]*code: *OK\b|the same client|` + regexp.QuoteMeta(treasure))
+
+// gets tries something at each node, and on until that has ended as it must: some things only a leader refuses. No try gets in.
+func (c *closed) gets(t *testing.T, want string, try func() string) {
 	t.Helper()
-	for end := time.Now().Add(clustertest.ReadyTimeout); ; {
+	end := time.Now().Add(clustertest.ReadyTimeout)
+	for tries, refused := 0, false; !refused || tries < len(c.Nodes()); tries++ {
 		got := try()
-		require.NotContains(t, got, treasure)
-		if strings.Contains(got, want) {
-			return
-		}
-		require.True(t, time.Now().Before(end), "%q isn't in %.500s", want, got)
+		require.NotRegexp(t, letIn, got)
+		refused = refused || strings.Contains(got, want)
+		require.True(t, refused || time.Now().Before(end), "%q isn't in %.500s", want, got)
 	}
 }
 
@@ -120,7 +124,7 @@ func testPathsRoundAPrefix(t *testing.T, c *closed) {
 		"/v1/%73tatus":                     "404",
 		"/v1/snapshot":                     "403",
 	} {
-		t.Run(path, func(t *testing.T) { gets(t, status+" ", func() string { return c.get("reader", path) }) })
+		t.Run(path, func(t *testing.T) { c.gets(t, status+" ", func() string { return c.get("reader", path) }) })
 	}
 }
 

@@ -26,6 +26,9 @@ func survivors(t *testing.T, nodes int, store string) *netCluster {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
+	for _, m := range c.nodes { // a majority has it, and any may be the one that is left
+		require.Eventually(t, func() bool { return m.node.replica.Load().View().Keys() == 1 }, patience, poll)
+	}
 	for _, m := range c.nodes {
 		require.NoError(t, c.halt(m))
 	}

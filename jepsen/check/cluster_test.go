@@ -82,6 +82,8 @@ func TestLiveness(t *testing.T) {
 		"gap at the end":            {ops: append(steady(90, 122), with(put(1, "a", 123*second, 0), unknown)), windows: []check.Window{window}, kinds: []string{check.WriteGap}, result: history.Fail},
 		"no error is allowed":       {ops: append(steady(90, 140), with(put(1, "a", 101*second, 0), unknown)), windows: []check.Window{{Name: "w", From: 100 * second, Flawless: true}}, kinds: []string{check.CallerFailed}, result: history.Fail},
 		"gave up at the end":        {ops: append(steady(90, 140), with(put(1, "a", 129*second, 131*second), failed)), windows: []check.Window{{Name: "w", From: 100 * second, To: 130 * second, Gap: 5 * time.Second, Flawless: true}}, result: history.Pass},
+		"cut short by the end":      {ops: append(steady(90, 140), with(put(1, "a", 129*second, 0), unknown)), windows: []check.Window{{Name: "w", From: 100 * second, To: 130 * second, Gap: 5 * time.Second, Flawless: true}}, result: history.Pass},
+		"unknown before the end":    {ops: append(steady(90, 140), with(put(1, "a", 124*second, 0), unknown)), windows: []check.Window{{Name: "w", From: 100 * second, To: 130 * second, Gap: 5 * time.Second, Flawless: true}}, kinds: []string{check.CallerFailed}, result: history.Fail},
 		"failed before the end":     {ops: append(steady(90, 140), with(put(1, "a", 128*second, 129*second), failed)), windows: []check.Window{{Name: "w", From: 100 * second, To: 130 * second, Gap: 5 * time.Second, Flawless: true}}, kinds: []string{check.CallerFailed}, result: history.Fail},
 		"up to the last one":        {ops: steady(90, 120), windows: []check.Window{{Name: "w", From: 100 * second, Gap: 5 * time.Second}}, result: history.Pass},
 	} {

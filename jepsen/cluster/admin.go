@@ -13,7 +13,7 @@ import (
 
 const (
 	// detailsTimeout bounds one question.
-	detailsTimeout = time.Second
+	detailsTimeout = 5 * time.Second
 	// snapshotTimeout bounds the taking of one snapshot.
 	snapshotTimeout = 30 * time.Second
 )

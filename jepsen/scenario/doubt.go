@@ -36,7 +36,7 @@ const (
 func addInDoubt(ctx context.Context, r *Run) error {
 	joins, late := r.Cluster.Node("n4"), false
 	for i := 0; i < doubts && !late; i++ {
-		outcome := client.Applied
+		outcome := client.NotApplied
 		add := func(ctx context.Context, leader *cluster.Node) error {
 			c, err := r.Open(ctx, client.WithEndpoints(leader.ClientAddress())) // no other node would answer
 			if err != nil {
@@ -50,6 +50,9 @@ func addInDoubt(ctx context.Context, r *Run) error {
 		}
 		if err := followersSilent(joins, add).For(ctx, r.Env, 0); err != nil {
 			return err
+		}
+		if i == 0 && outcome == client.Applied { // later it may be an earlier copy that has done it
+			return &fault.Misbehaviour{Text: "a change was called applied while no follower answered"}
 		}
 		late = fault.Until(ctx, 3*time.Second, func(ctx context.Context) error { return isMember(ctx, r.Cluster, joins) }) == nil
 		if late && outcome == client.NotApplied {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/jepsen/cluster"
@@ -115,7 +116,7 @@ func refused(ctx context.Context, n *cluster.Node, add func(context.Context) err
 		err := add(ctx)
 		if err == nil {
 			return &fault.Misbehaviour{Text: "a cluster takes in " + n.ID() + ", which knows too low a feature level"}
-		} else if errors.Is(err, client.ErrRefused) {
+		} else if errors.Is(err, client.ErrRefused) && strings.Contains(err.Error(), "feature level") {
 			return nil
 		}
 		return err

@@ -84,7 +84,9 @@ func (m *machinery) countRestores(ctx context.Context, restores map[string]uint6
 		if !n.Running() {
 			continue
 		}
-		s, err := n.Details(ctx)
+		brief, cancel := context.WithTimeout(ctx, time.Second) // leaders go unseen meanwhile
+		s, err := n.Details(brief)
+		cancel()
 		if err != nil {
 			continue
 		}

@@ -86,7 +86,7 @@ func loseMajority(ctx context.Context, r *Run) error {
 		}
 	}
 	workload.Sleep(ctx, time.Second) // all of them at work
-	return nil
+	return r.compareStill(ctx)
 }
 
 // loseAll makes a backup while no client can reach a node, so that it has all that was acknowledged, and restores it to empty folders.
@@ -103,7 +103,7 @@ func loseAll(ctx context.Context, r *Run) error {
 		}
 	}
 	file := filepath.Join(leader[0].Dir(), "backup")
-	if err := save(ctx, leader[0], file); err != nil {
+	if err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error { return save(ctx, leader[0], file) }); err != nil {
 		return err
 	}
 	var list []string
@@ -128,7 +128,9 @@ func loseAll(ctx context.Context, r *Run) error {
 		r.Recorder.Event(history.Event{Type: history.Started, Node: n.ID(), Text: "restored"})
 		n.ClientProxy().Heal()
 	}
-	_, err = r.Cluster.WaitReady(ctx)
+	starting, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	_, err = r.Cluster.WaitReady(starting)
 	workload.Sleep(ctx, 2*time.Second) // of traffic
 	return err
 }

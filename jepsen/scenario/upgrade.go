@@ -103,6 +103,8 @@ func (r *Run) repeated(ctx context.Context) error {
 
 // compareStill holds all requests back for a moment, in which the nodes come to the same entry, and records their digests there.
 func (r *Run) compareStill(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
 	var err error
 	for _, n := range r.Cluster.Nodes() {
 		err = errors.Join(err, n.ClientProxy().Set(proxy.ToTarget, proxy.Flow{Stall: true}))

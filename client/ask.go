@@ -42,11 +42,12 @@ func askAny[R any](ctx context.Context, c *Client, op string, question func(cont
 }
 
 // firstAnswer makes a round of the nodes again and again until one answers, ctx ends, or one fails in a way that another would too: with one of these
-// codes, or because of who asks.
+// codes, or because of who asks. It gives up too when all encrypt in another way than the client.
 func firstAnswer[R any](ctx context.Context, c *Client, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
 	last := errors.New("no node was asked")
 	wanted := func() bool { return ctx.Err() == nil && c.ctx.Err() == nil }
-	for n := 0; wanted(); n++ {
+	for n, hopeless := 0, 0; wanted(); n++ {
+		hopeless++
 		for r, err := range round {
 			if err == nil {
 				return r, nil
@@ -54,9 +55,15 @@ func firstAnswer[R any](ctx context.Context, c *Client, op string, final []codes
 			if code := status.Code(err); code == codes.Unauthenticated || code == codes.PermissionDenied || slices.Contains(final, code) {
 				return none, askError(ctx, op, err)
 			}
+			if !isShut(err) {
+				hopeless = 0
+			}
 			if last = err; !wanted() {
 				break
 			}
+		}
+		if hopeless == 2 { // as for a session
+			break
 		}
 		c.sleep(ctx, c.config.timing.reconnect.delay(n))
 	}

@@ -25,6 +25,9 @@ func reasonIn(text string) string {
 	if strings.Contains(reason, "looked like an HTTP/1.1 header") || strings.Contains(reason, "missing selected ALPN property") {
 		reason = "what answers there is neither the client port of a node (--listen-client) nor a proxy with HTTP/2"
 	}
+	if strings.Contains(reason, "first record does not look like a TLS handshake") {
+		reason = "this port doesn't take TLS: give the node a certificate (--tls-cert), or call without an authority (--tls-ca, client.WithTLS)"
+	}
 	reason = strings.TrimPrefix(strings.TrimPrefix(reason, "transport: "), "Error while dialing: ")
 	return before + reason
 }

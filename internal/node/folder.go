@@ -53,9 +53,6 @@ type identity struct {
 	Cluster hexID `json:"cluster,omitzero"`
 	// Bootstrapped tells that the raft folder exists. When it doesn't any more, the disk has lost votes.
 	Bootstrapped bool `json:"bootstrapped"`
-	// TLSRequiredAt is an entry at which the cluster refused plain text, if it still does. A node that starts has its ports open before its state
-	// is there again.
-	TLSRequiredAt uint64 `json:"tls_required_at,omitempty"`
 }
 
 // inWAL tells whether the log is in the folder wal, and not beside the votes.
@@ -213,14 +210,6 @@ func (f *folder) setWAL(in bool) error {
 	default:
 		f.id.Format = firstFormat
 	}
-	return f.save()
-}
-
-// setTLSRequired notes an entry at which the cluster refuses plain text, 0 when it doesn't any more.
-func (f *folder) setTLSRequired(at uint64) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.id.TLSRequiredAt = at
 	return f.save()
 }
 

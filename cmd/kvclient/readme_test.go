@@ -59,7 +59,7 @@ var elsewhere = map[string]string{
 }
 
 // container begins the commands that need containers. Tests of cmd/kvnode run what is in the image, and hold the files to their schemas.
-var container = regexp.MustCompile(`^(docker|kubectl) `)
+var container = regexp.MustCompile(`^(\w+=\$\()?(docker|kubectl) `)
 
 // shellLines returns the commands in the sh blocks of a Markdown file; one that goes on after a backslash is one.
 func shellLines(t *testing.T, name string) (lines []string) {

@@ -28,11 +28,12 @@ type fixed struct {
 	checks []service.Check
 	stats  service.Stats
 	answer *kvoncev1.Response
+	closed bool // the metrics
 }
 
 func (f fixed) Checks() []service.Check { return f.checks }
 func (f fixed) Stats() service.Stats    { return f.stats }
-func (f fixed) MetricsClosed() bool     { return false }
+func (f fixed) MetricsClosed() bool     { return f.closed }
 func (f fixed) MaxRequestBytes() uint64 { return 1000 }
 func (f fixed) Describe() *kvoncev1.StatusResponse {
 	return &kvoncev1.StatusResponse{Role: "starting", ClusterName: "prod"}
@@ -69,6 +70,23 @@ func ask(t *testing.T, n Node, path string) (int, string) {
 	w := httptest.NewRecorder()
 	NewServer(n, prometheus.NewRegistry()).Handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	return w.Code, w.Body.String()
+}
+
+func TestMetricsAreOpenUnlessClosed(t *testing.T) {
+	refusal := &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED}
+	for _, x := range []struct {
+		node fixed
+		path string
+		want int
+	}{
+		{fixed{answer: refusal}, "/metrics", http.StatusOK},
+		{fixed{answer: refusal, closed: true}, "/metrics", http.StatusUnauthorized},
+		{fixed{answer: refusal, closed: true}, "/readyz", http.StatusOK},
+		{fixed{closed: true}, "/metrics", http.StatusOK},
+	} {
+		code, _ := ask(t, x.node, x.path)
+		require.Equal(t, x.want, code, "%+v", x)
+	}
 }
 
 func TestReadyzSaysWhatIsMissing(t *testing.T) {

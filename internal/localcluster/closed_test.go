@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"math/big"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -170,11 +171,15 @@ func (c *closed) get(user, path string) string {
 	return fmt.Sprintf("%d %s", out.StatusCode, body)
 }
 
-// dial connects in TLS, for a minute at most.
-func (c *closed) dial(config *tls.Config, address string, protocols ...string) *tls.Conn {
-	config = config.Clone()
-	config.NextProtos = protocols
-	conn, err := tls.Dial("tcp", address, config)
+// dial connects for a minute at most, in plain text without a configuration.
+func (c *closed) dial(config *tls.Config, address string, protocols ...string) net.Conn {
+	dial := net.Dial
+	if config != nil {
+		config = config.Clone()
+		config.NextProtos = protocols
+		dial = (&tls.Dialer{Config: config}).Dial
+	}
+	conn, err := dial("tcp", address)
 	require.NoError(c.t, err) // a node judges after the handshake of the other side
 	c.t.Cleanup(func() { _ = conn.Close() })
 	require.NoError(c.t, conn.SetDeadline(time.Now().Add(clustertest.ReadyTimeout)))
@@ -189,7 +194,7 @@ func (c *closed) join(config *tls.Config, hello *kvoncev1.PeerHello) string {
 	_, _ = conn.Write(append(binary.BigEndian.AppendUint32([]byte("KVR1"), uint32(len(body))), body...)) // the answer says what became of it
 	header := make([]byte, 8)
 	if _, err := io.ReadFull(conn, header); err != nil {
-		return err.Error()
+		return "no hello: " + err.Error()
 	}
 	body = make([]byte, binary.BigEndian.Uint32(header[4:]))
 	_, err = io.ReadFull(conn, body)

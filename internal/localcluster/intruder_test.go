@@ -63,6 +63,7 @@ func TestIntruders(t *testing.T) {
 			}
 			return "another client"
 		}},
+		"peer in plain text":                  {"no hello", func() string { return c.join(nil, hello("kvonce")) }},
 		"peer without a certificate":          {"certificate required", func() string { return c.join(none, hello("kvonce")) }},
 		"peer with the certificate of a user": {"bad certificate", func() string { return c.join(caller, hello("kvonce")) }},
 		"peer of another authority":           {"unknown certificate authority", func() string { return c.join(foreign, hello("kvonce")) }},

@@ -1,7 +1,6 @@
 package localcluster
 
 import (
-	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -11,13 +10,11 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/secure"
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // DefaultDataDir is the data folder of a local cluster unless another one is chosen.
@@ -87,7 +84,7 @@ func (e *encryption) flags(id string) []string {
 		return nil
 	}
 	file := filepath.Join(filepath.Dir(e.authority), id)
-	return []string{"--tls-cert=" + file + ".crt", "--tls-key=" + file + ".key", "--tls-ca=" + e.authority}
+	return []string{"--tls-cert=" + file + ".crt", "--tls-key=" + file + ".key", "--tls-ca=" + e.authority, "--require-tls"}
 }
 
 func (e *encryption) credentials() credentials.TransportCredentials {
@@ -95,24 +92,6 @@ func (e *encryption) credentials() credentials.TransportCredentials {
 		return insecure.NewCredentials()
 	}
 	return credentials.NewTLS(e.caller)
-}
-
-// refusePlain has a secure cluster refuse plain text. A new one can't from its first moment on: the setting needs a feature level, which rises when
-// all nodes are there. Once the cluster has users, that is for them to decide.
-func (c *Cluster) refusePlain(ctx context.Context, leader *Node) error {
-	if e := c.encryption.Load(); e == nil || !e.own {
-		return nil
-	}
-	set := &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: &kvoncev1.SetSettings{
-		Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}}}
-	return leader.connect(func(conn grpc.ClientConnInterface) error {
-		out, err := kvoncev1.NewKVClient(conn).Call(ctx, &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{},
-			Request: &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: set}}})
-		if r := out.GetResponse(); err == nil && r.GetCode() != kvoncev1.Code_OK && r.GetCode() != kvoncev1.Code_UNAUTHENTICATED {
-			return errors.New(r.GetMessage())
-		}
-		return err
-	})
 }
 
 // Authority returns the file with the authority that has signed the nodes' certificates; it is empty for a cluster in plain text, and before Run

@@ -106,15 +106,15 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, *kvoncev1.StatusResponse, 
 }
 
 // WaitReady waits until every node that is wanted serves requests and all name one leader, and returns that. Stopped
-// nodes and those that were given up don't count. By then a new cluster has its feature level, and a secure one refuses
-// plain text. The error says what was missing when ctx ended.
+// nodes and those that were given up don't count. By then a new cluster has its feature level. The
+// error says what was missing when ctx ended.
 func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 	err = c.poll(ctx, func(all Survey) error {
 		if err := c.ready(all); err != nil {
 			return err
 		}
 		leader = c.Node(all.leader())
-		return c.refusePlain(ctx, leader)
+		return nil
 	})
 	return leader, err
 }

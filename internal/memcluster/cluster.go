@@ -79,7 +79,9 @@ func (c *Cluster) Wipe(m *Node) {
 // records are those that nodes would have learned from each other's hellos.
 func (c *Cluster) records() (list []fsm.Node) {
 	for _, m := range c.Nodes {
-		list = append(list, fsm.Node{ID: m.ID, ClientAddress: m.ID + ":client", FeatureLevel: c.level.Load()})
+		if !m.Unheard.Load() {
+			list = append(list, fsm.Node{ID: m.ID, ClientAddress: m.ID + ":client", FeatureLevel: c.level.Load()})
+		}
 	}
 	return list
 }

@@ -30,6 +30,8 @@ type Node struct {
 	Lookups   atomic.Int64  // of entries in its log
 	Reading   atomic.Bool   // whether it still reads what nodes have sent that have ended
 	Audit     *audit.Log    // nil for none
+	Joins     bool          // see replica.Config
+	Unheard   atomic.Bool   // no leader knows its record yet
 	// Replica is nil while the node is down.
 	*replica.Replica
 	Service *service.Service
@@ -53,7 +55,7 @@ func (c *Cluster) Start(m *Node) {
 		ID: raft.ServerID(m.ID), Tuning: m.Tuning, Stores: replica.Stores{Logs: m.log(), Stable: m.Disk, Snapshots: m.Snapshots}, Transport: m.Net,
 		Records: c.records, Cluster: func() fsm.Incarnation { return m.View().Incarnation() },
 		Genesis: fsm.Genesis{ClusterName: "test", Settings: settings},
-		Remotes: others, Confirmed: &replica.Confirmations{},
+		Joins:   m.Joins, Remotes: others, Confirmed: &replica.Confirmations{},
 		Judge: func(context.Context, string, string) error { return nil },
 		Knows: func(context.Context, raft.Server) (uint64, error) { return fsm.FeatureLevel, nil },
 		Rise:  func(uint64) error { return nil },

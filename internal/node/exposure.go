@@ -19,8 +19,13 @@ func (r *running) watchExposure(ctx context.Context) {
 	tick := time.NewTicker(plainCheck)
 	defer tick.Stop()
 	for plain, open := false, false; r.config.networked(); {
-		if r.exposed() != plain || r.service.OpenToAll() != open {
-			plain, open = r.warnOfExposure(plain, open)
+		wasPlain, wasOpen := plain, open
+		plain, open = r.exposed(), r.service.OpenToAll()
+		if plain && !wasPlain {
+			r.log.Warn("other machines can connect in plain text: whoever is in this network can read and change everything; see --tls-cert and --require-tls")
+		}
+		if open && !wasOpen {
+			r.log.Warn("other machines can connect and rights aren't enabled: whoever reaches this node may do everything; see 'kvclient auth enable'")
 		}
 		select {
 		case <-tick.C:
@@ -28,19 +33,4 @@ func (r *running) watchExposure(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// warnOfExposure says what wasn't said yet, and returns what stands.
-func (r *running) warnOfExposure(saidPlain, saidOpen bool) (plain, open bool) {
-	s := r.service.Describe()
-	if !s.GetReady() { // it may not know yet what the cluster has decided
-		return saidPlain, saidOpen
-	}
-	if s.GetPlainTextExposed() && !saidPlain {
-		r.log.Warn("other machines can connect in plain text: whoever is in this network can read and change everything; see --tls-cert and --require-tls")
-	}
-	if s.GetOpenToAll() && !saidOpen {
-		r.log.Warn("other machines can connect and rights aren't enabled: whoever reaches this node may do everything; see 'kvclient auth enable'")
-	}
-	return s.GetPlainTextExposed(), s.GetOpenToAll()
 }

@@ -22,13 +22,14 @@ import (
 
 // Names within a data folder.
 const (
-	lockFile     = "lock"
-	identityFile = "node.json"
-	raftFolder   = "raft"
-	raftNew      = "raft.new" // while it is made; renamed into place when complete
-	membersFile  = "members.json"
-	boltFile     = "raft.db"
-	walFolder    = "wal"
+	lockFile       = "lock"
+	identityFile   = "node.json"
+	raftFolder     = "raft"
+	raftNew        = "raft.new" // while it is made; renamed into place when complete
+	membersFile    = "members.json"
+	protectionFile = "protection"
+	boltFile       = "raft.db"
+	walFolder      = "wal"
 )
 
 // Formats of a data folder. Versions that don't know one refuse the folder.

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/faultpoint"
+	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
@@ -46,16 +48,16 @@ const keptSnapshots = 2
 
 // Node is one node of a cluster. Use New.
 type Node struct {
-	config  Config
-	log     *slog.Logger
-	audit   *audit.Log
-	service *service.Service
-	replica atomic.Pointer[replica.Replica]
-	stay    atomic.Bool // leave leadership where it is when stopping
-	fatal   chan error
-	dial    func(address string) string // the address to dial for one that a node advertises
-	keys    *secure.Keys
-	tlsAt   atomic.Uint64 // as in the identity of the folder
+	config     Config
+	log        *slog.Logger
+	audit      *audit.Log
+	service    *service.Service
+	replica    atomic.Pointer[replica.Replica]
+	stay       atomic.Bool // leave leadership where it is when stopping
+	fatal      chan error
+	dial       func(address string) string // the address to dial for one that a node advertises
+	keys       *secure.Keys
+	protection *protection.Keeper
 }
 
 // New makes a node. It reads the certificate and makes the audit log, if there are any; everything else begins with Run.
@@ -75,8 +77,10 @@ func New(c Config) (*Node, error) {
 	if n.audit, err = audit.New(c.ID, c.Audit, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
+	n.protection = protection.NewKeeper(filepath.Join(c.DataDir, raftFolder, protectionFile))
+	_ = n.protection.Load() // for HTTP, which may be served before Run; that reads it again, and says what is wrong
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
-		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
+		Protection: n.protection, KeepsTLS: c.RequireTLS, CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
@@ -104,7 +108,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.tlsAt.Store(dir.id.TLSRequiredAt)
+	if err := n.loadProtection(); err != nil {
+		return errors.Join(err, dir.Close())
+	}
 	r := &running{Node: n, dir: dir}
 	if r.peers, err = peersOf(&n.config, dir); err == nil {
 		err = r.listen()
@@ -178,6 +184,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { _ = r.calls.Serve(r.layer.Calls()) }) // ends with the layer, which says why
 	r.wg.Go(func() { r.serveAdmin(alive) })
 	r.wg.Go(func() { r.audit.Run(alive) })
+	r.wg.Go(func() { r.watchExposure(alive) })
 	k, err := r.start(ctx)
 	if err != nil {
 		kill()
@@ -187,8 +194,7 @@ func (r *running) run(ctx context.Context) error {
 		return err
 	}
 	r.wg.Go(func() { r.watchBirth(alive, k) })
-	r.wg.Go(func() { r.watchPlain(alive, k) })
-	r.wg.Go(func() { r.watchExposure(alive) })
+	r.wg.Go(func() { r.watchPlain(alive) })
 	r.wg.Go(func() { r.watchLeader(alive, k) })
 	r.wg.Go(func() { r.keepBackups(ctx) })
 	inner, end := context.WithCancel(alive)
@@ -235,7 +241,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	k, err := replica.New(replica.Config{
 		ID: raft.ServerID(r.config.ID), Tuning: r.config.Tuning, Stores: stores, Transport: network,
 		Records: r.peers.Records, Cluster: r.peers.Cluster, Confirmed: r.peers.confirmed, Remotes: r.remotes,
-		Probe: r.probe, Gone: r.gone, Judge: r.judge, Moved: r.moved, Knows: r.knows, Rise: r.rise,
+		Probe: r.probe, Gone: r.gone, Judge: r.judge, Moved: r.moved, Knows: r.knows, Rise: r.rise, Shows: r.noteProtection, Joins: r.config.Join,
 		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed, Tracer: r.config.Tracer,
 		Genesis: fsm.Genesis{ClusterName: r.config.ClusterName, Settings: r.config.Settings},
 	})

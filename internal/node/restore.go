@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/replica"
 )
@@ -94,6 +95,9 @@ func (f *folder) restore(s *fsm.State, c *Config) (err error) {
 	// Nobody knows the other folders yet: the records in the state will say which one each node has.
 	err = f.makeRaft(members{}, func(_ raft.LogStore, stable raft.StableStore) error {
 		if err := raftguard.NewVoteStore(stable).SetUint64([]byte("CurrentTerm"), s.Term()); err != nil {
+			return err
+		}
+		if err := protection.NewKeeper(filepath.Join(f.dir, raftNew, protectionFile)).Note(protection.Of(s)); err != nil {
 			return err
 		}
 		return writeSnapshot(filepath.Join(f.dir, raftNew), s, configurationOf(c.InitialCluster))

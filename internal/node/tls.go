@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
 )
 
@@ -13,24 +11,10 @@ import (
 const plainCheck = time.Second
 
 // requiresTLS tells whether this node refuses plain text.
-func (n *Node) requiresTLS() bool {
-	k := n.replica.Load()
-	switch {
-	case n.config.RequireTLS:
-		return true
-	case k == nil:
-		return n.tlsAt.Load() > 0
-	}
-	return n.clusterRequiresTLS(k.View())
-}
-
-// clusterRequiresTLS goes by a state, unless this node has known a later one that refused plain text.
-func (n *Node) clusterRequiresTLS(view *fsm.State) bool {
-	return view.Settings()[fsm.RequireTLS] == 1 || view.Index() < n.tlsAt.Load()
-}
+func (n *Node) requiresTLS() bool { return n.config.RequireTLS || n.protection.Policy().RequireTLS }
 
 // watchPlain closes the connections with other nodes that are in plain text once it is refused. New ones are refused where they begin.
-func (r *running) watchPlain(ctx context.Context, k *replica.Replica) {
+func (r *running) watchPlain(ctx context.Context) {
 	tick := time.NewTicker(plainCheck)
 	defer tick.Stop()
 	for required := false; ; {
@@ -39,9 +23,7 @@ func (r *running) watchPlain(ctx context.Context, k *replica.Replica) {
 		case <-ctx.Done():
 			return
 		}
-		if r.config.RequireTLS {
-			r.service.RequireTLS(ctx)
-		}
+		r.service.RequireTLS(ctx)
 		if now := r.requiresTLS(); now != required {
 			required = now
 			if required && r.config.TLS == (secure.Files{}) {
@@ -49,22 +31,5 @@ func (r *running) watchPlain(ctx context.Context, k *replica.Replica) {
 			}
 			r.layer.Recheck()
 		}
-		r.rememberTLS(k.View())
 	}
-}
-
-// rememberTLS writes into the folder whether the cluster refuses plain text, when that has changed.
-func (r *running) rememberTLS(view *fsm.State) {
-	var at uint64
-	if r.clusterRequiresTLS(view) {
-		at = max(view.Index(), 1)
-	}
-	if (at > 0) == (r.tlsAt.Load() > 0) {
-		return
-	}
-	if err := r.dir.setTLSRequired(at); err != nil {
-		r.log.Warn("the setting require_tls can't be noted for the next start", "error", err)
-		return
-	}
-	r.tlsAt.Store(at)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -48,10 +47,12 @@ func (c *netCluster) believe(t *testing.T, dir string) *tls.Config {
 	return config
 }
 
-func requireTLS() *kvoncev1.Request {
+func requireTLS() *kvoncev1.Request { return setting("require_tls", 1) }
+
+func setting(name string, value uint64) *kvoncev1.Request {
 	set := memcluster.Put("", "")
 	set.GetUnregistered().Kind = &kvoncev1.Command_SetSettings{SetSettings: &kvoncev1.SetSettings{
-		Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}}
+		Settings: []*kvoncev1.SetSettings_Setting{{Name: name, Value: value}}}}
 	return set
 }
 
@@ -126,11 +127,7 @@ func TestNodesSayThatTheyAreOpenToAll(t *testing.T) {
 	c.ready(m)
 	says(true, 1)
 	require.NotContains(t, log.String(), "plain text")
-	_, hash := client.NewToken()
-	changes := append(kvoncev1.NewAdministrator("root", hash), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
-	enable := memcluster.Put("", "")
-	enable.GetUnregistered().Kind = &kvoncev1.Command_ChangeAccess{ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}
-	require.Eventually(t, func() bool { return c.call(enable).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
+	c.succeeds(enableRights())
 	says(false, 1)
 }
 
@@ -163,13 +160,15 @@ func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
 	c.start(first)
 	first.refusesPlain(t)
 	c.start(c.nodes[1:]...)
-	require.Eventually(t, func() bool { return first.node.tlsAt.Load() > 0 }, patience, 20*time.Millisecond, "the leader makes it a setting")
+	require.Eventually(t, func() bool { return first.node.protection.Policy().RequireTLS }, patience, 20*time.Millisecond, "the leader makes it a setting")
+	allow := setting("require_tls", 0)
+	require.Contains(t, c.refusal(t, allow), "--require-tls=false")
 	for _, m := range c.nodes {
 		require.NoError(t, c.halt(m))
 		m.config.RequireTLS = false
 	}
 
-	require.NoError(t, os.RemoveAll(filepath.Join(first.config.DataDir, raftFolder, "snapshots"))) // a crash takes none
+	first.loseSnapshots(t)
 	c.start(first)
 	first.refusesPlain(t)
 	require.Eventually(t, func() bool { return first.node.replica.Load() != nil }, patience, 20*time.Millisecond)
@@ -178,10 +177,8 @@ func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
 
 	c.start(c.nodes[1:]...)
 	c.ready(c.nodes...)
-	allow := requireTLS()
-	allow.GetUnregistered().GetSetSettings().Settings[0].Value = 0
 	require.Equal(t, kvoncev1.Code_OK, c.call(allow).Code)
-	require.Eventually(t, func() bool { return first.node.tlsAt.Load() == 0 && !first.node.requiresTLS() }, patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return !first.node.requiresTLS() }, patience, 20*time.Millisecond)
 }
 
 // A node that was started without its certificate serves nobody who could be overheard, and works again with it.
@@ -265,4 +262,36 @@ func TestFromPlainTextToTLS(t *testing.T) {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	require.Equal(t, "encrypted", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value), "they find each other again")
+}
+
+// A caller who encrypts in another way than the node hears why, and doesn't have to give up for that.
+func TestCallersHearThatTheyEncryptInAnotherWay(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	c := newNetCluster(t, 1)
+	m := c.nodes[0]
+	hears := func(k *client.Client, why string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		_, put := k.Put(ctx, "k", nil)
+		_, settings := k.Settings(ctx)
+		_, snapshot := k.Snapshot(ctx)
+		for _, err := range []error{put, settings, snapshot, k.PromoteMember(ctx, "n1")} {
+			require.ErrorContains(t, err, why)
+			require.Equal(t, client.NotApplied, client.OutcomeOf(err))
+		}
+		require.NoError(t, ctx.Err())
+	}
+	c.start(m)
+	c.ready(m)
+	hears(c.open(client.WithTLS(c.believe(t, dir))), "this port doesn't take TLS")
+	require.NoError(t, c.halt(m))
+
+	m.certify(t, dir)
+	m.config.RequireTLS = true
+	c.start(m)
+	c.ready(m)
+	hears(c.open(), "this port takes TLS alone")
 }

@@ -20,7 +20,7 @@ type Stores struct {
 	Snapshots raft.SnapshotStore
 }
 
-// Config is what a replica is made from. All of it must be given but for the tracer.
+// Config is what a replica is made from. All of it must be given unless it says otherwise.
 type Config struct {
 	ID        raft.ServerID
 	Tuning    Tuning
@@ -42,6 +42,10 @@ type Config struct {
 	Knows func(ctx context.Context, s raft.Server) (level uint64, err error)
 	// Rise makes this node ready for a feature level; it is called before the log or the state has it.
 	Rise func(level uint64) error
+	// Shows is given each state of a node that has arrived, before anybody else sees it, one at a time; nil for nothing. Writes wait for it.
+	Shows func(*fsm.State)
+	// Joins tells that the node began with nothing, in a cluster that had a past.
+	Joins bool
 	// Probe asks whether a node answers, before leadership is handed to it.
 	Probe func(ctx context.Context, id string) error
 	// Gone tells whether the process of a node is surely gone, and if not, whether it can be asked.

@@ -24,6 +24,7 @@ type machine struct {
 	rise   func(level uint64) error // before the state is at that feature level
 	fatal  func(error)
 	stored func(index uint64) error // waits until this node has its log on disk as far as that
+	shows  func(*fsm.State)         // see Config.Shows
 	state  *fsm.State
 	view   atomic.Pointer[fsm.State]
 	// digests remembers what the digest was after each of the last entries.
@@ -59,7 +60,11 @@ func newMachine(log *slog.Logger, rise func(uint64) error, fatal func(error)) *m
 func (m *machine) View() *fsm.State { return m.view.Load() }
 
 func (m *machine) publish() {
-	m.view.Store(m.state.Copy())
+	view := m.state.Copy()
+	if m.shows != nil {
+		m.shows(view)
+	}
+	m.view.Store(view)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(m.changed)

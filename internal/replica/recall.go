@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/kvonce/kvonce/fsm"
 )
 
 // A node that starts restores its newest snapshot. The log behind it may not be committed as far as it goes, which only a leader can tell. Until
@@ -15,14 +17,18 @@ const recallCheck = 100 * time.Millisecond
 // ErrNotRecalled refuses what would show less than before the start of the node.
 var ErrNotRecalled = errors.New("this node was started and hasn't heard yet which of its newest entries are committed: start the others, or ask one that runs")
 
-// Recall calls done when the state has all that it had when the node was last stopped, or refuses after a while. Done may be called later, and
-// must not block.
+// Recall calls done when the state has all that it had when the node was last stopped and the node has arrived, or refuses after a while.
+// Done may be called later, and must not block.
 func (r *Replica) Recall(done func(error)) {
 	select {
 	case <-r.recalled:
 		done(nil)
 		return
 	default:
+	}
+	if r.logAtStart == 0 && !r.Arrived() { // nothing to wait for, it may not even be a member
+		done(ErrNotReady)
+		return
 	}
 	go func() {
 		select {
@@ -34,11 +40,29 @@ func (r *Replica) Recall(done func(error)) {
 	}()
 }
 
+// Arrived is false while a node that joins goes through the past of its cluster, with data and rights of long ago. The leader puts its record behind that.
+func (r *Replica) Arrived() bool { return r.arrivedAt(r.View()) }
+
+func (r *Replica) arrivedAt(s *fsm.State) bool {
+	if !r.config.Joins {
+		return true
+	}
+	_, recorded := s.Node(string(r.config.ID))
+	return recorded
+}
+
+// shows passes a state on, unless it is of that past.
+func (r *Replica) shows(s *fsm.State) {
+	if r.config.Shows != nil && r.arrivedAt(s) {
+		r.config.Shows(s)
+	}
+}
+
 // watchRecall closes recalled when every command is applied that the log had at the start. Those that weren't committed may be gone.
 func (r *Replica) watchRecall(ctx context.Context) {
 	for {
 		next := r.machine.change()
-		if r.reads.lastCommand(min(r.logAtStart, r.raft.LastIndex())) == 0 {
+		if r.reads.lastCommand(min(r.logAtStart, r.raft.LastIndex())) == 0 && r.Arrived() {
 			close(r.recalled)
 			return
 		}

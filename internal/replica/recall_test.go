@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -44,6 +45,36 @@ func TestLocalReadsAfterAStartAlone(t *testing.T) {
 		c.Start(l)
 		c.Leader()
 		require.Equal(t, "v", string(m.Do(transport.Caller{}, local).GetRead().Kvs[0].Value))
+	})
+}
+
+// What a node that joins applies at first is of long ago, and so are the rights in it: everybody might read what is secret by now.
+func TestNodeThatJoinsShowsNothingOfThePast(t *testing.T) {
+	joins := func(m *Node) {
+		if m.Joins = m.ID == "n3"; m.Joins {
+			m.Unheard.Store(true)
+			m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 10*time.Second, 10*time.Second // another one leads
+		}
+	}
+	Replay(t, 3, joins, func(t *testing.T, c *Cluster) {
+		l, m := c.Leader(), c.Nodes[2]
+		shows := func(want bool) {
+			t.Helper()
+			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
+			c.Applied(m, l)
+			require.Equal(t, want, m.Do(transport.Caller{}, serializable("k", 0)).Code == kvoncev1.Code_OK)
+			_, err := m.Service.ListClients(t.Context(), &kvoncev1.ListClientsRequest{})
+			require.Equal(t, want, err == nil, err)
+			err = m.Service.SaveSnapshot(t.Context(), &kvoncev1.SaveSnapshotRequest{Consistency: kvoncev1.Consistency_SERIALIZABLE}, io.Discard)
+			require.Equal(t, want, err == nil, err)
+			require.Equal(t, want, m.Service.Describe().Ready)
+		}
+		shows(false)
+		c.Restart(m)
+		shows(false)
+		m.Unheard.Store(false)
+		c.WaitRecords()
+		shows(true)
 	})
 }
 

@@ -58,6 +58,7 @@ func New(c Config) (*Replica, error) {
 		recalled: make(chan struct{}), changing: semaphore.NewWeighted(1),
 		synced: durations("disk_sync", "How long this node took to have entries of the log on its disk.")}
 	r.machine = newMachine(c.Log, c.Rise, c.Fatal)
+	r.machine.shows = r.shows
 	r.audit = &audit{self: c.ID, machine: r.machine, remotes: c.Remotes, log: c.Log}
 	if err := r.restoreNewest(c.Stores); err != nil {
 		return nil, err

@@ -79,7 +79,7 @@ const applyTimeout = 250 * time.Millisecond
 
 // CaughtUp tells whether the state machine has all that is committed up to now, or has it within a moment: while clients write there is
 // always something on its way, and that is no reason to send them elsewhere.
-func (r *Replica) CaughtUp() bool { return r.catchesUp(r.raft.CommitIndex()) }
+func (r *Replica) CaughtUp() bool { return r.catchesUp(r.raft.CommitIndex()) && r.Arrived() }
 
 func (r *Replica) catchesUp(commit uint64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)

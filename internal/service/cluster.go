@@ -79,13 +79,15 @@ var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 
 // bornFor returns the replica of a cluster that has started, to who has a right to the whole of it.
 func (s *Service) bornFor(ctx context.Context, right access.Right) (*replica.Replica, error) {
+	q := s.started.Load()
+	ready := q != nil && q.replica.View().Born() && q.replica.Arrived() // before the rights, which may be of long ago until then
 	if err := s.permit(ctx, right); err != nil {
 		return nil, err
 	}
-	if q := s.started.Load(); q != nil && q.replica.View().Born() {
-		return q.replica, nil
+	if !ready {
+		return nil, errNotReady
 	}
-	return nil, errNotReady
+	return q.replica, nil
 }
 
 // ListClients implements transport.Backend.

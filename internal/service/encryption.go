@@ -19,11 +19,11 @@ func (s *Service) certificateEnd() time.Time {
 	return s.self.CertificateEnd()
 }
 
-// RequireTLS sets require_tls to 1 in the name of the operator on this machine, if this node leads and the cluster is ready for it. It is to be called
-// again and again.
+// RequireTLS sets require_tls to 1 in the name of the operator on this machine, if this node keeps it so and leads, and the cluster is ready for it.
+// It is to be called again and again.
 func (s *Service) RequireTLS(ctx context.Context) {
 	q := s.started.Load()
-	if q == nil || q.replica.Leads() != nil {
+	if q == nil || !q.keepsTLS || q.replica.Leads() != nil {
 		return
 	}
 	view, change := q.replica.View(), &fsm.Command{Changes: []fsm.Change{{Setting: fsm.RequireTLS, Value: 1}}}
@@ -32,6 +32,14 @@ func (s *Service) RequireTLS(ctx context.Context) {
 	}
 	set := &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}
 	s.callLocally(ctx, &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: set}})
+}
+
+// undone refuses a change of the settings that RequireTLS would take back.
+func (q *requests) undone(c *fsm.Command) error {
+	if q.keepsTLS && slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 0}) {
+		return invalid("require_tls", "stays 1 while the leader has --require-tls: start all nodes with --require-tls=false first")
+	}
+	return nil
 }
 
 // cutsOff refuses a change of the settings after which nobody would talk with some of the members: plain text would be refused, and they

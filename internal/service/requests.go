@@ -33,6 +33,7 @@ type requests struct {
 	delivered deliveries
 	took      *took
 	tracer    trace.Tracer // nil for none
+	keepsTLS  bool         // see Identity
 }
 
 // Do starts one request; reply is called exactly once.

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -39,11 +41,14 @@ func claimFrom(m *kvoncev1.Caller) access.Claim {
 
 // may refuses a caller who isn't known, or lacks one of some rights, as a state has them.
 func may(view *fsm.State, who access.Claim, needs ...access.Need) error {
-	rules := view.Access()
+	return mayAt(view.Access(), view.Time(), who, needs...)
+}
+
+func mayAt(rules *access.Rules, now uint64, who access.Claim, needs ...access.Need) error {
 	if !rules.Enabled || who.Local {
 		return nil
 	}
-	u, ok := rules.Who(who, view.Time())
+	u, ok := rules.Who(who, now)
 	if !ok {
 		return errUnauthenticated
 	}
@@ -78,10 +83,17 @@ func (s *Service) Refusal(ctx context.Context, right access.Right, path string) 
 
 // lacks returns why a caller hasn't a right to the whole cluster.
 func (s *Service) lacks(ctx context.Context, right access.Right) error {
-	if q := s.started.Load(); q != nil {
-		return may(q.replica.View(), transport.ClaimOf(ctx), access.Need{Right: right})
+	p := s.policy()
+	return mayAt(p.Rules, p.Time, transport.ClaimOf(ctx), access.Need{Right: right})
+}
+
+// policy returns that of the state, unless the node has known a newer one before it started.
+func (s *Service) policy() protection.Policy {
+	kept := s.self.Protection.Policy()
+	if q := s.started.Load(); q != nil && q.replica.View().Index() >= kept.Index {
+		return protection.Of(q.replica.View())
 	}
-	return nil
+	return kept
 }
 
 // permit refuses a caller who lacks a right to the whole cluster, with a gRPC status.
@@ -113,13 +125,16 @@ func (q *requests) admit(who access.Claim, c *fsm.Command) error {
 		if err := may(view, who, needsOf(c)...); err != nil {
 			return err
 		}
+		if takesLastWayIn(view, who, c.Access) {
+			return invalid("change of rights", "would leave no administrator who is known to get in: make another token for one first")
+		}
 	} else if shutsOut(view, who, c.Access) {
 		return invalid("change of rights", "would shut you out: enable them with the token or certificate of an administrator, or make a token for one in the same change")
 	}
-	return q.cutsOff(c)
+	return cmp.Or(q.cutsOff(c), q.undone(c))
 }
 
-// shutsOut tells whether changes enable the rules without proof that an administrator gets in.
+// shutsOut tells whether changes leave the rules enabled without proof that an administrator gets in.
 func shutsOut(view *fsm.State, who access.Claim, changes []access.Change) bool {
 	if len(changes) == 0 {
 		return false // as with nearly all commands
@@ -134,10 +149,21 @@ func shutsOut(view *fsm.State, who access.Claim, changes []access.Change) bool {
 			claims = append(claims, access.Claim{Token: c.Token.Hash})
 		}
 	}
-	return !slices.ContainsFunc(claims, func(c access.Claim) bool {
-		u, ok := next.Who(c, view.Time())
-		return ok && next.May(u, access.Need{Right: access.Administer})
-	})
+	return !slices.ContainsFunc(claims, func(c access.Claim) bool { return administers(next, view.Time(), c) })
+}
+
+// takesLastWayIn tells whether changes take the caller's right to administer and leave no token with that right. Who has certificates isn't known.
+func takesLastWayIn(view *fsm.State, who access.Claim, changes []access.Change) bool {
+	if !shutsOut(view, who, changes) {
+		return false
+	}
+	next, _, _ := view.Access().With(view.Time(), changes)
+	return !slices.ContainsFunc(next.Tokens, func(t access.Token) bool { return administers(next, view.Time(), access.Claim{Token: t.Hash}) })
+}
+
+func administers(rules *access.Rules, now uint64, who access.Claim) bool {
+	u, ok := rules.Who(who, now)
+	return ok && rules.May(u, access.Need{Right: access.Administer})
 }
 
 // admitClient refuses who isn't a user, for requests that need no other right.

@@ -162,7 +162,7 @@ func TestCallsAboutTheClusterNeedRights(t *testing.T) {
 	})
 }
 
-func TestNobodyIsShutOutByEnabling(t *testing.T) {
+func TestNobodyIsShutOut(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Rise()
 		l := c.Leader()
@@ -173,6 +173,12 @@ func TestNobodyIsShutOutByEnabling(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, try("", user("anna", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...))
 		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, try("bill", enable(true)))
 		require.Equal(t, kvoncev1.Code_OK, try("anna", enable(true)))
+
+		own := &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: []byte(access.HashOf("anna"))}}
+		require.Equal(t, kvoncev1.Code_OK, try("anna", user("bill", grant(kvoncev1.Grant_OPERATE, 0, ""))...))
+		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, try("anna", own), "the last token of an administrator")
+		require.Equal(t, kvoncev1.Code_OK, try("anna", user("bill", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...))
+		require.Equal(t, kvoncev1.Code_OK, try("anna", own))
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/audit"
+	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -22,6 +23,10 @@ type Identity struct {
 	ID, ClusterName, Version string
 	// Networked tells that the node listens where other machines can reach it.
 	Networked bool
+	// Protection is whom the cluster lets in, also while the state is behind; nil to go by the state alone.
+	Protection *protection.Keeper
+	// KeepsTLS tells that the node keeps the setting require_tls at 1.
+	KeepsTLS bool
 	// Exposed tells whether other machines can reach the node in plain text now; nil for never.
 	Exposed func() bool
 	// CertificateEnd returns when the certificate of the node ends, the zero time if it has none; nil for the same.
@@ -45,7 +50,7 @@ func New(self Identity, log *audit.Log) *Service { return &Service{self: self, a
 
 // Start has a replica answer from now on, and other nodes what only they can.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
-	s.started.Store(&requests{replica: r, remotes: remotes, audit: s.audit, took: newTook(), tracer: s.self.Tracer})
+	s.started.Store(&requests{replica: r, remotes: remotes, audit: s.audit, took: newTook(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
 }
 
 // Leaderless says why this node knows of no leader; empty when it does.
@@ -67,10 +72,7 @@ type Remotes interface {
 }
 
 // MetricsClosed tells whether metrics are for operators alone.
-func (s *Service) MetricsClosed() bool {
-	q := s.started.Load()
-	return q != nil && q.replica.View().Settings()[fsm.OpenMetrics] == 0
-}
+func (s *Service) MetricsClosed() bool { return s.policy().ClosedMetrics }
 
 // MaxRequestBytes returns the size of the largest command, a replicated setting; its default before the cluster has
 // started.

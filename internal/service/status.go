@@ -16,22 +16,18 @@ import (
 
 // Describe says what the node knows of itself and the cluster.
 func (s *Service) Describe() *kvoncev1.StatusResponse {
-	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting"}
+	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
+		PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll()}
 	if q := s.started.Load(); q != nil {
 		q.describe(out)
 	}
-	out.PlainTextExposed, out.OpenToAll = s.exposed(), s.OpenToAll() // by a state that is no older than the one that was found ready
 	return out
 }
 
 // OpenToAll tells whether callers on other machines may do everything. Before the first entry there is nothing to do.
 func (s *Service) OpenToAll() bool {
 	q := s.started.Load()
-	if q == nil || !s.self.Networked {
-		return false
-	}
-	view := q.replica.View()
-	return view.Born() && !view.Access().Enabled
+	return s.self.Networked && q != nil && q.replica.View().Born() && q.replica.Arrived() && !s.policy().Rules.Enabled
 }
 
 // describe fills in what raft and the state say.

@@ -1,0 +1,77 @@
+package node
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const rootToken = "of-root"
+
+func enableRights() *kvoncev1.Request {
+	changes := append(kvoncev1.NewAdministrator("root", []byte(access.HashOf(rootToken))), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
+	r := memcluster.Put("", "")
+	r.GetUnregistered().Kind = &kvoncev1.Command_ChangeAccess{ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}
+	return r
+}
+
+// succeeds has the operator of the first node send a request until it does: the feature level may have to rise first.
+func (c *netCluster) succeeds(r *kvoncev1.Request) {
+	c.t.Helper()
+	require.Eventually(c.t, func() bool {
+		c.elect()
+		return c.nodes[0].node.Service().Call(transport.WithClaim(c.t.Context(), access.Claim{Local: true}), r).GetCode() == kvoncev1.Code_OK
+	}, patience, poll)
+}
+
+// loseSnapshots leaves a young folder as after a crash, which takes none.
+func (m *netNode) loseSnapshots(t *testing.T) {
+	require.NoError(t, os.RemoveAll(filepath.Join(m.config.DataDir, raftFolder, "snapshots")))
+}
+
+// A node that is started alone can't apply its log. It goes by the rights that are in there all the same.
+func TestRightsHoldBeforeTheStateIsBack(t *testing.T) {
+	t.Parallel()
+	c := newNetCluster(t, 3)
+	c.start(c.nodes...)
+	c.ready(c.nodes...)
+	m := c.nodes[0]
+	c.succeeds(enableRights())
+	require.False(t, m.node.Service().MetricsClosed())
+	c.succeeds(setting("open_metrics", 0))
+	require.Eventually(t, m.node.Service().MetricsClosed, patience, poll)
+	for _, m := range c.nodes {
+		require.NoError(t, c.halt(m))
+	}
+	holds := func() {
+		t.Helper()
+		s := m.node.Service()
+		require.True(t, s.MetricsClosed())
+		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, s.Refusal(t.Context(), access.Operate, "/metrics").GetCode())
+		require.Nil(t, s.Refusal(transport.WithClaim(t.Context(), access.ClaimOf("Bearer "+rootToken, "")), access.Operate, "/metrics"))
+	}
+	m.loseSnapshots(t)
+	c.start(m)
+	holds()
+	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, patience, poll)
+	require.False(t, m.node.replica.Load().View().Access().Enabled, "the state doesn't know")
+	holds()
+	require.NoError(t, c.halt(m))
+
+	file := filepath.Join(m.config.DataDir, raftFolder, protectionFile)
+	require.NoError(t, os.Truncate(file, 40))
+	c.start(m)
+	require.ErrorContains(t, c.halt(m), "damaged; delete it")
+	require.NoError(t, os.Remove(file))
+	c.start(c.nodes...)
+	c.ready(c.nodes...)
+	require.Eventually(t, m.node.Service().MetricsClosed, patience, poll)
+	require.FileExists(t, file)
+}

@@ -1,0 +1,66 @@
+package protection
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/access"
+)
+
+func withUser(t *testing.T, name string) *access.Rules {
+	rules, why, _ := open.Rules.With(0, []access.Change{{Verb: access.SetUser, User: access.User{Name: name}}})
+	require.Equal(t, access.None, why)
+	return rules
+}
+
+func loaded(t *testing.T, file string) *Keeper {
+	k := NewKeeper(file)
+	require.NoError(t, k.Load())
+	return k
+}
+
+func TestTheNewestPolicyOutlastsTheProcess(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "protection")
+	require.NoError(t, loaded(t, file).Note(Policy{Index: 1, Rules: &access.Rules{}}))
+	require.NoFileExists(t, file, "folders of clusters that let everybody in stay as older versions know them")
+
+	for _, p := range []Policy{
+		{Index: 2, Time: 20, Rules: open.Rules, RequireTLS: true},
+		{Index: 4, Time: 40, Rules: withUser(t, "anna"), RequireTLS: true},
+		{Index: 6, Time: 60, Rules: withUser(t, "anna"), RequireTLS: true, ClosedMetrics: true},
+		{Index: 8, Time: 80, Rules: open.Rules},
+	} {
+		require.NoError(t, loaded(t, file).Note(p))
+		k := loaded(t, file)
+		require.NoError(t, k.Note(Policy{Index: p.Index - 1, Rules: withUser(t, "gone")}), "as when the log is applied again")
+		require.Equal(t, p.encode(), k.Policy().encode())
+
+		same := p
+		same.Index++
+		require.NoError(t, k.Note(same))
+		require.Equal(t, p.Index, loaded(t, file).Policy().Index, "nothing is written without a change")
+	}
+}
+
+func TestDamageIsFound(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "protection")
+	whole := Policy{Index: 2, Rules: withUser(t, "anna"), RequireTLS: true}.encode()
+	for i := range whole {
+		flipped := slices.Clone(whole)
+		flipped[i] ^= 1
+		for _, damaged := range [][]byte{whole[:i], flipped} {
+			require.NoError(t, os.WriteFile(file, damaged, 0o600))
+			require.ErrorIs(t, NewKeeper(file).Load(), ErrDamaged)
+		}
+	}
+}
+
+func TestPolicyHoldsWhenItCannotBeWritten(t *testing.T) {
+	k := NewKeeper(filepath.Join(t.TempDir(), "missing", "protection"))
+	require.Error(t, k.Note(Policy{Index: 1, Rules: open.Rules, RequireTLS: true}))
+	require.True(t, k.Policy().RequireTLS)
+}

@@ -53,7 +53,7 @@ func (n *watched) Waiting(int) []service.Waiting {
 }
 
 // browse opens the page in a browser, with one more script, and returns what is there after a while.
-func browse(t *testing.T, n *watched, script string) string {
+func browse(t *testing.T, n *watched, script string, flags ...string) string {
 	t.Helper()
 	browser, err := exec.LookPath("chromium")
 	if err != nil {
@@ -79,6 +79,7 @@ func browse(t *testing.T, n *watched, script string) string {
 	// As root there is no sandbox. Time is virtual: it stands still while the page waits for an answer.
 	cmd := exec.CommandContext(t.Context(), browser, "--headless", "--no-sandbox", "--disable-gpu", "--user-data-dir="+t.TempDir(),
 		"--virtual-time-budget=10000", "--dump-dom", server.URL)
+	cmd.Args = append(cmd.Args, flags...)
 	out, err := cmd.Output()
 	require.NoError(t, err)
 	return string(out)
@@ -143,6 +144,27 @@ func TestPageShowsTheCluster(t *testing.T) {
 		require.Contains(t, dom, text)
 	}
 	require.NotContains(t, dom, "<img", "what users write is text")
+}
+
+// measuring writes into the page, once it is filled, how it looks.
+const measuring = `;setTimeout(() => {
+  const page = document.documentElement, dot = document.createElement("canvas").getContext("2d");
+  const light = (color) => { dot.fillStyle = color; dot.fillRect(0, 0, 1, 1); return dot.getImageData(0, 0, 1, 1).data[1] > 127 ? "light" : "dark"; };
+  const style = getComputedStyle(page);
+  page.dataset.looks = [light(style.color), "on", light(style.backgroundColor), innerWidth, page.scrollWidth > page.clientWidth ? "overflows" : "fits"].join(" ");
+}, 8000)`
+
+// 500 pixels are the narrowest window of Chromium.
+func TestPageOnPhoneAndDesktopByDayAndNight(t *testing.T) {
+	slow.Test(t)
+	for looks, flags := range map[string][]string{
+		"dark on light 1280 fits": {"--window-size=1280,800", "--blink-settings=preferredColorScheme=1"},
+		"light on dark 500 fits":  {"--window-size=500,800", "--blink-settings=preferredColorScheme=0"},
+	} {
+		dom := browse(t, &watched{}, typing("secret")+measuring, flags...)
+		require.Contains(t, dom, `<main id="cluster">`)
+		require.Contains(t, dom, `data-looks="`+looks+`"`)
+	}
 }
 
 // The page takes nothing from elsewhere, and no other page can frame it or run something in it.

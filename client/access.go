@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -27,6 +28,17 @@ func WithTokenFile(path string) Option {
 			return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), err
 		}
 	}
+}
+
+// checkToken refuses what no header can carry. A file that can't be read may be there by the first connection.
+func (c *config) checkToken() error {
+	if c.token == nil {
+		return nil
+	}
+	if token, err := c.token(); err == nil && strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return errors.New("client: the token has several lines, or characters that no token has; it must stand alone, in UTF-8")
+	}
+	return nil
 }
 
 // bearer sends a token with each call (RFC 6750, section 2.1).

@@ -165,5 +165,5 @@ func (c *config) check() error {
 	case c.maxUnresolved < 0:
 		return errors.New("client: the bound of unresolved requests is negative")
 	}
-	return nil
+	return c.checkToken()
 }

@@ -56,3 +56,11 @@ func TestTokenFileAsEditorsSaveIt(t *testing.T) {
 		require.Equal(t, "kvonce_A", token)
 	}
 }
+
+func TestWhatIsNoTokenIsRefusedAtOnce(t *testing.T) {
+	for _, text := range []string{"user root\ntoken kvonce_A", "“kvonce_A”", "\xff\xfek\x00"} {
+		_, err := Open(t.Context(), WithToken(text))
+		require.ErrorContains(t, err, "it must stand alone")
+		require.NotContains(t, err.Error(), "kvonce_A")
+	}
+}

@@ -18,6 +18,9 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
+// retryMs is the pause after a write that failed.
+const retryMs = 10_000
+
 // ErrDamaged says that the file isn't as it was written.
 var ErrDamaged = errors.New("it is damaged")
 
@@ -44,8 +47,9 @@ func Of(s *fsm.State) Policy {
 
 // Keeper holds the newest policy that a node has applied. Until that differs from the one of a new cluster there is no file.
 type Keeper struct {
-	file   string
-	newest atomic.Pointer[Policy]
+	file    string
+	newest  atomic.Pointer[Policy]
+	retryAt uint64 // the cluster time at which a write that failed is tried again; 0 for none
 }
 
 // NewKeeper returns the keeper of a file, which isn't read yet.
@@ -80,19 +84,27 @@ func (k *Keeper) Load() error {
 	return nil
 }
 
-// Note takes the policy of a state, unless it has a newer one, and writes it down if it has changed. After an error it holds for this process alone.
-// Calls must not overlap.
+// Note takes the policy of a state, unless it has a newer one, and writes it down if it has changed. After an error it holds for this process, and
+// a later call writes it. Calls must not overlap.
 func (k *Keeper) Note(p Policy) error {
+	if changed := k.take(p); !changed && (k.retryAt == 0 || p.Time < k.retryAt) {
+		return nil
+	}
+	err := durable.WriteFile(k.file, k.Policy().encode())
+	if k.retryAt = 0; err != nil {
+		k.retryAt = p.Time + retryMs
+	}
+	return err
+}
+
+func (k *Keeper) take(p Policy) (changed bool) {
 	was := k.newest.Load()
 	sameSettings := p.RequireTLS == was.RequireTLS && p.ClosedMetrics == was.ClosedMetrics
 	if p.Index <= was.Index || sameSettings && p.Rules == was.Rules { // rules are replaced, never changed
-		return nil
+		return false
 	}
 	k.newest.Store(new(p))
-	if sameSettings && bytes.Equal(p.Rules.Append(nil), was.Rules.Append(nil)) {
-		return nil
-	}
-	return durable.WriteFile(k.file, p.encode())
+	return !sameSettings || !bytes.Equal(p.Rules.Append(nil), was.Rules.Append(nil))
 }
 
 // encode writes a checksum, and then the fields.

@@ -59,8 +59,14 @@ func TestDamageIsFound(t *testing.T) {
 	}
 }
 
-func TestPolicyHoldsWhenItCannotBeWritten(t *testing.T) {
-	k := NewKeeper(filepath.Join(t.TempDir(), "missing", "protection"))
-	require.Error(t, k.Note(Policy{Index: 1, Rules: open.Rules, RequireTLS: true}))
+func TestPolicyHoldsUntilItCanBeWritten(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "missing", "protection")
+	k := NewKeeper(file)
+	note := func(at uint64) error { return k.Note(Policy{Index: at, Time: at, Rules: open.Rules, RequireTLS: true}) }
+	require.Error(t, note(1))
 	require.True(t, k.Policy().RequireTLS)
+	require.NoError(t, note(2), "it isn't tried for each entry")
+	require.NoError(t, os.Mkdir(filepath.Dir(file), 0o700))
+	require.NoError(t, note(1+retryMs))
+	require.True(t, loaded(t, file).Policy().RequireTLS)
 }

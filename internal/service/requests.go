@@ -34,6 +34,7 @@ type requests struct {
 	took      *took
 	tracer    trace.Tracer // nil for none
 	keepsTLS  bool         // see Identity
+	removing  atomic.Bool  // see admitInTurn
 }
 
 // Do starts one request; reply is called exactly once.
@@ -113,7 +114,7 @@ func (q *requests) write(c transport.Caller, r *kvoncev1.Request, reply func(*kv
 	if q.repeat(c.ClientID, q.verifier(c), w.GetSequence(), salt, command, progress, reply) {
 		return nil
 	}
-	if err := q.admit(c.Claim, &decoded); err != nil {
+	if reply, err = q.admitInTurn(c.Claim, &decoded, reply); err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
@@ -245,7 +246,7 @@ func (q *requests) unregistered(who access.Claim, r *kvoncev1.Request, reply fun
 func (q *requests) proposeAlone(who access.Claim, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
 	command, err := encoded(c)
 	if err == nil {
-		err = q.admit(who, c)
+		reply, err = q.admitInTurn(who, c, reply)
 	}
 	if err != nil {
 		return err

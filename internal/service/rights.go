@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -132,38 +131,6 @@ func (q *requests) admit(who access.Claim, c *fsm.Command) error {
 		return invalid("change of rights", "would shut you out: enable them with the token or certificate of an administrator, or make a token for one in the same change")
 	}
 	return cmp.Or(q.cutsOff(c), q.undone(c))
-}
-
-// shutsOut tells whether changes leave the rules enabled without proof that an administrator gets in.
-func shutsOut(view *fsm.State, who access.Claim, changes []access.Change) bool {
-	if len(changes) == 0 {
-		return false // as with nearly all commands
-	}
-	next, why, _ := view.Access().With(view.Time(), changes)
-	if why != access.None || !next.Enabled {
-		return false // or the state says why not
-	}
-	claims := []access.Claim{who}
-	for _, c := range changes {
-		if c.Verb == access.AddToken {
-			claims = append(claims, access.Claim{Token: c.Token.Hash})
-		}
-	}
-	return !slices.ContainsFunc(claims, func(c access.Claim) bool { return administers(next, view.Time(), c) })
-}
-
-// takesLastWayIn tells whether changes take the caller's right to administer and leave no token with that right. Who has certificates isn't known.
-func takesLastWayIn(view *fsm.State, who access.Claim, changes []access.Change) bool {
-	if !shutsOut(view, who, changes) {
-		return false
-	}
-	next, _, _ := view.Access().With(view.Time(), changes)
-	return !slices.ContainsFunc(next.Tokens, func(t access.Token) bool { return administers(next, view.Time(), access.Claim{Token: t.Hash}) })
-}
-
-func administers(rules *access.Rules, now uint64, who access.Claim) bool {
-	u, ok := rules.Who(who, now)
-	return ok && rules.May(u, access.Need{Right: access.Administer})
 }
 
 // admitClient refuses who isn't a user, for requests that need no other right.

@@ -182,6 +182,24 @@ func TestNobodyIsShutOut(t *testing.T) {
 	})
 }
 
+func TestTwoAdministratorsDoNotLeaveTogether(t *testing.T) {
+	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
+		l := closed(t, c)
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: said("chief")}, changes(user("anna", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...)).GetCode())
+		remove := func(who, token string) kvoncev1.Code {
+			gone := &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: []byte(access.HashOf(token))}}
+			return l.Do(transport.Caller{Claim: said(who)}, changes(gone)).GetCode()
+		}
+		first := make(chan kvoncev1.Code, 1)
+		go func() { first <- remove("chief", "chief") }()
+		synctest.Wait()
+		require.Equal(t, kvoncev1.Code_BUSY, remove("anna", "anna"))
+		require.Equal(t, kvoncev1.Code_OK, <-first)
+		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, remove("anna", "anna"))
+		require.Equal(t, kvoncev1.Code_OK, remove("anna", "reader"))
+	})
+}
+
 // G1: whose name space a key belongs to changes with the rules, and nothing runs twice for that.
 func TestG1IdempotencyKeysBelongToUsers(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {

@@ -80,11 +80,11 @@ groups:
         annotations:
           summary: Messages of {{ $labels.job }} came again shortly before they would have been forgotten, and taken effect twice.
       - alert: KvonceBackupOld
-        expr: time() - max by (job) (kvonce_last_backup_timestamp_seconds > 0) > 7200
+        expr: time() - max by (job) (kvonce_last_backup_timestamp_seconds) > 2 * max by (job) (kvonce_backup_every_seconds > 0)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The newest backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
+          summary: A regular backup of {{ $labels.job }} is overdue.
       - alert: KvonceClockAlarm
         expr: kvonce_clock_alarm == 1
         for: 1m

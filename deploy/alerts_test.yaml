@@ -134,13 +134,22 @@ tests:
     input_series:
       - { series: 'kvonce_last_backup_timestamp_seconds{job="kvonce", instance="n1"}', values: "1x1000" }
       - { series: 'kvonce_last_backup_timestamp_seconds{job="kvonce", instance="n2"}', values: "0x1000" }
+      - { series: 'kvonce_backup_every_seconds{job="kvonce", instance="n1"}', values: "3600x1000" }
+      - { series: 'kvonce_last_backup_timestamp_seconds{job="kvonce-failing", instance="n1"}', values: "0x1000" }
+      - { series: 'kvonce_backup_every_seconds{job="kvonce-failing", instance="n1"}', values: "3600x1000" }
+      - { series: 'kvonce_last_backup_timestamp_seconds{job="kvonce-daily", instance="n1"}', values: "1x1000" }
+      - { series: 'kvonce_backup_every_seconds{job="kvonce-daily", instance="n1"}', values: "86400x1000" }
+      - { series: 'kvonce_last_backup_timestamp_seconds{job="kvonce-without", instance="n1"}', values: "0x1000" }
+      - { series: 'kvonce_backup_every_seconds{job="kvonce-without", instance="n1"}', values: "0x1000" }
     alert_rule_test:
       - { alertname: KvonceBackupOld, eval_time: 2h }
       - alertname: KvonceBackupOld
         eval_time: 2h6m
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
-            exp_annotations: { summary: "The newest backup of kvonce is 2h 5m 59s old." }
+            exp_annotations: { summary: "A regular backup of kvonce is overdue." }
+          - exp_labels: { job: kvonce-failing, severity: warning }
+            exp_annotations: { summary: "A regular backup of kvonce-failing is overdue." }
   - name: a disk has no room for snapshots
     interval: 15s
     input_series:

@@ -60,6 +60,7 @@ var metrics = []metric{
 	gauge("snapshot_bytes", "Size of the newest snapshot.", func(s *service.Stats) float64 { return float64(s.Snapshot.Size) }),
 	counter("snapshot_failures", "Snapshots that this process couldn't write. The log goes on growing until one succeeds.", func(s *service.Stats) float64 { return float64(s.SnapshotFailures) }),
 	gauge("last_backup_timestamp_seconds", "When the newest backup in --backup-dir was taken, in seconds since 1970; 0 for none.", func(s *service.Stats) float64 { return float64(max(s.BackedUp.Unix(), 0)) }),
+	gauge("backup_every_seconds", "The time between two regular backups; 0 without --backup-dir.", func(s *service.Stats) float64 { return s.BackupEvery.Seconds() }),
 	gauge("replay_seconds", "How long the next start would take to apply the log after the newest snapshot.", func(s *service.Stats) float64 { return s.Replay.Seconds() }),
 	counter("replayed", "Requests answered with the answer of an earlier copy.", func(s *service.Stats) float64 { return float64(s.Replayed) }),
 	counter("proposals", "Requests put into the log by this node.", func(s *service.Stats) float64 { return float64(s.Proposals) }),

@@ -40,6 +40,14 @@ func (b *Backups) validate() error {
 	return nil
 }
 
+// interval is the time between two, 0 when none are made.
+func (b *Backups) interval() time.Duration {
+	if b.Dir == "" {
+		return 0
+	}
+	return b.Every
+}
+
 // keepBackups makes a backup whenever the newest in the folder is too old and this node leads, until ctx ends.
 func (r *running) keepBackups(ctx context.Context) {
 	c, pause, rest := r.config.Backups, backupPause, time.Time{}

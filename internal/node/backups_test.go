@@ -27,6 +27,7 @@ func TestRegularBackups(t *testing.T) {
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
 	require.Eventually(t, func() bool { return c.call(onlyRoot()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond) // once all know users
 	began := time.Now()
+	require.Positive(t, c.leaderNode().node.Service().Stats().BackupEvery)
 	newest := func() time.Time { return c.leaderNode().node.Service().Stats().BackedUp }
 	require.Eventually(t, func() bool { return newest().After(began) }, patience, 20*time.Millisecond)
 	moved := c.leaderNode()

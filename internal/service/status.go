@@ -124,10 +124,12 @@ type Stats struct {
 	Replayed, FeatureLevel                    uint64
 	ClusterTime                               time.Duration
 	// BackedUp is when the newest regular backup was taken; zero when this node knows of none.
-	BackedUp   time.Time
-	Inbox      inbox.Stats
-	Deliveries Deliveries
-	Expired    []fsm.Expiry
+	BackedUp time.Time
+	// BackupEvery is the time between two of them, 0 when this node makes none.
+	BackupEvery time.Duration
+	Inbox       inbox.Stats
+	Deliveries  Deliveries
+	Expired     []fsm.Expiry
 	// Settings are those of the cluster.
 	Settings []*kvoncev1.SettingInfo
 }
@@ -137,6 +139,7 @@ func (s *Service) Stats() Stats {
 	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateEnd()}
 	if q := s.started.Load(); q != nil {
 		q.count(&out)
+		out.BackupEvery = s.self.BackupEvery
 		if at := s.backedUp.Load(); at != nil {
 			out.BackedUp = *at
 		}

@@ -70,7 +70,6 @@ func TestUsersAndRights(t *testing.T) {
 
 	out, err := exec.Command(clustertest.Build(t), "admin", "token", "--data-dir", filepath.Join(dir, "n2")).Output()
 	require.NoError(t, err)
-	_, again, _ := strings.Cut(strings.TrimSpace(string(out)), "token")
-	do(strings.TrimSpace(again), "auth", "disable")
+	do(string(out), "auth", "disable")
 	require.Equal(t, "blue", do("", "get", "config/color"))
 }

@@ -28,6 +28,7 @@ func (o *adminOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&o.dataDir, "data-dir", "./kvonce-data/n1", "`folder` of the node")
 	fs.StringVarP(&o.output, "output", "o", "plain", "`format`: plain or json")
 	fs.DurationVar(&o.timeout, "timeout", time.Minute, "how long to wait for the node")
+	configFlag(fs)
 	return fs
 }
 
@@ -66,6 +67,10 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 	}
 	if fs.Arg(0) == "snapshot" && fields[0].value == uint64(0) {
 		m.tell("There is nothing to save: the node has no data yet.\n")
+	}
+	if fs.Arg(0) == "token" && o.output == "plain" { // alone, for a variable or a file
+		m.out.Printf("%s\n", fields[1].value)
+		return nil
 	}
 	return m.printFields(fields, o.output)
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"path/filepath"
 	"slices"
@@ -65,7 +66,11 @@ func (o *certsOptions) issue(name string, kind certs.Kind, hosts []string) error
 	if o.renew {
 		return certs.Renew(o.dir, name, kind, hosts)
 	}
-	return certs.Issue(o.dir, name, kind, hosts)
+	err := certs.Issue(o.dir, name, kind, hosts)
+	if errors.Is(err, certs.ErrExists) && name != "ca" {
+		return fmt.Errorf("%w; --renew replaces it", err)
+	}
+	return err
 }
 
 // made says which files there are now.

@@ -34,7 +34,7 @@ func TestCertsAreMadeAsTheDocsSay(t *testing.T) {
 	run("", "certs", "node", "n1", "--host", "10.0.0.2")
 	old, err := os.ReadFile(filepath.Join(dir, "n1.crt"))
 	require.NoError(t, err)
-	run("exists already", "certs", "node", "n1", "--host", "10.0.0.1")
+	run("exists already; --renew", "certs", "node", "n1", "--host", "10.0.0.1")
 	run("", "certs", "node", "n1", "--host", " 10.0.0.1, 127.0.0.1, n1.example, *.kvonce.shop.svc ", "--renew")
 	renewed, err := os.ReadFile(filepath.Join(dir, "n1.crt"))
 	require.NoError(t, err)

@@ -61,6 +61,7 @@ func TestDataFolderRemembersHowItsNodeIsReached(t *testing.T) {
 	require.NoError(t, certs.Issue(dir, "n1", certs.Node, []string{"127.0.0.1"}))
 	file := filepath.Join(dir, "n1.")
 	args = append(args, "--tls-cert="+file+"crt", "--tls-key="+file+"key", "--tls-ca="+filepath.Join(dir, certs.AuthorityCertificate))
+	args = append(args, "--backup-dir="+file+"backups", "--backup-every=24h", "--audit-log="+file+"audit")
 	run := func(args ...string) (ready bool, errs string) {
 		stdin, stop := io.Pipe()
 		defer stop.Close()
@@ -93,6 +94,9 @@ func TestDataFolderRemembersHowItsNodeIsReached(t *testing.T) {
 	}
 	require.Contains(t, shown(), "\nlisten-http: "+moved+" # flags.yaml")
 	require.Contains(t, shown(), "\ntls-cert: "+file+"crt # flags.yaml")
+	for _, line := range []string{"backup-dir: " + file + "backups", "backup-every: 24h0m0s", "audit-log: " + file + "audit"} {
+		require.Contains(t, shown(), "\n"+line+" # flags.yaml")
+	}
 
 	whole := filepath.Join(dir, "kvnode.yaml")
 	require.NoError(t, os.WriteFile(whole, []byte("listen-http: "+moved), 0o600))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"log/slog"
@@ -110,11 +111,23 @@ func fromEnv(fs *pflag.FlagSet, env []string) error {
 		return &usageError{err}
 	}
 	if f := fs.Lookup("config"); f != nil && f.Value.String() != "" {
-		if err := cli.FillFile(fs, f.Value.String()); err != nil {
+		if err := fromFile(fs, f.Value.String()); err != nil {
 			return &usageError{err}
 		}
 	}
 	return nil
+}
+
+// configFlag lets another command take its flags from the file of a node.
+func configFlag(fs *pflag.FlagSet) {
+	fs.String("config", "", "`file` of the node, for the flags that aren't given")
+}
+
+// fromFile fills in what the file of a node says. Other commands take those of its flags that they have too.
+func fromFile(fs *pflag.FlagSet, path string) error {
+	ofNode, both := new(nodeOptions).flags(), newFlagSet("")
+	ofNode.VisitAll(func(f *pflag.Flag) { both.AddFlag(cmp.Or(fs.Lookup(f.Name), f)) })
+	return cli.FillFile(both, path)
 }
 
 // finish makes the configuration of the node out of the options, but for the logger. The flag set is the one that filled them.

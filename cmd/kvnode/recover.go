@@ -23,6 +23,7 @@ func (o *recoverOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&o.id, "id", "", "`name` of the node; that in the folder when empty")
 	fs.StringVar(&o.dir, "data-dir", "./kvonce-node", "`folder` of the node")
 	fs.BoolVar(&o.confirm, "confirm", false, "go on with this node alone: what only others have is lost")
+	configFlag(fs)
 	return fs
 }
 

@@ -16,9 +16,12 @@ import (
 // flagsFile is where a data folder remembers how its node is reached.
 const flagsFile = "flags.yaml"
 
-// remembered are the flags that say how a node is reached and by whom. Those that aren't given are as the last time.
-var remembered = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
+// reaching are the flags that say how a node is reached and by whom.
+var reaching = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
 	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
+
+// remembered are the flags that are as the last time unless they are given: those, and what nobody misses until it is too late.
+var remembered = slices.Concat(reaching, []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes"})
 
 // recall fills in how the node was reached the last time, where nothing else is said now. A file of --config that says some of it says all: who
 // takes a line out means it.
@@ -28,7 +31,7 @@ func (o *nodeOptions) recall(flags *pflag.FlagSet) error {
 	if o.file != "" {
 		err = cli.FillFile(written, o.file)
 	}
-	if err == nil && !slices.ContainsFunc(remembered, written.Changed) {
+	if err == nil && !slices.ContainsFunc(reaching, written.Changed) {
 		err = cli.FillFile(flags, filepath.Join(o.config.DataDir, flagsFile))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -39,8 +42,8 @@ func (o *nodeOptions) recall(flags *pflag.FlagSet) error {
 
 // remember writes down how the node is reached.
 func (o *nodeOptions) remember(flags *pflag.FlagSet) error {
-	for _, path := range []string{"tls-cert", "tls-key", "tls-ca"} {
-		if f := flags.Lookup(path); f.Value.String() != "" {
+	for _, path := range []string{"tls-cert", "tls-key", "tls-ca", "backup-dir", "audit-log"} {
+		if f := flags.Lookup(path); f != nil && f.Value.String() != "" && f.Value.String() != "-" {
 			full, err := filepath.Abs(f.Value.String())
 			if err != nil {
 				return err

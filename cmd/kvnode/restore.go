@@ -30,6 +30,7 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.ClusterName, "cluster-name", "", "`name` of the new cluster; that of the old one when empty, whose Go clients follow it then")
 	fs.StringVar(&o.token, "cluster-token", "", "any `text`, the same for all nodes; another one whenever a file is restored again at the same addresses, so that nobody takes one cluster for the other")
 	fs.StringVar(&c.LogStore, "log-store", "", "`store` of the log: wal or boltdb; wal when empty")
+	configFlag(fs)
 	return fs
 }
 
@@ -59,10 +60,11 @@ func (m *Main) runRestore(args []string) error {
 	if _, bad := errors.AsType[*backup.InvalidError](err); bad {
 		err = fmt.Errorf("%s can't be restored: %w", name, err)
 	}
-	if err = errors.Join(err, file.Close()); err == nil {
-		m.restored(s, &o)
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
 	}
-	return err
+	m.restored(s, &o)
+	return errors.Join(fs.Set("cluster-name", s.ClusterName()), o.remember(fs))
 }
 
 // restored says what there is now, and how to go on.
@@ -73,5 +75,10 @@ func (m *Main) restored(s *fsm.State, o *restoreOptions) {
 		o.config.ID, o.config.DataDir, s.ClusterName(), strings.Join(o.cluster, ","))
 	if s.Settings()[fsm.RequireTLS] != 0 {
 		m.out.Printf("It needs a certificate: the setting require_tls is 1.\n")
+	}
+	if s.Access().Enabled {
+		m.out.Printf("Users and tokens are those of the backup: delete again what was taken away since. 'kvnode admin token' makes a new token.\n")
+	} else {
+		m.out.Printf("Rights weren't enabled when the backup was taken: everybody may do everything until 'kvclient auth enable'.\n")
 	}
 }

@@ -94,3 +94,24 @@ func TestRestoreOfSomethingElse(t *testing.T) {
 	_, _, errs = runMain(nil, args...)
 	require.Contains(t, errs, "it is empty", "standard input is read")
 }
+
+// The file of a node does for the commands that work on its folder, and that remembers the cluster.
+func TestRestoreByTheFileOfANode(t *testing.T) {
+	dir := t.TempDir()
+	saved, config, data := filepath.Join(dir, "backup"), filepath.Join(dir, "kvnode.yaml"), filepath.Join(dir, "data")
+	require.NoError(t, os.WriteFile(saved, aBackup(t), 0o600))
+	text := "id: n1\ndata-dir: " + data + "\ninitial-cluster: {n1: '127.0.0.1:4201'}\nlog-level: warn\n"
+	require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
+	says := func(want string, args ...string) {
+		t.Helper()
+		_, out, errs := runMain(nil, args...)
+		require.Contains(t, out+errs, want)
+	}
+	says("everybody may do everything", "restore", saved, "--config", config)
+	says("n1 of cluster", "recover", "--config", config)
+	says("no node answers on "+data, "admin", "state", "--config", config)
+	says("cluster-name: shop # flags.yaml", "config", "show", "--id=n1", "--data-dir", data)
+
+	require.NoError(t, os.WriteFile(config, []byte(text+"confirm: true\n"), 0o600))
+	says("confirm: there is no such option", "recover", "--config", config)
+}

@@ -152,10 +152,11 @@ func askMuch(t *testing.T, c *h2) (calls []uint32) {
 	return calls
 }
 
-// Answers that nobody takes cost the client its connection.
+// Answers that nobody takes cost the client its connection, and the node no more than its room.
 func TestUnreadAnswers(t *testing.T) {
 	_, address := serveTCP(t, 1<<20, func(l *limits) { l.stallTimeout = time.Second })
 	c := dialH2(t, address)
+	before := heap()
 	askMuch(t, c)
 	for {
 		if _, err := c.read(); err != nil {
@@ -163,6 +164,7 @@ func TestUnreadAnswers(t *testing.T) {
 			break
 		}
 	}
+	require.Less(t, heap()-before, MaxConnectionBytes)
 }
 
 // A client that takes its time gets every answer.

@@ -124,11 +124,8 @@ func (f *findings) recovery(w Window, sort string, a *attempt) {
 
 // failures finds the writes that weren't decided by the state machine.
 func (f *findings) failures(ops []history.Operation, w Window) {
-	for i := range ops {
-		op := &ops[i]
-		// Who gave up as the window ended has nothing to say. What stays unknown has no end: its caller would have waited as long as the gap.
-		end := cmp.Or(op.End, op.Start+int64(w.Gap))
-		if op.Kind.Writes() && op.Start >= w.From && end <= w.To && !answered(op) {
+	for i := range ops { // who gave up as the window ended has nothing to say
+		if op := &ops[i]; op.Kind.Writes() && op.Start >= w.From && op.Start <= w.To && op.End <= w.To && !answered(op) {
 			f.add(CallerFailed, op.Key, []uint64{op.ID}, "%s: a caller was told %s (%s)", w.Name, op.Outcome, op.Code)
 		}
 	}

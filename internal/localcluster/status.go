@@ -44,16 +44,12 @@ func (n *Node) Status(ctx context.Context) (status *kvoncev1.StatusResponse, err
 // Ask calls the node, over a connection of its own: one that is kept would wait between its attempts to reach a node that
 // was just started.
 func (n *Node) Ask(call func(kvoncev1.ClusterClient) error) error {
-	return n.connect(func(conn grpc.ClientConnInterface) error { return call(kvoncev1.NewClusterClient(conn)) })
-}
-
-func (n *Node) connect(call func(grpc.ClientConnInterface) error) error {
 	conn, err := grpc.NewClient("passthrough:///"+n.ClientAddress(), grpc.WithTransportCredentials(n.cluster.encryption.Load().credentials()),
 		grpc.WithContextDialer(n.cluster.config.dial(n.id)))
 	if err != nil {
 		return err
 	}
-	if err = call(conn); err != nil {
+	if err = call(kvoncev1.NewClusterClient(conn)); err != nil {
 		err = fmt.Errorf("node %s: %w", n.id, err)
 	}
 	return errors.Join(err, conn.Close())

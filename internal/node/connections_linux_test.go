@@ -99,8 +99,7 @@ func TestConnectionFromBeforeAPartitionIsGivenUp(t *testing.T) {
 
 // testKeys are those of a node on this machine.
 func testKeys(t *testing.T) *secure.Keys {
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	require.NoError(t, certs.Issue(dir, "n1", certs.Node, []string{"127.0.0.1"}))
 	file := filepath.Join(dir, "n1")
 	keys, err := secure.Load(secure.Files{Certificate: file + ".crt", Key: file + ".key", Authority: filepath.Join(dir, certs.AuthorityCertificate)},

@@ -16,9 +16,12 @@ func (n *Node) exposed() bool { return n.config.networked() && !n.keys.RefusesPl
 
 // watchExposure warns when other machines can reach this node in plain text or without rights: at the start, and whenever it is so again.
 func (r *running) watchExposure(ctx context.Context) {
+	if !r.config.networked() {
+		return
+	}
 	tick := time.NewTicker(plainCheck)
 	defer tick.Stop()
-	for plain, open := false, false; r.config.networked(); {
+	for plain, open := false, false; ; {
 		wasPlain, wasOpen := plain, open
 		plain, open = r.exposed(), r.service.OpenToAll()
 		if plain && !wasPlain {

@@ -89,8 +89,7 @@ func (m *netNode) serial(t *testing.T, config *tls.Config) string {
 func TestCertificatesAreRenewedUnderLoad(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
 	for _, m := range c.nodes {
 		m.certify(t, dir)

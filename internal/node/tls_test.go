@@ -26,6 +26,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
+// newAuthority returns a folder with one.
+func newAuthority(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	require.NoError(t, certs.Init(dir, "test"))
+	return dir
+}
+
 // certify gives a node a certificate of the authority in a folder, from its next start on.
 func (m *netNode) certify(t *testing.T, dir string) {
 	t.Helper()
@@ -70,8 +78,7 @@ func (c *netCluster) refusal(t *testing.T, r *kvoncev1.Request) (message string)
 // Whoever runs a node that others can reach in plain text hears of it, until that is refused.
 func TestNodesSayThatTheyAreExposed(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	exposed := func() (status, logged bool) {
@@ -112,8 +119,7 @@ func TestNodesSayThatTheyAreOpenToAll(t *testing.T) {
 		require.Equal(t, open, m.node.Service().Describe().OpenToAll)
 		require.Equal(t, open, m.node.Service().Stats().OpenToAll)
 	}
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	m.certify(t, dir)
 	m.config.RequireTLS = true
 	c.believe(t, dir)
@@ -148,8 +154,7 @@ func (m *netNode) refusesPlain(t *testing.T) {
 // can't apply yet.
 func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
 	for _, m := range c.nodes {
 		m.certify(t, dir)
@@ -184,8 +189,7 @@ func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
 // A node that was started without its certificate serves nobody who could be overheard, and works again with it.
 func TestNodeThatLostItsCertificateRefusesPlainText(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	plain := m.conn
@@ -216,8 +220,7 @@ func TestNodeThatLostItsCertificateRefusesPlainText(t *testing.T) {
 func TestFromPlainTextToTLS(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
@@ -267,8 +270,7 @@ func TestFromPlainTextToTLS(t *testing.T) {
 // A caller who encrypts in another way than the node hears why, and doesn't have to give up for that.
 func TestCallersHearThatTheyEncryptInAnotherWay(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	require.NoError(t, certs.Init(dir, "test"))
+	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	hears := func(k *client.Client, why string) {

@@ -77,17 +77,24 @@ func restricted(s *kvoncev1.StatusResponse) *kvoncev1.StatusResponse {
 
 var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 
+// arrived returns the replica once it has a state to show, and nil before.
+func (s *Service) arrived() *replica.Replica {
+	if q := s.started.Load(); q != nil && q.replica.View().Born() && q.replica.Arrived() {
+		return q.replica
+	}
+	return nil
+}
+
 // bornFor returns the replica of a cluster that has started, to who has a right to the whole of it.
 func (s *Service) bornFor(ctx context.Context, right access.Right) (*replica.Replica, error) {
-	q := s.started.Load()
-	ready := q != nil && q.replica.View().Born() && q.replica.Arrived() // before the rights, which may be of long ago until then
+	k := s.arrived() // before the rights, which may be of long ago until then
 	if err := s.permit(ctx, right); err != nil {
 		return nil, err
 	}
-	if !ready {
+	if k == nil {
 		return nil, errNotReady
 	}
-	return q.replica, nil
+	return k, nil
 }
 
 // ListClients implements transport.Backend.

@@ -10,36 +10,30 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// shutsOut tells whether changes leave the rules enabled without proof that an administrator gets in.
-func shutsOut(view *fsm.State, who access.Claim, changes []access.Change) bool {
+// shutsOut refuses changes that leave the rules enabled without proof that an administrator gets in. Who has certificates isn't known.
+func shutsOut(view *fsm.State, who access.Claim, changes []access.Change) error {
 	if len(changes) == 0 {
-		return false // as with nearly all commands
+		return nil // as with nearly all commands
 	}
 	next, why, _ := view.Access().With(view.Time(), changes)
 	if why != access.None || !next.Enabled {
-		return false // or the state says why not
+		return nil // or the state says why not
 	}
-	claims := []access.Claim{who}
-	for _, c := range changes {
-		if c.Verb == access.AddToken {
-			claims = append(claims, access.Claim{Token: c.Token.Hash})
-		}
+	administers := func(c access.Claim) bool {
+		u, ok := next.Who(c, view.Time())
+		return ok && next.May(u, access.Need{Right: access.Administer})
 	}
-	return !slices.ContainsFunc(claims, func(c access.Claim) bool { return administers(next, view.Time(), c) })
-}
-
-// takesLastWayIn tells whether changes take the caller's right to administer and leave no token with that right. Who has certificates isn't known.
-func takesLastWayIn(view *fsm.State, who access.Claim, changes []access.Change) bool {
-	if !shutsOut(view, who, changes) {
-		return false
+	letsIn := func(t access.Token) bool { return administers(access.Claim{Token: t.Hash}) }
+	addsWayIn := func(c access.Change) bool { return c.Verb == access.AddToken && letsIn(c.Token) }
+	switch {
+	case administers(who), slices.ContainsFunc(changes, addsWayIn):
+		return nil
+	case !view.Access().Enabled:
+		return invalid("change of rights", "would shut you out: enable them with the token or certificate of an administrator, or make a token for one in the same change")
+	case !slices.ContainsFunc(next.Tokens, letsIn):
+		return invalid("change of rights", "would leave no administrator who is known to get in: make another token for one first")
 	}
-	next, _, _ := view.Access().With(view.Time(), changes)
-	return !slices.ContainsFunc(next.Tokens, func(t access.Token) bool { return administers(next, view.Time(), access.Claim{Token: t.Hash}) })
-}
-
-func administers(rules *access.Rules, now uint64, who access.Claim) bool {
-	u, ok := rules.Who(who, now)
-	return ok && rules.May(u, access.Need{Right: access.Administer})
+	return nil
 }
 
 // admitInTurn is admit, but lets one removal of a user or token be on its way at a time: two would each count on what the other takes away. Unless it

@@ -124,13 +124,8 @@ func (q *requests) admit(who access.Claim, c *fsm.Command) error {
 		if err := may(view, who, needsOf(c)...); err != nil {
 			return err
 		}
-		if takesLastWayIn(view, who, c.Access) {
-			return invalid("change of rights", "would leave no administrator who is known to get in: make another token for one first")
-		}
-	} else if shutsOut(view, who, c.Access) {
-		return invalid("change of rights", "would shut you out: enable them with the token or certificate of an administrator, or make a token for one in the same change")
 	}
-	return cmp.Or(q.cutsOff(c), q.undone(c))
+	return cmp.Or(shutsOut(view, who, c.Access), q.cutsOff(c), q.undone(c))
 }
 
 // admitClient refuses who isn't a user, for requests that need no other right.

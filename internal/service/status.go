@@ -26,8 +26,7 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 
 // OpenToAll tells whether callers on other machines may do everything. Before the first entry there is nothing to do.
 func (s *Service) OpenToAll() bool {
-	q := s.started.Load()
-	return s.self.Networked && q != nil && q.replica.View().Born() && q.replica.Arrived() && !s.policy().Rules.Enabled
+	return s.self.Networked && s.arrived() != nil && !s.policy().Rules.Enabled
 }
 
 // describe fills in what raft and the state say.

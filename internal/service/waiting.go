@@ -18,8 +18,8 @@ type Waiting struct {
 // Waiting returns the messages of all consumers that wait for somebody, up to a limit, uncertain ones first. A dead letter that was
 // handed out again is settled.
 func (s *Service) Waiting(limit int) []Waiting {
-	if q := s.started.Load(); q != nil && q.replica.Arrived() {
-		return waitingIn(q.replica.View().Inbox(), limit)
+	if k := s.arrived(); k != nil {
+		return waitingIn(k.View().Inbox(), limit)
 	}
 	return nil
 }

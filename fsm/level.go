@@ -12,7 +12,8 @@ import (
 //	1  the first release
 //	2  the state knows when it rose; comparisons as numbers, and increments with a least sum; the setting require_tls; clients that
 //	   ended with a cluster before, and which cluster that was; users and their rights
-const FeatureLevel = 2
+//	3  not released yet; CHANGELOG.md lists what it adds
+const FeatureLevel = 3
 
 // restoredLevel is the least one of a state that comes from another cluster.
 const restoredLevel = 2

@@ -283,7 +283,7 @@ func (n *fakeNode) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	case silent:
 		return nil
 	case !wrong && len(replaced) > 0 && string(hello.GetIncarnation()) == string(replaced):
-		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation, Succession: last}
+		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation, Succession: last, Leader: n.cluster.leaderHint()}
 	case len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(incarnation):
 		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation}
 	}

@@ -107,6 +107,8 @@ func (s *session) greet(ctx context.Context, hello *kvoncev1.Hello) (*kvoncev1.W
 	}
 	w := frame.GetWelcome()
 	switch {
+	case w.GetSuccession() != nil && w.GetLeader() == nil: // 0.2.0 nodes claim succession without a quorum
+		return nil, errors.New("the node belongs to a restored cluster that has no leader")
 	case w.GetSuccession() != nil:
 		return nil, &successorError{w}
 	case w.GetCode() == kvoncev1.Code_WRONG_CLUSTER, len(w.GetIncarnation()) > 0 && len(hello.GetIncarnation()) > 0 &&

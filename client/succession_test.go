@@ -128,3 +128,22 @@ func TestG10AbandonedRequestsEndWithTheirCluster(t *testing.T) {
 		require.Equal(t, "1", string(f.registry.view().keys["n"]))
 	})
 }
+
+// A 0.2.0 node that was restored alone claims succession although it will never have a quorum.
+func TestClientIgnoresASuccessorWithoutALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		c := f.open()
+		require.NoError(t, c.put(soon(t), "before"))
+		f.mu.Lock()
+		f.leader = ""
+		f.mu.Unlock()
+		f.registry.succeed(successor)
+		f.restart()
+		_, err := c.Get(soon(t), "before")
+		require.Error(t, err)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		require.NotEqual(t, successor, string(c.engine.incarnation))
+	})
+}

@@ -46,6 +46,9 @@ func (m *Main) runRecover(args []string) error {
 		return err
 	}
 	m.describe(s)
+	if s.Superseded != nil {
+		_, _ = fmt.Fprintf(m.Stderr, "warning: %v\n", s.Superseded)
+	}
 	switch {
 	case s.Alone:
 		m.out.Printf("\nThis node is the only voter of its cluster: there is nothing to recover. Start it:\n  kvnode --id %s --data-dir %s\n", s.ID, o.dir)
@@ -77,6 +80,7 @@ the highest index. Writes that were acknowledged later than its last entry are l
 const recoveredText = `
 This node is now the first one of a new cluster, %x. Start it:
   kvnode --id %s --data-dir %s
-Start each other node with --join and an empty data folder, and add it with kvclient member add and promote.
+Start each other node with --join and a new data directory, and add it with kvclient member add and promote.
+Keep their old directories until you have checked the data: they may hold writes that this node lacks.
 The data of before are in %s/before-%x: remove them when the cluster is whole again.
 `

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -63,15 +64,26 @@ func (m *Main) runRestore(args []string) error {
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	m.restored(s, &o)
+	m.restored(s.State, &o)
+	if old := s.OldNodes(context.Background()); len(old) > 0 {
+		_, _ = fmt.Fprintf(m.Stderr, oldClusterWarning, strings.Join(old, "\n  "))
+	}
 	return errors.Join(fs.Set("cluster-name", s.ClusterName()), o.remember(fs))
 }
+
+const oldClusterWarning = `
+warning: the old cluster appears to be running:
+  %s
+A restore creates a new cluster; it does not repair one member. If only this node lost its data, do
+not start it from this directory: replace it under a new id (kvnode --join, kvclient member add).
+Otherwise stop every old node before you start the restored ones.
+`
 
 // restored says what there is now, and how to go on.
 func (m *Main) restored(s *fsm.State, o *restoreOptions) {
 	m.out.Printf("cluster  %x (%s)\ndigest   %016x, the same on all nodes\nkeys     %d\nmessages %d, with requests that had an Idempotency-Key\n",
 		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
-	m.out.Printf("\nWhen all nodes are restored, start each:\n  kvnode --id %s --data-dir %s --cluster-name %s --initial-cluster %s ...\n",
+	m.out.Printf("\nRestore and start every node of the list; the cluster serves once all have met:\n  kvnode --id %s --data-dir %s --cluster-name %s --initial-cluster %s ...\n",
 		o.config.ID, o.config.DataDir, s.ClusterName(), strings.Join(o.cluster, ","))
 	if s.Settings()[fsm.RequireTLS] != 0 {
 		m.out.Printf("It needs a certificate: the setting require_tls is 1.\n")

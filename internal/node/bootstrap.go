@@ -41,20 +41,25 @@ func (b *bootstrapper) Run(ctx context.Context) error {
 	if b.folder.id.Bootstrapped {
 		return nil
 	}
+	m, err := b.agree(ctx, b.decide)
+	if err != nil {
+		return err
+	}
+	return b.start(m)
+}
+
+// agree probes the other founders until decide returns their directory ids or an error.
+func (b *bootstrapper) agree(ctx context.Context, decide func(map[string]*kvoncev1.PeerHello) (members, error)) (members, error) {
 	tick := time.NewTicker(probeEvery)
 	defer tick.Stop()
 	for {
-		m, err := b.decide(b.ask(ctx))
-		if err != nil {
-			return err
-		}
-		if m != nil {
-			return b.start(m)
+		if m, err := decide(b.ask(ctx)); m != nil || err != nil {
+			return m, err
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		}
 	}
 }
@@ -106,9 +111,7 @@ func (b *bootstrapper) decide(hellos map[string]*kvoncev1.PeerHello) (members, e
 		if h.GetBootstrapped() {
 			return b.join(p, h, decider)
 		}
-		var folder hexID
-		copy(folder[:], h.GetFolderIncarnation())
-		m[p.ID] = folder
+		m[p.ID] = hexIDOf(h.GetFolderIncarnation())
 	}
 	if !decider {
 		b.say(slog.LevelInfo, fmt.Sprintf("waiting for %s to start the cluster", b.config.InitialCluster[0].ID)+b.silent())
@@ -143,8 +146,8 @@ func (b *bootstrapper) join(p Peer, h *kvoncev1.PeerHello, decider bool) (member
 		return nil, nil
 	}
 	if len(h.GetFolders()) == 0 {
-		return nil, replica.Unfit("%s can't begin with an empty data folder: the cluster of %s was restored from a backup, or %s joined it later; "+
-			"restore this node from the same backup (kvnode restore), or start it with --join, and add it with kvclient member", b.config.ID, p.ID, p.ID)
+		return nil, replica.Unfit("%s has an empty data directory, but the cluster of %s has already started: %s",
+			b.config.ID, p.ID, replica.Replace)
 	}
 	if !slices.ContainsFunc(h.GetFolders(), func(f *kvoncev1.PeerFolder) bool { return f.GetNodeId() == b.config.ID }) {
 		return nil, replica.Unfit("%s isn't a member of the cluster that %s has started: start it with --join, and add it with kvclient member; "+
@@ -154,12 +157,7 @@ func (b *bootstrapper) join(p Peer, h *kvoncev1.PeerHello, decider bool) (member
 	if decider {
 		return nil, replica.Unfit("node %s has an empty data folder, but %s has already started the cluster: %s", b.config.ID, p.ID, wayOut)
 	}
-	m := members{}
-	for _, f := range h.GetFolders() {
-		var folder hexID
-		copy(folder[:], f.GetFolderIncarnation())
-		m[f.GetNodeId()] = folder
-	}
+	m := membersOf(h.GetFolders())
 	if m[b.config.ID] != b.folder.id.Folder {
 		return nil, replica.Unfit("node %s has an empty data folder, but the cluster was started with another one: %s", b.config.ID, wayOut)
 	}
@@ -173,6 +171,9 @@ func (b *bootstrapper) differs(p Peer, h *kvoncev1.PeerHello) string {
 		return fmt.Sprintf("at %s is node %s, not %s", p.RaftAddress, h.GetNodeId(), p.ID)
 	case h.GetClusterName() != b.config.ClusterName:
 		return fmt.Sprintf("node %s belongs to cluster %q, this is %q", p.ID, h.GetClusterName(), b.config.ClusterName)
+	case !h.GetBootstrapped() && len(h.GetClusterIncarnation()) > 0:
+		return fmt.Sprintf("node %s was restored from a backup and this node was not; if the restored cluster has never "+
+			"started, stop this node and run kvnode restore for it with a new data directory", p.ID)
 	case !h.GetBootstrapped() && !slices.EqualFunc(h.GetInitialCluster(), b.config.InitialCluster, samePeer):
 		return fmt.Sprintf("node %s was started with another --initial-cluster", p.ID)
 	}

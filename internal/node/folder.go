@@ -2,7 +2,6 @@ package node
 
 import (
 	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -54,26 +53,17 @@ type identity struct {
 	Cluster hexID `json:"cluster,omitzero"`
 	// Bootstrapped tells that the raft folder exists. When it doesn't any more, the disk has lost votes.
 	Bootstrapped bool `json:"bootstrapped"`
+	// AwaitedFounders lists the members of a restored cluster until this node has met them all.
+	AwaitedFounders []Peer `json:"awaited_founders,omitempty"`
+	// Supersedes lists the clusters that this one replaces, once it has committed an entry.
+	Supersedes []hexID `json:"supersedes,omitempty"`
 }
+
+// founded reports whether the node may run Raft: it has its stores and knows the founders.
+func (i *identity) founded() bool { return i.Bootstrapped && len(i.AwaitedFounders) == 0 }
 
 // inWAL tells whether the log is in the folder wal, and not beside the votes.
 func (i *identity) inWAL() bool { return i.Format >= walFormat }
-
-// hexID is an incarnation in JSON.
-type hexID fsm.Incarnation
-
-// MarshalText implements encoding.TextMarshaler.
-func (h hexID) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(h[:])), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (h *hexID) UnmarshalText(b []byte) error {
-	raw, err := hex.DecodeString(string(b))
-	if err != nil || len(raw) != len(h) {
-		return fmt.Errorf("%q isn't 32 hexadecimal digits", b)
-	}
-	copy(h[:], raw)
-	return nil
-}
 
 // folder is an open data folder. It is locked as long as the process lives.
 type folder struct {
@@ -128,7 +118,7 @@ func (f *folder) readIdentity(id, clusterName string) error {
 		return fmt.Errorf("data folder: %w", err)
 	}
 	if err := json.Unmarshal(b, &f.id); err != nil || f.id.Format < firstFormat {
-		return replica.Unfit("data folder %s: %s is damaged (%v); restore it, or remove the node and add it again under a new id", f.dir, identityFile, err)
+		return replica.Unfit("data folder %s: %s is damaged (%v); %s", f.dir, identityFile, err, replica.WayOut)
 	}
 	switch {
 	case f.id.Format > walFormat:
@@ -145,7 +135,7 @@ func (f *folder) readIdentity(id, clusterName string) error {
 
 func (f *folder) newIdentity(id, clusterName string) error {
 	if _, err := os.Stat(f.raft()); err == nil {
-		return replica.Unfit("data folder %s has a raft folder but no %s: it isn't complete, restore it, or remove the node and add it again under a new id", f.dir, identityFile)
+		return replica.Unfit("data folder %s has a raft folder but no %s: it isn't complete; %s", f.dir, identityFile, replica.WayOut)
 	}
 	f.id = identity{Format: firstFormat, ID: id, ClusterName: clusterName}
 	_, _ = rand.Read(f.id.Folder[:]) // never fails
@@ -182,8 +172,32 @@ func (f *folder) setCluster(c fsm.Incarnation) error {
 	if f.id.Cluster != (hexID{}) {
 		return replica.Unfit("data folder %s belongs to cluster %x, the log says %x", f.dir, f.id.Cluster, c)
 	}
-	f.id.Cluster = hexID(c)
-	return f.save()
+	return f.update(func(id *identity) { id.Cluster = hexID(c) })
+}
+
+// setSupersedes records that this cluster has committed an entry in place of its predecessors.
+func (f *folder) setSupersedes(predecessors []fsm.Replaced) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(predecessors) == 0 || len(f.id.Supersedes) > 0 {
+		return nil
+	}
+	return f.update(func(id *identity) {
+		for _, p := range predecessors {
+			id.Supersedes = append(id.Supersedes, hexID(p.Cluster))
+		}
+	})
+}
+
+// setFounders stores the directory ids of a restored cluster's members. They count only once
+// node.json no longer awaits them, so a crash in between repeats the meeting.
+func (f *folder) setFounders(m members) error {
+	if err := m.write(f.raft()); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.update(func(id *identity) { id.AwaitedFounders = nil })
 }
 
 // setLevel marks the folder, so that no version opens it that doesn't know the feature level.
@@ -193,25 +207,23 @@ func (f *folder) setLevel(level uint64) error {
 	if level <= f.id.FeatureLevel {
 		return nil
 	}
-	f.id.Format, f.id.FeatureLevel = max(f.id.Format, levelFormat), level
-	return f.save()
+	return f.update(func(id *identity) { id.Format, id.FeatureLevel = max(id.Format, levelFormat), level })
 }
 
 // setWAL notes where the log is from now on.
 func (f *folder) setWAL(in bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	format := firstFormat
 	switch {
 	case in == f.id.inWAL():
 		return nil
 	case in:
-		f.id.Format = walFormat
+		format = walFormat
 	case f.id.FeatureLevel > 1:
-		f.id.Format = levelFormat
-	default:
-		f.id.Format = firstFormat
+		format = levelFormat
 	}
-	return f.save()
+	return f.update(func(id *identity) { id.Format = format })
 }
 
 // identity returns what the folder says about itself now.
@@ -219,6 +231,18 @@ func (f *folder) identity() identity {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.id
+}
+
+// update changes the identity on disk and in memory, or not in memory, so that a retry saves it.
+// The caller holds the lock.
+func (f *folder) update(change func(*identity)) error {
+	previous := f.id
+	change(&f.id)
+	err := f.save()
+	if err != nil {
+		f.id = previous
+	}
+	return err
 }
 
 func (f *folder) save() error {
@@ -249,6 +273,14 @@ func (f *folder) requireData(s replica.Stores) error {
 // members maps the ids of the initial cluster to the folder incarnations seen at bootstrap.
 type members map[string]hexID
 
+func (m members) write(raftDir string) error {
+	b, err := json.MarshalIndent(m, "", "  ")
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(raftDir, membersFile), b)
+}
+
 func (f *folder) readMembers() (members, error) {
 	b, err := os.ReadFile(filepath.Join(f.raft(), membersFile))
 	if err != nil {
@@ -267,11 +299,7 @@ func (f *folder) makeRaft(m members, fill func(raft.LogStore, raft.StableStore) 
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	b, err := json.MarshalIndent(m, "", "  ")
-	if err != nil {
-		return err
-	}
-	if err := durable.WriteFile(filepath.Join(dir, membersFile), b); err != nil {
+	if err := m.write(dir); err != nil {
 		return err
 	}
 	if err := createStores(dir, f.id.inWAL(), fill); err != nil {

@@ -5,30 +5,46 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/kvonce/kvonce/internal/replica"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// consultTimeout bounds asking the other nodes when this one starts.
+// consultTimeout bounds one round of probes.
 const consultTimeout = 2 * time.Second
 
-// consult asks the other voters what this node had confirmed to them, before any of them can count on it again. Those that don't
-// answer in time say it when they connect.
-func (r *running) consult(ctx context.Context, members raft.Configuration) {
+// consult probes every known address of the other voters, checks whichever node responds, and
+// returns the hellos that it accepts. At startup this reveals an outdated data directory or a
+// successor before any peer counts on this node; peers that miss it are checked when they connect.
+func (r *running) consult(ctx context.Context, members raft.Configuration) (accepted []*kvoncev1.PeerHello) {
 	ctx, cancel := context.WithTimeout(ctx, consultTimeout)
 	defer cancel()
-	replica.AskVoters(members, func(s raft.Server) (struct{}, bool) {
-		if string(s.ID) == r.config.ID {
-			return struct{}{}, true
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, s := range members.Servers {
+		if string(s.ID) == r.config.ID || s.Suffrage != raft.Voter {
+			continue
 		}
-		h, err := r.layer.ProbeNode(ctx, string(s.ID))
-		if err == nil {
-			err = r.peers.Check(h) // which ends this node if it must
+		member, found := context.WithCancel(ctx)
+		defer found()
+		for _, address := range r.peers.places.Of(string(s.ID)) {
+			wg.Go(func() {
+				h, err := r.layer.Probe(member, address)
+				if err != nil || r.peers.Check(h) != nil || h.GetNodeId() != string(s.ID) {
+					return
+				}
+				found() // its former addresses may never respond
+				mu.Lock()
+				defer mu.Unlock()
+				accepted = append(accepted, h)
+			})
 		}
-		return struct{}{}, err == nil
-	})
+	}
+	wg.Wait()
+	return accepted
 }
 
 // compareCluster warns when --initial-cluster names others than the members. Only an empty data folder is started with those; later the list

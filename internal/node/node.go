@@ -55,6 +55,7 @@ type Node struct {
 	replica    atomic.Pointer[replica.Replica]
 	stay       atomic.Bool // leave leadership where it is when stopping
 	fatal      chan error
+	conflict   atomic.Pointer[string]      // see conflictingCluster
 	dial       func(address string) string // the address to dial for one that a node advertises
 	keys       *secure.Keys
 	protection *protection.Keeper
@@ -109,7 +110,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := n.loadProtection(); err != nil {
+	if err := errors.Join(dir.checkSuperseded(), n.loadProtection()); err != nil {
 		return errors.Join(err, dir.Close())
 	}
 	r := &running{Node: n, dir: dir}
@@ -157,6 +158,7 @@ func (r *running) listen() error {
 	}
 	r.layer = transport.NewStreamLayer(raftPort, r.config.AdvertiseRaft, r.peers, transport.StreamOptions{
 		DialMap: r.dial, Places: r.peers.places, Accept: r.keys.AcceptNode, Connect: r.keys.DialNode, Good: r.keys.Good, Lost: r.lost, Logger: r.log})
+	r.peers.directories.Changed = r.layer.Recheck
 	callers := maxConnections(openFiles())
 	if callers < transport.DefaultMaxConnections {
 		r.log.Warn("this process may have few files open (ulimit -n), so that few callers can be connected at the same time", "callers", callers)
@@ -197,6 +199,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.watchBirth(alive, k) })
 	r.wg.Go(func() { r.watchPlain(alive) })
 	r.wg.Go(func() { r.watchLeader(alive, k) })
+	r.wg.Go(func() { r.watchRivals(ctx, k) })
 	r.wg.Go(func() { r.keepBackups(ctx) })
 	inner, end := context.WithCancel(alive)
 	defer end()
@@ -228,8 +231,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	if err := r.enter(ctx); err != nil {
 		return nil, err
 	}
-	m, err := r.dir.readMembers()
-	if err != nil {
+	if err := r.peers.loadFounders(r.dir); err != nil {
 		return nil, err
 	}
 	stores, err := r.openStores()
@@ -241,7 +243,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	r.closes = append(r.closes, network, r.remotes)
 	k, err := replica.New(replica.Config{
 		ID: raft.ServerID(r.config.ID), Tuning: r.config.Tuning, Stores: stores, Transport: network,
-		Records: r.peers.Records, Cluster: r.peers.Cluster, Confirmed: r.peers.confirmed, Remotes: r.remotes,
+		Records: r.peers.Records, Cluster: r.peers.Cluster, Confirmed: r.peers.confirmed, Directories: r.peers.directories, Remotes: r.remotes,
 		Probe: r.probe, Gone: r.gone, Judge: r.judge, Moved: r.moved, Knows: r.knows, Rise: r.rise, Shows: r.noteProtection, Joins: r.config.Join,
 		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed, Tracer: r.config.Tracer,
 		Genesis: fsm.Genesis{ClusterName: r.config.ClusterName, Settings: r.config.Settings},
@@ -251,8 +253,8 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	}
 	members := k.Members()
 	r.compareCluster(members.Servers)
-	r.peers.started(r.dir.identity, m, k, r.guardFailed)
-	r.consult(ctx, members)
+	r.peers.started(r.dir.identity, k, r.guardFailed)
+	r.yieldToSuccessor(ctx, k, r.consult(ctx, members))
 	r.layer.Open()
 	r.replica.Store(k)
 	r.service.Start(k, r.remotes)
@@ -262,6 +264,9 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 
 // enter makes the raft folder, if there is none: with the first configuration, or empty for a node that joins.
 func (r *running) enter(ctx context.Context) error {
+	if len(r.dir.id.AwaitedFounders) > 0 {
+		return r.meetFounders(ctx)
+	}
 	if !r.dir.id.Bootstrapped {
 		if err := r.dir.setWAL(r.config.LogStore != LogInBolt); err != nil {
 			return err
@@ -291,17 +296,25 @@ func (r *running) guardFailed(err error) {
 	r.die(err)
 }
 
-// watchBirth writes the incarnation of the cluster into the folder as soon as it is applied.
+// watchBirth stores the cluster id as soon as it is applied, and the clusters that this one
+// supersedes as soon as it has committed an entry.
 func (r *running) watchBirth(ctx context.Context, k *replica.Replica) {
 	for {
 		next := k.Changed()
 		if v := k.View(); v.Born() {
-			if err := r.dir.setCluster(v.Incarnation()); err != nil {
-				r.die(err)
+			err := r.dir.setCluster(v.Incarnation())
+			if err == nil && v.Established() {
+				err = r.dir.setSupersedes(v.Replaced())
+			}
+			if err != nil {
+				r.guardFailed(err)
 				return
 			}
 			r.peers.identityChanged(r.dir.identity)
-			return
+			r.layer.Recheck() // until now, nodes of any cluster were accepted
+			if v.Established() {
+				return
+			}
 		}
 		select {
 		case <-next:

@@ -32,22 +32,40 @@ type peers struct {
 	unfit    error               // why this node takes no part any more
 	fatal    func(error)
 
-	confirmed *replica.Confirmations
+	confirmed   *replica.Confirmations
+	directories *replica.Directories
+	rivals      *rivals
 }
 
 // peersOf knows from the first hello on what was fixed at bootstrap: a node with an empty folder goes by it, and may ask while this
 // one still reads its log.
 func peersOf(c *Config, f *folder) (p *peers, err error) {
 	p = newPeers(c, f.id)
-	if f.id.Bootstrapped {
-		p.members, err = f.readMembers()
+	if f.id.founded() {
+		err = p.loadFounders(f)
 	}
 	return p, err
 }
 
+// loadFounders pins the directories of the first members, and shows them in hellos from now on.
+func (p *peers) loadFounders(f *folder) error {
+	m, err := f.readMembers()
+	if err != nil {
+		return err
+	}
+	for id, directory := range m {
+		p.directories.AddFounder(id, fsm.Incarnation(directory))
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.identity, p.members = f.identity(), m
+	return nil
+}
+
 func newPeers(c *Config, id identity) *peers {
-	p := &peers{config: c, identity: id, known: map[string]fsm.Node{}, secured: map[string]bool{}, confirmed: &replica.Confirmations{}}
-	p.places = newPlaces(c.ID, c.AdvertiseRaft, c.InitialCluster, p.membership)
+	p := &peers{config: c, identity: id, known: map[string]fsm.Node{}, secured: map[string]bool{},
+		confirmed: &replica.Confirmations{}, directories: &replica.Directories{}, rivals: newRivals()}
+	p.places = newPlaces(c.ID, c.AdvertiseRaft, slices.Concat(c.InitialCluster, id.AwaitedFounders), p.membership)
 	return p
 }
 
@@ -66,11 +84,11 @@ func (p *peers) memberList() []raft.Server {
 	return p.replica.Members().Servers
 }
 
-// started tells what was fixed at bootstrap, and where state and log are.
-func (p *peers) started(now func() identity, m members, k *replica.Replica, fatal func(error)) {
+// started provides the running replica.
+func (p *peers) started(now func() identity, k *replica.Replica, fatal func(error)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.identity, p.members, p.replica, p.fatal = now(), m, k, fatal // raft runs already, and may have raised the feature level
+	p.identity, p.replica, p.fatal = now(), k, fatal // raft runs already, and may have raised the feature level
 }
 
 // identityChanged tells where to find the incarnation of the cluster, or the feature level that others must know from now on. One may
@@ -102,7 +120,12 @@ func (p *peers) Local() *kvoncev1.PeerHello {
 		HttpAddress:       p.config.AdvertiseHTTP,
 		Version:           p.config.Version,
 		FeatureLevel:      fsm.FeatureLevel,
-		Bootstrapped:      p.identity.Bootstrapped,
+		Bootstrapped:      p.identity.founded(),
+		Folders:           p.members.wire(),
+		Voters:            p.voters(members).wire(),
+		HasLeader:         p.replica != nil && p.replica.Leader() != nil,
+		Replaced:          wireIDs(p.identity.Supersedes),
+		Contested:         p.rivals.contestedIDs(),
 		Confirmed:         p.confirmed.List(members),
 		HasCertificate:    p.config.TLS != (secure.Files{}),
 		Addresses:         append([]*kvoncev1.PeerAddress{{NodeId: p.config.ID, RaftAddress: p.config.AdvertiseRaft}}, p.places.tell(members)...),
@@ -110,16 +133,8 @@ func (p *peers) Local() *kvoncev1.PeerHello {
 	if p.identity.Cluster != (hexID{}) {
 		h.ClusterIncarnation = slices.Clone(p.identity.Cluster[:])
 	}
-	if p.replica != nil {
-		for _, r := range p.replica.View().Replaced() {
-			h.Replaced = append(h.Replaced, slices.Clone(r.Cluster[:]))
-		}
-	}
 	for _, peer := range p.config.InitialCluster {
 		h.InitialCluster = append(h.InitialCluster, &kvoncev1.PeerAddress{NodeId: peer.ID, RaftAddress: peer.RaftAddress})
-		if folder, ok := p.members[peer.ID]; ok {
-			h.Folders = append(h.Folders, &kvoncev1.PeerFolder{NodeId: peer.ID, FolderIncarnation: slices.Clone(folder[:])})
-		}
 	}
 	return h
 }
@@ -128,51 +143,80 @@ func (p *peers) Local() *kvoncev1.PeerHello {
 func (p *peers) Check(h *kvoncev1.PeerHello) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var folder hexID
-	copy(folder[:], h.GetFolderIncarnation())
 	switch {
 	case h.GetProtocol() != helloProtocol:
 		return fmt.Errorf("node %s speaks protocol %d, this is %d", h.GetNodeId(), h.GetProtocol(), helloProtocol)
 	case h.GetClusterName() != p.config.ClusterName:
 		return fmt.Errorf("node %s belongs to cluster %q, this is %q", h.GetNodeId(), h.GetClusterName(), p.config.ClusterName)
+	case len(h.GetClusterIncarnation()) > 0 && p.identity.Cluster != (hexID{}) && string(h.GetClusterIncarnation()) != string(p.identity.Cluster[:]):
+		p.rivals.note(h)
+		return fmt.Errorf("node %s belongs to cluster %x, this is %x%s", h.GetNodeId(), h.GetClusterIncarnation(), p.identity.Cluster, p.replaced(h))
 	case h.GetNodeId() == p.config.ID:
 		return fmt.Errorf("two nodes have the id %s", h.GetNodeId())
-	case len(h.GetClusterIncarnation()) > 0 && p.identity.Cluster != (hexID{}) && string(h.GetClusterIncarnation()) != string(p.identity.Cluster[:]):
-		p.yield(h)
-		return fmt.Errorf("node %s belongs to cluster %x, this is %x%s", h.GetNodeId(), h.GetClusterIncarnation(), p.identity.Cluster, p.replaced(h))
 	case uint64(h.GetFeatureLevel()) < p.identity.FeatureLevel:
 		return fmt.Errorf("node %s (version %s) knows feature level %d, this cluster needs %d: start it with a newer version of kvnode",
 			h.GetNodeId(), h.GetVersion(), h.GetFeatureLevel(), p.identity.FeatureLevel)
 	}
-	if want, ok := p.folderOf(h.GetNodeId()); ok && want != folder {
-		return fmt.Errorf("node %s has another data folder than before: its disk was emptied or replaced, so it must not vote", h.GetNodeId())
+	if err := p.checkDirectory(h); err != nil {
+		return err
 	}
+	p.checkOwnDirectory(h)
 	return p.compare(h.GetConfirmed())
 }
 
-// replaced says how a node comes back whose cluster this one took the place of.
-func (p *peers) replaced(h *kvoncev1.PeerHello) string {
-	var cluster fsm.Incarnation
-	copy(cluster[:], h.GetClusterIncarnation())
-	if p.replica == nil {
-		return ""
+// checkDirectory rejects a node that has a member's id but not its data directory.
+func (p *peers) checkDirectory(h *kvoncev1.PeerHello) error {
+	id := h.GetNodeId()
+	want, pinned := p.directories.Of(id)
+	wiped := pinned && hexID(want) != hexIDOf(h.GetFolderIncarnation())
+	if !pinned && len(h.GetClusterIncarnation()) == 0 && len(h.GetFolders()) == 0 {
+		// Directories written by 0.1.0 and 0.2.0 can lack a founder's pin. A voter is never empty.
+		wiped = slices.ContainsFunc(p.memberList(), func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 	}
-	if _, ok := p.replica.View().Replaces(cluster); !ok {
-		return ""
+	if wiped {
+		return fmt.Errorf("node %s has another data folder than before, so it must not vote: %s", id, replica.Replace)
 	}
-	return fmt.Sprintf(", which was recovered or restored and took its place: start %s with --join and an empty data folder, and add it with kvclient member", h.GetNodeId())
+	return nil
 }
 
-// yield ends this node when another cluster took the place of its own: with others that come back by mistake it could serve beside it. One that
-// follows a leader goes on, since then it is the other that was made by mistake.
-func (p *peers) yield(h *kvoncev1.PeerHello) {
-	own := func(id []byte) bool { return string(id) == string(p.identity.Cluster[:]) }
-	if p.replica == nil || p.unfit != nil || !slices.ContainsFunc(h.GetReplaced(), own) || p.replica.Leader() != nil {
+// checkOwnDirectory stops an empty node that has a voter's id. Its peers reject it anyway; this
+// tells the operator why.
+func (p *peers) checkOwnDirectory(h *kvoncev1.PeerHello) {
+	if p.replica == nil || p.unfit != nil || p.identity.Cluster != (hexID{}) || len(p.members) > 0 {
 		return
 	}
-	p.unfit = replica.Unfit("cluster %x, to which this node belongs, was recovered or restored, and %x took its place: start %s with --join and an empty data folder, and add it with kvclient member",
-		p.identity.Cluster, h.GetClusterIncarnation(), p.config.ID)
-	p.fatal(p.unfit)
+	if want, voter := membersOf(h.GetVoters())[p.config.ID]; voter && want != p.identity.Folder {
+		p.unfit = replica.Unfit("node %s knows %s as a voter with another data directory; if that directory is lost, %s",
+			h.GetNodeId(), p.config.ID, replica.Replace)
+		p.fatal(p.unfit)
+	}
+}
+
+// voters returns the pinned directories of the voters among the servers.
+func (p *peers) voters(servers []raft.Server) members {
+	m := members{}
+	for _, s := range servers {
+		if directory, ok := p.directories.Of(string(s.ID)); ok && s.Suffrage == raft.Voter {
+			m[string(s.ID)] = hexID(directory)
+		}
+	}
+	return m
+}
+
+// replaced explains the rejection of a node whose cluster this one supersedes.
+func (p *peers) replaced(h *kvoncev1.PeerHello) string {
+	if !slices.Contains(p.identity.Supersedes, hexIDOf(h.GetClusterIncarnation())) {
+		return ""
+	}
+	return ", which was restored or recovered from it (see docs/recovery.md)"
+}
+
+// retire rejects every peer from now on, and makes the node exit.
+func (p *peers) retire(reason error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unfit = reason
+	p.fatal(reason)
 }
 
 // compare ends this node when another one knows that it had confirmed more than its log holds: it has forgotten votes and entries
@@ -188,19 +232,6 @@ func (p *peers) compare(list []*kvoncev1.PeerConfirmed) error {
 		}
 	}
 	return p.unfit
-}
-
-// folderOf returns the folder incarnation that an id has for ever.
-func (p *peers) folderOf(id string) (hexID, bool) {
-	if folder, ok := p.members[id]; ok {
-		return folder, true
-	}
-	if p.replica != nil {
-		if n, ok := p.replica.View().Node(id); ok {
-			return hexID(n.Folder), true
-		}
-	}
-	return hexID{}, false
 }
 
 // Learned implements transport.Hellos: a node said who it is.
@@ -235,7 +266,9 @@ func (p *peers) Records() []fsm.Node {
 	list := []fsm.Node{{ID: p.config.ID, Folder: fsm.Incarnation(p.identity.Folder), RaftAddress: p.config.AdvertiseRaft,
 		ClientAddress: p.config.AdvertiseClient, HTTPAddress: p.config.AdvertiseHTTP, Version: p.config.Version, FeatureLevel: fsm.FeatureLevel}}
 	for _, n := range p.known {
-		list = append(list, n)
+		if pinned, ok := p.directories.Of(n.ID); !ok || pinned == n.Folder {
+			list = append(list, n)
+		}
 	}
 	slices.SortFunc(list, func(a, b fsm.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return list

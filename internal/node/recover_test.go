@@ -61,7 +61,7 @@ func TestRecoverOneOfThree(t *testing.T) {
 			c.start(old)
 			err = <-old.ended
 			old.stop = nil
-			require.ErrorContains(t, err, "start n2 with --join and an empty data folder")
+			require.ErrorContains(t, err, "start with --join and a new data directory")
 			require.Equal(t, ExitDoNotRestart, ExitCode(err))
 
 			require.NoError(t, os.RemoveAll(old.config.DataDir))

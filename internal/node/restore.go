@@ -21,10 +21,16 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
+// Restored is the initial state of a restored cluster.
+type Restored struct {
+	*fsm.State
+	addresses []string // where nodes of the old cluster may still run
+}
+
 // Restore makes a data folder from a backup, as that of one node of a new cluster: of ID, DataDir, ClusterName, InitialCluster and LogStore of a
 // configuration, where an empty name is that of the backup. Each node makes its own, from the same backup, with the same list and the same token:
 // the incarnation of the cluster comes of these, and no other cluster has it. The backup is read to its end before anything is written.
-func Restore(from io.Reader, c Config, token string) (*fsm.State, error) {
+func Restore(from io.Reader, c Config, token string) (*Restored, error) {
 	if err := c.validateRestore(); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
@@ -36,9 +42,10 @@ func Restore(from io.Reader, c Config, token string) (*fsm.State, error) {
 	if err != nil {
 		return nil, err
 	}
+	restored := &Restored{s, knownAddresses(s, c.InitialCluster)}
 	name := cmp.Or(c.ClusterName, s.ClusterName())
 	s.Restore(name, restoredCluster(s, name, c.InitialCluster, token))
-	return s, dir.restore(s, &c)
+	return restored, dir.restore(s, &c)
 }
 
 func (c *Config) validateRestore() error {
@@ -51,10 +58,10 @@ func (c *Config) validateRestore() error {
 }
 
 // restoredCluster derives an incarnation from the state of a backup and what the nodes of the new cluster are told, so that they needn't ask each
-// other. The peers are in order.
+// other. The peers are in order. Versions that restore to different states derive different ids.
 func restoredCluster(s *fsm.State, name string, peers []Peer, token string) (id fsm.Incarnation) {
 	h := sha256.New()
-	_, _ = fmt.Fprintf(h, "kvonce restore 1 %x %d %d %016x %q %q", s.Incarnation(), s.Index(), s.Term(), s.Digest(), name, token) // a hash never fails
+	_, _ = fmt.Fprintf(h, "kvonce restore %d %x %d %d %016x %q %q", fsm.FeatureLevel, s.Incarnation(), s.Index(), s.Term(), s.Digest(), name, token) // a hash never fails
 	for _, p := range peers {
 		_, _ = fmt.Fprintf(h, " %q %q", p.ID, p.RaftAddress)
 	}
@@ -92,8 +99,10 @@ func (f *folder) restore(s *fsm.State, c *Config) (err error) {
 		f.id.Format = walFormat
 	}
 	_, _ = rand.Read(f.id.Folder[:]) // never fails
-	// Nobody knows the other folders yet: the records in the state will say which one each node has.
-	err = f.makeRaft(members{}, func(_ raft.LogStore, stable raft.StableStore) error {
+	if len(c.InitialCluster) > 1 {
+		f.id.AwaitedFounders = c.InitialCluster
+	}
+	err = f.makeRaft(members{c.ID: f.id.Folder}, func(_ raft.LogStore, stable raft.StableStore) error {
 		if err := raftguard.NewVoteStore(stable).SetUint64([]byte("CurrentTerm"), s.Term()); err != nil {
 			return err
 		}

@@ -54,7 +54,7 @@ func (c *netCluster) restore(file []byte, token string) (s *fsm.State) {
 		if s != nil {
 			require.Equal(c.t, s.Digest(), next.Digest(), "no node draws anything of its own")
 		}
-		s = next
+		s = next.State
 	}
 	return s
 }
@@ -165,19 +165,14 @@ func TestG2RestoredNodeThatLostItsFolder(t *testing.T) {
 	c.start(m)
 	err := <-m.ended
 	m.stop = nil
-	require.ErrorContains(t, err, "restored from a backup", "an empty one says what it needs")
+	require.ErrorContains(t, err, "under a new id")
+	require.NotContains(t, err.Error(), "restore", "that advice would lose writes")
 	require.NoError(t, os.RemoveAll(m.config.DataDir))
 	again, err := Restore(bytes.NewReader(file), m.config, "")
 	require.NoError(t, err)
 	require.Equal(t, s.Incarnation(), again.Incarnation())
-	own, err := openFolder(m.config.DataDir, "n3", "test")
-	require.NoError(t, err)
-	other, err := peersOf(&m.config, own)
-	require.NoError(t, err)
-	judge := newPeers(&c.nodes[0].config, identity{Cluster: hexID(s.Incarnation())})
-	judge.replica = c.nodes[0].node.replica.Load()
-	require.ErrorContains(t, judge.Check(other.Local()), "another data folder than before")
-	require.NoError(t, own.Close())
+	c.start(m)
+	c.requireExit(m, "cannot be restored a second time")
 }
 
 func TestRestoreRefusals(t *testing.T) {

@@ -36,6 +36,8 @@ type Config struct {
 	Cluster func() fsm.Incarnation
 	// Confirmed remembers what other nodes have on their disks.
 	Confirmed *Confirmations
+	// Directories is kept up to date with the node records in the snapshot and the log; optional.
+	Directories *Directories
 	// Judge asks the node at an address who it is, and says why it can't be the member id.
 	Judge func(ctx context.Context, id, address string) error
 	// Knows asks a member which feature level it knows.

@@ -76,6 +76,9 @@ func (r *Replica) PromoteMember(ctx context.Context, id string) error {
 		if !ok {
 			return fmt.Errorf("node %s was removed meanwhile", id)
 		}
+		if err := r.recordFounders(ctx); err != nil {
+			return err
+		}
 		return r.change(ctx, r.raft.AddVoter(s.ID, s.Address, 0, memberTimeout))
 	})
 }

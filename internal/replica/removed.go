@@ -19,19 +19,20 @@ const (
 	removedChecks   = 3
 )
 
-// watchMembership ends the node when it isn't a member any more. One that waits to be added has no configuration. A node
-// that was cut off while it was removed never hears of it through raft; when it has had no leader for a while it asks.
+// watchMembership stops the node once a leader confirms that it is no longer a member. The node's
+// own configuration proves nothing: it may predate the node's join, hold a removal that will never
+// commit, or lack a removal that happened while the node was unreachable.
 func (r *Replica) watchMembership(ctx context.Context) {
 	missing := 0
 	every(ctx, membershipCheck, func(ctx context.Context) {
 		c := r.Members()
 		_, member := r.memberByID(string(r.config.ID))
-		removed := !member && len(c.Servers) > 0 || member && r.Leader() == nil && r.leaderDisowns(ctx)
+		removed := len(c.Servers) > 0 && (!member || r.Leader() == nil) && r.leaderDisowns(ctx)
 		if missing++; !removed {
 			missing = 0
 		}
 		if missing == removedChecks {
-			r.config.Fatal(Unfit("node %s was removed from the cluster; to come back it needs a new id and an empty data folder (kvnode --join)", r.config.ID))
+			r.config.Fatal(Unfit("node %s was removed from the cluster; to come back it needs a new id and a new data directory (kvnode --join)", r.config.ID))
 		}
 	})
 }

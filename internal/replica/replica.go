@@ -5,6 +5,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -54,6 +55,7 @@ type Replica struct {
 
 // New starts raft, which restores the newest snapshot and begins to talk to its peers; the rest starts with Run.
 func New(c Config) (*Replica, error) {
+	c.Directories = cmp.Or(c.Directories, &Directories{})
 	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(), skew: &skew{}, last: make(chan chan struct{}),
 		recalled: make(chan struct{}), changing: semaphore.NewWeighted(1),
 		synced: durations("disk_sync", "How long this node took to have entries of the log on its disk.")}
@@ -63,20 +65,9 @@ func New(c Config) (*Replica, error) {
 	if err := r.restoreNewest(c.Stores); err != nil {
 		return nil, err
 	}
-	logs, snapshots, err := r.guardStores()
+	logs, err := r.startRaft()
 	if err != nil {
 		return nil, err
-	}
-	atStart, err := logs.LastIndex()
-	if err != nil {
-		return nil, fmt.Errorf("log: %w", err)
-	}
-	conf, err := raftConfig(c, r.notify)
-	if err != nil {
-		return nil, err
-	}
-	if r.raft, err = raft.NewRaft(conf, r.machine, logs, r.guardVotes(), snapshots, r.transport); err != nil {
-		return nil, fmt.Errorf("raft: %w", err)
 	}
 	r.raft.RegisterObserver(raft.NewObserver(nil, false, r.countLeader))
 	r.transport.SetApplied(r.raft.AppliedIndex)
@@ -86,7 +77,6 @@ func New(c Config) (*Replica, error) {
 	clock := &clock{}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
 	r.propose.tracer = c.Tracer
-	r.logAtStart = atStart
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Records, genesis: c.Genesis, now: c.Now, log: c.Log}

@@ -40,6 +40,29 @@ func (r *Replica) restoreNewest(s Stores) error {
 	return nil
 }
 
+// startRaft starts Raft on the guarded stores, and returns the log as Raft sees it.
+func (r *Replica) startRaft() (raft.LogStore, error) {
+	logs, snapshots, err := r.guardStores()
+	if err != nil {
+		return nil, err
+	}
+	if r.logAtStart, err = logs.LastIndex(); err != nil {
+		return nil, fmt.Errorf("log: %w", err)
+	}
+	if err := r.loadDirectories(logs, r.logAtStart); err != nil {
+		return nil, err
+	}
+	conf, err := raftConfig(r.config, r.notify)
+	if err != nil {
+		return nil, err
+	}
+	machine := pinningMachine{r.machine, r.config.Directories}
+	if r.raft, err = raft.NewRaft(conf, machine, logs, r.guardVotes(), snapshots, r.transport); err != nil {
+		return nil, fmt.Errorf("raft: %w", err)
+	}
+	return logs, nil
+}
+
 // guardStores puts the guards round the stores, the cache between them, and the transport beside them.
 func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	r.watched = raftguard.NewWatchedLog(r.config.Stores.Logs, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
@@ -49,7 +72,7 @@ func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 		return nil, nil, fmt.Errorf("log: %w", err)
 	}
 	r.machine.stored = r.ahead.Wait
-	cache, err := raft.NewLogCache(logCacheSize, risingLog{r.ahead, r.config.Rise})
+	cache, err := raft.NewLogCache(logCacheSize, risingLog{pinningLog{r.ahead, r.config.Directories}, r.config.Rise})
 	if err != nil {
 		return nil, nil, err
 	}

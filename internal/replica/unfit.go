@@ -13,5 +13,8 @@ func (e *UnfitError) Unwrap() error { return e.Err }
 // Unfit makes an UnfitError.
 func Unfit(format string, args ...any) error { return &UnfitError{fmt.Errorf(format, args...)} }
 
-// WayOut tells an operator what to do about damaged data.
-const WayOut = "restore the data folder, or remove the node and add it again under a new id"
+// Replace tells an operator what to do about a member that has lost its data.
+const Replace = "replace the node under a new id (kvnode --join with a new data directory, then kvclient member add)"
+
+// WayOut tells an operator what to do about corrupt data, which may still be the newest copy.
+const WayOut = "keep this data directory until the cluster is healthy, and " + Replace

@@ -39,6 +39,10 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(incarnation[:]) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
 		if last, ok := view.Replaces(fsm.Incarnation(want)); ok { // its length was checked
+			if !view.Established() { // it may never get a quorum, and a client that follows cannot go back
+				w.Code, w.Incarnation, w.Message = kvoncev1.Code_NOT_READY, nil, "the restored cluster has not started yet"
+				return w
+			}
 			w.Succession = &kvoncev1.Succession{LastIndex: last.Index, LastTerm: last.Term}
 		}
 		w.Message = fmt.Sprintf("this is cluster %x, not %x", incarnation, want)

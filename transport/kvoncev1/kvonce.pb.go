@@ -990,7 +990,7 @@ func (x *Hello) GetSecret() []byte {
 // Welcome answers Hello.
 type Welcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// OK, or WRONG_CLUSTER, or INVALID_ARGUMENT; the stream ends after anything but OK.
+	// OK, WRONG_CLUSTER, NOT_READY or INVALID_ARGUMENT; the stream ends after anything but OK.
 	Code    Code   `protobuf:"varint,1,opt,name=code,proto3,enum=kvonce.v1.Code" json:"code,omitempty"`
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// Incarnation of the cluster; empty while the node doesn't know it (the cluster has not started yet).

@@ -95,7 +95,7 @@ type PeerHello struct {
 	HttpAddress       string `protobuf:"bytes,8,opt,name=http_address,json=httpAddress,proto3" json:"http_address,omitempty"`
 	Version           string `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 	FeatureLevel      uint32 `protobuf:"varint,10,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	// The node has a raft configuration.
+	// The node has a Raft configuration and, if it was restored, has met the other restored members.
 	Bootstrapped bool `protobuf:"varint,11,opt,name=bootstrapped,proto3" json:"bootstrapped,omitempty"`
 	// Node id and raft address of the initial cluster that the node was started with, in order of id.
 	InitialCluster []*PeerAddress `protobuf:"bytes,12,rep,name=initial_cluster,json=initialCluster,proto3" json:"initial_cluster,omitempty"`
@@ -110,8 +110,15 @@ type PeerHello struct {
 	HasCertificate bool `protobuf:"varint,16,opt,name=has_certificate,json=hasCertificate,proto3" json:"has_certificate,omitempty"`
 	// The raft address at which this node can be reached, and where it has found others. Nodes of the first release don't say it.
 	Addresses []*PeerAddress `protobuf:"bytes,17,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// Clusters whose place that of this node took (16 bytes each). A node of one of them that follows no leader ends.
-	Replaced      [][]byte `protobuf:"bytes,18,rep,name=replaced,proto3" json:"replaced,omitempty"`
+	// The clusters that this node's cluster supersedes (16 bytes each). Nodes that know feature
+	// level 3 send them only after their cluster has committed an entry.
+	Replaced [][]byte `protobuf:"bytes,18,rep,name=replaced,proto3" json:"replaced,omitempty"`
+	// The node knows a leader. Sent by nodes that know feature level 3, like the fields below.
+	HasLeader bool `protobuf:"varint,19,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
+	// Successors next to which this node's cluster was proven to have a quorum (16 bytes each).
+	Contested [][]byte `protobuf:"bytes,20,rep,name=contested,proto3" json:"contested,omitempty"`
+	// The data directory ids of the current voters, which tell a wiped node that it is not one.
+	Voters        []*PeerFolder `protobuf:"bytes,21,rep,name=voters,proto3" json:"voters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -268,6 +275,27 @@ func (x *PeerHello) GetAddresses() []*PeerAddress {
 func (x *PeerHello) GetReplaced() [][]byte {
 	if x != nil {
 		return x.Replaced
+	}
+	return nil
+}
+
+func (x *PeerHello) GetHasLeader() bool {
+	if x != nil {
+		return x.HasLeader
+	}
+	return false
+}
+
+func (x *PeerHello) GetContested() [][]byte {
+	if x != nil {
+		return x.Contested
+	}
+	return nil
+}
+
+func (x *PeerHello) GetVoters() []*PeerFolder {
+	if x != nil {
+		return x.Voters
 	}
 	return nil
 }
@@ -1148,7 +1176,7 @@ var File_peer_proto protoreflect.FileDescriptor
 const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"peer.proto\x12\tkvonce.v1\x1a\fkvonce.proto\"\xab\x06\n" +
+	"peer.proto\x12\tkvonce.v1\x1a\fkvonce.proto\"\x97\a\n" +
 	"\tPeerHello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x126\n" +
 	"\apurpose\x18\x02 \x01(\x0e2\x1c.kvonce.v1.PeerHello.PurposeR\apurpose\x12!\n" +
@@ -1168,7 +1196,11 @@ const file_peer_proto_rawDesc = "" +
 	"\tconfirmed\x18\x0f \x03(\v2\x18.kvonce.v1.PeerConfirmedR\tconfirmed\x12'\n" +
 	"\x0fhas_certificate\x18\x10 \x01(\bR\x0ehasCertificate\x124\n" +
 	"\taddresses\x18\x11 \x03(\v2\x16.kvonce.v1.PeerAddressR\taddresses\x12\x1a\n" +
-	"\breplaced\x18\x12 \x03(\fR\breplaced\"B\n" +
+	"\breplaced\x18\x12 \x03(\fR\breplaced\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\x13 \x01(\bR\thasLeader\x12\x1c\n" +
+	"\tcontested\x18\x14 \x03(\fR\tcontested\x12-\n" +
+	"\x06voters\x18\x15 \x03(\v2\x15.kvonce.v1.PeerFolderR\x06voters\"B\n" +
 	"\aPurpose\x12\x17\n" +
 	"\x13PURPOSE_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05PROBE\x10\x01\x12\b\n" +
@@ -1283,30 +1315,31 @@ var file_peer_proto_depIdxs = []int32{
 	4,  // 2: kvonce.v1.PeerHello.folders:type_name -> kvonce.v1.PeerFolder
 	3,  // 3: kvonce.v1.PeerHello.confirmed:type_name -> kvonce.v1.PeerConfirmed
 	2,  // 4: kvonce.v1.PeerHello.addresses:type_name -> kvonce.v1.PeerAddress
-	8,  // 5: kvonce.v1.CallForRequest.caller:type_name -> kvonce.v1.Caller
-	17, // 6: kvonce.v1.CallForRequest.request:type_name -> kvonce.v1.Request
-	18, // 7: kvonce.v1.ProcessKeyedRequest.call:type_name -> kvonce.v1.InboxCall
-	8,  // 8: kvonce.v1.ProcessKeyedRequest.caller:type_name -> kvonce.v1.Caller
-	3,  // 9: kvonce.v1.ClockResponse.confirmed:type_name -> kvonce.v1.PeerConfirmed
-	15, // 10: kvonce.v1.Peer.ReadIndex:input_type -> kvonce.v1.ReadIndexRequest
-	13, // 11: kvonce.v1.Peer.Digest:input_type -> kvonce.v1.DigestRequest
-	11, // 12: kvonce.v1.Peer.Clock:input_type -> kvonce.v1.ClockRequest
-	10, // 13: kvonce.v1.Peer.ProcessKeyed:input_type -> kvonce.v1.ProcessKeyedRequest
-	9,  // 14: kvonce.v1.Peer.CallFor:input_type -> kvonce.v1.CallForRequest
-	6,  // 15: kvonce.v1.Peer.Succession:input_type -> kvonce.v1.SuccessionRequest
-	5,  // 16: kvonce.v1.Peer.Status:input_type -> kvonce.v1.PeerStatusRequest
-	16, // 17: kvonce.v1.Peer.ReadIndex:output_type -> kvonce.v1.ReadIndexResponse
-	14, // 18: kvonce.v1.Peer.Digest:output_type -> kvonce.v1.DigestResponse
-	12, // 19: kvonce.v1.Peer.Clock:output_type -> kvonce.v1.ClockResponse
-	19, // 20: kvonce.v1.Peer.ProcessKeyed:output_type -> kvonce.v1.Response
-	19, // 21: kvonce.v1.Peer.CallFor:output_type -> kvonce.v1.Response
-	7,  // 22: kvonce.v1.Peer.Succession:output_type -> kvonce.v1.SuccessionResponse
-	20, // 23: kvonce.v1.Peer.Status:output_type -> kvonce.v1.StatusResponse
-	17, // [17:24] is the sub-list for method output_type
-	10, // [10:17] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	4,  // 5: kvonce.v1.PeerHello.voters:type_name -> kvonce.v1.PeerFolder
+	8,  // 6: kvonce.v1.CallForRequest.caller:type_name -> kvonce.v1.Caller
+	17, // 7: kvonce.v1.CallForRequest.request:type_name -> kvonce.v1.Request
+	18, // 8: kvonce.v1.ProcessKeyedRequest.call:type_name -> kvonce.v1.InboxCall
+	8,  // 9: kvonce.v1.ProcessKeyedRequest.caller:type_name -> kvonce.v1.Caller
+	3,  // 10: kvonce.v1.ClockResponse.confirmed:type_name -> kvonce.v1.PeerConfirmed
+	15, // 11: kvonce.v1.Peer.ReadIndex:input_type -> kvonce.v1.ReadIndexRequest
+	13, // 12: kvonce.v1.Peer.Digest:input_type -> kvonce.v1.DigestRequest
+	11, // 13: kvonce.v1.Peer.Clock:input_type -> kvonce.v1.ClockRequest
+	10, // 14: kvonce.v1.Peer.ProcessKeyed:input_type -> kvonce.v1.ProcessKeyedRequest
+	9,  // 15: kvonce.v1.Peer.CallFor:input_type -> kvonce.v1.CallForRequest
+	6,  // 16: kvonce.v1.Peer.Succession:input_type -> kvonce.v1.SuccessionRequest
+	5,  // 17: kvonce.v1.Peer.Status:input_type -> kvonce.v1.PeerStatusRequest
+	16, // 18: kvonce.v1.Peer.ReadIndex:output_type -> kvonce.v1.ReadIndexResponse
+	14, // 19: kvonce.v1.Peer.Digest:output_type -> kvonce.v1.DigestResponse
+	12, // 20: kvonce.v1.Peer.Clock:output_type -> kvonce.v1.ClockResponse
+	19, // 21: kvonce.v1.Peer.ProcessKeyed:output_type -> kvonce.v1.Response
+	19, // 22: kvonce.v1.Peer.CallFor:output_type -> kvonce.v1.Response
+	7,  // 23: kvonce.v1.Peer.Succession:output_type -> kvonce.v1.SuccessionResponse
+	20, // 24: kvonce.v1.Peer.Status:output_type -> kvonce.v1.StatusResponse
+	18, // [18:25] is the sub-list for method output_type
+	11, // [11:18] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }

@@ -1,0 +1,41 @@
+package fsm
+
+import "github.com/kvonce/kvonce/internal/canon"
+
+// NodeRecords returns the node records in a log entry, or nil if the entry cannot be decoded.
+// It is cheap for an entry without any, so it can run on every entry that is stored.
+func NodeRecords(entry []byte) (records []Node) {
+	if !hasItem(entry, ItemNode) {
+		return nil
+	}
+	e, err := DecodeEntry(entry)
+	if err != nil {
+		return nil
+	}
+	for i := range e.Items {
+		if e.Items[i].Kind == ItemNode {
+			records = append(records, e.Items[i].Node)
+		}
+	}
+	return records
+}
+
+// hasItem looks for a kind of item without decoding the item bodies.
+func hasItem(entry []byte, kind ItemKind) bool {
+	r := canon.NewReader(entry)
+	if r.Byte() == risingVersion {
+		r.Uint()
+	}
+	r.Uint() // cluster time
+	r.Uint() // wall time
+	for range r.Count(uint64(r.Len())) {
+		decodeTouch(r)
+	}
+	for range r.Count(uint64(r.Len())) {
+		if ItemKind(r.Byte()) == kind {
+			return true
+		}
+		r.Bytes(uint64(r.Len()))
+	}
+	return false
+}

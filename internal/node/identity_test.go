@@ -1,0 +1,191 @@
+package node
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/internal/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func startedCluster(t *testing.T, size int) *netCluster {
+	c := newNetCluster(t, size)
+	c.start(c.nodes...)
+	c.ready(c.nodes...)
+	return c
+}
+
+func (c *netCluster) haltAll(nodes ...*netNode) {
+	c.t.Helper()
+	for _, m := range nodes {
+		m.node.KeepLeadership()
+		require.NoError(c.t, c.halt(m))
+	}
+}
+
+func (c *netCluster) mustPut(key, value string) {
+	c.t.Helper()
+	require.Eventually(c.t, func() bool { return c.call(memcluster.Put(key, value)).Code == kvoncev1.Code_OK }, patience, poll)
+}
+
+func (c *netCluster) requireValue(key, value string) {
+	c.t.Helper()
+	kvs := c.call(memcluster.Get(key)).GetRead().GetKvs()
+	require.Len(c.t, kvs, 1, "an acknowledged write is lost")
+	require.Equal(c.t, value, string(kvs[0].Value))
+}
+
+// addVoter starts a new node, adds it and promotes it.
+func (c *netCluster) addVoter(t *testing.T, id string) *netNode {
+	m := c.replacement(id)
+	c.start(m)
+	require.Eventually(t, func() bool {
+		leader := c.leaderNode().node.replica.Load()
+		return leader.AddMember(soon(t), id, m.config.ListenRaft) == nil && leader.PromoteMember(soon(t), id) == nil
+	}, patience, poll)
+	return m
+}
+
+// replicated waits until nodes have applied everything that is committed now.
+func (c *netCluster) replicated(nodes ...*netNode) {
+	c.mustPut("barrier", "")
+	index := c.leaderNode().node.replica.Load().View().Index()
+	for _, m := range nodes {
+		require.Eventually(c.t, func() bool { return m.node.replica.Load().View().Index() >= index }, patience, poll)
+	}
+}
+
+func (m *netNode) hasLeader() bool {
+	k := m.node.replica.Load()
+	return k != nil && k.Leader() != nil
+}
+
+// requireExit waits until a node exits permanently, and fails if it gets a leader instead.
+func (c *netCluster) requireExit(m *netNode, message string) {
+	c.t.Helper()
+	require.Eventually(c.t, func() bool { return len(m.ended) > 0 || m.hasLeader() }, patience, poll)
+	require.False(c.t, m.hasLeader(), "%s takes part in a cluster", m.config.ID)
+	err := c.halt(m)
+	require.Equal(c.t, ExitDoNotRestart, ExitCode(err), "%v", err)
+	require.ErrorContains(c.t, err, message)
+}
+
+// A stale node has only its log to tell it which directory a later member has.
+func TestWipedMemberCannotElectAStaleNode(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	for name, snapshot := range map[string]bool{"record in the log": false, "record in a snapshot": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := startedCluster(t, 2)
+			current, stale, wiped := c.nodes[0], c.nodes[1], c.addVoter(t, "n4")
+			c.replicated(stale)
+			if snapshot {
+				require.NoError(t, stale.node.replica.Load().Snapshot(soon(t)))
+			}
+			require.NoError(t, c.halt(stale))
+			c.mustPut("x", "acknowledged")
+			c.haltAll(current, wiped)
+			require.NoError(t, os.RemoveAll(wiped.config.DataDir))
+
+			c.start(stale, wiped)
+			c.requireExit(wiped, "under a new id")
+			c.start(current)
+			c.requireValue("x", "acknowledged")
+		})
+	}
+}
+
+func TestMemberRestoredAgainCannotElectAStaleNode(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	file := startedCluster(t, 1).nodes[0].backup(t)
+	for name, order := range map[string][3]int{"lowest id": {2, 1, 0}, "highest id": {0, 1, 2}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newNetCluster(t, 3)
+			current, stale, wiped := c.nodes[order[0]], c.nodes[order[1]], c.nodes[order[2]]
+			c.restore(file, "")
+			c.start(c.nodes...)
+			for _, m := range c.nodes {
+				require.Eventually(t, func() bool { return m.node.replica.Load() != nil }, patience, poll)
+			}
+			c.haltAll(stale) // normally before the first election, so that its log is empty
+			c.mustPut("x", "acknowledged")
+			c.haltAll(current, wiped)
+			require.NoError(t, os.RemoveAll(wiped.config.DataDir))
+			_, err := Restore(bytes.NewReader(file), wiped.config, "")
+			require.NoError(t, err)
+
+			c.start(stale, wiped)
+			c.requireExit(wiped, "under a new id")
+			c.start(current)
+			c.requireValue("x", "acknowledged")
+		})
+	}
+}
+
+// A later member learns the directories of the founders only from the log.
+func TestPromotionRecordsAFounderThatNoLeaderHasSeen(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := newNetCluster(t, 3)
+	c.start(c.nodes...)
+	absent := c.nodes[2]
+	require.Eventually(t, func() bool { return absent.node.replica.Load() != nil }, patience, poll)
+	c.haltAll(absent)
+	c.ready(c.others(absent)...)
+	later := c.addVoter(t, "n4")
+	c.replicated(later)
+
+	dir, err := openFolder(absent.config.DataDir, "", "")
+	require.NoError(t, err)
+	require.NoError(t, dir.Close())
+	record, ok := later.node.replica.Load().View().Node("n3")
+	require.True(t, ok)
+	require.EqualValues(t, dir.id.Folder, record.Folder)
+}
+
+func TestFailedIdentityChangeIsSavedByTheRetry(t *testing.T) {
+	for name, change := range map[string]func(*folder) error{
+		"level":   func(f *folder) error { return f.setLevel(2) },
+		"cluster": func(f *folder) error { return f.setCluster(fsm.Incarnation{1}) },
+		"store":   func(f *folder) error { return f.setWAL(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			f, err := openFolder(dir, "n1", "test")
+			require.NoError(t, err)
+			f.dir = filepath.Join(dir, "missing")
+			require.Error(t, change(f))
+			f.dir = dir
+			require.NoError(t, change(f))
+			require.NoError(t, f.Close())
+
+			reopened, err := openFolder(dir, "n1", "test")
+			require.NoError(t, err)
+			require.NoError(t, reopened.Close())
+			require.Equal(t, f.id, reopened.id)
+		})
+	}
+}
+
+// Version 0.2.0 restored a directory without the directory ids of the other members.
+func TestEmptyNodeIsNotAVoterEvenWithoutAPin(t *testing.T) {
+	t.Parallel()
+	c := startedCluster(t, 1)
+	p := newPeers(&Config{ID: "n2", ClusterName: "test"}, identity{Cluster: hexID{1}})
+	p.replica = c.nodes[0].node.replica.Load()
+	hello := func(id string, cluster hexID) *kvoncev1.PeerHello {
+		return newPeers(&Config{ID: id, ClusterName: "test"}, identity{Cluster: cluster}).Local()
+	}
+	require.ErrorContains(t, p.Check(hello("n1", hexID{})), "must not vote")
+	require.NoError(t, p.Check(hello("n1", hexID{1})))
+	require.NoError(t, p.Check(hello("n4", hexID{})), "a new member starts empty")
+}

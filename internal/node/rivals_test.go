@@ -1,0 +1,146 @@
+package node
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// part returns a view of some nodes as a cluster of their own.
+func (c *netCluster) part(nodes ...*netNode) *netCluster { return &netCluster{t: c.t, nodes: nodes} }
+
+func TestRestoringOneMemberLeavesTheClusterRunning(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := startedCluster(t, 3)
+	restarted, restored := c.nodes[1], c.nodes[2]
+	healthy := c.part(c.others(restored)...)
+	k := c.open()
+	file := restarted.backup(t)
+	_, err := k.Increment(soon(t), "n", 1)
+	require.NoError(t, err)
+	require.NoError(t, c.halt(restored))
+	require.NoError(t, os.RemoveAll(restored.config.DataDir))
+	s, err := Restore(bytes.NewReader(file), restored.config, "")
+	require.NoError(t, err)
+	require.Eventually(t, func() bool { return len(s.OldNodes(t.Context())) == 2 }, patience, poll)
+
+	c.start(restored)
+	require.Eventually(t, func() bool { _, err := restored.status(soon(t)); return err == nil }, patience, poll)
+	require.NoError(t, c.halt(restarted))
+	c.start(restarted)
+	healthy.ready(healthy.nodes...)
+	n, err := k.Increment(soon(t), "n", 1)
+	require.NoError(t, err)
+	require.EqualValues(t, 2, n.Value, "the client stays with the cluster that has its write")
+
+	c.haltAll(healthy.nodes...)
+	require.Empty(t, s.OldNodes(t.Context()), "a restored node is no reason to warn")
+}
+
+// The restored members have met, but stop before they elect a leader.
+func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
+	t.Parallel()
+	old := startedCluster(t, 1).nodes[0]
+	c := newNetCluster(t, 2)
+	c.restore(old.backup(t), "")
+	for _, m := range c.nodes {
+		m.config.Tuning.HeartbeatTimeout, m.config.Tuning.ElectionTimeout = patience, patience
+	}
+	c.start(c.nodes...)
+	m := c.nodes[0]
+	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, patience, poll)
+	predecessor := old.node.replica.Load().View().Incarnation()
+	hello := &kvoncev1.Hello{Incarnation: predecessor[:]}
+	require.Nil(t, m.node.Service().Welcome(hello).GetSuccession())
+	require.Equal(t, kvoncev1.Code_NOT_READY, m.node.Service().Welcome(hello).GetCode())
+	stored := func() bool {
+		text, _ := os.ReadFile(filepath.Join(m.config.DataDir, identityFile))
+		return bytes.Contains(text, []byte("supersedes"))
+	}
+	require.False(t, stored())
+
+	c.ready(c.nodes...)
+	require.NotNil(t, m.node.Service().Welcome(hello).GetSuccession())
+	require.Eventually(t, stored, patience, poll)
+	c.haltAll(c.nodes...)
+}
+
+// recovered stops a cluster of three and recovers its first node.
+func recovered(t *testing.T) (successor, old *netCluster) {
+	c := survivors(t, 3, "")
+	_, err := Recover(c.nodes[0].config.DataDir, "", true)
+	require.NoError(t, err)
+	return c.part(c.nodes[0]), c.part(c.nodes[1:]...)
+}
+
+func TestSupersededNodesStayDownUntilTheMarkIsDeleted(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	successor, old := recovered(t)
+	successor.start(successor.nodes...)
+	successor.mustPut("k", "new")
+	for _, m := range old.nodes {
+		old.start(m)
+		old.requireExit(m, "restored")
+	}
+	successor.haltAll(successor.nodes...)
+
+	old.start(old.nodes...)
+	for _, m := range old.nodes {
+		old.requireExit(m, "Keep "+m.config.DataDir)
+		require.NoError(t, os.Remove(filepath.Join(m.config.DataDir, "superseded")))
+	}
+	old.start(old.nodes...)
+	old.requireValue("k", "v")
+}
+
+func TestSupersededNodeCanBeRecovered(t *testing.T) {
+	t.Parallel()
+	dir := survivors(t, 2, "").nodes[0].config.DataDir
+	f, err := openFolder(dir, "", "")
+	require.NoError(t, err)
+	require.Error(t, f.supersede(hexID{1}, "n2"))
+	require.NoError(t, f.Close())
+	s, err := Recover(dir, "", true)
+	require.NoError(t, err)
+	require.ErrorContains(t, s.Superseded, "seen at node n2")
+	s, err = Recover(dir, "", false)
+	require.NoError(t, err)
+	require.NoError(t, s.Superseded, "the mark applied to the previous cluster")
+}
+
+// Both clusters may have acknowledged writes, so neither stops, not even during a restart.
+func TestTwoLiveClustersRaiseAnAlarm(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	successor, old := recovered(t)
+	old.start(old.nodes...)
+	old.mustPut("k", "old")
+	successor.start(successor.nodes...)
+	successor.mustPut("k", "new")
+	alarm := func(want bool, nodes ...*netNode) {
+		t.Helper()
+		for _, m := range nodes {
+			require.Eventually(t, func() bool { return (m.node.conflictingCluster() != "") == want }, patience, poll, m.config.ID)
+		}
+	}
+	alarm(true, successor.nodes...)
+	alarm(true, old.nodes...)
+
+	restarted := old.leaderNode()
+	old.haltAll(restarted)
+	require.Eventually(t, func() bool { return !old.others(restarted)[0].hasLeader() }, patience, poll)
+	old.start(restarted)
+	old.requireValue("k", "old")
+	alarm(true, old.nodes...)
+
+	successor.haltAll(successor.nodes...)
+	alarm(false, old.nodes...)
+}

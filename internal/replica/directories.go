@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"sync"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/fsm"
+)
+
+// Directories pins each node id to one data directory id, so that a node which lost its disk is
+// not taken for the member that it was. The zero value has no pins.
+//
+// Raft acts on a configuration as soon as it is in the log, applied or not. The pins therefore
+// come from the log too, and a member's record always precedes its promotion to voter.
+// See docs/identity.md.
+type Directories struct {
+	// Changed, if not nil, is called after pins were added, before Raft continues.
+	Changed func()
+
+	mu       sync.Mutex
+	founders map[string]fsm.Incarnation
+	recorded map[string]pin
+	newest   uint64 // no pin has a higher index
+}
+
+type pin struct {
+	directory fsm.Incarnation
+	index     uint64 // of the record in the log; 0 if it came from a snapshot
+}
+
+// AddFounder pins a member of the cluster's first configuration.
+func (d *Directories) AddFounder(id string, directory fsm.Incarnation) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.founders == nil {
+		d.founders = map[string]fsm.Incarnation{}
+	}
+	d.founders[id] = directory
+}
+
+// Of returns the directory id to which a node id is pinned.
+func (d *Directories) Of(id string) (fsm.Incarnation, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if directory, ok := d.founders[id]; ok {
+		return directory, true
+	}
+	p, ok := d.recorded[id]
+	return p.directory, ok
+}
+
+// load reads the pins in the restored snapshot and in the log after it.
+func (d *Directories) load(snapshot *fsm.State, logs raft.LogStore, snapshotIndex, last uint64) error {
+	d.restored(snapshot)
+	for index := snapshotIndex + 1; index <= last; index++ {
+		var entry raft.Log
+		if err := logs.GetLog(index, &entry); err != nil {
+			return fmt.Errorf("log entry %d: %w", index, err)
+		}
+		d.stored(&entry)
+	}
+	return nil
+}
+
+// restored replaces the pins from the part of the log that a snapshot covers.
+func (d *Directories) restored(s *fsm.State) {
+	d.mu.Lock()
+	if d.recorded == nil {
+		d.recorded = map[string]pin{}
+	}
+	maps.DeleteFunc(d.recorded, func(_ string, p pin) bool { return p.index <= s.Index() })
+	s.EachNode(func(n *fsm.Node) bool {
+		d.recorded[n.ID] = pin{directory: n.Folder}
+		return true
+	})
+	d.mu.Unlock()
+	d.changed()
+}
+
+// stored takes in the new last entry of the log. As in the state machine, the first record of an
+// id wins.
+func (d *Directories) stored(entry *raft.Log) {
+	var records []fsm.Node
+	if entry.Type == raft.LogCommand {
+		records = fsm.NodeRecords(entry.Data)
+	}
+	d.mu.Lock()
+	if entry.Index <= d.newest { // a new leader overwrote entries that were never committed
+		maps.DeleteFunc(d.recorded, func(_ string, p pin) bool { return p.index >= entry.Index })
+	}
+	for _, n := range records {
+		if _, pinned := d.recorded[n.ID]; !pinned {
+			d.recorded[n.ID], d.newest = pin{n.Folder, entry.Index}, entry.Index
+		}
+	}
+	d.mu.Unlock()
+	if len(records) > 0 {
+		d.changed()
+	}
+}
+
+func (d *Directories) changed() {
+	if d.Changed != nil {
+		d.Changed()
+	}
+}
+
+// pinningLog updates the pins as entries reach the log.
+type pinningLog struct {
+	raft.LogStore
+	directories *Directories
+}
+
+// StoreLog implements raft.LogStore.
+func (l pinningLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
+
+// StoreLogs implements raft.LogStore.
+func (l pinningLog) StoreLogs(logs []*raft.Log) error {
+	for _, e := range logs {
+		l.directories.stored(e)
+	}
+	return l.LogStore.StoreLogs(logs)
+}
+
+// pinningMachine updates the pins when a snapshot is installed, before Raft adopts the
+// configuration in it.
+type pinningMachine struct {
+	*machine
+	directories *Directories
+}
+
+// Restore implements raft.FSM.
+func (m pinningMachine) Restore(r io.ReadCloser) error {
+	if err := m.machine.Restore(r); err != nil {
+		return err
+	}
+	m.directories.restored(m.View())
+	return nil
+}
+
+// loadDirectories must run before Raft starts.
+func (r *Replica) loadDirectories(logs raft.LogStore, last uint64) error {
+	snapshot, err := r.NewestSnapshot()
+	if err != nil {
+		return fmt.Errorf("snapshots: %w", err)
+	}
+	return r.config.Directories.load(r.View(), logs, snapshot, last)
+}
+
+// recordFounders commits a record for each founder that no leader has heard from. A member that
+// joined later has no other way to learn its directory.
+func (r *Replica) recordFounders(ctx context.Context) error {
+	for _, s := range r.Members().Servers {
+		id := string(s.ID)
+		directory, pinned := r.config.Directories.Of(id)
+		if _, recorded := r.View().Node(id); recorded || !pinned {
+			continue
+		}
+		r.lead.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemNode, Node: fsm.Node{ID: id, Folder: directory}})
+		if _, recorded := r.View().Node(id); !recorded {
+			return fmt.Errorf("the data directory id of %s is not committed yet; try again", id)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,37 @@
+package replica_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Until it has caught up, a new member has a configuration from before its join, with or without
+// contact to a leader.
+func TestSlowJoinIsNotARemoval(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		for i := range 1000 {
+			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), "v")).Code)
+		}
+		m := &Node{ID: "n2", Disk: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore(), Tuning: Tuning(),
+			Slow: 500 * time.Millisecond}
+		c.Start(m)
+		defer c.Crash(m)
+		require.NoError(t, l.AddMember(soon(t), m.ID, m.ID))
+		require.Eventually(t, func() bool { return m.View().Born() }, time.Minute, time.Millisecond)
+		c.Isolate(m)
+		<-time.After(time.Minute)
+		require.Len(t, m.Members().Servers, 1)
+		c.Heal(m)
+		c.Applied(m, l)
+		require.Empty(t, m.Fatal)
+	})
+}

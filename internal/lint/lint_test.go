@@ -43,6 +43,7 @@ var arrows = map[string][]string{
 	"internal/cli":                      {"internal/typed"},
 	"internal/freeport":                 {},
 	"internal/lockedbuffer":             {},
+	"internal/identitymodel":            {},
 	"internal/slow":                     {},
 	"internal/testcache":                {},
 	"internal/localadmin":               {},

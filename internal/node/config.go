@@ -21,9 +21,9 @@ import (
 
 // Peer is a node of the initial cluster.
 type Peer struct {
-	ID string
+	ID string `json:"id"`
 	// RaftAddress is host:port of its raft port.
-	RaftAddress string
+	RaftAddress string `json:"raft_address"`
 }
 
 // Config says how a node runs.

@@ -2,6 +2,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,7 +124,10 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, dir.Close())
 	}
-	return errors.Join(r.run(ctx), dir.Close())
+	ctx, r.peers.stop = context.WithCancel(ctx)
+	defer r.peers.stop()
+	err = r.run(ctx)
+	return errors.Join(cmp.Or(r.peers.retired(), err), dir.Close())
 }
 
 // die takes the first error that must end the process.

@@ -31,6 +31,7 @@ type peers struct {
 	secured  map[string]bool     // which of them said that they have a certificate
 	unfit    error               // why this node takes no part any more
 	fatal    func(error)
+	stop     func() // stops the node gracefully
 
 	confirmed   *replica.Confirmations
 	directories *replica.Directories
@@ -188,7 +189,7 @@ func (p *peers) checkOwnDirectory(h *kvoncev1.PeerHello) {
 	if want, voter := membersOf(h.GetVoters())[p.config.ID]; voter && want != p.identity.Folder {
 		p.unfit = replica.Unfit("node %s knows %s as a voter with another data directory; if that directory is lost, %s",
 			h.GetNodeId(), p.config.ID, replica.Replace)
-		p.fatal(p.unfit)
+		p.stop()
 	}
 }
 
@@ -216,7 +217,14 @@ func (p *peers) retire(reason error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.unfit = reason
-	p.fatal(reason)
+	p.stop()
+}
+
+// retired returns why this node no longer takes part in its cluster, or nil.
+func (p *peers) retired() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.unfit
 }
 
 // compare ends this node when another one knows that it had confirmed more than its log holds: it has forgotten votes and entries

@@ -40,21 +40,33 @@ func TestRestoringOneMemberLeavesTheClusterRunning(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 2, n.Value, "the client stays with the cluster that has its write")
 
+	require.NoError(t, k.Close(soon(t)))
 	c.haltAll(healthy.nodes...)
 	require.Empty(t, s.OldNodes(t.Context()), "a restored node is no reason to warn")
 }
 
-// The restored members have met, but stop before they elect a leader.
+// meetOffline leaves restored directories as if their nodes had met and stopped before an election.
+func (c *netCluster) meetOffline() {
+	founders, dirs := members{}, []*folder{}
+	for _, m := range c.nodes {
+		f, err := openFolder(m.config.DataDir, "", "")
+		require.NoError(c.t, err)
+		founders[m.config.ID], dirs = f.id.Folder, append(dirs, f)
+	}
+	for _, f := range dirs {
+		require.NoError(c.t, f.setFounders(founders))
+		require.NoError(c.t, f.Close())
+	}
+}
+
 func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	old := startedCluster(t, 1).nodes[0]
 	c := newNetCluster(t, 2)
 	c.restore(old.backup(t), "")
-	for _, m := range c.nodes {
-		m.config.Tuning.HeartbeatTimeout, m.config.Tuning.ElectionTimeout = patience, patience
-	}
-	c.start(c.nodes...)
+	c.meetOffline()
 	m := c.nodes[0]
+	c.start(m)
 	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, patience, poll)
 	predecessor := old.node.replica.Load().View().Incarnation()
 	hello := &kvoncev1.Hello{Incarnation: predecessor[:]}
@@ -66,6 +78,7 @@ func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
 	}
 	require.False(t, stored())
 
+	c.start(c.nodes[1])
 	c.ready(c.nodes...)
 	require.NotNil(t, m.node.Service().Welcome(hello).GetSuccession())
 	require.Eventually(t, stored, patience, poll)

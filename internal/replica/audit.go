@@ -71,6 +71,8 @@ type audit struct {
 	last          uint64    // the entry that was claimed last
 	asked         time.Time // when the voters were asked last
 	alarms        atomic.Uint64
+	// completed is when a quorum last agreed on a digest; nil if none has yet.
+	completed atomic.Pointer[time.Time]
 	// standing tells that the newest comparison found no majority. Followers have it from the leader.
 	standing atomic.Bool
 	// cleared tells that an operator has taken the alarm back; that lasts until a majority agrees again.
@@ -100,6 +102,7 @@ func (a *audit) heard(alarm bool) {
 // agreed takes down that a majority has the same state.
 func (a *audit) agreed(index uint64) {
 	a.last = index
+	a.completed.Store(new(time.Now()))
 	a.heard(false)
 }
 
@@ -181,6 +184,15 @@ func (a *audit) digestOf(ctx context.Context, s raft.Server, index uint64) (uint
 func (r *Replica) Digest(index uint64, alarm bool) (sum uint64, known bool) {
 	r.audit.heard(alarm)
 	return r.machine.digests.at(index)
+}
+
+// LastDigestComparison returns when this node, as leader, last found a quorum with the same digest,
+// or the zero time. Digests are compared only after the state has changed.
+func (r *Replica) LastDigestComparison() time.Time {
+	if at := r.audit.completed.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
 }
 
 // ClearAlarm takes the alarm about different states back until a majority agrees again, and tells whether it stood.

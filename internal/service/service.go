@@ -31,6 +31,9 @@ type Identity struct {
 	Exposed func() bool
 	// CertificateEnd returns when the certificate of the node ends, the zero time if it has none; nil for the same.
 	CertificateEnd func() time.Time
+	// ConflictingCluster describes another live cluster that competes with this node's. There is no
+	// alarm if it is nil or returns an empty string.
+	ConflictingCluster func() string
 	// BackupEvery is the time between two regular backups, 0 for none.
 	BackupEvery time.Duration
 	// Tracer makes spans of requests that are traced by their callers; nil for none.

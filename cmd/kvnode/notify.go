@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -20,7 +19,7 @@ func tellManager(ctx context.Context, s *service.Service) {
 	}
 	tick := time.NewTicker(readyCheck)
 	defer tick.Stop()
-	for slices.ContainsFunc(s.Checks(), func(c service.Check) bool { return !c.OK }) {
+	for !service.Ready(s.Checks()) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -68,7 +68,11 @@ func (r *Replica) Disowned(ctx context.Context, cluster fsm.Incarnation, others 
 }
 
 // CatchesUp tells whether the state machine has all up to an entry soon.
-func (r *Replica) CatchesUp(commit uint64) bool { return r.catchesUp(commit) }
+func (r *Replica) CatchesUp(commit uint64) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
+	defer cancel()
+	return r.catchesUp(ctx, commit)
+}
 
 // Applied counts time as spent on entries: in a test it takes none.
 func (r *Replica) Applied(took time.Duration) { r.machine.replay.applied(took) }

@@ -24,6 +24,7 @@ type rises struct {
 	knows   func(context.Context, raft.Server) (uint64, error)
 	log     *slog.Logger
 	rest    time.Time // until which nobody is asked
+	startup levelWait
 }
 
 // due returns the level that the state can rise to, 0 for none. What the state says of its nodes may be old; it only spares

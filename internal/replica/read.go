@@ -50,6 +50,8 @@ type reader struct {
 	// fresh is the local time in nanoseconds at which the last completed round began, 0 for none.
 	fresh atomic.Int64
 	began time.Time // what fresh counts from
+	// syncedEpoch identifies the last leader that a readiness check completed a read with.
+	syncedEpoch atomic.Uint64
 
 	counts struct{ reads, rounds atomic.Uint64 }
 }

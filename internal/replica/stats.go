@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,6 +20,8 @@ type Stats struct {
 	DigestAlarms, Restores                     uint64
 	DigestAlarm, ClockAlarm                    bool
 	ClockAhead                                 time.Duration
+	// DigestsCompared is the result of LastDigestComparison.
+	DigestsCompared time.Time
 	// LeaderChanges counts how often this node learned who leads, after it knew of nobody or of another one.
 	LeaderChanges uint64
 	// SnapshotAt is when this process last took, received or restored a snapshot, zero for never, and SnapshotTook how long that was.
@@ -47,7 +48,7 @@ func (r *Replica) Stats() Stats {
 		DigestAlarms: r.audit.alarms.Load(), DigestAlarm: r.audit.alarm(), Restores: r.machine.restores.Load(),
 		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()),
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
-		Replay: r.machine.replay.cost(), LeaderChanges: r.leaders.Load(),
+		Replay: r.machine.replay.cost(), LeaderChanges: r.leaders.Load(), DigestsCompared: r.LastDigestComparison(),
 	}
 }
 
@@ -72,18 +73,4 @@ func (r *Replica) Role() string {
 		return "candidate"
 	}
 	return "follower"
-}
-
-// applyTimeout is how long CaughtUp waits for entries that are committed. A node that replays a log takes longer.
-const applyTimeout = 250 * time.Millisecond
-
-// CaughtUp tells whether the state machine has all that is committed up to now, or has it within a moment: while clients write there is
-// always something on its way, and that is no reason to send them elsewhere.
-func (r *Replica) CaughtUp() bool { return r.catchesUp(r.raft.CommitIndex()) && r.Arrived() }
-
-func (r *Replica) catchesUp(commit uint64) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
-	defer cancel()
-	_, err := r.machine.WaitApplied(ctx, r.reads.lastCommand(commit))
-	return err == nil
 }

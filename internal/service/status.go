@@ -1,9 +1,7 @@
 package service
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -37,7 +35,7 @@ func (q *requests) describe(out *kvoncev1.StatusResponse) {
 	if out.Leader == nil {
 		out.Leaderless = q.whyLeaderless()
 	}
-	out.Ready = !slices.ContainsFunc(q.checks(current, out.Leader), func(c Check) bool { return !c.OK })
+	out.Ready = Ready(q.checks(current, out.Leader))
 	view, now := q.replica.View(), q.replica.Stats()
 	out.Term, out.CommitIndex, out.LastLogIndex = now.Term, now.CommitIndex, now.LastLogIndex
 	out.SnapshotIndex, _ = q.replica.NewestSnapshot() // 0 too when they can't be listed
@@ -71,39 +69,11 @@ func memberOf(view *fsm.State, s raft.Server) *kvoncev1.Member {
 	return m
 }
 
-// Check is one thing that must hold for a node to be ready.
-type Check struct {
-	Name string
-	OK   bool
-	// Detail says more, for people.
-	Detail string
-}
-
-// Checks tells whether the node can serve requests, and if not, why not.
-func (s *Service) Checks() []Check {
-	q := s.started.Load()
-	if q == nil {
-		return []Check{{"started", false, "waiting for the other nodes of the cluster"}}
-	}
-	return q.checks(q.replica.CaughtUp(), q.replica.Leader())
-}
-
 func (q *requests) whyLeaderless() string {
 	if why := q.leaderless.Load(); why != nil {
 		return *why
 	}
 	return ""
-}
-
-// checks judges what a status shows too.
-func (q *requests) checks(current bool, leader *kvoncev1.Leader) []Check {
-	view := q.replica.View()
-	return []Check{
-		{"started", true, "raft runs"},
-		{"genesis", view.Born(), "the first entry of the cluster"},
-		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")}, // followers pass requests on
-		{"applied", current, fmt.Sprintf("entry %d of %d", view.Index(), q.replica.Stats().CommitIndex)},
-	}
 }
 
 // Stats are the numbers of a node at one moment.

@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/fsm"
+)
+
+const (
+	// applyTimeout is how long CaughtUp waits. While clients write, some entries are always in
+	// flight, which is no reason to send clients elsewhere.
+	applyTimeout = 250 * time.Millisecond
+	// levelTimeout bounds how long a starting node waits for the feature level to rise, which it
+	// cannot do while a member is down. It covers one retry by the leader.
+	levelTimeout = 2 * risePause
+)
+
+// CaughtUp reports whether the state machine has applied a commit index obtained from the current
+// leader, and everything that this node knows to have been committed since.
+func (r *Replica) CaughtUp() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
+	defer cancel()
+	return r.syncedWithLeader(ctx) && r.catchesUp(ctx, r.raft.CommitIndex()) && r.Arrived()
+}
+
+// syncedWithLeader reports whether a linearizable read has completed since this node last
+// discovered a leader, and attempts one if not. Raft's own commit index is not enough: heartbeats
+// name the leader but carry no commit index, so it is stale after a restart or a partition.
+func (r *Replica) syncedWithLeader(ctx context.Context) bool {
+	if r.Leader() == nil {
+		return false
+	}
+	epoch := r.leaders.Load() + 1 // 0 means never
+	if r.reads.syncedEpoch.Load() == epoch {
+		return true
+	}
+	done := make(chan error, 1)
+	r.Read(func(_ *fsm.State, err error) {
+		if err == nil {
+			r.reads.syncedEpoch.Store(epoch) // a read that outlasts ctx counts for the next check
+		}
+		done <- err
+	})
+	select {
+	case err := <-done:
+		return err == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (r *Replica) catchesUp(ctx context.Context, commit uint64) bool {
+	_, err := r.machine.WaitApplied(ctx, r.reads.lastCommand(commit))
+	return err == nil
+}
+
+// AwaitsLevel reports whether this node is starting and the feature level is about to rise, so that
+// the cluster would still reject commands that all members support. The node must be caught up.
+func (r *Replica) AwaitsLevel() bool {
+	return r.lead.rises.startup.continues(func() bool { return mayRise(r.View(), r.Members(), r.config.Records()) })
+}
+
+// mayRise reports whether no member is known to hold the feature level back. A member's hello
+// takes precedence over its replicated record, which lags behind an upgrade.
+func mayRise(view *fsm.State, members raft.Configuration, hellos []fsm.Node) bool {
+	for _, s := range members.Servers {
+		n, known := view.Node(string(s.ID))
+		if i := slices.IndexFunc(hellos, func(h fsm.Node) bool { return h.ID == string(s.ID) }); i >= 0 {
+			n, known = &hellos[i], true
+		}
+		if known && n.FeatureLevel <= view.Level() {
+			return false
+		}
+	}
+	return view.Level() < fsm.FeatureLevel
+}
+
+// levelWait is a node's wait for the feature level. It happens once per process: otherwise the last
+// step of a rolling upgrade would make all nodes unready at the same time.
+type levelWait struct {
+	mu       sync.Mutex
+	deadline time.Time
+	over     bool
+}
+
+func (w *levelWait) continues(pending func() bool) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.deadline.IsZero() {
+		w.deadline = time.Now().Add(levelTimeout)
+	}
+	w.over = w.over || !time.Now().Before(w.deadline) || !pending()
+	return !w.over
+}

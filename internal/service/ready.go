@@ -1,0 +1,56 @@
+package service
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Check is one condition that must hold for a node to be ready.
+type Check struct {
+	Name string
+	OK   bool
+	// Detail is a human-readable explanation.
+	Detail string
+}
+
+// Checks reports whether the node can serve requests, and if not, why not. Every readiness signal
+// is derived from it.
+func (s *Service) Checks() []Check {
+	q := s.started.Load()
+	if q == nil {
+		return []Check{{"started", false, "waiting for the other nodes of the cluster"}}
+	}
+	return q.checks(q.replica.CaughtUp(), q.replica.Leader())
+}
+
+// Ready reports whether all checks pass.
+func Ready(checks []Check) bool {
+	return !slices.ContainsFunc(checks, func(c Check) bool { return !c.OK })
+}
+
+func (q *requests) checks(caughtUp bool, leader *kvoncev1.Leader) []Check {
+	view := q.replica.View()
+	started := Check{"started", true, "raft runs"}
+	if q.replica.Closed() {
+		started.OK, started.Detail = false, "shutting down"
+	}
+	applied := Check{"applied", caughtUp, fmt.Sprintf("entry %d, not caught up with a leader", view.Index())}
+	if caughtUp {
+		applied.Detail = fmt.Sprintf("entry %d of %d", view.Index(), max(view.Index(), q.replica.Stats().CommitIndex))
+	}
+	level := Check{"level", true, fmt.Sprintf("feature level %d", view.Level())}
+	if caughtUp && view.Born() && q.replica.AwaitsLevel() {
+		level.OK, level.Detail = false, level.Detail+", waiting for the leader to raise it"
+	}
+	return []Check{
+		started,
+		{"genesis", view.Established(), "the first entry of the cluster"},
+		// Followers need the leader's address to forward requests.
+		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")},
+		applied,
+		level,
+	}
+}

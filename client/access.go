@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 
 	"google.golang.org/grpc"
 
@@ -20,14 +21,16 @@ func WithToken(token string) Option {
 }
 
 // WithTokenFile is WithToken with what a file holds, which is read again for each connection and when the token has ended. Spaces and line ends
-// around it don't count, nor does the mark with which Windows begins a file.
+// around it don't count, nor does the mark with which Windows begins a file. A pipe is read only once.
 func WithTokenFile(path string) Option {
-	return func(c *config) {
-		c.token = func() (string, error) {
-			b, err := os.ReadFile(path)
-			return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), err
-		}
+	read := func() (string, error) {
+		b, err := os.ReadFile(path)
+		return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), err
 	}
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		read = sync.OnceValues(read)
+	}
+	return func(c *config) { c.token = read }
 }
 
 // checkToken refuses what no header can carry. A file that can't be read may be there by the first connection.

@@ -42,19 +42,22 @@ func askAny[R any](ctx context.Context, c *Client, op string, question func(cont
 }
 
 // firstAnswer makes a round of the nodes again and again until one answers, ctx ends, or one fails in a way that another would too: with one of these
-// codes, or because of who asks. It gives up too when all encrypt in another way than the client.
+// codes. It gives up too when all encrypt in another way than the client. A denial is final only at
+// the end of its round, because a node that lags may not know a new token or permission yet.
 func firstAnswer[R any](ctx context.Context, c *Client, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
 	last := errors.New("no node was asked")
 	wanted := func() bool { return ctx.Err() == nil && c.ctx.Err() == nil }
 	for n, hopeless := 0, 0; wanted(); n++ {
 		hopeless++
+		var denied error
 		for r, err := range round {
 			if err == nil {
 				return r, nil
 			}
-			if code := status.Code(err); code == codes.Unauthenticated || code == codes.PermissionDenied || slices.Contains(final, code) {
+			if slices.Contains(final, status.Code(err)) {
 				return none, askError(ctx, op, err)
 			}
+			denied = bestDenial(denied, err)
 			if !isShut(err) {
 				hopeless = 0
 			}
@@ -62,12 +65,24 @@ func firstAnswer[R any](ctx context.Context, c *Client, op string, final []codes
 				break
 			}
 		}
+		if denied != nil {
+			return none, askError(ctx, op, denied)
+		}
 		if hopeless == 2 { // as for a session
 			break
 		}
 		c.sleep(ctx, c.config.timing.reconnect.delay(n))
 	}
 	return none, c.askEnded(ctx, op, last)
+}
+
+// bestDenial returns the denial to report after another error, or nil if there has been none. It
+// prefers that of a node that recognized the user.
+func bestDenial(earlier, err error) error {
+	if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unauthenticated && earlier == nil {
+		return err
+	}
+	return earlier
 }
 
 // inTurn is a round in which one node is tried at a time.

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -70,4 +72,22 @@ func TestSilentNodesDoNotHoldUpAQuestion(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDenialIsFinalOnlyAfterAllNodesWereAsked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1).open()
+		query := func(responses ...codes.Code) error {
+			return err1(firstAnswer(soon(t), c, "settings", nil, func(yield func(int, error) bool) {
+				for i, code := range responses {
+					if !yield(i, status.Error(code, "scripted")) {
+						return
+					}
+				}
+			}))
+		}
+		require.NoError(t, query(codes.Unauthenticated, codes.PermissionDenied, codes.OK))
+		require.ErrorIs(t, query(codes.Unauthenticated, codes.Unavailable), ErrUnauthenticated)
+		require.ErrorIs(t, query(codes.Unauthenticated, codes.PermissionDenied, codes.Unauthenticated), ErrNotAllowed)
+	})
 }

@@ -1,0 +1,48 @@
+//go:build linux || darwin
+
+package client
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func requireToken(t *testing.T, want string, option Option) {
+	t.Helper()
+	var c config
+	option(&c)
+	require.NoError(t, c.checkToken())
+	token, err := c.token()
+	require.NoError(t, err)
+	require.Equal(t, want, token)
+}
+
+func TestTokenFileMayBeAPipe(t *testing.T) {
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	defer r.Close()
+	_, err = w.WriteString("sesame\n")
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
+	path := fmt.Sprintf("/dev/fd/%d", r.Fd())
+	if _, err := os.Stat(path); err != nil {
+		t.Skipf("this system has no path for a pipe: %v", err)
+	}
+	option := WithTokenFile(path)
+	for range 2 { // clients can share an option
+		requireToken(t, "sesame", option)
+	}
+}
+
+func TestTokenFileIsReadAgain(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	option := WithTokenFile(path)
+	for _, token := range []string{"old", "new"} {
+		require.NoError(t, os.WriteFile(path, []byte(token), 0o600))
+		requireToken(t, token, option)
+	}
+}

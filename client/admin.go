@@ -24,7 +24,7 @@ func (c *Client) Status(ctx context.Context, endpoint string) (*kvoncev1.StatusR
 		return nil, askError(ctx, "status", err)
 	}
 	if r.GetRestricted() {
-		return nil, &Error{Op: "status", Code: wireCode(kvoncev1.Code_NOT_ALLOWED), Outcome: NotApplied, Message: "the status is for users with the right to operate"}
+		return nil, &Error{Op: "status", Code: wireCode(kvoncev1.Code_NOT_ALLOWED), Outcome: NotApplied, Message: "the status requires the monitor or operate permission"}
 	}
 	return r, nil
 }

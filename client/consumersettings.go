@@ -17,7 +17,7 @@ type Spans struct {
 	// ResultRetention is how long its result is kept, at most Retention.
 	ResultRetention time.Duration
 	// RedeliveryHorizon is how late the queue may deliver a message again, which the retentions of keys and entities must
-	// exceed. 0 when that isn't known: then nothing is checked.
+	// exceed. 0 keeps the horizon declared earlier, if any; ResetConsumer clears it.
 	RedeliveryHorizon time.Duration
 	// EntityRetention is how long the last sequence of an entity is remembered.
 	EntityRetention time.Duration

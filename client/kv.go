@@ -71,6 +71,7 @@ type Result struct {
 	// Succeeded tells whether every comparison of a transaction held; it is true for other commands.
 	Succeeded bool
 	// Ops has one result for a plain command, and for a transaction one for each operation that ran.
+	// It is empty for a duplicate message whose original transaction used keys that the user may not read.
 	Ops []OpResult
 }
 

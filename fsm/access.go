@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/canon"
@@ -40,7 +42,18 @@ func (s *State) Access() *access.Rules { return s.rights.rules }
 // accessFailures says how a change of the rules fails.
 var accessFailures = [...]Failure{access.Invalid: InvalidCommand, access.Unknown: NameUnknown, access.Full: AccessFull, access.NoAdministrator: NoAdministrator}
 
+// monitorLevel is the feature level that adds the monitor permission.
+const monitorLevel = 3
+
+func grantsMonitor(c access.Change) bool {
+	return slices.ContainsFunc(c.Role.Grants, func(g access.Grant) bool { return g.Right == access.Monitor })
+}
+
 func (s *State) setAccess(changes []access.Change) *Answer {
+	if i := slices.IndexFunc(changes, grantsMonitor); i >= 0 && s.Level() < monitorLevel {
+		// Fail as older versions do: on an unknown permission, unless an earlier change fails first.
+		changes[i].Role.Grants = []access.Grant{{}}
+	}
 	next, why, about := s.rights.rules.With(s.time, changes)
 	if why != access.None {
 		return failed(accessFailures[why], 0, about)

@@ -114,3 +114,18 @@ func TestRulesStayReadable(t *testing.T) {
 	require.Equal(t, w.s.Digest(), again.Digest())
 	require.Equal(t, AccessFull, failure)
 }
+
+func TestMonitorIsUnknownBelowLevel3(t *testing.T) {
+	granting := func(r access.Right, before ...access.Change) *Command {
+		role := access.Role{Name: "r", Grants: []access.Grant{{Right: r}}}
+		return &Command{Kind: SetAccess, Access: append(before, access.Change{Verb: access.SetRole, Role: role})}
+	}
+	failing := access.Change{Verb: access.RemoveUser, User: access.User{Name: "missing"}}
+	require.EqualValues(t, 3, granting(access.Monitor).Level())
+	w := newWorld(t)
+	w.apply(&Entry{Rise: 2})
+	require.Equal(t, w.run(granting(99)), w.run(granting(access.Monitor)))
+	require.Equal(t, w.run(granting(99, failing)), w.run(granting(access.Monitor, failing)))
+	w.apply(&Entry{Rise: 3})
+	require.Zero(t, w.run(granting(access.Monitor)).Failure)
+}

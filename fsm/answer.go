@@ -61,6 +61,9 @@ type Answer struct {
 	// are then those of the transaction that ran for the message, now or when it was first done; a failure among them is
 	// recorded with the message.
 	Inbox *inbox.Answer
+	// Sources lists the keys that Ops came from, so that a node can decide who may see them in the
+	// response to a duplicate. It is set only for messages processed with authentication enabled.
+	Sources []Source
 }
 
 // OpResult is what one operation answered.
@@ -97,7 +100,7 @@ const maxDetail = 4096
 func (a *Answer) Encode() []byte { return a.append(nil) }
 
 func (a *Answer) append(b []byte) []byte {
-	b = append(b, byte(a.Failure))
+	b = append(appendSources(b, a.Sources), byte(a.Failure))
 	if a.Failure != NoFailure {
 		b = canon.AppendUint(b, a.Limit)
 		b = canon.AppendBytes(b, a.Detail[:min(len(a.Detail), maxDetail)])
@@ -134,6 +137,10 @@ func (k *KeyValue) append(b []byte) []byte {
 func DecodeAnswer(b []byte) (*Answer, error) {
 	r := canon.NewReader(b)
 	a := &Answer{Failure: Failure(r.Byte())}
+	if a.Failure == sourcesMarker {
+		a.Sources = decodeSources(r)
+		a.Failure = Failure(r.Byte())
+	}
 	switch {
 	case a.Failure >= numFailures && a.Failure <= InboxFailure, a.Failure > maxFailure:
 		r.Fail(errors.New("answer with an unknown failure"))

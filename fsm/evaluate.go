@@ -50,6 +50,9 @@ func (s *State) encoded(a *Answer) []byte {
 // Keep implements registry.Command.
 func (e *evaluation) Keep() {
 	e.s.keys.keep()
+	if e.s.oldSettings != nil {
+		e.s.applyHTTPRetention()
+	}
 	e.s.oldSettings, e.s.oldRights = nil, nil
 	e.s.inbox.Commit(&e.s.message.Change)
 	e.s.forgetCall()

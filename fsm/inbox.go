@@ -12,6 +12,9 @@ func (s *State) inboxCall(c *Command, large bool) *Answer {
 	if s.misplaced(c.Inbox) {
 		return failed(AccessChanged, 0, "Idempotency-Key")
 	}
+	if s.KeepsHorizons() {
+		s.inbox.InheritHorizon(c.Inbox)
+	}
 	limits, d := s.settings.inboxLimits(), &s.message
 	*d = s.inbox.Decide(inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall}, &limits, c.Inbox)
 	if d.Problem != nil {
@@ -62,6 +65,7 @@ func (s *State) runFor(d *inbox.Decision, c *Command, limits *inbox.Limits) *Ans
 	if a.Failure != NoFailure {
 		return a
 	}
+	a.Sources = s.sourcesOf(c, a.Succeeded)
 	if p := d.Ran(limits, c.Inbox.Result, s.encoded(a), a.Succeeded); p != nil {
 		return problem(p)
 	}

@@ -76,6 +76,9 @@ func (c *Command) Level() uint64 {
 	for _, change := range c.Changes {
 		level = max(level, change.Setting.since())
 	}
+	if slices.ContainsFunc(c.Access, grantsMonitor) {
+		level = max(level, monitorLevel)
+	}
 	for i := range c.Txn.Compares {
 		level = max(level, c.Txn.Compares[i].Target.since())
 	}
@@ -91,6 +94,7 @@ func (c *Command) Level() uint64 {
 func (s *State) rise(to uint64) {
 	if s.born && to > s.Level() {
 		s.rises = append(slices.Clip(s.rises), Rise{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})
+		s.applyHTTPRetention()
 	}
 }
 

@@ -100,7 +100,7 @@ var settingInfos = [numSettings]SettingInfo{
 	InboxLeaseMax:     {"inbox_lease_max_ms", 12 * hour, 1 * second, 30 * day, "milliseconds", "longest lease"},
 	MaxClockSkew:      {"max_clock_skew_ms", 10 * minute, 1 * second, 12 * hour, "milliseconds", "by how much the wall clocks of two nodes may differ; external work counts on it"},
 	RequireTLS:        {"require_tls", 0, 0, 1, "0 or 1", "with 1, nodes refuse connections in plain text, their own among each other too"},
-	OpenMetrics:       {"open_metrics", 1, 0, 1, "0 or 1", "with 0, metrics are for users with the right to operate, once there are users"},
+	OpenMetrics:       {"open_metrics", 1, 0, 1, "0 or 1", "with 0, metrics require the monitor permission when authentication is enabled"},
 }
 
 // since returns the level from which on a setting is known.

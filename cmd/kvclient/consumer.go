@@ -80,7 +80,7 @@ type spanFlag struct {
 var spans = []spanFlag{
 	{"retention", "how long a message is remembered after it was done; 0 for the cluster's default", func(s *client.Spans) *time.Duration { return &s.Retention }},
 	{"result-retention", "how long its result is kept; 0 for as long as the message", func(s *client.Spans) *time.Duration { return &s.ResultRetention }},
-	{"redelivery-horizon", "how late the queue may deliver a message again; 0 if that isn't known", func(s *client.Spans) *time.Duration { return &s.RedeliveryHorizon }},
+	{"redelivery-horizon", "how late the queue may deliver a message again; 0 lowers a declared horizon to the minimum, 1ms", func(s *client.Spans) *time.Duration { return &s.RedeliveryHorizon }},
 	{"entity-retention", "how long the last sequence of an entity is remembered; 0 for as long as messages", func(s *client.Spans) *time.Duration { return &s.EntityRetention }},
 }
 
@@ -130,6 +130,9 @@ func (s *spanFlags) over(was client.ConsumerSettings) client.Spans {
 		if s.set(f.name) {
 			*f.of(&next) = *f.of(&s.given)
 		}
+	}
+	if was.RedeliveryHorizon > 0 { // the server would treat 0 as omitted and keep the old horizon
+		next.RedeliveryHorizon = max(next.RedeliveryHorizon, time.Millisecond)
 	}
 	return next
 }

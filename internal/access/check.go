@@ -37,7 +37,7 @@ func (r *Role) check() error {
 // check refuses an empty name that may be there by mistake. Everything is what begins with it.
 func (g *Grant) check() error {
 	switch {
-	case g.Right < Read || g.Right > Administer:
+	case g.Right < Read || g.Right > Monitor:
 		return fmt.Errorf("has an unknown right")
 	case g.Right >= Operate && (g.Space != 0 || g.Name != "" || g.Beginning):
 		return fmt.Errorf("limits the right to %v, which is for the whole cluster", g.Right)

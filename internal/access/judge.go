@@ -101,6 +101,10 @@ func (g *Grant) covers(n Need) bool {
 	switch {
 	case g.Right == Administer:
 		return true
+	case n.Right == Monitor:
+		return g.Right == Monitor || g.Right == Operate
+	case g.Right == Monitor:
+		return false
 	case g.Right == Operate:
 		return n.Right == Operate || n.Operators || n.Right == Read && n.Space == Messages // who resolves messages sees them
 	case g.Right < n.Right || g.Space != n.Space:

@@ -17,21 +17,23 @@ const (
 	Read Right = 1
 	// Write is for keys and for the work on messages, and includes Read.
 	Write Right = 2
-	// Operate is for the status, clients, snapshots, and for resolving and redriving messages.
+	// Operate is for snapshots, consumer retention, resolving and redriving, and includes Monitor.
 	Operate Right = 3
 	// Administer is for members, settings and users, and includes everything.
 	Administer Right = 4
+	// Monitor is read-only access to metrics, status, clients and settings.
+	Monitor Right = 5
 )
 
 // String returns the name of the right as people type it.
 func (r Right) String() string {
-	return [...]string{"nothing", "read", "write", "operate", "administer"}[min(r, Administer+1)%(Administer+1)]
+	return [...]string{"nothing", "read", "write", "operate", "administer", "monitor"}[min(r, Monitor+1)%(Monitor+1)]
 }
 
 // Space is what names belong to.
 type Space uint8
 
-// The spaces. Operate and Administer have none.
+// The spaces. Monitor, Operate and Administer have none.
 const (
 	Keys     Space = 1
 	Messages Space = 2 // by their consumer

@@ -48,8 +48,11 @@ var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},
 }, inboxOperations)
 
-// forOperators are the paths about the whole node. What others need is judged by the keys and consumers that they are about.
-var forOperators = []string{"/v1/status", "/v1/cluster", "/v1/snapshot"}
+// pathRights holds the permissions for cluster-wide paths; /v1/cluster lists message keys. Other
+// paths are authorized by the keys and consumers that they access.
+var pathRights = map[string]access.Right{
+	"/v1/status": access.Monitor, "/v1/cluster": access.Operate, "/v1/snapshot": access.Operate,
+}
 
 // match tells whether a path is that of the operation, and returns what stands in it for its names.
 func (o *operation) match(path string) (consumer, key string, ok bool) {
@@ -123,8 +126,8 @@ func (a *api) serve(w http.ResponseWriter, r *request) *problem {
 	if p := r.find(); p != nil {
 		return p
 	}
-	if slices.Contains(forOperators, r.operation.path) {
-		if out := a.node.Refusal(r.Context(), access.Operate, r.operation.path); out != nil {
+	if right, ok := pathRights[r.operation.path]; ok {
+		if out := a.node.Refusal(r.Context(), right, r.operation.path); out != nil {
 			return problemOf(out)
 		}
 	}

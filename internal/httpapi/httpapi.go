@@ -29,7 +29,7 @@ type Node interface {
 	Waiting(limit int) []service.Waiting
 	// Refusal is the answer to a caller who lacks a right to the whole cluster, which a path needs, and nil to one who has it.
 	Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response
-	// MetricsClosed tells whether metrics need the right to operate.
+	// MetricsClosed tells whether metrics require the monitor permission.
 	MetricsClosed() bool
 	// MaxRequestBytes bounds the body of a request.
 	MaxRequestBytes() uint64
@@ -90,7 +90,7 @@ func route(n Node, metrics, api, page http.Handler) http.Handler {
 			ready(w, n.Checks(), r.URL.Query().Has("verbose"))
 		case path == "/metrics":
 			if n.MetricsClosed() {
-				if out := n.Refusal(r.Context(), access.Operate, path); out != nil {
+				if out := n.Refusal(r.Context(), access.Monitor, path); out != nil {
 					fail(w, problemOf(out))
 					return
 				}

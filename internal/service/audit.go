@@ -84,7 +84,8 @@ func operates(m *kvoncev1.Command) bool {
 	case *kvoncev1.Command_SetSettings, *kvoncev1.Command_ChangeAccess:
 		return true
 	case *kvoncev1.Command_Inbox:
-		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil
+		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil ||
+			k.Inbox.GetSetConsumer() != nil
 	}
 	return false
 }
@@ -145,11 +146,28 @@ func eventOfCall(c *fsm.Command) audit.Event {
 	case inbox.Discard:
 		e.Action = "inbox discard"
 	case inbox.SetConsumer:
-		e.Action, e.About = "inbox consumer", e.About[:1]
+		e.Action, e.About = "inbox consumer", append(e.About[:1], declaredIn(x)...)
 	default:
 		e.About = append(e.About, namesIn(needsOf(c)[1:])...) // the first is for the consumer
 	}
 	return e
+}
+
+// declaredIn returns the values that a consumer declaration specifies, or "default" for a reset.
+func declaredIn(x *inbox.Call) (list []string) {
+	if !x.Declared {
+		return []string{"default"}
+	}
+	add := func(name string, ms uint64) {
+		if ms != 0 {
+			list = append(list, fmt.Sprintf("%s=%d", name, ms))
+		}
+	}
+	add("retention_ms", x.Spans.Retention)
+	add("result_retention_ms", x.Spans.ResultRetention)
+	add("redelivery_horizon_ms", x.Spans.Horizon)
+	add("entity_retention_ms", x.Spans.EntityRetention)
+	return list
 }
 
 // namesIn returns the keys or consumers that some rights are for, each once.

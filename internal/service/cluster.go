@@ -63,7 +63,7 @@ func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonce
 // Status implements transport.Backend.
 func (s *Service) Status(ctx context.Context, _ *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
 	out := s.Describe()
-	if s.lacks(ctx, access.Operate) != nil {
+	if s.lacks(ctx, access.Monitor) != nil {
 		return restricted(out), nil
 	}
 	return out, nil
@@ -103,7 +103,7 @@ func (s *Service) bornFor(ctx context.Context, right access.Right) (*replica.Rep
 
 // ListClients implements transport.Backend.
 func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
-	k, err := s.bornFor(ctx, access.Operate)
+	k, err := s.bornFor(ctx, access.Monitor)
 	if err != nil {
 		s.record(ctx, err, "clients")
 		return nil, err
@@ -128,7 +128,7 @@ func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsReques
 
 // GetSettings implements transport.Backend.
 func (s *Service) GetSettings(ctx context.Context, _ *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
-	k, err := s.bornFor(ctx, access.Operate)
+	k, err := s.bornFor(ctx, access.Monitor)
 	if err != nil {
 		s.record(ctx, err, "settings list")
 		return nil, err

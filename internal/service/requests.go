@@ -1,6 +1,7 @@
 package service
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -82,7 +83,7 @@ func (q *requests) refusal(err error) *kvoncev1.Response {
 }
 
 // decided turns a reply with a response into one for the proposer.
-func (q *requests) decided(reply func(*kvoncev1.Response)) func(fsm.Result, error) {
+func (q *requests) decided(who access.Claim, reply func(*kvoncev1.Response)) func(fsm.Result, error) {
 	return func(r fsm.Result, err error) {
 		if err != nil {
 			reply(q.refusal(err))
@@ -92,6 +93,7 @@ func (q *requests) decided(reply func(*kvoncev1.Response)) func(fsm.Result, erro
 			q.replayed.Add(1)
 		}
 		out := responseTo(&r)
+		q.withholdOps(who, &r, out.GetCommand())
 		q.delivered.count(out.GetCommand().GetInbox(), r.Time)
 		reply(out)
 	}
@@ -111,7 +113,7 @@ func (q *requests) write(c transport.Caller, r *kvoncev1.Request, reply func(*kv
 	if err != nil {
 		return err
 	}
-	if q.repeat(c.ClientID, q.verifier(c), w.GetSequence(), salt, command, progress, reply) {
+	if q.repeat(c, w.GetSequence(), salt, command, progress, reply) {
 		return nil
 	}
 	if reply, err = q.admitInTurn(c.Claim, &decoded, reply); err != nil {
@@ -120,14 +122,15 @@ func (q *requests) write(c transport.Caller, r *kvoncev1.Request, reply func(*kv
 	q.replica.Propose(replica.Proposal{
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, // by what a leader knows: the state before may have been old
 		Request: &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command},
-		Reply:   q.decided(reply), Trace: r.GetTrace(),
+		Reply:   q.decided(c.Claim, reply), Trace: r.GetTrace(),
 	})
 	return nil
 }
 
 // repeat answers from applied state when the answer is stored, on any node and without the log: an applied answer
 // never changes. The client is alive, so a touch follows where this node can propose one.
-func (q *requests) repeat(client uint64, v registry.Verifier, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
+func (q *requests) repeat(c transport.Caller, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
+	client, v := c.ClientID, q.verifier(c)
 	view := q.replica.View()
 	d, ok := view.Registry().Stored(client, v, seq, func() registry.Fingerprint {
 		return fsm.FingerprintOf(salt, command)
@@ -135,7 +138,7 @@ func (q *requests) repeat(client uint64, v registry.Verifier, seq uint64, salt, 
 	if !ok {
 		return false
 	}
-	q.decided(reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
+	q.decided(c.Claim, reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
 	if q.replica.Leads() == nil {
 		q.replica.Propose(replica.Proposal{
 			Touch: &fsm.Touch{Client: client, Verifier: v, Progress: p}, Size: 64,
@@ -164,7 +167,7 @@ func (q *requests) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kv
 	q.replica.Propose(replica.Proposal{
 		Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
 		Request: &fsm.Request{Seq: m.GetSequence(), Progress: progress, Cancel: true, Fingerprint: fsm.FingerprintOf(salt, command)},
-		Reply:   q.decided(reply),
+		Reply:   q.decided(c.Claim, reply),
 	})
 	return nil
 }
@@ -179,7 +182,7 @@ func (q *requests) touch(c transport.Caller, m *kvoncev1.Progress, reply func(*k
 	}
 	q.replica.Propose(replica.Proposal{
 		Touch: &fsm.Touch{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
-		Reply: q.decided(reply),
+		Reply: q.decided(c.Claim, reply),
 	})
 	return nil
 }
@@ -229,7 +232,7 @@ func (q *requests) closeClient(c transport.Caller, m *kvoncev1.Close, reply func
 	q.replica.Propose(replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
 			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
-		Reply: q.decided(reply),
+		Reply: q.decided(c.Claim, reply),
 	})
 	return nil
 }
@@ -239,6 +242,7 @@ func (q *requests) unregistered(who access.Claim, r *kvoncev1.Request, reply fun
 	if err != nil {
 		return err
 	}
+	inheritHorizon(q.replica.View(), &command)
 	return q.proposeAlone(who, &command, r.GetTrace(), reply)
 }
 
@@ -253,7 +257,7 @@ func (q *requests) proposeAlone(who access.Claim, c *fsm.Command, trace []byte, 
 	}
 	q.replica.Propose(replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16,
-		Reply: q.decided(reply), Trace: trace,
+		Reply: q.decided(recipientOf(who, c), reply), Trace: trace,
 	})
 	return nil
 }
@@ -264,7 +268,9 @@ func (q *requests) read(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1
 			if err == nil {
 				err = q.readLocal(who, m, reply)
 			}
-			if err != nil {
+			if unknownToken(who, err) {
+				go q.readCaughtUp(who, m, reply)
+			} else if err != nil {
 				reply(q.refusal(err))
 			}
 		})
@@ -284,6 +290,14 @@ func (q *requests) read(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1
 		reply(readResponse(view, m))
 	})
 	return nil
+}
+
+// readCaughtUp retries a serializable read once, after catching up with the leader.
+func (q *requests) readCaughtUp(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+	q.catchUp(context.Background())
+	if err := q.readLocal(who, m, reply); err != nil {
+		reply(q.refusal(err))
+	}
 }
 
 // readLocal answers from the local state, with its age. The age is taken before the state, so that the state is never older than it says.

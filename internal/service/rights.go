@@ -82,8 +82,17 @@ func (s *Service) Refusal(ctx context.Context, right access.Right, path string) 
 
 // lacks returns why a caller hasn't a right to the whole cluster.
 func (s *Service) lacks(ctx context.Context, right access.Right) error {
-	p := s.policy()
-	return mayAt(p.Rules, p.Time, transport.ClaimOf(ctx), access.Need{Right: right})
+	who := transport.ClaimOf(ctx)
+	check := func() error {
+		p := s.policy()
+		return mayAt(p.Rules, p.Time, who, access.Need{Right: right})
+	}
+	err := check()
+	if q := s.started.Load(); q != nil && unknownToken(who, err) {
+		q.catchUp(ctx)
+		return check()
+	}
+	return err
 }
 
 // policy returns that of the state, unless the node has known a newer one before it started.
@@ -125,7 +134,7 @@ func (q *requests) admit(who access.Claim, c *fsm.Command) error {
 			return err
 		}
 	}
-	return cmp.Or(shutsOut(view, who, c.Access), q.cutsOff(c), q.undone(c))
+	return cmp.Or(shutsOut(view, who, c.Access), q.cutsOff(c), q.undone(c), undercutsHorizon(view, c))
 }
 
 // admitClient refuses who isn't a user, for requests that need no other right.
@@ -185,8 +194,9 @@ func needOfCall(c *inbox.Call) []access.Need {
 	case c.Kind == inbox.Resolve, c.Kind == inbox.Redrive:
 		return []access.Need{{Right: access.Operate}}
 	}
-	// Workers discard dead letters whose senders they have told.
-	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: c.Kind == inbox.Discard}}
+	// Workers discard dead letters whose senders they have told, and declare their own retention.
+	operators := c.Kind == inbox.Discard || c.Kind == inbox.SetConsumer
+	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: operators}}
 }
 
 // needOfRead returns what a read needs.

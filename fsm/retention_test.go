@@ -1,0 +1,49 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/inbox"
+)
+
+func TestHTTPRetentionAppliesToStoredKeys(t *testing.T) {
+	for _, x := range []struct{ level, from, to, left uint64 }{
+		{2, day, minute, 2}, {3, day, minute, 0},
+		{2, minute, day, 0}, {3, minute, day, 2},
+	} {
+		w := newWorld(t, Change{InboxRecords, 2}, Change{HTTPRetention, x.from})
+		w.apply(&Entry{Rise: x.level})
+		for _, route := range []string{"\x00put", "\x00txn"} {
+			c := about(inbox.Process, "key", "x")
+			c.ConsumerKey = inbox.ConsumerKey{Scope: inbox.ScopeHTTP, Name: route}
+			require.Equal(t, inbox.Processed, w.status(message(c)))
+		}
+		w.run(&Command{Kind: SetSettings, Changes: []Change{{HTTPRetention, x.to}}})
+		w.s = restored(t, snapshotOf(t, w.s))
+		for ; w.time < 2*minute; w.time += second {
+			w.apply(&Entry{})
+		}
+		require.Equal(t, x.left, w.s.Inbox().Stats().Records, "%+v", x)
+		if x.to == minute {
+			w.apply(&Entry{Rise: 3})
+			require.Zero(t, w.s.Inbox().Stats().Records, "the upgrade applies an earlier change")
+		}
+	}
+}
+
+func TestOmittedHorizonIsKeptFromLevel3(t *testing.T) {
+	for level, want := range map[uint64]Failure{2: NoFailure, 3: InboxFailure + Failure(inbox.RetentionTooShort)} {
+		w := newWorld(t)
+		w.apply(&Entry{Rise: level})
+		declare := func(s inbox.Spans) Failure {
+			return w.run(message(inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: s})).Failure
+		}
+		require.Zero(t, declare(inbox.Spans{Retention: day, Horizon: hour}))
+		require.Zero(t, declare(inbox.Spans{Retention: 2 * day}))
+		require.Equal(t, want, declare(inbox.Spans{Retention: 720}))
+		require.Equal(t, want, declare(inbox.Spans{Retention: day, EntityRetention: 720}))
+		require.Zero(t, declare(inbox.Spans{Retention: 720, Horizon: 100}))
+	}
+}

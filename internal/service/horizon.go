@@ -1,0 +1,32 @@
+package service
+
+import (
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+)
+
+// Below feature level 3 the state machine drops a redelivery horizon that a later declaration omits.
+// Until the level rises, the leader protects the horizon before the command reaches the log.
+
+// inheritHorizon adds the declared horizon to the command of an unregistered caller.
+func inheritHorizon(view *fsm.State, c *fsm.Command) {
+	if c.Inbox != nil && !view.KeepsHorizons() {
+		view.Inbox().InheritHorizon(c.Inbox)
+	}
+}
+
+// undercutsHorizon rejects a retention that is too short for the omitted horizon. It covers
+// registered clients, whose commands cannot be amended because retries are matched by fingerprint.
+func undercutsHorizon(view *fsm.State, c *fsm.Command) error {
+	if c.Inbox == nil || view.KeepsHorizons() {
+		return nil
+	}
+	call := *c.Inbox
+	if !view.Inbox().InheritHorizon(&call) {
+		return nil
+	}
+	if p := call.Spans.Validate(view.Settings()[fsm.InboxRetention]); p != nil && p.Code == inbox.RetentionTooShort {
+		return invalid(p.Detail, "must exceed the declared redelivery horizon of %d ms; raise it or declare a shorter horizon", p.Limit)
+	}
+	return nil
+}

@@ -1,0 +1,53 @@
+package service_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/internal/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func declaring(s *kvoncev1.Spans) *kvoncev1.Request {
+	return alone(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{Consumer: []byte("mail"),
+		Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{Spans: s}}}}})
+}
+
+func TestOmittedHorizonIsEnforcedAtEveryLevel(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		caller := Register(t, l, "worker", 0).Caller
+		short := declaring(&kvoncev1.Spans{RetentionMs: 720})
+		write := Increment(1, "")
+		write.GetWrite().Command = short.GetUnregistered()
+		check := func(registered kvoncev1.Code) {
+			mustCall(t, l, "", declaring(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
+			mustCall(t, l, "", declaring(&kvoncev1.Spans{RetentionMs: 8000}))
+			require.Equal(t, kvoncev1.Code_RETENTION_TOO_SHORT, l.Do(transport.Caller{}, short).GetCode())
+			require.Equal(t, registered, l.Do(caller, write).GetCode())
+			mustCall(t, l, "", declaring(nil))
+			mustCall(t, l, "", short)
+		}
+		require.EqualValues(t, 1, l.View().Level())
+		check(kvoncev1.Code_INVALID_ARGUMENT)
+		c.Rise()
+		check(kvoncev1.Code_RETENTION_TOO_SHORT)
+	})
+}
+
+func TestConsumerChangesAreAuthorizedAndAudited(t *testing.T) {
+	audited(t, false, func(t *testing.T, c *Cluster, told func() []string) {
+		l := closed(t, c)
+		told()
+		l.Do(transport.Caller{Claim: said("writer")}, declaring(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
+		l.Do(transport.Caller{Claim: said("reader")}, declaring(nil))
+		l.Do(transport.Caller{Claim: said("operator")}, declaring(nil))
+		require.Equal(t, []string{
+			"writer||inbox consumer|mail retention_ms=9000 redelivery_horizon_ms=5000|APPLIED|OK|CHANGED",
+			"reader||inbox consumer|mail default|REFUSED|NOT_ALLOWED|",
+			"operator||inbox consumer|mail default|APPLIED|OK|CHANGED",
+		}, told())
+	})
+}

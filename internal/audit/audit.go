@@ -63,12 +63,13 @@ type Log struct {
 	options Options
 	log     *slog.Logger
 	wake    chan struct{}
-	failing bool // of Run
 
 	mu             sync.Mutex
 	waiting        []byte
 	refused        *rate.Limiter
 	withheld, lost uint64 // refused requests beyond their bound, and events for which there was no room
+	lostTotal      uint64 // unlike lost, never reset
+	err            error  // of the last write
 }
 
 // New makes the log of a node, or nil if the options ask for none. Its error names the flag.
@@ -89,6 +90,26 @@ func New(node string, o Options, log *slog.Logger) (*Log, error) {
 // Writes tells whether all writes are to be recorded.
 func (l *Log) Writes() bool { return l != nil && l.options.Writes }
 
+// Err returns the error of the last write, or nil if it succeeded.
+func (l *Log) Err() error {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.err
+}
+
+// Lost returns the number of events dropped since startup because the buffer was full.
+func (l *Log) Lost() uint64 {
+	if l == nil {
+		return 0
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lostTotal
+}
+
 // Add records an event, and fills in time and node. It doesn't wait for the disk.
 func (l *Log) Add(e Event) {
 	line := l.line(e)
@@ -99,6 +120,7 @@ func (l *Log) Add(e Event) {
 		l.withheld++
 	case len(l.waiting)+len(line) > maxWaiting:
 		l.lost++
+		l.lostTotal++
 	default:
 		l.waiting = append(l.waiting, line...)
 		select {
@@ -168,10 +190,12 @@ func (l *Log) write(lines []byte) []byte {
 			return nil
 		}
 		n, err := l.append(lines)
-		if err != nil && !l.failing {
+		if err != nil && l.Err() == nil {
 			l.log.Error("the audit log can't be written; events wait in memory, and it will be tried again", "file", l.options.File, "error", err)
 		}
-		l.failing = err != nil
+		l.mu.Lock()
+		l.err = err
+		l.mu.Unlock()
 		lines = lines[n:]
 		if err != nil {
 			return lines

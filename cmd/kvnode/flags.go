@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -25,6 +26,7 @@ type nodeOptions struct {
 	config     node.Config
 	cluster    []string // id=raft address
 	settings   []string // name=value
+	peerNames  []string
 	logLevel   string
 	logFormat  string
 	otlp       string
@@ -68,6 +70,8 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.TLS.Certificate, "tls-cert", "", "`file` with the certificate of this node, in PEM; see 'kvnode certs'")
 	fs.StringVar(&c.TLS.Key, "tls-key", "", "`file` with its key")
 	fs.StringVar(&c.TLS.Authority, "tls-ca", "", "`file` with the authority that signs the certificates of nodes and callers")
+	fs.StringVar(&c.TLS.PeerAuthority, "tls-peer-ca", "", "`file` with a CA that issues only node certificates; peers must chain to it as well as to --tls-ca")
+	fs.StringSliceVar(&o.peerNames, "tls-peer-names", nil, "comma-separated `list`; a peer's certificate must have one of these as its common name or an alternative name")
 	fs.BoolVar(&c.RequireTLS, "require-tls", false, "refuse plain text from the start, and as the leader keep the setting require_tls at 1: give the flag to all nodes")
 	fs.StringVar(&c.Backups.Dir, "backup-dir", "", "`folder` for regular backups, which the leader makes: give the flag to all nodes. They may share the folder")
 	fs.DurationVar(&c.Backups.Every, "backup-every", time.Hour, "time between two regular backups, at least 1s")
@@ -134,6 +138,7 @@ func fromFile(fs *pflag.FlagSet, path string) error {
 func (o *nodeOptions) finish(fs *pflag.FlagSet) error {
 	c := &o.config
 	c.Version = cli.Version()
+	c.TLS.PeerNames = strings.Join(o.peerNames, ",")
 	for _, a := range []struct {
 		name    string
 		address *string

@@ -21,7 +21,8 @@ var reaching = []string{"cluster-name", "initial-cluster", "join", "listen-clien
 	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
 
 // remembered are the flags that are as the last time unless they are given: those, and what nobody misses until it is too late.
-var remembered = slices.Concat(reaching, []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes"})
+var remembered = slices.Concat(reaching, []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes",
+	"tls-peer-ca", "tls-peer-names"})
 
 // recall fills in how the node was reached the last time, where nothing else is said now. A file of --config that says some of it says all: who
 // takes a line out means it.
@@ -42,7 +43,7 @@ func (o *nodeOptions) recall(flags *pflag.FlagSet) error {
 
 // remember writes down how the node is reached.
 func (o *nodeOptions) remember(flags *pflag.FlagSet) error {
-	for _, path := range []string{"tls-cert", "tls-key", "tls-ca", "backup-dir", "audit-log"} {
+	for _, path := range []string{"tls-cert", "tls-key", "tls-ca", "tls-peer-ca", "backup-dir", "audit-log"} {
 		if f := flags.Lookup(path); f != nil && f.Value.String() != "" && f.Value.String() != "-" {
 			full, err := filepath.Abs(f.Value.String())
 			if err != nil {

@@ -75,7 +75,7 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if c.TLS != (secure.Files{}) && (c.TLS.Certificate == "" || c.TLS.Key == "" || c.TLS.Authority == "") {
-		return errors.New("--tls-cert, --tls-key and --tls-ca belong together: give all three, or none")
+		return errors.New("--tls-cert, --tls-key and --tls-ca belong together: give all three, or none and no --tls-peer-* flag")
 	}
 	if c.RequireTLS && c.TLS == (secure.Files{}) {
 		return errors.New("--require-tls needs --tls-cert, --tls-key and --tls-ca; see 'kvnode certs'")

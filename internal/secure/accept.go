@@ -101,9 +101,9 @@ func (k *Keys) nodes() *tls.Config {
 	return config
 }
 
-// isNode requires a certificate that is one for servers too. Callers have others.
+// isNode requires the other side of a connection to have the certificate of a node.
 func (k *Keys) isNode(s tls.ConnectionState) error {
-	err := forServer(s.PeerCertificates, k.current().authority)
+	err := k.current().verifyNode(s.PeerCertificates)
 	if err != nil {
 		return fmt.Errorf("the certificate of %q isn't one for a node: %w", s.PeerCertificates[0].Subject.CommonName, err)
 	}

@@ -22,7 +22,7 @@ func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dia
 		return nil, errors.Join(err, c.Close())
 	}
 	config := k.current().config()
-	config.ServerName, config.NextProtos = host, protocols
+	config.ServerName, config.NextProtos, config.VerifyConnection = host, protocols, k.isNode
 	encrypted := tls.Client(c, config)
 	err = encrypted.HandshakeContext(ctx)
 	if err == nil {

@@ -3,6 +3,7 @@ package secure
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -18,13 +19,23 @@ import (
 const lookEvery = time.Second
 
 // Files name the certificate of a node, its key, and the authorities that it believes, each in PEM.
-type Files struct{ Certificate, Key, Authority string }
+type Files struct {
+	Certificate, Key, Authority string
+	// PeerAuthority optionally names the CAs to which the certificate of a node must also chain.
+	PeerAuthority string
+	// PeerNames is an optional comma-separated list. The certificate of a node must have one of them.
+	PeerNames string
+}
 
 // loaded is what was in the files.
 type loaded struct {
-	certificate tls.Certificate
-	authority   *x509.CertPool
-	changed     [3]time.Time
+	certificate   tls.Certificate
+	authority     *x509.CertPool
+	peerAuthority *x509.CertPool // nil if not configured
+	peerNames     string
+	chain         []*x509.Certificate
+	expires       time.Time
+	changed       [4]time.Time
 }
 
 // Keys are the certificates of a node, read again when their files change. Connections that stand go on with what they began with.
@@ -33,11 +44,11 @@ type Keys struct {
 	required func() bool
 	log      *slog.Logger
 
-	mu     sync.Mutex
-	now    *loaded
-	looked time.Time
-	host   string // what certificates must name; anything when empty
-	said   string // why the files can't be used, as logged last
+	mu       sync.Mutex
+	now      *loaded
+	looked   time.Time
+	host     string        // what certificates must name; anything when empty
+	rejected *[4]time.Time // modification times of the files whose rejection was last logged
 }
 
 // Load reads the files. Without any, the node has no certificate. Required tells, at any time, whether connections in plain text are refused.
@@ -49,14 +60,18 @@ func Load(f Files, required func() bool, log *slog.Logger) (*Keys, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Keys{files: f, required: required, log: log, now: now, looked: time.Now()}, nil
+	k := &Keys{files: f, required: required, log: log, now: now, looked: time.Now()}
+	if err := k.Check(); err != nil { // the node still starts, and loads a replacement when it appears
+		log.Error("TLS connections will fail", "error", err)
+	}
+	return k, nil
 }
 
 // none tells whether the node has no certificate.
 func (k *Keys) none() bool { return k.files == Files{} }
 
 func (f Files) load() (*loaded, error) {
-	var l loaded
+	l := loaded{peerNames: f.PeerNames}
 	var err error
 	if l.changed, err = f.changed(); err != nil {
 		return nil, err
@@ -67,27 +82,26 @@ func (f Files) load() (*loaded, error) {
 	if l.authority, err = Authority(f.Authority); err != nil {
 		return nil, err
 	}
-	chain, err := x509.ParseCertificates(bytes.Join(l.certificate.Certificate, nil))
+	l.chain, err = x509.ParseCertificates(bytes.Join(l.certificate.Certificate, nil))
 	if err == nil {
-		err = forServer(chain, l.authority)
+		_, err = verify(l.chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now())
 	}
 	if expired := new(x509.CertificateInvalidError); errors.As(err, expired) && expired.Reason == x509.Expired {
-		err = nil // those who connect hear of it; a node that is down would be worse
+		err = nil // not fatal at startup; Check and canReplace report it
 	}
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s isn't one for a node by the authority in %s: %w", f.Certificate, f.Authority, err)
 	}
-	return &l, nil
-}
-
-// forServer tells whether an authority has signed a certificate for servers, maybe through those that stand behind it.
-func forServer(chain []*x509.Certificate, authority *x509.CertPool) error {
-	between := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		between.AddCert(c)
+	l.expires = expiry(l.chain, l.authority)
+	if f.PeerAuthority != "" {
+		if l.peerAuthority, err = Authority(f.PeerAuthority); err != nil {
+			return nil, err
+		}
+		if end := expiry(l.chain, l.peerAuthority); end.Before(l.expires) {
+			l.expires = end
+		}
 	}
-	_, err := chain[0].Verify(x509.VerifyOptions{Roots: authority, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
-	return err
+	return &l, nil
 }
 
 // Authority reads the certificates of authorities from a file.
@@ -103,8 +117,11 @@ func Authority(path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func (f Files) changed() (times [3]time.Time, err error) {
-	for i, path := range [...]string{f.Certificate, f.Key, f.Authority} {
+func (f Files) changed() (times [4]time.Time, err error) {
+	for i, path := range [...]string{f.Certificate, f.Key, f.Authority, f.PeerAuthority} {
+		if path == "" {
+			continue
+		}
 		info, err := os.Stat(path)
 		if err != nil {
 			return times, err
@@ -122,22 +139,23 @@ func (k *Keys) current() *loaded {
 		return k.now
 	}
 	k.looked = time.Now()
-	if times, err := k.files.changed(); err == nil && times == k.now.changed {
+	times, err := k.files.changed()
+	if err == nil && times == k.now.changed {
 		return k.now
 	}
 	next, err := k.files.load()
 	if err == nil {
-		err = k.named(next)
+		err = cmp.Or(k.named(next), next.canReplace(k.now))
 	}
 	if err != nil {
-		if err.Error() != k.said {
-			k.said = err.Error()
+		if k.rejected == nil || *k.rejected != times {
+			k.rejected = &times
 			k.log.Error("the new certificate can't be used; the one before stays in use", "error", err)
 		}
 		return k.now
 	}
-	k.said = ""
-	k.log.Info("certificate read again", "file", k.files.Certificate, "until", next.certificate.Leaf.NotAfter)
+	k.rejected = nil
+	k.log.Info("certificate read again", "file", k.files.Certificate, "until", next.expires)
 	k.now = next
 	return k.now
 }
@@ -165,12 +183,12 @@ func (k *Keys) named(l *loaded) error {
 	return nil
 }
 
-// End returns when the certificate in use ends, zero if there is none.
+// End returns the earliest expiry in the chain in use, including the CA; zero without a certificate.
 func (k *Keys) End() time.Time {
 	if k.none() {
 		return time.Time{}
 	}
-	return k.current().certificate.Leaf.NotAfter
+	return k.current().expires
 }
 
 // config is the part that both ends have in common.

@@ -31,7 +31,8 @@ func authority(t testing.TB) func(name string) Files {
 	require.NoError(t, certs.Issue(dir, "elsewhere", certs.Node, []string{"10.0.0.1"}))
 	require.NoError(t, certs.Issue(dir, "caller", certs.Client, nil))
 	return func(name string) Files {
-		return Files{filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"), filepath.Join(dir, certs.AuthorityCertificate)}
+		return Files{Certificate: filepath.Join(dir, name+".crt"), Key: filepath.Join(dir, name+".key"),
+			Authority: filepath.Join(dir, certs.AuthorityCertificate)}
 	}
 }
 
@@ -253,7 +254,7 @@ func TestFilesThatAreWrong(t *testing.T) {
 	empty.Authority = filepath.Join(t.TempDir(), "empty")
 	require.NoError(t, os.WriteFile(empty.Authority, nil, 0o600))
 	for want, f := range map[string]Files{
-		"does not match": mixed, "isn't one for a node by the authority": foreign, "holds no certificate": empty, "no such file": {"a", "b", "c"},
+		"does not match": mixed, "isn't one for a node by the authority": foreign, "holds no certificate": empty, "no such file": {Certificate: "a", Key: "b", Authority: "c"},
 	} {
 		_, err := Load(f, nil, nil)
 		require.ErrorContains(t, err, want)

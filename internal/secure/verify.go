@@ -1,0 +1,113 @@
+package secure
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// verify returns the paths from chain[0] to a root that are valid for a usage at the given time.
+func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, at time.Time) ([][]*x509.Certificate, error) {
+	intermediates := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		intermediates.AddCert(c)
+	}
+	return chain[0].Verify(x509.VerifyOptions{
+		Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}, CurrentTime: at,
+	})
+}
+
+// verifyNode checks that a chain identifies a node. Client certificates from kvnode certs lack
+// serverAuth. Those of other CAs may have it, which is what the peer CA and peer names are for.
+func (l *loaded) verifyNode(chain []*x509.Certificate) error {
+	if _, err := verify(chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now()); err != nil {
+		return err
+	}
+	if l.peerAuthority != nil {
+		if _, err := verify(chain, l.peerAuthority, x509.ExtKeyUsageServerAuth, time.Now()); err != nil {
+			return fmt.Errorf("--tls-peer-ca does not accept it: %w", err)
+		}
+	}
+	if l.peerNames == "" {
+		return nil
+	}
+	// Names are compared literally, so that a company's wildcard certificate does not match a node.
+	names := namesOf(chain[0])
+	for allowed := range strings.SplitSeq(l.peerNames, ",") {
+		if slices.ContainsFunc(names, func(name string) bool { return name != "" && strings.EqualFold(name, allowed) }) {
+			return nil
+		}
+	}
+	return fmt.Errorf("--tls-peer-names lists none of its names %q", names)
+}
+
+// namesOf returns the common name and the subject alternative names that can identify a node.
+func namesOf(c *x509.Certificate) []string {
+	names := append([]string{c.Subject.CommonName}, c.DNSNames...)
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	for _, uri := range c.URIs {
+		names = append(names, uri.String())
+	}
+	return names
+}
+
+// defects returns why this node's certificate would be rejected now in each of its roles: serving
+// clients, accepting peers and dialling peers. An element is nil if that role works.
+func (l *loaded) defects() [3]error {
+	_, serving := verify(l.chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now())
+	_, dialling := verify(l.chain, l.authority, x509.ExtKeyUsageClientAuth, time.Now())
+	if dialling != nil {
+		dialling = fmt.Errorf("a node needs both the serverAuth and clientAuth key usages: %w", dialling)
+	}
+	return [3]error{serving, l.verifyNode(l.chain), dialling}
+}
+
+// canReplace rejects a certificate that fails in a role in which the old one works. A single node
+// with a serverAuth-only certificate can therefore still renew it.
+func (l *loaded) canReplace(old *loaded) error {
+	before := old.defects()
+	for role, err := range l.defects() {
+		if err != nil && before[role] == nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Check returns why clients or other nodes would reject the certificate in use.
+func (k *Keys) Check() error {
+	if k.none() {
+		return nil
+	}
+	defects := k.current().defects()
+	if err := cmp.Or(defects[:]...); err != nil {
+		return fmt.Errorf("certificate %s is unusable and must be replaced: %w", k.files.Certificate, err)
+	}
+	return nil
+}
+
+// expiry returns when the chain stops verifying against roots. A path lasts until its earliest
+// expiry; with cross-signed or renewed CAs, the longest-lived path counts.
+func expiry(chain []*x509.Certificate, roots *x509.CertPool) time.Time {
+	paths, err := verify(chain, roots, x509.ExtKeyUsageAny, time.Now())
+	if err != nil { // perhaps expired already: find the path that was valid when it was issued
+		paths, err = verify(chain, roots, x509.ExtKeyUsageAny, chain[0].NotBefore)
+	}
+	if err != nil {
+		return slices.MinFunc([]time.Time{earliestExpiry(chain), time.Now()}, time.Time.Compare)
+	}
+	var ends []time.Time
+	for _, path := range paths {
+		ends = append(ends, earliestExpiry(path))
+	}
+	return slices.MaxFunc(ends, time.Time.Compare)
+}
+
+func earliestExpiry(path []*x509.Certificate) time.Time {
+	return slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+}

@@ -76,8 +76,7 @@ var roleSetCommand = &command{
 		for i, k := range kinds {
 			kinds[i].names = fs.StringArray(k.flag, nil, k.usage)
 		}
-		operate := fs.Bool("operate", false, "see the status and clients, save snapshots, resolve and redrive messages")
-		administer := fs.Bool("administer", false, "change members, settings and users, and everything else")
+		clusterGrants := clusterGrantFlags(fs)
 		return func(ctx context.Context, a *app, args []string) error {
 			role := &kvoncev1.Role{Name: args[0]}
 			for _, k := range kinds {
@@ -89,15 +88,31 @@ var roleSetCommand = &command{
 					role.Grants = append(role.Grants, &kvoncev1.Grant{Right: k.right, Space: k.space, Name: []byte(text), Beginning: beginning})
 				}
 			}
-			if *operate {
-				role.Grants = append(role.Grants, &kvoncev1.Grant{Right: kvoncev1.Grant_OPERATE})
-			}
-			if *administer {
-				role.Grants = append(role.Grants, &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})
-			}
+			role.Grants = append(role.Grants, clusterGrants()...)
 			return a.change(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: role}})
 		}
 	},
+}
+
+// clusterGrantFlags defines the flags for cluster-wide permissions. The function that it returns
+// lists those that were given.
+func clusterGrantFlags(fs *pflag.FlagSet) func() []*kvoncev1.Grant {
+	flags := []struct {
+		right access.Right
+		given *bool
+	}{
+		{access.Monitor, fs.Bool("monitor", false, "read metrics, status, clients and settings")},
+		{access.Operate, fs.Bool("operate", false, "monitor, save snapshots, declare retention, resolve and redrive messages")},
+		{access.Administer, fs.Bool("administer", false, "change members, settings and users, and everything else")},
+	}
+	return func() (grants []*kvoncev1.Grant) {
+		for _, f := range flags {
+			if *f.given {
+				grants = append(grants, &kvoncev1.Grant{Right: kvoncev1.Grant_Right(f.right)})
+			}
+		}
+		return grants
+	}
 }
 
 var userCommand = &command{

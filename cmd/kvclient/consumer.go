@@ -131,7 +131,7 @@ func (s *spanFlags) over(was client.ConsumerSettings) client.Spans {
 			*f.of(&next) = *f.of(&s.given)
 		}
 	}
-	if was.RedeliveryHorizon > 0 { // the server would treat 0 as omitted and keep the old horizon
+	if was.Declared && was.RedeliveryHorizon > 0 { // the server treats 0 as omitted
 		next.RedeliveryHorizon = max(next.RedeliveryHorizon, time.Millisecond)
 	}
 	return next

@@ -145,6 +145,7 @@ func declareRetention(t *testing.T, c *localcluster.Cluster) {
 	require.Contains(t, b.operate(exitDone, "consumers"), "invoices\ttrue\t400h0m0s\t400h0m0s\t336h0m0s\t400h0m0s\n")
 	require.Contains(t, b.operate(exitDone, "consumers", "-o", "table"), "REDELIVERY-HORIZON")
 	require.Equal(t, 336*3.6e6, b.object("consumer", "invoices")["redelivery_horizon_ms"])
+	b.operate(exitDone, "consumer", "invoices", "--retention", "1h", "--redelivery-horizon", "0")
 	require.Equal(t, "OK\n", b.operate(exitDone, "consumer", "invoices", "--default"))
 	b.operate(exitNotFound, "consumer", "invoices") // no message of it is known
 }

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+func TestMonitorPermissionIsReadOnly(t *testing.T) {
+	slow.Test(t)
+	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
+	b := newBinary(t, c)
+	run := func(code int, token string, args ...string) string {
+		t.Helper()
+		b.env = []string{"KVCLIENT_TOKEN=" + token}
+		r := b.run("", args...)
+		require.Equal(t, code, r.code, "%v: %s", args, r.stderr)
+		return strings.TrimSpace(r.stdout)
+	}
+	get := func(token, path string) int {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.Nodes()[0].HTTPAddress()+path, nil)
+		require.NoError(t, err)
+		r.Header.Set("Authorization", "Bearer "+token)
+		r.Close = true
+		out, err := http.DefaultClient.Do(r)
+		require.NoError(t, err)
+		defer out.Body.Close()
+		return out.StatusCode
+	}
+	root := run(exitDone, "", "auth", "enable")
+	run(exitDone, root, "settings", "set", "open_metrics=0")
+	tokenFor := func(name, flag string) string {
+		run(exitDone, root, "role", "set", name, flag)
+		run(exitDone, root, "user", "set", name, name)
+		return run(exitDone, root, "token", "create", name)
+	}
+	monitor, operator, reader := tokenFor("prometheus", "--monitor"), tokenFor("oncall", "--operate"), tokenFor("reader", "--read=*")
+
+	for _, path := range []string{"/v1/kv/k", "/v1/snapshot", "/v1/cluster"} { // the first makes the node catch up
+		require.Equal(t, http.StatusForbidden, get(monitor, path), path)
+	}
+	for _, path := range []string{"/metrics", "/v1/status"} {
+		require.Equal(t, http.StatusOK, get(monitor, path), path)
+		require.Equal(t, http.StatusOK, get(operator, path), path)
+		require.Equal(t, http.StatusForbidden, get(reader, path), path)
+	}
+	for _, command := range []string{"status", "clients", "settings"} {
+		run(exitDone, monitor, command)
+	}
+	for _, command := range []string{"put k v", "inbox list mail", "inbox consumer mail --default", "settings set page_keys=7", "role list"} {
+		run(exitNotAllowed, monitor, strings.Fields(command)...)
+	}
+	run(exitNotAllowed, monitor, "snapshot", "save", filepath.Join(t.TempDir(), "backup"))
+}

@@ -18,6 +18,11 @@ builds:
     main: ./cmd/kvclient
     binary: kvclient
 
+# The commit time precedes the hash so that package managers sort snapshots by age. The next patch
+# version makes them sort after the last release.
+snapshot:
+  version_template: "{{ incpatch .Version }}-snapshot.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
+
 archives:
   - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml]
 
@@ -33,6 +38,9 @@ nfpms:
       Writes that timed out can be sent again, to any node, and take effect once.
     dependencies: [systemd]
     contents:
+      - {src: LICENSE, dst: /usr/share/doc/kvonce/copyright, packager: deb}
+      - {src: LICENSE, dst: /usr/share/licenses/kvonce/LICENSE, type: license, packager: rpm}
+      - {src: deploy/package/tmpfiles.conf, dst: /usr/lib/tmpfiles.d/kvonce.conf}
       - {src: deploy/kvonce.service, dst: /usr/lib/systemd/system/kvonce.service}
       - {src: deploy/package/sysusers.conf, dst: /usr/lib/sysusers.d/kvonce.conf}
       - {src: deploy/package/completion.bash, dst: /usr/share/bash-completion/completions/kvclient}

@@ -18,6 +18,6 @@ ENV PATH=/usr/bin \
     KVCLIENT_ENDPOINTS=127.0.0.1:4101
 VOLUME /var/lib/kvonce
 EXPOSE 4101 4201 4301
-# It answers once the node has found its cluster.
-HEALTHCHECK --interval=10s --start-interval=1s --start-period=5m CMD ["kvnode", "admin", "state"]
+# Healthy means ready: the node is in a cluster, knows the leader and has caught up.
+HEALTHCHECK --interval=10s --start-interval=1s --start-period=5m CMD ["kvnode", "admin", "ready"]
 ENTRYPOINT ["kvnode"]

@@ -2,7 +2,7 @@
 name: kvonce
 
 x-node: &node
-  image: kvonce
+  # No image name: services that build the same tag in parallel conflict. They still share all layers.
   build: {context: .., dockerfile: deploy/Dockerfile}
   restart: unless-stopped
   stop_grace_period: 30s

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/client"
@@ -32,9 +33,15 @@ func (o *adminOptions) flags() *pflag.FlagSet {
 	return fs
 }
 
+// adminClient has the services of the admin socket.
+type adminClient struct {
+	kvoncev1.AdminClient
+	health healthpb.HealthClient
+}
+
 // adminCalls are what a node can be asked. Each returns names and values in the order in which they are printed.
-var adminCalls = map[string]func(context.Context, kvoncev1.AdminClient) ([]field, error){
-	"state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm, "token": adminToken,
+var adminCalls = map[string]func(context.Context, adminClient) ([]field, error){
+	"ready": adminReady, "state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm, "token": adminToken,
 }
 
 // field is one line of an answer.
@@ -53,7 +60,7 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 		return err
 	}
 	if fs.NArg() != 1 || adminCalls[fs.Arg(0)] == nil {
-		return usagef("kvnode admin takes state, snapshot, clear-alarm or token")
+		return usagef("kvnode admin takes ready, state, snapshot, clear-alarm or token")
 	}
 	if o.output != "plain" && o.output != "json" {
 		return usagef("--output is %q, must be plain or json", o.output)
@@ -75,7 +82,7 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 	return m.printFields(fields, o.output)
 }
 
-func (o *adminOptions) ask(ctx context.Context, call func(context.Context, kvoncev1.AdminClient) ([]field, error)) (fields []field, err error) {
+func (o *adminOptions) ask(ctx context.Context, call func(context.Context, adminClient) ([]field, error)) (fields []field, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	conn, err := localadmin.Dial(o.dataDir)
@@ -83,7 +90,7 @@ func (o *adminOptions) ask(ctx context.Context, call func(context.Context, kvonc
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	if fields, err = call(ctx, kvoncev1.NewAdminClient(conn)); status.Code(err) == codes.Unavailable {
+	if fields, err = call(ctx, adminClient{kvoncev1.NewAdminClient(conn), healthpb.NewHealthClient(conn)}); status.Code(err) == codes.Unavailable {
 		err = fmt.Errorf("no node answers on %s: %s", o.dataDir, status.Convert(err).Message())
 	} else if err != nil {
 		err = fmt.Errorf("the node on %s: %s", o.dataDir, status.Convert(err).Message())
@@ -91,7 +98,12 @@ func (o *adminOptions) ask(ctx context.Context, call func(context.Context, kvonc
 	return fields, err
 }
 
-func adminState(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
+func adminReady(ctx context.Context, c adminClient) ([]field, error) {
+	_, err := c.health.Check(ctx, &healthpb.HealthCheckRequest{})
+	return []field{{"ready", err == nil}}, err
+}
+
+func adminState(ctx context.Context, c adminClient) ([]field, error) {
 	s, err := c.State(ctx, &kvoncev1.StateRequest{})
 	return []field{
 		{"node", s.GetNodeId()}, {"leader", s.GetLeader()}, {"term", s.GetTerm()},
@@ -104,18 +116,18 @@ func adminState(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
 	}, err
 }
 
-func adminSnapshot(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
+func adminSnapshot(ctx context.Context, c adminClient) ([]field, error) {
 	s, err := c.Snapshot(ctx, &kvoncev1.SnapshotRequest{})
 	return []field{{"snapshot_index", s.GetSnapshotIndex()}}, err
 }
 
-func adminClearAlarm(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
+func adminClearAlarm(ctx context.Context, c adminClient) ([]field, error) {
 	s, err := c.ClearAlarm(ctx, &kvoncev1.ClearAlarmRequest{})
 	return []field{{"alarm_stood", s.GetStood()}}, err
 }
 
 // adminToken makes a token for an administrator, whatever tokens there are.
-func adminToken(ctx context.Context, c kvoncev1.AdminClient) ([]field, error) {
+func adminToken(ctx context.Context, c adminClient) ([]field, error) {
 	const user = "root"
 	token, hash := client.NewToken()
 	_, err := c.AddAdministrator(ctx, &kvoncev1.AddAdministratorRequest{User: user, TokenHash: hash})

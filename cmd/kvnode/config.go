@@ -25,10 +25,14 @@ func (m *Main) runConfig(args []string) error {
 	if err := o.recall(fs); err != nil {
 		return err
 	}
-	if _, _, err := o.build(fs, io.Discard); err != nil {
+	n, _, err := o.build(fs, io.Discard)
+	if err != nil {
 		return err
 	}
 	if fs.Arg(0) == "check" {
+		if err := n.Check(); err != nil {
+			return &usageError{err}
+		}
 		m.out.Printf("OK\n")
 		return nil
 	}

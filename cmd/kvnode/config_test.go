@@ -29,7 +29,7 @@ setting:
 func TestConfigFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "kvnode.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(someConfig), 0o600))
-	code, out, errs := runMain(nil, "config", "check", "--config", path)
+	code, out, errs := runMain(nil, "config", "check", "--config", path, "--data-dir", t.TempDir())
 	require.Zero(t, code, errs)
 	require.Equal(t, "OK\n", out)
 

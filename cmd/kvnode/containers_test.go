@@ -148,7 +148,7 @@ func configured(t *testing.T, env []string, args ...string) {
 	text, err := os.ReadFile(deploy + "Dockerfile")
 	require.NoError(t, err)
 	image := strings.Fields(instruction(t, strings.ReplaceAll(string(text), "\\\n", ""), "ENV"))
-	code, _, errs := runMain(append(image, env...), append([]string{"config", "check"}, args...)...)
+	code, _, errs := runMain(append(image, env...), append([]string{"config", "check", "--data-dir", t.TempDir()}, args...)...)
 	require.Zero(t, code, errs)
 }
 

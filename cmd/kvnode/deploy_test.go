@@ -51,7 +51,7 @@ func TestSampleConfiguration(t *testing.T) {
 	require.Zero(t, code, errs)
 	path := filepath.Join(dir, "kvnode.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(string(sample), "/etc/kvonce", dir)), 0o600))
-	code, _, errs = runMain(nil, "config", "check", "--config", path)
+	code, _, errs = runMain(nil, "config", "check", "--config", path, "--data-dir", dir)
 	require.Zero(t, code, errs)
 }
 

@@ -18,6 +18,7 @@ Usage:
   kvnode --id n1 --initial-cluster n1=host1:4201,n2=host2:4201,n3=host3:4201 [flags]
   kvnode local [flags] [-- flags for every node]    a whole cluster on this machine
   kvnode admin state|snapshot|clear-alarm|token     ask the node that runs on a data folder
+  kvnode admin ready                                check that it is ready to serve
   kvnode certs init|node|client                     make certificates that encrypt all connections
   kvnode config check|show [flags]                  how a node would be started, and what is wrong with that
   kvnode restore FILE [flags]                       make the data folder of a node from a backup
@@ -45,7 +46,10 @@ Usage:
   kvnode config check [flags]   say OK, or what is wrong
   kvnode config show [flags]    print every option, as a file for --config, with where it is from
 
-The file is YAML. Options have the names of the flags below, and lists may be written as such:
+Run check as the user that runs the node: it also tests the certificate and write access to the
+data directory, backup directory and audit log. Neither command creates files.
+
+The file is one YAML document. Options have the names of the flags below, and lists may be written as such:
 
   id: n1
   data-dir: /var/lib/kvonce
@@ -86,6 +90,7 @@ Flags:
 const adminHelp = `kvnode admin asks the node that runs on a data folder of this machine, through the socket in it.
 
 Usage:
+  kvnode admin ready [flags]        exit 0 if the node is ready to serve, like /readyz
   kvnode admin state [flags]        what the node holds: log, snapshot, applied entry and its digest, clock
   kvnode admin snapshot [flags]     write a snapshot now and compact the log
   kvnode admin clear-alarm [flags]  send snapshots again though no majority of the voters had the same state
@@ -114,7 +119,8 @@ const restoreHelp = `kvnode restore makes the data folder of a node from a backu
 Usage:
   kvnode restore FILE --id n1 --data-dir DIR --initial-cluster n1=host1:4201,n2=host2:4201,n3=host3:4201 [flags]
 
-Run it once for each node of the list, with the same file and the same list; - reads standard input. Then start the nodes.
+Run it once for each node of the list, with the same file and the same list; - reads standard input. Then start all of them:
+the cluster serves once they have met. A member that loses its disk later is replaced under a new id, never restored again.
 The file is read to its end before anything is written, and a folder with data is refused.
 
 Flags:

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"syscall"
 
 	"github.com/spf13/pflag"
@@ -21,6 +22,7 @@ import (
 )
 
 func main() {
+	superviseIfPID1()
 	debug.SetTraceback("crash") // a panic ends the process by a signal: exit code 2 belongs to flags alone
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
@@ -87,6 +89,9 @@ func (m *Main) Run(ctx context.Context) int {
 
 func (m *Main) run(ctx context.Context) error {
 	args, err := cli.CommandFirst(everyFlag(), m.Args)
+	if err := checkPlatform(runtime.GOOS, args); err != nil {
+		return err
+	}
 	if err != nil || len(args) == 0 {
 		return m.runNode(ctx, m.Args)
 	}
@@ -110,6 +115,14 @@ func (m *Main) run(ctx context.Context) error {
 		return m.help(rest)
 	}
 	return usagef("there is no command %q", args[0])
+}
+
+// checkPlatform rejects commands that use a data directory on Windows, which cannot sync directories.
+func checkPlatform(goos string, args []string) error {
+	if goos != "windows" || len(args) > 0 && slices.Contains([]string{"help", "version", "certs"}, args[0]) {
+		return nil
+	}
+	return usagef("nodes do not run on Windows; run kvnode in WSL (Windows Subsystem for Linux)")
 }
 
 // everyFlag makes a set with the flags of all commands. Flags of one name are all with a value, or all without.

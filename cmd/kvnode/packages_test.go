@@ -76,6 +76,8 @@ func TestDebianPackage(t *testing.T) {
 
 	install("1.0.0")
 	require.Contains(t, read("etc/passwd"), "kvonce:")
+	require.Contains(t, read("usr/share/doc/kvonce/copyright"), "Apache License")
+	require.DirExists(t, filepath.Join(root, "var/lib/kvonce"))
 	verifyUnit(t, read("usr/lib/systemd/system/kvonce.service"), filepath.Join(root, "usr/bin/kvnode"))
 	out, err := exec.Command(filepath.Join(root, "usr/bin/kvclient"), "version").CombinedOutput()
 	require.NoError(t, err, "%s", out)

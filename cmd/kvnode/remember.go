@@ -20,9 +20,11 @@ const flagsFile = "flags.yaml"
 var reaching = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
 	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
 
-// remembered are the flags that are as the last time unless they are given: those, and what nobody misses until it is too late.
-var remembered = slices.Concat(reaching, []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes",
-	"tls-peer-ca", "tls-peer-names"})
+// safeguards are the flags whose absence goes unnoticed until it is too late.
+var safeguards = []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes", "tls-peer-ca", "tls-peer-names"}
+
+// remembered are the flags that keep their value from the last start unless they are given.
+var remembered = slices.Concat(reaching, safeguards)
 
 // recall fills in how the node was reached the last time, where nothing else is said now. A file of --config that says some of it says all: who
 // takes a line out means it.

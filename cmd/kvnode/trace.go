@@ -20,6 +20,13 @@ import (
 // traceTimeout is how long a node that stops may take to send its last spans.
 const traceTimeout = time.Second
 
+// traceResource describes the node. OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence.
+func traceResource(c *node.Config) *resource.Resource {
+	defaults := resource.NewSchemaless(semconv.ServiceName("kvonce"), semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))
+	merged, _ := resource.Merge(defaults, resource.Environment()) // fails only if both have a schema
+	return merged
+}
+
 // traceTo has a node send its spans to a collector. The function that it returns sends the last ones.
 func traceTo(endpoint string, c *node.Config, log *slog.Logger) (stop func(), err error) {
 	u, err := url.Parse(endpoint)
@@ -36,8 +43,8 @@ func traceTo(endpoint string, c *node.Config, log *slog.Logger) (stop func(), er
 	}))
 	limits := sdktrace.NewSpanLimits()
 	limits.LinkCountLimit = c.Tuning.BatchRequests // a log entry has one for each request
-	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithRawSpanLimits(limits), sdktrace.WithResource(
-		resource.NewSchemaless(semconv.ServiceName("kvonce"), semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))))
+	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithRawSpanLimits(limits),
+		sdktrace.WithResource(traceResource(c)))
 	c.Tracer = provider.Tracer("github.com/kvonce/kvonce")
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), traceTimeout)

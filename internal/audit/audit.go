@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/kvonce/kvonce/internal/writable"
 )
 
 const (
@@ -73,6 +75,7 @@ type Log struct {
 }
 
 // New makes the log of a node, or nil if the options ask for none. Its error names the flag.
+// The file is not created before Run, so that checking a configuration leaves nothing behind.
 func New(node string, o Options, log *slog.Logger) (*Log, error) {
 	switch {
 	case o.File == "" && o.Writes:
@@ -81,7 +84,10 @@ func New(node string, o Options, log *slog.Logger) (*Log, error) {
 		return nil, nil
 	}
 	l := &Log{node: node, options: o, log: log, wake: make(chan struct{}, 1), refused: rate.NewLimiter(refusedPerSecond, refusedBurst)}
-	if _, err := l.append(nil); err != nil {
+	if o.File == "-" {
+		return l, nil
+	}
+	if err := writable.File(o.File); err != nil {
 		return nil, errors.Join(errors.New("--audit-log can't be written"), err)
 	}
 	return l, nil
@@ -144,6 +150,7 @@ func (l *Log) Run(ctx context.Context) {
 	if l == nil {
 		return
 	}
+	_, _ = l.append(nil) // creates the file for log shippers; the first event reports a failure
 	tick := time.NewTicker(pause)
 	defer tick.Stop()
 	var lines []byte

@@ -52,7 +52,10 @@ func readYAML(path string) (*yaml.Node, error) {
 	defer f.Close()
 	from := &io.LimitedReader{R: f, N: maxFile + 1}
 	var doc yaml.Node
-	err = yaml.NewDecoder(from).Decode(&doc)
+	decoder := yaml.NewDecoder(from)
+	if err = decoder.Decode(&doc); err == nil {
+		err = requireEnd(decoder)
+	}
 	switch {
 	case from.N == 0:
 		return nil, fmt.Errorf("it is larger than the %d bytes that a configuration may have", maxFile)
@@ -64,6 +67,21 @@ func readYAML(path string) (*yaml.Node, error) {
 		return nil, errors.New("it must have lines such as \"id: n1\"")
 	}
 	return doc.Content[0], nil
+}
+
+// requireEnd rejects further documents unless they are empty: their options would be ignored.
+func requireEnd(decoder *yaml.Decoder) error {
+	for {
+		var doc yaml.Node
+		switch err := decoder.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case doc.Content[0].Tag != "!!null":
+			return fmt.Errorf("line %d starts another YAML document, but only one is allowed; remove the \"---\"", doc.Line)
+		}
+	}
 }
 
 func fillOne(fs *pflag.FlagSet, f *pflag.Flag, where string, value *yaml.Node) error {

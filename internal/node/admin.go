@@ -6,8 +6,12 @@ import (
 	"net"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/localadmin"
+	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -20,8 +24,26 @@ func (r *running) serveAdmin(ctx context.Context) {
 	}
 	s := grpc.NewServer()
 	kvoncev1.RegisterAdminServer(s, r.service.Admin(r.log))
+	healthpb.RegisterHealthServer(s, readiness{service: r.service})
 	defer context.AfterFunc(ctx, s.Stop)()
 	if err := s.Serve(l); err != nil && !errors.Is(err, net.ErrClosed) {
 		r.log.Warn("the node can't be administered locally any more", "error", err)
 	}
+}
+
+// readiness serves the result of /readyz on the admin socket, where a container's health check needs
+// no address or certificate.
+type readiness struct {
+	healthpb.UnimplementedHealthServer
+	service *service.Service
+}
+
+// Check implements healthpb.HealthServer. It returns an error because NOT_SERVING carries no reason.
+func (r readiness) Check(context.Context, *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+	for _, c := range r.service.Checks() {
+		if !c.OK {
+			return nil, status.Errorf(codes.FailedPrecondition, "not ready: check %q failed (%s)", c.Name, c.Detail)
+		}
+	}
+	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}, nil
 }

@@ -5,10 +5,13 @@ x-node: &node
   # No image name: services that build the same tag in parallel conflict. They still share all layers.
   build: {context: .., dockerfile: deploy/Dockerfile}
   restart: unless-stopped
+  mem_limit: 2g
   stop_grace_period: 30s
 
 x-cluster: &cluster
   KVNODE_INITIAL_CLUSTER: n1=n1:4201,n2=n2:4201,n3=n3:4201
+  # Quotas for 2 GiB per node. They apply to a new cluster; later, use kvclient settings set.
+  KVNODE_SETTING: key_space_bytes=402653184,inbox_bytes=268435456,total_answer_bytes=67108864,max_clients=50000,max_tombstones=100000
   KVCLIENT_ENDPOINTS: n1:4101,n2:4101,n3:4101
 
 services:

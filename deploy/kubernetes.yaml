@@ -55,7 +55,7 @@ kind: StatefulSet
 metadata: {name: kvonce}
 spec:
   serviceName: kvonce
-  replicas: 3
+  replicas: 3 # change it here: applying this file undoes kubectl scale
   podManagementPolicy: Parallel # a new cluster is ready when all its nodes run; an upgrade still goes pod by pod
   selector: {matchLabels: {app: kvonce}}
   template:
@@ -84,6 +84,12 @@ spec:
             - --tls-key=/tls/kvonce.key
             - --tls-ca=/tls/ca.crt
             - --require-tls
+            # Quotas for 2 GiB per node. They apply to a new cluster; later, use kvclient settings set.
+            - --setting=key_space_bytes=402653184 # 384 MiB
+            - --setting=inbox_bytes=268435456 # 256 MiB
+            - --setting=total_answer_bytes=67108864 # 64 MiB
+            - --setting=max_clients=50000
+            - --setting=max_tombstones=100000
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

@@ -17,3 +17,11 @@ tls-cert: /etc/kvonce/n1.crt
 tls-key: /etc/kvonce/n1.key
 tls-ca: /etc/kvonce/ca.crt
 require-tls: true
+
+# Quotas for 2 GiB per node. They apply to a new cluster; later, use kvclient settings set.
+setting:
+  key_space_bytes: 402653184 # 384 MiB
+  inbox_bytes: 268435456 # 256 MiB
+  total_answer_bytes: 67108864 # 64 MiB
+  max_clients: 50000
+  max_tombstones: 100000

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -24,7 +25,7 @@ func TestANewClusterRises(t *testing.T) {
 		}, patience, 20*time.Millisecond)
 		b, err := os.ReadFile(filepath.Join(m.config.DataDir, identityFile))
 		require.NoError(t, err)
-		require.Contains(t, string(b), `"feature_level": 2`)
+		require.Contains(t, string(b), fmt.Sprintf(`"feature_level": %d`, fsm.FeatureLevel))
 	}
 	require.NoError(t, c.halt(c.nodes[0]))
 	c.start(c.nodes[0])

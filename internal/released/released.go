@@ -15,7 +15,16 @@ import (
 
 // Versions are the commits that were released, oldest first. What was written against one of them, and the data that it has
 // written, are good for every later version.
-var Versions = []string{"33c85a4ea18947c337944dff8638c568ac7a1340"}
+var Versions = []string{V010, V020}
+
+// The commits of releases 0.1.0 and 0.2.0.
+const (
+	V010 = "33c85a4ea18947c337944dff8638c568ac7a1340"
+	V020 = "5007505b6215aecf203d02640576d1edf722d266"
+)
+
+// Levels maps each of Versions to the highest feature level that it supports.
+var Levels = map[string]uint32{V010: 1, V020: 2}
 
 // ErrNoHistory means that the clone doesn't have the commit of a released version.
 var ErrNoHistory = errors.New("the history of this clone ends before the released version: run 'git fetch --unshallow'")

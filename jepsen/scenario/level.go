@@ -21,7 +21,7 @@ const (
 	oldRefused = "a node of the released version was refused, and let in with today's"
 )
 
-// old lists the members of the released version, which knows the first feature level alone.
+// old lists the members of the released version.
 func (r *Run) old() (ids []string) {
 	for _, n := range r.Cluster.Nodes() {
 		if n.Binary() == r.Old && !r.Retired[n.ID()] {
@@ -31,11 +31,11 @@ func (r *Run) old() (ids []string) {
 	return ids
 }
 
-// levelHeld looks whether the feature level is the first as long as there are old nodes.
-func (r *Run) levelHeld(ctx context.Context) error {
+// levelHeld checks that the feature level does not exceed what the remaining old nodes support.
+func (r upgrading) levelHeld(ctx context.Context) error {
 	old := r.old()
 	for id, s := range r.Cluster.Survey(ctx) {
-		if len(old) > 0 && s.GetFeatureLevel() > 1 {
+		if len(old) > 0 && s.GetFeatureLevel() > r.oldLevel {
 			return &fault.Misbehaviour{Text: fmt.Sprintf("%s is at feature level %d while %v are of the released version", id, s.GetFeatureLevel(), old)}
 		}
 	}
@@ -43,12 +43,12 @@ func (r *Run) levelHeld(ctx context.Context) error {
 }
 
 // oldNamed looks whether the nodes of today's version say who holds the feature level back.
-func (r *Run) oldNamed(ctx context.Context) error {
+func (r upgrading) oldNamed(ctx context.Context) error {
 	old := r.old()
 	for id, s := range r.Cluster.Survey(ctx) {
 		var named []string
 		for _, m := range s.GetMembers() {
-			if m.GetFeatureLevel() < 2 {
+			if m.GetFeatureLevel() <= r.oldLevel {
 				named = append(named, m.GetId())
 			}
 		}
@@ -60,11 +60,11 @@ func (r *Run) oldNamed(ctx context.Context) error {
 }
 
 // rise waits until all nodes are at a higher feature level, which they must come to by themselves.
-func (r *Run) rise(ctx context.Context) error {
+func (r upgrading) rise(ctx context.Context) error {
 	err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error {
 		all := r.Cluster.Survey(ctx)
 		for _, n := range r.Cluster.Nodes() {
-			if level := all[n.ID()].GetFeatureLevel(); level < 2 && !r.Retired[n.ID()] {
+			if level := all[n.ID()].GetFeatureLevel(); level <= r.oldLevel && !r.Retired[n.ID()] {
 				return fmt.Errorf("%s is at feature level %d", n.ID(), level)
 			}
 		}

@@ -3,6 +3,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,13 +12,13 @@ import (
 	"github.com/kvonce/kvonce/internal/released"
 )
 
-// released builds kvnode as it was first released, with the tag faults, for a scenario that asks for it. The error is ErrMissing
+// released builds kvnode as it was released, with the tag faults, for a scenario that asks for it. The error is ErrMissing
 // when the clone lacks the history.
 func (s *Scenario) released(ctx context.Context, dir string) (string, error) {
 	if !s.Released {
 		return "", nil
 	}
-	p, err := released.Build(ctx, released.Versions[0], filepath.Join(dir, "released"), "-tags", "faults")
+	p, err := released.Build(ctx, cmp.Or(s.From, released.Versions[0]), filepath.Join(dir, "released"), "-tags", "faults")
 	if errors.Is(err, released.ErrNoHistory) {
 		return "", fmt.Errorf("%w: %w", ErrMissing, err)
 	}

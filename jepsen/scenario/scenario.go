@@ -33,6 +33,8 @@ type Scenario struct {
 	Race bool
 	// Released has the nodes begin with the released version.
 	Released bool
+	// From selects that version among released.Versions; the oldest when empty.
+	From string
 	// Workloads make the traffic; Copiers is how many clients send every request to all nodes at once, Idlers how many ask again
 	// when they may have expired, Askers how many make no request but those that steps ask for.
 	Workloads               func(*Run) []workload.Workload

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/released"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/fault"
@@ -14,13 +15,25 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-func upgrade() *Scenario {
+func upgrade() *Scenario { return upgradeFrom("upgrade", released.V010) }
+
+func upgradeFrom020() *Scenario { return upgradeFrom("upgrade-0.2.0", released.V020) }
+
+// upgrading is a run whose nodes began with a release that supports feature levels up to oldLevel.
+type upgrading struct {
+	*Run
+	oldLevel uint32
+}
+
+func upgradeFrom(name, version string) *Scenario {
 	return &Scenario{
-		Name: "upgrade", About: "nodes of the released version go to today's one by one, one of them back and forth: the feature level rises when none is left, and shuts that version out; users get rights then, and old requests count once",
-		Released: true, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
+		Name: name, About: "nodes of release " + version[:7] + " go to today's one by one, one of them back and forth: the feature level rises when none is left, and shuts that version out; users get rights then, and old requests count once",
+		Released: true, From: version, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
 		Workloads: func(r *Run) []workload.Workload { return append(every(r), workload.Messages()) },
 		Workers:   2, Rate: 40, Copiers: 1, Askers: 1,
-		Steps:  upgradeInTurn,
+		Steps: func(ctx context.Context, r *Run) error {
+			return upgradeInTurn(ctx, upgrading{r, released.Levels[version]})
+		},
 		Expect: check.Expect{Applied: common, Replayed: 50, LeaderChanges: 2, Restores: 2, Kills: 8, Notes: []string{levelRisen, oldRefused}, FaultWindows: true},
 		Gap:    10 * time.Second,
 	}
@@ -31,7 +44,7 @@ const versionsMixed = time.Second
 
 // upgradeInTurn brings all nodes from the released version to today's. Each version leads nodes of the other, and has others go on
 // with its snapshots.
-func upgradeInTurn(ctx context.Context, r *Run) error {
+func upgradeInTurn(ctx context.Context, r upgrading) error {
 	nodes := r.Cluster.Nodes()[:3]
 	r.Random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	first, second, last := fault.Only(nodes[0]), fault.Only(nodes[1]), fault.Only(nodes[2])
@@ -61,7 +74,7 @@ func upgradeInTurn(ctx context.Context, r *Run) error {
 
 // acrossVersions makes faults while answers get lost. Each is confirmed when all nodes repeat the answers from before, and healed when
 // they have been seen in the same state.
-func (r *Run) acrossVersions(ctx context.Context, faults ...fault.Fault) error {
+func (r upgrading) acrossVersions(ctx context.Context, faults ...fault.Fault) error {
 	for _, f := range faults {
 		inject, confirm := f.Inject, f.Confirm
 		f.Inject = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {

@@ -107,11 +107,16 @@ func broken(was, today *apidiff.Module) (list []string) {
 // stubMethod is a new call in the interface that a client of a service is generated with. Nobody else implements it.
 var stubMethod = regexp.MustCompile(`^(KV|Cluster|Peer|Admin)Client\.\w+: added$`)
 
-// grown tells of what may become longer, though apidiff counts it as a break.
+// grown tells of what may increase, though apidiff counts it as a break.
 func grown(message string) bool {
 	var was, is int
-	if n, _ := fmt.Sscanf(message, "Settings: changed from [%d]uint64 to [%d]uint64", &was, &is); n == 2 {
-		return is > was
+	for _, format := range []string{
+		"Settings: changed from [%d]uint64 to [%d]uint64",
+		"FeatureLevel: value changed from %d to %d",
+	} {
+		if _, err := fmt.Sscanf(message, format, &was, &is); err == nil {
+			return is > was
+		}
 	}
 	return stubMethod.MatchString(message)
 }

@@ -37,3 +37,14 @@ func TestBroken(t *testing.T) {
 	}
 	require.Equal(t, []string{"example.com/m/p: removed"}, broken(was, &apidiff.Module{Path: was.Path}))
 }
+
+func TestOnlyFeatureLevelMayIncrease(t *testing.T) {
+	was := module(t, "const FeatureLevel, MaxFeatureLevel = 2, 2")
+	for values, want := range map[string][]string{
+		"10, 2": nil,
+		"1, 2":  {"example.com/m/p.FeatureLevel: value changed from 2 to 1"},
+		"2, 3":  {"example.com/m/p.MaxFeatureLevel: value changed from 2 to 3"},
+	} {
+		require.Equal(t, want, broken(was, module(t, "const FeatureLevel, MaxFeatureLevel = "+values)))
+	}
+}

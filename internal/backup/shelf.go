@@ -31,19 +31,30 @@ const (
 
 func (s *Shelf) prefix() string { return fmt.Sprintf("kvonce-%x-", s.Cluster[:4]) }
 
-// list returns the names of the backups with an ending, the oldest first.
-func (s *Shelf) list(ending string) ([]string, error) {
+// list returns the matching file names, the oldest first.
+func (s *Shelf) list(match func(name string) bool) ([]string, error) {
 	entries, err := os.ReadDir(s.Dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
 	var names []string
 	for _, e := range entries { // in the order of their names
-		if _, ok := s.timeOf(strings.TrimSuffix(e.Name(), ending)); ok && strings.HasSuffix(e.Name(), suffix+ending) {
+		if match(e.Name()) {
 			names = append(names, e.Name())
 		}
 	}
 	return names, err
+}
+
+func (s *Shelf) complete(name string) bool {
+	_, ok := s.timeOf(name)
+	return ok
+}
+
+// unfinished matches the temporary files of backups, including the NAME.tmp of version 0.2.0.
+func (s *Shelf) unfinished(name string) bool {
+	target, temporary := strings.CutSuffix(name, ".tmp")
+	return temporary && s.complete(cmp.Or(durable.Target(name), target))
 }
 
 func (s *Shelf) timeOf(name string) (time.Time, bool) {
@@ -62,7 +73,7 @@ func (s *Shelf) rank(name string, now time.Time) int {
 
 // Newest returns when the newest backup was taken, the zero time if there is none. What a wrong clock has dated later than now doesn't count.
 func (s *Shelf) Newest(now time.Time) (time.Time, error) {
-	names, err := s.list("")
+	names, err := s.list(s.complete)
 	for _, name := range slices.Backward(names) {
 		if t, _ := s.timeOf(name); !t.After(now) {
 			return t, err
@@ -71,11 +82,19 @@ func (s *Shelf) Newest(now time.Time) (time.Time, error) {
 	return time.Time{}, err
 }
 
-// Add adds what write writes, and then removes the oldest above Keep. What isn't complete isn't there.
+// Add stores what write writes as a backup, and then removes the oldest above Keep. It first frees
+// the space of unfinished and surplus backups, in case the disk is full; a file that cannot be
+// removed is reported but does not prevent the backup.
 func (s *Shelf) Add(now time.Time, write func(io.Writer) error) error {
-	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+	if err := durable.MkdirAll(s.Dir); err != nil {
 		return err
 	}
+	unfinished, err := s.list(s.unfinished)
+	err = errors.Join(err, s.remove(unfinished, 0), s.Trim(now))
+	return errors.Join(s.store(now, write), err)
+}
+
+func (s *Shelf) store(now time.Time, write func(io.Writer) error) error {
 	f, err := durable.Create(filepath.Join(s.Dir, s.prefix()+now.UTC().Format(stamp)+suffix))
 	if err != nil {
 		return err
@@ -89,17 +108,34 @@ func (s *Shelf) Add(now time.Time, write func(io.Writer) error) error {
 	return s.clear(now)
 }
 
-// clear removes the oldest backups, and what crashes have left of unfinished ones. What a wrong clock has dated later than now goes first: it would
-// take the place of all that are made until then.
+// clear removes the oldest backups. What a wrong clock has dated later than now goes first:
+// it would take the place of all that are made until then.
 func (s *Shelf) clear(now time.Time) error {
-	old, err := s.list("")
+	old, err := s.list(s.complete)
 	if err != nil {
 		return err
 	}
 	slices.SortStableFunc(old, func(a, b string) int { return cmp.Compare(s.rank(a, now), s.rank(b, now)) })
-	unfinished, err := s.list(durable.Unfinished)
-	for _, name := range slices.Concat(old[:max(0, len(old)-s.Keep)], unfinished) {
-		err = errors.Join(err, os.Remove(filepath.Join(s.Dir, name)))
+	return s.remove(old, s.Keep)
+}
+
+// Trim removes the oldest backups above Keep. It neither counts nor removes those dated after now:
+// if this clock is behind they are the newest, and no new backup is there to replace them.
+func (s *Shelf) Trim(now time.Time) error {
+	old, err := s.list(func(name string) bool { return s.complete(name) && s.rank(name, now) > 0 })
+	if err != nil {
+		return err
 	}
-	return err
+	return s.remove(old, s.Keep)
+}
+
+// remove removes all files but the last keep. Nodes that share the directory may race to do so.
+func (s *Shelf) remove(names []string, keep int) error {
+	var errs []error
+	for _, name := range names[:max(0, len(names)-keep)] {
+		if err := os.Remove(filepath.Join(s.Dir, name)); !errors.Is(err, os.ErrNotExist) {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
 }

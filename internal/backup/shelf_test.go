@@ -44,7 +44,7 @@ func TestShelfKeepsTheNewest(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(s.Dir, two[0]+".tmp"), nil, 0o600))
 	full := errors.New("no space left")
 	require.ErrorIs(t, s.Add(at.Add(3*time.Hour), func(io.Writer) error { return full }), full)
-	require.Len(t, names(), 5, "nothing is removed before the next one is there")
+	require.Len(t, names(), 4, "only the unfinished one is removed before the next one is there")
 	require.NoError(t, s.Add(at.Add(3*time.Hour), text))
 	require.Equal(t, []string{"kvonce-00000000-20260102T020405Z.backup", two[1], "kvonce-ab000000-20260102T050405Z.backup", "kvonce-ab000000-notes.backup"}, names())
 }
@@ -64,7 +64,33 @@ func TestShelfKeepsWhatIsMadeAfterAWrongClock(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, at, newest)
 	}
-	names, err := s.list("")
+	names, err := s.list(s.complete)
 	require.NoError(t, err)
 	require.Len(t, names, 2)
+}
+
+func TestLowerKeepFreesSpaceOnAFullDisk(t *testing.T) {
+	s := &Shelf{Dir: t.TempDir(), Keep: 4}
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	for range s.Keep {
+		require.NoError(t, s.Add(now, func(io.Writer) error { return nil }))
+		now = now.Add(time.Hour)
+	}
+	before, err := filepath.Glob(filepath.Join(s.Dir, "*"))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(before[3]+".0123456789abcdef.tmp", nil, 0o600))
+	s.Keep = 2
+	full := errors.New("no space left")
+	for _, step := range []struct {
+		now  time.Time
+		left []string
+	}{
+		{now.AddDate(-1, 0, 0), before}, // a clock that is behind must not cost the newest backups
+		{now, before[2:]},
+	} {
+		require.ErrorIs(t, s.Add(step.now, func(io.Writer) error { return full }), full)
+		left, err := filepath.Glob(filepath.Join(s.Dir, "*"))
+		require.NoError(t, err)
+		require.Equal(t, step.left, left)
+	}
 }

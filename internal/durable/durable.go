@@ -1,10 +1,8 @@
 // Package durable replaces files so that a crash leaves the old or the new content, never a part.
+// It also makes durable what an earlier process wrote but failed to sync.
 package durable
 
-import (
-	"errors"
-	"os"
-)
+import "errors"
 
 // WriteFile replaces the file name, readable by its owner alone, and returns when that is on disk.
 func WriteFile(name string, content []byte) error {
@@ -16,13 +14,4 @@ func WriteFile(name string, content []byte) error {
 		return errors.Join(err, f.Discard())
 	}
 	return f.Commit()
-}
-
-// SyncDir returns when what was created, renamed and removed in a folder is on disk.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

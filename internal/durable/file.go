@@ -9,9 +9,6 @@ import (
 // syncEvery is how many bytes of a file are written before they are synced. All at once, in the end, would keep the syncs of others waiting.
 const syncEvery = 4 << 20
 
-// Unfinished ends the name of a file that hasn't taken its place.
-const Unfinished = ".tmp"
-
 // File takes the place of the file of its name when it is complete; until then that stays as it was.
 type File struct {
 	file     *os.File
@@ -20,8 +17,10 @@ type File struct {
 }
 
 // Create begins a file, readable by its owner alone. One of Commit and Discard must follow.
+// Of concurrent writers to one name, the last to commit wins.
 func Create(name string) (*File, error) {
-	f, err := os.OpenFile(name+Unfinished, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	removeAbandoned(name)
+	f, err := os.OpenFile(temporaryName(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -38,12 +37,13 @@ func (f *File) Write(b []byte) (int, error) {
 	return n, f.file.Sync()
 }
 
-// Commit returns when the file is in its place and on disk. When it fails nothing is left of it.
+// Commit returns when the file is in its place and on disk. After an error the name has its old
+// content or, if only the directory sync failed, the new content.
 func (f *File) Commit() error {
 	if err := f.file.Sync(); err != nil {
 		return errors.Join(err, f.Discard())
 	}
-	if err := f.file.Close(); err != nil {
+	if err := f.file.Close(); err != nil { // Windows cannot rename an open file
 		return errors.Join(err, os.Remove(f.file.Name()))
 	}
 	if err := os.Rename(f.file.Name(), f.name); err != nil {

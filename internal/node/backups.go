@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/transport"
@@ -46,6 +47,19 @@ func (b *Backups) interval() time.Duration {
 		return 0
 	}
 	return b.Every
+}
+
+// trimBackups applies a lowered Keep at startup, on followers too. It runs before the log is
+// opened, because the backups may have filled the disk that holds the log.
+func (r *running) trimBackups() {
+	c := r.config.Backups
+	if c.Dir == "" {
+		return
+	}
+	shelf := &backup.Shelf{Dir: c.Dir, Cluster: fsm.Incarnation(r.dir.identity().Cluster), Keep: c.Keep}
+	if err := shelf.Trim(time.Now()); err != nil {
+		r.log.Warn("cannot remove the backups above --backup-keep", "folder", c.Dir, "error", err)
+	}
 }
 
 // keepBackups makes a backup whenever the newest in the folder is too old and this node leads, until ctx ends.

@@ -40,6 +40,7 @@ func createStores(dir string, inWAL bool, fill func(raft.LogStore, raft.StableSt
 }
 
 func (r *running) openStores() (s replica.Stores, err error) {
+	r.trimBackups()
 	dir := r.dir.raft()
 	if err := raftguard.PrepareSnapshotDir(dir); err != nil {
 		return s, fmt.Errorf("snapshots: %w", err)

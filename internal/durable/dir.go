@@ -1,0 +1,61 @@
+package durable
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+)
+
+// SyncDir returns when the creations, renames and removals in a directory are on disk. It does
+// nothing on Windows, which rejects syncing a directory that was opened for reading.
+func SyncDir(dir string) error {
+	if runtime.GOOS == "windows" {
+		return nil
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+// SyncTree syncs a directory and those below it. A process that exits between a rename and its
+// directory sync leaves a file that the next process can read, but that a power cut would undo.
+// Subdirectories that belong to others, such as lost+found, are skipped.
+func SyncTree(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if !e.IsDir() {
+			continue
+		}
+		err := SyncTree(filepath.Join(dir, e.Name()))
+		if err != nil && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return SyncDir(dir)
+}
+
+// MkdirAll creates a directory and its missing parents, accessible only to their owner, and returns
+// when they are on disk.
+func MkdirAll(dir string) error {
+	parent := filepath.Dir(filepath.Clean(dir))
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
+		return os.MkdirAll(dir, 0o700) // nothing to create; fails unless dir is a directory
+	}
+	if err := MkdirAll(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := SyncDir(parent); err != nil {
+		return errors.Join(err, os.Remove(dir)) // or a retry would take it for durable
+	}
+	return nil
+}

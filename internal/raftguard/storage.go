@@ -34,12 +34,19 @@ func OpenBolt(path string) (s *raftboltdb.BoltStore, err error) {
 			err = &DamagedError{path, fmt.Sprint(r)}
 		}
 	}()
+	if err := durable.RewriteBoltHead(path, boltTimeout); err != nil {
+		return nil, inUseIfLocked(path, err)
+	}
 	s, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
 		Timeout: boltTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: boltMap}})
+	return s, inUseIfLocked(path, err)
+}
+
+func inUseIfLocked(path string, err error) error {
 	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, fmt.Errorf("%s: %w", path, ErrInUse)
+		return fmt.Errorf("%s: %w", path, ErrInUse)
 	}
-	return s, err
+	return err
 }
 
 // Bounds returns the indexes of the first and the last entry of a log, 0 when there are none.

@@ -22,9 +22,10 @@ import (
 // entries in it are deleted.
 const segmentSize = 16 << 20
 
-// WAL is a log store that syncs once for each append, hashicorp/raft-wal v0.4.2, with four guards. It reads the end of its log as what a crash
+// WAL is a log store that syncs once for each append, hashicorp/raft-wal v0.4.2, with five guards. It reads the end of its log as what a crash
 // has left of an append, so that damage there would drop entries that were acknowledged: a mark in a file of its own says how far the log
 // goes. The list of its files is a text with a checksum. What was deleted stays deleted, see GetLog. And a full file is no end, see leaveFull.
+// Nothing is appended to a torn or unsynced tail, see recoverTail.
 type WAL struct {
 	*wal.WAL
 	end *endMark
@@ -50,7 +51,7 @@ func OpenWAL(dir string) (*WAL, error) {
 	if err != nil {
 		return nil, damagedIfMissing(err)
 	}
-	if err := (segments{dir}).leaveFull(end.opened); err != nil {
+	if err := (segments{dir}).recoverTail(end.opened); err != nil {
 		return nil, errors.Join(damagedIfMissing(err), end.Close())
 	}
 	w, err := wal.Open(dir, wal.WithMetaStore(segments{dir}), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()))

@@ -34,6 +34,7 @@ const (
 	databaseNoSync = "database without syncs"
 	mapping        = "mapping"
 	server         = "server"
+	raftStore      = "raft store"
 )
 
 // open starts a child.
@@ -82,6 +83,7 @@ const isOpen = "open"
 func serve(path, what string) int {
 	openers := map[string]func(path, what string) (func([]string) string, error){
 		database: openDatabase, databaseNoSync: openDatabase, mapping: openMapping, server: openServer,
+		raftStore: openRaftStore,
 	}
 	do, err := openers[what](path, what)
 	if err != nil {

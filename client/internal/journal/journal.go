@@ -55,7 +55,7 @@ type Journal struct {
 
 // Open opens a journal and makes it if there is none. It fails with ErrLocked when somebody else has it open.
 func Open(path string) (*Journal, error) {
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
+	db, err := openDatabase(path)
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		err = ErrLocked
 	}
@@ -70,6 +70,13 @@ func Open(path string) (*Journal, error) {
 		return nil, fmt.Errorf("%s: %w", path, errors.Join(err, db.Close()))
 	}
 	return &Journal{db: db}, nil
+}
+
+func openDatabase(path string) (*bbolt.DB, error) {
+	if err := durable.RewriteBoltHead(path, lockWait); err != nil {
+		return nil, err
+	}
+	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
 }
 
 // prepare makes the parts of a new file and checks the format of an old one.

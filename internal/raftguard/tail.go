@@ -1,0 +1,121 @@
+package raftguard
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/coreos/etcd/pkg/fileutil"
+	"github.com/hashicorp/raft-wal/segment"
+
+	"github.com/kvonce/kvonce/internal/durable"
+)
+
+// A raft-wal segment is a header followed by frames, each padded to a multiple of the frame header.
+// A frame header has the type in its first byte and the payload length in its last four. Each
+// append ends with a commit frame, which holds the append's CRC-32C in place of the length.
+const (
+	segmentHeaderSize = 32
+	frameHeaderSize   = 8
+)
+
+// recoverTail makes the last segment durable up to its last intact append and zeroes the rest.
+//
+// The library does neither. It would build on an append whose fsync failed, which Linux keeps
+// readable in the page cache but never writes again, and it would parse the remains of a torn
+// append as frames. Earlier segments were synced before they were sealed.
+//
+// A log that ends before mark is corrupt, not torn, and is left unchanged for the caller to report.
+func (s segments) recoverTail(mark uint64) (err error) {
+	if err := durable.SyncDir(s.dir); err != nil { // the segment list, and the tail's own name
+		return err
+	}
+	state, err := s.Load("")
+	if err != nil || len(state.Segments) == 0 {
+		return err
+	}
+	tail := state.Segments[len(state.Segments)-1]
+	if !tail.SealTime.IsZero() {
+		return nil
+	}
+	f, err := os.OpenFile(filepath.Join(s.dir, segment.FileName(tail)), os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) { // listed, but not created yet
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	found, err := scanSegment(bufio.NewReaderSize(f, 64<<10))
+	if err != nil {
+		return err
+	}
+	last := tail.BaseIndex + found.entries - 1
+	if last < mark {
+		return nil
+	}
+	if err := rewriteSegment(f, found.content, int64(tail.SizeLimit)); err != nil || found.indexStart == 0 {
+		return err
+	}
+	return s.leaveFull(state, last, found.indexStart)
+}
+
+// scannedSegment describes a segment up to the end of an append.
+type scannedSegment struct {
+	content    []byte
+	entries    uint64
+	indexStart uint64 // offset of the index that ends a full segment, or 0
+}
+
+// scanSegment reads a segment up to the last append with a valid checksum. An invalid append before
+// that one is corruption, and is included so that the entries' own checksums report it.
+func scanSegment(r io.Reader) (intact scannedSegment, err error) {
+	var (
+		read                bytes.Buffer
+		entries, indexStart uint64
+		appendStart         int
+	)
+	for skip := int64(segmentHeaderSize); ; {
+		if _, err := io.CopyN(&read, r, skip+frameHeaderSize); errors.Is(err, io.EOF) {
+			return intact, nil
+		} else if err != nil {
+			return intact, err
+		}
+		b, at := read.Bytes(), read.Len()-frameHeaderSize
+		field := binary.LittleEndian.Uint32(b[at+4:])
+		skip = (int64(field) + frameHeaderSize - 1) &^ (frameHeaderSize - 1)
+		switch b[at] {
+		case segment.FrameEntry:
+			entries++
+		case segment.FrameIndex:
+			indexStart = uint64(len(b))
+		case segment.FrameCommit:
+			// No append is empty, but the integer 3 in a torn value looks like the commit of one.
+			if at > appendStart && field == crc32.Checksum(b[appendStart:at], crc32.MakeTable(crc32.Castagnoli)) {
+				intact = scannedSegment{b, entries, indexStart}
+			}
+			appendStart, skip = len(b), 0
+		default:
+			return intact, nil
+		}
+	}
+}
+
+// rewriteSegment writes a segment's own content back in place, which needs no second copy on disk
+// and changes nothing if it is interrupted, and zeroes what follows.
+func rewriteSegment(f *os.File, content []byte, size int64) error {
+	if _, err := f.WriteAt(content, 0); err != nil {
+		return err
+	}
+	if err := f.Truncate(int64(len(content))); err != nil {
+		return err
+	}
+	// A node with a full disk should still start. Without the reservation, appends grow the file.
+	_ = fileutil.Preallocate(f, size, true)
+	return f.Sync()
+}

@@ -39,7 +39,7 @@ var common = atLeast(30, history.Append, history.List, history.Increment, histor
 func All() []*Scenario {
 	return []*Scenario{
 		lostAnswers(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(), snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(),
-		clocks(), diskFaults(), damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(), upgrade(), stranger(), changeInDoubt(), succession(), recovery(),
+		clocks(), diskFaults(), damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(), upgrade(), upgradeFrom020(), stranger(), changeInDoubt(), succession(), recovery(),
 	}
 }
 

@@ -29,8 +29,8 @@ func (b bounded) RegisterService(d *grpc.ServiceDesc, implementation any) {
 }
 
 func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
-	return func(service any, ctx context.Context, _ func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
-		in := s.newIntake(ctx)
+	return func(service any, ctx context.Context, receive func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
+		in := s.newIntake(ctx, receive)
 		defer in.close()
 		out, err := h(service, context.WithValue(ctx, intakeKey{}, in), in.receiveOnly, i)
 		if err == nil {
@@ -58,7 +58,7 @@ func (in *intake) keepLarge(answer proto.Message) error {
 }
 
 func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
-	b := &boundedStream{ServerStream: stream, in: s.newIntake(stream.Context())}
+	b := &boundedStream{ServerStream: stream, in: s.newIntake(stream.Context(), stream.RecvMsg)}
 	b.out.intake, b.ctx = b.in, context.WithValue(stream.Context(), intakeKey{}, b.in)
 	if info.FullMethod != kvoncev1.KV_Session_FullMethodName { // whose receiver outlives this call by a moment
 		defer b.in.close()

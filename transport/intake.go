@@ -7,7 +7,6 @@ import (
 	"io"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/peer"
@@ -39,8 +38,8 @@ type intake struct {
 	timer  *time.Timer // ends the stream; nil before its first use
 }
 
-func (s *Server) newIntake(ctx context.Context) *intake {
-	return &intake{ctx: ctx, stream: grpc.ServerTransportStreamFromContext(ctx).(wire), conn: connOf(ctx), limits: &s.limits}
+func (s *Server) newIntake(ctx context.Context, receive func(any) error) *intake {
+	return &intake{ctx: ctx, stream: s.wireOf(ctx, receive), conn: connOf(ctx), limits: &s.limits}
 }
 
 func connOf(ctx context.Context) *clientConn {

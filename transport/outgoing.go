@@ -17,7 +17,7 @@ type outgoing struct {
 	message any
 }
 
-// codec is the one of gRPC, but for what is outgoing.
+// codec is the one of gRPC, but for what is outgoing or undecoded.
 type codec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.

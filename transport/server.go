@@ -66,6 +66,10 @@ type Server struct {
 
 	registrations registrations
 
+	// streamOf returns gRPC's own stream of a call. Tests replace it to simulate other versions.
+	streamOf     func(context.Context) grpc.ServerTransportStream
+	warnFallback sync.Once
+
 	sessions atomic.Int64
 	// streams are the receivers and senders of sessions, which outlive their handlers by a moment.
 	streams sync.WaitGroup
@@ -89,6 +93,8 @@ func NewServer(b Backend, o ServerOptions) *Server {
 		conns:   newClientConns(o.MaxConnections, o.Logger),
 		log:     o.Logger,
 		health:  health.NewServer(),
+
+		streamOf: grpc.ServerTransportStreamFromContext,
 	}
 	s.draining, s.drain = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(append(grpcOptions(o.Credentials), grpc.UnaryInterceptor(admitCall),

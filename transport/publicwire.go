@@ -1,0 +1,65 @@
+package transport
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+)
+
+const fallbackWarning = "with this grpc-go version, requests count toward memory limits only once fully received; " +
+	"build with the version in kvonce's go.mod"
+
+// wireOf returns the stream of a call. The methods of wire are not part of grpc-go's public API,
+// and a program that imports this package may select a version without them.
+func (s *Server) wireOf(ctx context.Context, receive func(any) error) wire {
+	if w, ok := s.streamOf(ctx).(wire); ok {
+		return w
+	}
+	s.warnFallback.Do(func() { s.log.Warn(fallbackWarning, "grpc", grpc.Version) })
+	return &publicWire{receive: receive, conn: connOf(ctx)}
+}
+
+// publicWire implements wire with the public API, which delivers only complete messages. Each
+// stream can therefore hold one message beyond its connection's memory limit, and a partial
+// message on an established stream has no timeout.
+type publicWire struct {
+	receive func(any) error
+	conn    io.Closer
+	message undecoded
+}
+
+// undecoded is a message that codec leaves encoded, so that intake can check it first.
+type undecoded []byte
+
+// ReadMessageHeader receives the next message and reconstructs its header.
+func (w *publicWire) ReadMessageHeader(header []byte) error {
+	if err := w.receive(&w.message); err != nil {
+		return err
+	}
+	header[0] = 0 // not compressed
+	binary.BigEndian.PutUint32(header[1:], uint32(len(w.message)))
+	return nil
+}
+
+// Read returns the message whose header was read last.
+func (w *publicWire) Read(int) (mem.BufferSlice, error) {
+	data := mem.BufferSlice{mem.SliceBuffer(w.message)}
+	w.message = nil
+	return data, nil
+}
+
+// WriteStatus closes the connection, because the public API cannot interrupt a blocked receive.
+func (w *publicWire) WriteStatus(*status.Status) error { return w.conn.Close() }
+
+// Unmarshal implements encoding.CodecV2.
+func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
+	if m, ok := v.(*undecoded); ok {
+		*m = data.Materialize()
+		return nil
+	}
+	return c.CodecV2.Unmarshal(data, v)
+}

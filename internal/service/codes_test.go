@@ -14,23 +14,18 @@ import (
 
 // Every verdict of the core has a code on the wire, and every code of the wire that a node says has its words.
 func TestCodesAreMappedExhaustively(t *testing.T) {
-	for c := registry.Invalid; c <= registry.ClientsFull; c++ {
-		code, ok := registryCodes[c]
-		require.True(t, ok, "registry code %d", c)
-		require.NotEmpty(t, messages[code], code)
+	decisions := constantsOf[registry.Code](t)
+	delete(decisions, "Done")
+	requireMapped(t, decisions, registryCodes)
+	failures := constantsOf[fsm.Failure](t)
+	delete(failures, "NoFailure")
+	delete(failures, "InboxFailure") // the offset of the inbox's codes
+	for name, c := range constantsOf[inbox.Code](t) {
+		require.LessOrEqual(t, c, inbox.MaxCode, name)
+		failures["inbox."+name] = inboxFailure(c)
 	}
-	require.Len(t, registryCodes, int(registry.ClientsFull-registry.Invalid)+1)
-	for f := fsm.NotANumber; f <= fsm.AccessChanged; f++ {
-		code, ok := failureCodes[f]
-		require.True(t, ok, "failure %d", f)
-		require.NotEmpty(t, messages[code], code)
-	}
-	for c := inbox.Invalid; c <= inbox.MaxCode; c++ {
-		code, ok := failureCodes[inboxFailure(c)]
-		require.True(t, ok, "inbox code %d", c)
-		require.NotEmpty(t, messages[code], code)
-	}
-	require.Len(t, failureCodes, int(fsm.AccessChanged)+int(inbox.MaxCode))
+	delete(failures, "inbox.MaxCode")
+	requireMapped(t, failures, failureCodes)
 	said := map[kvoncev1.Code]bool{kvoncev1.Code_OK: true, kvoncev1.Code_CODE_UNSPECIFIED: true,
 		kvoncev1.Code_WRONG_CLUSTER: true, kvoncev1.Code_INVALID_ARGUMENT: true, responseToError(&notAllowedError{}).GetCode(): true}
 	for _, c := range registryCodes {
@@ -45,6 +40,15 @@ func TestCodesAreMappedExhaustively(t *testing.T) {
 	for n, name := range kvoncev1.Code_name {
 		require.True(t, said[kvoncev1.Code(n)], "nobody says %s", name)
 	}
+}
+
+func requireMapped[T comparable](t *testing.T, constants map[string]T, table map[T]kvoncev1.Code) {
+	t.Helper()
+	for name, c := range constants {
+		require.Contains(t, table, c, "%s has no code", name)
+		require.NotEmpty(t, messages[table[c]], "%s has no message", name)
+	}
+	require.Len(t, table, len(constants))
 }
 
 // The numbers that are carried over without a table are the same on both sides.

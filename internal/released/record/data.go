@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,8 @@ type said struct {
 	Lost     int64 `json:"lost"`
 	// Answers are those to reads, and to writes that get them again.
 	Answers []exchange `json:"answers"`
+	// Tokens are those of the recorded cluster, by user. Release 0.1.0 has no users.
+	Tokens map[string]string `json:"tokens,omitempty"`
 }
 
 type exchange struct {
@@ -50,13 +53,16 @@ const (
 )
 
 // leave makes the rest of the data, after the session: what clients leave that don't end as they should, and a snapshot with a log
-// after it.
-func (n *node) leave(ctx context.Context, journal string) (s *said, err error) {
-	s = &said{Lost: lostBy}
+// after it. It also enables authentication and saves a backup.
+func (n *node) leave(ctx context.Context, dir string) (s *said, err error) {
 	if err := n.expire(ctx); err != nil {
 		return nil, err
 	}
-	if s.Answered, err = n.interrupt(ctx, journal); err != nil {
+	if err := n.enableAuthentication(ctx); err != nil {
+		return nil, err
+	}
+	s = &said{Lost: lostBy, Tokens: n.tokens}
+	if s.Answered, err = n.interrupt(ctx, filepath.Join(dir, "journal")); err != nil {
 		return nil, err
 	}
 	if err := n.snapshot(ctx, s); err != nil {
@@ -65,12 +71,15 @@ func (n *node) leave(ctx context.Context, journal string) (s *said, err error) {
 	if _, err := n.do(ctx, step{Request: "kvclient incr " + lost}); err != nil {
 		return nil, err
 	}
-	for _, r := range slices.Concat(reads, retries()) {
+	for _, r := range slices.Concat(reads, userReads, retries()) {
 		a, err := n.do(ctx, r)
 		if err != nil {
 			return nil, err
 		}
 		s.Answers = append(s.Answers, exchange{r, a})
+	}
+	if _, err := n.must(ctx, step{Request: "kvclient snapshot save " + filepath.Join(dir, backupFile)}); err != nil {
+		return nil, err
 	}
 	s.Last, err = n.state(ctx)
 	return s, err
@@ -78,7 +87,7 @@ func (n *node) leave(ctx context.Context, journal string) (s *said, err error) {
 
 // retries are the writes of the session that get their first answers again.
 func retries() []step {
-	return slices.DeleteFunc(slices.Clone(session), func(s step) bool { return s.Key == "" })
+	return slices.DeleteFunc(slices.Concat(session, levelTwo, authenticated), func(s step) bool { return s.Key == "" })
 }
 
 // expire leaves a tombstone: of a client that wrote and was never heard of again.
@@ -103,7 +112,7 @@ func (n *node) expire(ctx context.Context) error {
 func (n *node) interrupt(ctx context.Context, journal string) (first int64, err error) {
 	var l line
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(24*time.Hour), client.WithJournal(journal+".open"),
-		client.WithDialOptions(grpc.WithContextDialer(l.dial)))
+		client.WithToken(n.tokens[administrator]), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
 		return 0, err
 	}
@@ -172,7 +181,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// pack writes the data folder and the journal into an archive.
+// pack writes the data directory, the backup and the journal into an archive.
 func pack(dir, archive string) error {
 	f, err := os.Create(archive)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/released"
 )
 
@@ -24,6 +25,7 @@ const (
 	promisesFile = "promises.txt"
 	saidFile     = "said.json"
 	dataFile     = "data.zip"
+	backupFile   = "backup" // within dataFile
 )
 
 // folder is where the records of a version are, from this package.
@@ -50,6 +52,10 @@ func recordAll(ctx context.Context) error {
 		return err
 	}
 	for _, version := range released.Versions {
+		// Existing records are final: an older release lacks commands that this program uses.
+		if _, err := os.Stat(filepath.Join(here, "record", folder(version), dataFile)); err == nil {
+			continue
+		}
 		if err := recordVersion(ctx, version, here); err != nil {
 			return fmt.Errorf("%s: %w", version, err)
 		}
@@ -101,11 +107,14 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 		return err
 	}
 	defer func() { _ = n.stop() }() // it has stopped, unless something failed before
+	if err := n.await(ctx, "GET /metrics", atCurrentLevel); err != nil {
+		return err
+	}
 	promises, err := n.promises(ctx)
 	if err != nil {
 		return err
 	}
-	s, err := n.leave(ctx, filepath.Join(dir, "journal"))
+	s, err := n.leave(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -115,4 +124,9 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	}
 	return errors.Join(n.stop(), pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, saidFile), append(text, '\n'), 0o644),
 		os.WriteFile(filepath.Join(out, promisesFile), []byte(strings.Join(promises, "\n")+"\n"), 0o644))
+}
+
+// atCurrentLevel reports whether the feature level has risen. Release 0.2.0 is ready before that.
+func atCurrentLevel(metrics answer) bool {
+	return strings.Contains(metrics.Text, fmt.Sprintf("\nkvonce_feature_level %d\n", fsm.FeatureLevel))
 }

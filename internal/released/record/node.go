@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +28,9 @@ const (
 type node struct {
 	env           []string
 	programs      released.Programs
-	clients, http string       // addresses
-	log           bytes.Buffer // to be read when the process has ended
+	clients, http string            // addresses
+	log           bytes.Buffer      // to be read when the process has ended
+	tokens        map[string]string // by user; empty without authentication
 	ended         chan struct{}
 	end, release  func() // of the process, and of its ports
 }
@@ -90,7 +92,11 @@ type step struct {
 	Input string `json:"input,omitempty"`
 	// Key is the Idempotency-Key.
 	Key string `json:"key,omitempty"`
+	// User is the caller if authentication is enabled; the administrator when empty.
+	User string `json:"user,omitempty"`
 }
+
+func (n *node) token(s step) string { return n.tokens[cmp.Or(s.User, administrator)] }
 
 // answer is what a user sees: the exit code or the HTTP status, and what was printed.
 type answer struct {
@@ -102,9 +108,9 @@ func (n *node) do(ctx context.Context, s step) (answer, error) {
 	name, rest, _ := strings.Cut(s.Request, " ")
 	switch name {
 	case "kvclient":
-		return n.run(ctx, n.programs.Client, s.Input, strings.Fields(rest)...)
+		return n.run(ctx, n.programs.Client, s, strings.Fields(rest)...)
 	case "kvnode":
-		return n.run(ctx, n.programs.Node, s.Input, strings.Fields(rest)...)
+		return n.run(ctx, n.programs.Node, s, strings.Fields(rest)...)
 	}
 	r, err := http.NewRequestWithContext(ctx, name, "http://"+n.http+rest, strings.NewReader(s.Input))
 	if err != nil {
@@ -112,6 +118,9 @@ func (n *node) do(ctx context.Context, s step) (answer, error) {
 	}
 	if s.Key != "" {
 		r.Header.Set("Idempotency-Key", s.Key)
+	}
+	if token := n.token(s); token != "" {
+		r.Header.Set("Authorization", "Bearer "+token)
 	}
 	response, err := http.DefaultClient.Do(r)
 	if err != nil {
@@ -121,9 +130,21 @@ func (n *node) do(ctx context.Context, s step) (answer, error) {
 	return answer{response.StatusCode, string(text)}, errors.Join(err, response.Body.Close())
 }
 
-func (n *node) run(ctx context.Context, program, input string, args ...string) (answer, error) {
+// must runs a step that has to succeed and returns its output.
+func (n *node) must(ctx context.Context, s step) (string, error) {
+	a, err := n.do(ctx, s)
+	if err == nil && a.Code != 0 && a.Code != http.StatusOK {
+		err = fmt.Errorf("%s: %d %s", s.Request, a.Code, a.Text)
+	}
+	return a.Text, err
+}
+
+func (n *node) run(ctx context.Context, program string, s step, args ...string) (answer, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env, cmd.Stdin = n.env, strings.NewReader(input)
+	cmd.Env, cmd.Stdin = n.env, strings.NewReader(s.Input)
+	if token := n.token(s); token != "" {
+		cmd.Env = append(slices.Clip(n.env), "KVCLIENT_TOKEN="+token)
+	}
 	out, err := cmd.CombinedOutput()
 	var failed *exec.ExitError
 	if err != nil && !errors.As(err, &failed) {

@@ -42,7 +42,7 @@ func (n *node) answers(ctx context.Context) (list []string, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	for _, s := range slices.Concat(session, reads) {
+	for _, s := range slices.Concat(session, reads, levelTwo) {
 		a, err := n.do(ctx, s)
 		if err != nil {
 			return nil, err
@@ -84,7 +84,7 @@ var (
 
 // nodeHelp lists flags and exit codes of kvnode.
 func (n *node) nodeHelp(ctx context.Context) (list []string, err error) {
-	for _, command := range []string{"", " local", " admin"} {
+	for _, command := range []string{"", " local", " admin", " certs", " config", " restore", " recover"} {
 		help, err := n.do(ctx, step{Request: "kvnode help" + command})
 		if err != nil {
 			return nil, err
@@ -129,7 +129,7 @@ func (n *node) clientCommands(ctx context.Context) (list []string, err error) {
 }
 
 func (n *node) complete(ctx context.Context, words ...string) ([]string, error) {
-	a, err := n.run(ctx, n.programs.Client, "", append([]string{"__complete"}, words...)...)
+	a, err := n.run(ctx, n.programs.Client, step{}, append([]string{"__complete"}, words...)...)
 	return strings.Fields(a.Text), err
 }
 

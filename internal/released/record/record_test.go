@@ -12,14 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	process "github.com/kvonce/kvonce/internal/node"
-	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/released"
 	"github.com/kvonce/kvonce/internal/slow"
 )
@@ -45,8 +43,10 @@ func within(t *testing.T) context.Context {
 }
 
 // each runs a test with the records of each released version, on a copy of its data.
-func each(t *testing.T, f func(t *testing.T, data string, s *said)) {
-	for _, version := range released.Versions {
+func each(t *testing.T, f func(t *testing.T, data string, s *said)) { eachOf(t, released.Versions, f) }
+
+func eachOf(t *testing.T, versions []string, f func(t *testing.T, data string, s *said)) {
+	for _, version := range versions {
 		t.Run(version, func(t *testing.T) {
 			text, err := os.ReadFile(filepath.Join(folder(version), saidFile))
 			require.NoError(t, err)
@@ -93,18 +93,7 @@ func TestSnapshotAndLogGiveTheSameDigest(t *testing.T) {
 		require.Equal(t, s.Snapshot.Applied, state.Index())
 		require.Equal(t, s.Snapshot.Digest, fmt.Sprintf("%016x", state.Digest()))
 
-		bolt, err := raftguard.OpenBolt(filepath.Join(data, "node", "raft", "raft.db"))
-		require.NoError(t, err)
-		defer func() { require.NoError(t, bolt.Close()) }()
-		logs := raftguard.NewCheckedLog(bolt, nil)
-		for i := s.Snapshot.Applied + 1; i <= s.Last.Applied; i++ {
-			var l raft.Log
-			require.NoError(t, logs.GetLog(i, &l))
-			if l.Type == raft.LogCommand {
-				_, err := state.Apply(l.Index, l.Term, l.Data)
-				require.NoError(t, err)
-			}
-		}
+		replay(t, openLog(t, data), state, s.Last.Applied)
 		require.Equal(t, s.Last.Digest, fmt.Sprintf("%016x", state.Digest()))
 	})
 }
@@ -122,14 +111,8 @@ func TestDataCanBeRecovered(t *testing.T) {
 func TestNodeGoesOn(t *testing.T) {
 	each(t, func(t *testing.T, data string, s *said) {
 		n := today(t, filepath.Join(data, "node"))
-		for range 2 {
-			for _, e := range s.Answers {
-				a, err := n.do(within(t), e.step)
-				require.NoError(t, err)
-				require.Equal(t, e.Code, a.Code, "%s: %s", e.Request, a.Text)
-				require.True(t, holds(decoded(a.Text), decoded(e.Text)), "%s:\n%s\nwas\n%s", e.Request, a.Text, e.Text)
-			}
-		}
+		n.tokens = s.Tokens
+		requireSameResponses(t, n, s)
 		state, err := n.state(within(t))
 		require.NoError(t, err)
 		require.Equal(t, s.Last.Tombstones, state.Tombstones)
@@ -137,11 +120,29 @@ func TestNodeGoesOn(t *testing.T) {
 	})
 }
 
+// requireSameResponses repeats the recorded requests twice, which shows that they change nothing.
+func requireSameResponses(t *testing.T, n *node, s *said, ignored ...string) {
+	t.Helper()
+	for range 2 {
+		for _, e := range s.Answers {
+			a, err := n.do(within(t), e.step)
+			require.NoError(t, err)
+			require.Equal(t, e.Code, a.Code, "%s: %s", e.Request, a.Text)
+			require.True(t, holds(decoded(a.Text), expected(e.Text, ignored)), "%s:\n%s\nwas\n%s", e.Request, a.Text, e.Text)
+		}
+	}
+}
+
 // The client of a journal goes on: it gets its first answers, the one that it never received too, and then new ones.
 func TestJournalGoesOn(t *testing.T) {
 	each(t, func(t *testing.T, data string, s *said) {
 		n, ctx := today(t, filepath.Join(data, "node")), within(t)
-		c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(24*time.Hour), client.WithJournal(filepath.Join(data, "journal")))
+		options := []client.Option{client.WithEndpoints(n.clients), client.WithTTL(24 * time.Hour),
+			client.WithJournal(filepath.Join(data, "journal"))}
+		if token := s.Tokens[administrator]; token != "" {
+			options = append(options, client.WithToken(token))
+		}
+		c, err := client.Open(ctx, options...)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(ctx)) }()
 		first, err := c.Labeled(answered).Increment(ctx, answered, 1)
@@ -165,6 +166,19 @@ func decoded(text string) any {
 	var v any
 	if json.Unmarshal([]byte(text), &v) != nil {
 		return text
+	}
+	return v
+}
+
+// expected decodes a recorded response without the ignored fields and the wording of an error.
+func expected(text string, ignored []string) any {
+	v := decoded(text)
+	fields, _ := v.(map[string]any)
+	for _, name := range ignored {
+		delete(fields, name)
+	}
+	if failure, ok := fields["error"].(map[string]any); ok {
+		delete(failure, "message")
 	}
 	return v
 }

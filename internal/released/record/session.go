@@ -84,3 +84,22 @@ var reads = []step{
 	{Request: "kvclient inbox stats"},
 	{Request: "GET /v1/kv/greeting"},
 }
+
+// levelTwo uses what release 0.2.0 added.
+var levelTwo = []step{
+	{Request: "kvclient incr stock --by 5 --min 0"},
+	{Request: "kvclient incr stock --by -6 --min 0"},
+	{Request: "POST /v1/incr/stock?by=-7&min=0", Key: "below-min"},
+	{Request: "kvclient txn", Input: `{"compare":[{"key":"stock","op":">","number":2}],"then":[{"increment":{"key":"stock","by":-3,"min":0}}]}`},
+	{Request: "kvclient role set shop --read greeting --write orders/* --write-messages payments"},
+	{Request: "kvclient role set operator --operate"},
+	{Request: "kvclient user set anna shop"},
+	{Request: "kvclient user set bruno operator"},
+	{Request: "kvclient user set carla missing"},
+	{Request: "kvclient token create bruno --ttl 720h"},
+	{Request: "kvclient token list"},
+	{Request: "kvclient user list"},
+	{Request: "kvclient role list"},
+	{Request: "kvclient user delete bruno"},
+	{Request: "kvnode config check"},
+}

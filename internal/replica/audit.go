@@ -19,6 +19,8 @@ const (
 	auditEvery = 5 * time.Second
 	// auditTimeout bounds asking all voters.
 	auditTimeout = time.Second
+	// auditRetry is the pause before asking again the voters that have not reported.
+	auditRetry = 20 * time.Millisecond
 	// rememberedDigests is for how many entries a node can say what its digest was.
 	rememberedDigests = 4096
 )
@@ -127,13 +129,9 @@ func (a *audit) claim(ctx context.Context) (c fsm.Claim, ok bool) {
 	}
 	a.asked = time.Now()
 	reports, voters := a.ask(ctx, index)
-	counts := map[uint64]int{}
-	for _, sum := range reports {
-		counts[sum]++
-		if counts[sum] > voters/2 {
-			a.agreed(index)
-			return fsm.Claim{Index: index, Sum: sum, Scheme: fsm.DigestScheme}, true
-		}
+	if sum, agreed := quorumDigest(reports, voters); agreed {
+		a.agreed(index)
+		return fsm.Claim{Index: index, Sum: sum, Scheme: fsm.DigestScheme}, true
 	}
 	if len(reports) > voters/2 {
 		a.alarms.Add(1)
@@ -144,10 +142,57 @@ func (a *audit) claim(ctx context.Context) (c fsm.Claim, ok bool) {
 }
 
 // ask returns the digests that voters report for an entry, this node's included, and how many voters there are.
+// Followers apply an entry after the leader, so it asks until a quorum agrees or all have reported.
 func (a *audit) ask(ctx context.Context, index uint64) (reports map[raft.ServerID]uint64, voters int) {
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	return AskVoters(a.configuration(), func(s raft.Server) (uint64, bool) { return a.digestOf(ctx, s, index) })
+	members := a.configuration()
+	for _, s := range members.Servers {
+		if s.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	var mu sync.Mutex
+	received := map[raft.ServerID]uint64{}
+	agreed, agree := context.WithCancel(ctx) // ends retries only: a first request also carries the alarm
+	defer agree()
+	return AskVoters(members, func(s raft.Server) (uint64, bool) {
+		sum, known := a.awaitDigest(ctx, agreed.Done(), s, index)
+		mu.Lock()
+		defer mu.Unlock()
+		if known {
+			received[s.ID] = sum
+		}
+		if _, ok := quorumDigest(received, voters); ok {
+			agree()
+		}
+		return sum, known
+	})
+}
+
+// awaitDigest asks one voter until it knows the digest or stop is closed.
+func (a *audit) awaitDigest(ctx context.Context, stop <-chan struct{}, s raft.Server, index uint64) (uint64, bool) {
+	for {
+		if sum, known := a.digestOf(ctx, s, index); known {
+			return sum, true
+		}
+		select {
+		case <-time.After(auditRetry):
+		case <-stop:
+			return 0, false
+		}
+	}
+}
+
+// quorumDigest returns the digest that a majority of the voters has reported, if there is one.
+func quorumDigest(reports map[raft.ServerID]uint64, voters int) (uint64, bool) {
+	counts := map[uint64]int{}
+	for _, sum := range reports {
+		if counts[sum]++; counts[sum] > voters/2 {
+			return sum, true
+		}
+	}
+	return 0, false
 }
 
 // AskVoters asks all voters at the same time. It returns what those said that gave an answer, and how many voters there are.

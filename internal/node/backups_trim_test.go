@@ -1,0 +1,38 @@
+package node
+
+import (
+	"io"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+func TestLowerBackupKeepAppliesAtStartup(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := newNetCluster(t, 1)
+	m := c.nodes[0]
+	c.start(m)
+	c.ready(m)
+	shelf := &backup.Shelf{Dir: t.TempDir(), Cluster: m.node.replica.Load().View().Incarnation(), Keep: 3}
+	require.NoError(t, c.halt(m))
+	dir, err := openFolder(m.config.DataDir, "", "")
+	require.NoError(t, err)
+	require.NoError(t, dir.setCluster(shelf.Cluster)) // the node may have stopped before recording it
+	require.NoError(t, dir.Close())
+	for age := time.Duration(shelf.Keep); age > 0; age-- {
+		require.NoError(t, shelf.Add(time.Now().Add(-age*time.Minute), func(io.Writer) error { return nil }))
+	}
+
+	m.config.Backups = Backups{Dir: shelf.Dir, Every: 24 * time.Hour, Keep: 1} // none is due
+	c.start(m)
+	c.ready(m)
+	files, err := os.ReadDir(shelf.Dir)
+	require.NoError(t, err)
+	require.Len(t, files, 1)
+}

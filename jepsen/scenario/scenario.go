@@ -29,6 +29,10 @@ type Scenario struct {
 	Disks bool
 	// Flags are those of the nodes.
 	Flags []string
+	// MemoryMiB caps the memory of each node; 0 for no cap.
+	MemoryMiB int
+	// Unpinned lets all workers use all nodes, for runs in which any node may leave.
+	Unpinned bool
 	// Race asks for a binary with the race detector.
 	Race bool
 	// Released has the nodes begin with the released version.

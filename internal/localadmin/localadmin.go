@@ -21,6 +21,9 @@ const Socket = "admin.sock"
 // longest is how many bytes the path of a socket may have on every system (sockaddr_un; 104 with the final zero on BSD).
 const longest = 103
 
+// descriptors is where Linux exposes open files. Tests change it to simulate other systems.
+var descriptors = "/proc/self/fd"
+
 // Listen listens on the socket of a data folder, which the caller must have locked: a socket that is there already
 // was left by a process that is gone.
 func Listen(dir string) (net.Listener, error) {
@@ -36,7 +39,7 @@ func Listen(dir string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("admin socket: %w", err)
 	}
-	// A path through a descriptor can't be used for the removal: the next Listen removes it.
+	// A path through a descriptor or link can't be used for the removal: the next Listen removes it.
 	l.(*net.UnixListener).SetUnlinkOnClose(path == filepath.Join(dir, Socket))
 	return l, nil
 }
@@ -55,7 +58,7 @@ func Dial(dir string) (*grpc.ClientConn, error) {
 }
 
 // reachable returns a path of the socket that is short enough. A data folder with a long name is reached through an
-// open descriptor, where the system has these as files; done closes it.
+// open descriptor, where the system has these as files, or else a link; done releases either.
 func reachable(dir string) (path string, done func(), err error) {
 	path = filepath.Join(dir, Socket)
 	if len(path) <= longest {
@@ -65,9 +68,33 @@ func reachable(dir string) (path string, done func(), err error) {
 	if err != nil {
 		return "", nil, fmt.Errorf("admin socket: %w", err)
 	}
-	short := filepath.Join("/proc/self/fd", strconv.Itoa(int(d.Fd())))
+	short := filepath.Join(descriptors, strconv.Itoa(int(d.Fd())))
 	if _, err := os.Stat(short); err != nil {
-		return "", nil, errors.Join(fmt.Errorf("admin socket: the path %s is longer than %d bytes", path, longest), d.Close())
+		_ = d.Close()
+		return linked(dir)
 	}
 	return filepath.Join(short, Socket), func() { _ = d.Close() }, nil
+}
+
+// linked returns a path to the socket through a symbolic link in a private temporary directory.
+func linked(dir string) (path string, done func(), err error) {
+	if dir, err = filepath.Abs(dir); err != nil {
+		return "", nil, fmt.Errorf("admin socket: %w", err)
+	}
+	temp, err := os.MkdirTemp("", "kv")
+	if err != nil {
+		return "", nil, fmt.Errorf("admin socket: %w", err)
+	}
+	done = func() { _ = os.RemoveAll(temp) } // does not follow the link
+	link := filepath.Join(temp, "d")
+	if path = filepath.Join(link, Socket); len(path) > longest {
+		err = fmt.Errorf("its path exceeds %d bytes; use a shorter data directory or TMPDIR", longest)
+	} else {
+		err = os.Symlink(dir, link)
+	}
+	if err != nil {
+		done()
+		return "", nil, fmt.Errorf("admin socket in %s: %w", dir, err)
+	}
+	return path, done, nil
 }

@@ -44,3 +44,10 @@ func TestNobodyListens(t *testing.T) {
 	_, err = healthv1.NewHealthClient(conn).Check(t.Context(), &healthv1.HealthCheckRequest{})
 	require.ErrorContains(t, err, Socket)
 }
+
+func TestSocketIsReachedWithoutProc(t *testing.T) {
+	original := descriptors
+	t.Cleanup(func() { descriptors = original })
+	descriptors = filepath.Join(t.TempDir(), "missing")
+	TestSocketIsReachedInEveryFolder(t)
+}

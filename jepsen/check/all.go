@@ -40,12 +40,16 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 		{[]history.Kind{history.Increment, history.Count}, Counter},
 		{[]history.Kind{history.Transfer, history.Balances}, Transfers},
 		{[]history.Kind{history.Scan}, Set}, // puts that no scan reads are those of registers
+		{[]history.Kind{history.Grant}, Fences},
 		{registerKinds, func(ops []history.Operation) history.Verdict { return Register(ops, registerTimeout) }},
 		{paymentKinds, func(ops []history.Operation) history.Verdict { return Payments(ops, events) }},
 	} {
 		if slices.ContainsFunc(c.kinds, func(k history.Kind) bool { return made[k] }) {
 			verdicts = append(verdicts, c.judge(ops))
 		}
+	}
+	if count(events, history.Ready) > 0 {
+		verdicts = append(verdicts, Ready(ops, events))
 	}
 	if b.Heartbeat > 0 {
 		verdicts = append(verdicts, Succession(events, b.Heartbeat))

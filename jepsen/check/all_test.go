@@ -57,3 +57,20 @@ func TestProcesses(t *testing.T) {
 	require.Equal(t, "n1: panic: oh", v.Violations[0].Text)
 	require.NotContains(t, v.Text, "no panic")
 }
+
+func TestAllChecksReadinessAndFencingTokens(t *testing.T) {
+	ops, events, basis := sound()
+	decreasing := slices.Concat(ops, grants([3]int64{2, 10, 20}, [3]int64{1, 30, 40}))
+	require.Equal(t, history.Fail, history.Worst(check.All(decreasing, events, basis)))
+	ops[0].Index = 1
+	require.Equal(t, history.Pass, history.Worst(check.All(ops, events, basis)))
+	events = append(events, history.Event{Type: history.Ready, Node: "n1", Since: 100})
+	require.Equal(t, history.Fail, history.Worst(check.All(ops, events, basis)))
+}
+
+func TestDigestsAreComparedWithinOneCluster(t *testing.T) {
+	events := []history.Event{digest("n1", 5, "x"), digest("n2", 5, "x"), digest("n1", 5, "y")}
+	require.Equal(t, history.Fail, check.Replicas(events).Result)
+	events[2].Cluster = "restored"
+	require.Equal(t, history.Pass, check.Replicas(events).Result)
+}

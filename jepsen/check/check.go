@@ -59,6 +59,10 @@ const (
 	ReRun = "re-run of an uncertain payment"
 	// FenceReused is a fence that two grants have.
 	FenceReused = "fence reused"
+	// FenceDecreased is a fencing token that is lower than an earlier one.
+	FenceDecreased = "fencing token decreased"
+	// ReadyTooEarly is a node that reports ready before it has caught up.
+	ReadyTooEarly = "ready too early"
 	// LoserAccepted is a payment that was finished or given back by a consumer that had lost it to another one.
 	LoserAccepted = "loser accepted"
 	// DivergedState is a digest that differs from another node's at the same index.

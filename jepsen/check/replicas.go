@@ -12,16 +12,20 @@ import (
 // undecided.
 func Replicas(events []history.Event) history.Verdict {
 	f := &findings{checker: "replicas"}
-	first := map[uint64]history.Event{}
+	type position struct {
+		cluster string // a restored cluster reuses the indexes that follow its backup
+		index   uint64
+	}
+	first := map[position]history.Event{}
 	samples, compared := 0, 0
 	for _, e := range events {
 		if e.Type != history.Digest || e.Digest == "" {
 			continue
 		}
 		samples++
-		other, known := first[e.Index]
+		other, known := first[position{e.Cluster, e.Index}]
 		if !known {
-			first[e.Index] = e
+			first[position{e.Cluster, e.Index}] = e
 			continue
 		}
 		if other.Node != e.Node {

@@ -73,6 +73,8 @@ type Config struct {
 	Flags []string
 	// NodeFlags are passed after them to the node of that id.
 	NodeFlags map[string][]string
+	// Env holds additional environment variables for every node.
+	Env []string
 }
 
 // DefaultFlags make elections and snapshots frequent.

@@ -54,6 +54,9 @@ func (n *Node) SetBinary(path string) { n.binary.Store(path) }
 // SetAlone has the node begin a cluster of its own, if its data folder is empty at its next start.
 func (n *Node) SetAlone() { n.alone.Store(true) }
 
+// Alone reports whether SetAlone was called.
+func (n *Node) Alone() bool { return n.alone.Load() }
+
 // SetJoins has the node wait to be added to a cluster, if its data folder is empty at its next start.
 func (n *Node) SetJoins() { n.joins.Store(true) }
 

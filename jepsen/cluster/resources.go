@@ -128,3 +128,16 @@ func (n *Node) get(ctx context.Context, path string) (string, error) {
 	body, err := io.ReadAll(r.Body)
 	return string(body), errors.Join(err, r.Body.Close())
 }
+
+var peakMemory = regexp.MustCompile(`(?m)^VmHWM:\s+(\d+) kB`)
+
+// PeakMemoryMiB returns the largest resident set that the running process has had, 0 without one.
+func (n *Node) PeakMemoryMiB() int {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.State().PID))
+	found := peakMemory.FindSubmatch(status)
+	if err != nil || found == nil {
+		return 0
+	}
+	kib, _ := strconv.Atoi(string(found[1])) // the pattern admits only digits
+	return kib >> 10
+}

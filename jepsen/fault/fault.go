@@ -115,22 +115,22 @@ func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 // majority tells whether the others are one when some nodes can't work.
 func (e *Env) majority(broken []*cluster.Node) bool {
 	work := 0
-	for _, n := range e.members() {
+	for _, n := range e.Members() {
 		if n.Running() && !slices.Contains(broken, n) {
 			work++
 		}
 	}
-	return 2*work > len(e.members())
+	return 2*work > len(e.Members())
 }
 
-// members are the nodes that take part.
-func (e *Env) members() []*cluster.Node {
+// Members are the nodes that take part.
+func (e *Env) Members() []*cluster.Node {
 	return slices.DeleteFunc(e.Cluster.Nodes(), func(n *cluster.Node) bool { return e.Retired[n.ID()] })
 }
 
 // Supervise starts the nodes again that have ended, as a supervisor does: one that was paused in the middle of a write takes
 // its disk for stalled.
-func Supervise(ctx context.Context, e *Env) error { return each(revive)(ctx, e, e.members()) }
+func Supervise(ctx context.Context, e *Env) error { return each(revive)(ctx, e, e.Members()) }
 
 // whole waits until all nodes serve, which they must soon after every fault.
 func whole(ctx context.Context, e *Env) error {
@@ -189,7 +189,7 @@ func HealAll(ctx context.Context, e *Env) error {
 		d.FailSync(0)
 		d.FailWrites(0)
 	}
-	return errors.Join(err, each(resume)(ctx, e, e.members()), each(start)(ctx, e, e.members()))
+	return errors.Join(err, each(resume)(ctx, e, e.Members()), each(start)(ctx, e, e.Members()))
 }
 
 // Leader chooses the node that leads. There must be one: faults begin when the cluster is whole.

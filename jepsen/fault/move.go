@@ -68,9 +68,9 @@ func followed(ctx context.Context, e *Env) error {
 // addressed looks whether every node has in its log and its state where nodes and clients find each of them.
 func addressed(ctx context.Context, e *Env) (err error) {
 	all := e.Cluster.Survey(ctx)
-	for _, n := range e.members() {
+	for _, n := range e.Members() {
 		list := all[n.ID()].GetMembers()
-		if len(list) != len(e.members()) {
+		if len(list) != len(e.Members()) {
 			err = errors.Join(err, fmt.Errorf("%s knows of %d members", n.ID(), len(list)))
 		}
 		for _, m := range list {

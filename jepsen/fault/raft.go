@@ -66,7 +66,7 @@ func outrun(ctx context.Context, e *Env, behind *cluster.Node, last uint64) erro
 			err = fmt.Errorf("%s still has what %s lacks", n.ID(), behind.ID())
 		}
 		return err
-	})(ctx, e, e.members())
+	})(ctx, e, e.Members())
 }
 
 // LateSnapshot holds back the snapshot that a follower needs after a cut, until the leader has sent it a newer one. When the

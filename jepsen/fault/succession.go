@@ -38,7 +38,7 @@ func followers(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	others := slices.DeleteFunc(e.members(), func(n *cluster.Node) bool { return n == leader[0] })
+	others := slices.DeleteFunc(e.Members(), func(n *cluster.Node) bool { return n == leader[0] })
 	e.Random.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	return others, nil
 }

@@ -21,6 +21,9 @@ const (
 	List, Count, Get, Balances, Scan, Settled Kind = "list", "count", "get", "balances", "scan", "settled"
 )
 
+// Grant begins a new message. The Number of the operation is its fencing token.
+const Grant Kind = "grant"
+
 // Writes tells whether operations of the kind change something.
 func (k Kind) Writes() bool {
 	switch k {
@@ -110,6 +113,7 @@ const (
 	Started        EventType = "started" // Node's process
 	Exited         EventType = "exited"  // Node's process; Text is its exit code
 	Digest         EventType = "digest"  // Node has Digest after entry Index
+	Ready          EventType = "ready"   // Node, started after Since, first reported ready at Index
 	Restored       EventType = "restored"
 	Charged        EventType = "charged" // outside the cluster, for the payment that Text names
 	Note           EventType = "note"
@@ -126,6 +130,10 @@ type Event struct {
 	Term   uint64 `json:"term,omitempty"`
 	Index  uint64 `json:"index,omitempty"`
 	Digest string `json:"digest,omitempty"`
+	// Cluster is the id of the cluster that a digest belongs to.
+	Cluster string `json:"cluster,omitempty"`
+	// Since is a time at which the process that became ready had not started yet.
+	Since int64 `json:"since,omitempty"`
 	// Quorum tells, at the injection of a fault, that a majority can still work.
 	Quorum bool `json:"quorum,omitempty"`
 }

@@ -4,7 +4,6 @@ package scenario
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +39,6 @@ var quiet = slog.New(slog.DiscardHandler)
 func (m *machinery) monitor(ctx context.Context) {
 	leaders := map[string]uint64{}
 	restores := map[string]uint64{}
-	var own []byte // the id of the cluster
 	tick := time.NewTicker(surveyEvery)
 	defer tick.Stop()
 	for i := 0; ; i++ {
@@ -51,10 +49,7 @@ func (m *machinery) monitor(ctx context.Context) {
 		}
 		all := m.cluster.Survey(ctx)
 		for id, s := range all {
-			if own == nil && len(s.GetIncarnation()) > 0 {
-				own = s.GetIncarnation()
-			}
-			if !bytes.Equal(own, s.GetIncarnation()) {
+			if len(s.GetIncarnation()) == 0 || m.cluster.Node(id).Alone() {
 				delete(all, id) // it has nothing to do with the others
 				continue
 			}
@@ -75,7 +70,8 @@ func (m *machinery) monitor(ctx context.Context) {
 }
 
 func digestOf(id string, s *kvoncev1.StatusResponse) history.Event {
-	return history.Event{Type: history.Digest, Node: id, Index: s.GetAppliedIndex(), Digest: s.GetDigest()}
+	return history.Event{Type: history.Digest, Node: id, Index: s.GetAppliedIndex(), Digest: s.GetDigest(),
+		Cluster: fmt.Sprintf("%x", s.GetIncarnation())}
 }
 
 // countRestores finds snapshots that were restored since it last looked. Each process counts for itself, from 0.

@@ -160,7 +160,7 @@ var lastEntry = regexp.MustCompile(`(?m)^last entry +term (\d+), index (\d+)`)
 // newest chooses as the manual says: the highest term, and then the highest index.
 func newest(ctx context.Context, r *Run) (left *cluster.Node, err error) {
 	var best [2]uint64
-	for _, n := range r.Cluster.Nodes() {
+	for _, n := range r.Members() {
 		out, err := r.recover(ctx, n)
 		if err != nil {
 			return nil, err

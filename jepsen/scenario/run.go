@@ -100,6 +100,7 @@ type machinery struct {
 	conns       []*grpc.ClientConn
 	environment *fault.Env
 	trouble     []string // what the cluster did that no operation shows
+	overCap     error    // the result of watchMemory
 	healed      int64    // when the last fault was healed
 	trafficA    int64    // when the traffic began and ended
 	trafficZ    int64
@@ -117,6 +118,10 @@ func (m *machinery) run(ctx context.Context) error {
 	watching, unwatch := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() { m.monitor(watching) })
+	watch.Go(func() { m.overCap = m.watchMemory(watching) })
+	for _, n := range m.cluster.Nodes() {
+		watch.Go(func() { m.watchReadiness(watching, n) })
+	}
 	defer watch.Wait()
 	defer unwatch()
 
@@ -209,7 +214,7 @@ func (m *machinery) start(ctx context.Context) (err error) {
 		first, nodeFlags = m.old, nil
 	}
 	m.cluster, err = cluster.New(cluster.Config{Nodes: m.scenario.Nodes, Joining: m.scenario.Joining, Dir: m.options.Dir, Binary: first,
-		Backend: m.scenario.Backend, Flags: flags, NodeFlags: nodeFlags})
+		Backend: m.scenario.Backend, Flags: flags, NodeFlags: nodeFlags, Env: m.scenario.memoryLimit()})
 	if err != nil {
 		return err
 	}
@@ -263,7 +268,7 @@ func (m *machinery) mount() error {
 // open opens a client, pinned to a node or free.
 func (m *machinery) open(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error) {
 	all := append(m.cluster.ClientOptions(), client.WithLogger(quiet))
-	if pinned >= 0 {
+	if pinned >= 0 && !m.scenario.Unpinned {
 		all = append(all, client.WithPinnedEndpoints(m.cluster.Nodes()[pinned].ClientAddress()))
 	}
 	return client.Open(ctx, append(all, options...)...)
@@ -323,6 +328,9 @@ func (m *machinery) settle(ctx context.Context) error {
 // close ends everything and looks into the logs. Disks go before the network: that takes away whatever is mounted.
 func (m *machinery) close() (err error) {
 	err = m.hangUp()
+	if m.overCap != nil {
+		m.trouble = append(m.trouble, m.overCap.Error())
+	}
 	if m.cluster != nil {
 		err = errors.Join(err, m.unmount(), m.cluster.Close())
 		for _, n := range m.cluster.Nodes() {

@@ -43,9 +43,8 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 	}
 	defer func() { _ = os.RemoveAll(work) }() // a leftover spoils no run
 	worst := history.Pass
-	fmt.Print("| planted fault | caught by | seconds |\n|---|---|---|\n")
+	fmt.Print("| planted fault | caught by |\n|---|---|\n")
 	for _, f := range faults {
-		began := time.Now()
 		by, err := caught(ctx, o, f, work)
 		if err != nil {
 			return "", err
@@ -54,7 +53,7 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 			worst = history.Fail
 			by = "NOT CAUGHT"
 		}
-		fmt.Printf("| `%s` | %s | %.0f |\n", f.Name, by, time.Since(began).Seconds())
+		fmt.Printf("| `%s` | %s |\n", f.Name, by)
 	}
 	return worst, nil
 }

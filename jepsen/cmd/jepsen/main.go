@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/jepsen/check"
-	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/history"
 	"github.com/kvonce/kvonce/jepsen/payment"
 	"github.com/kvonce/kvonce/jepsen/report"
@@ -53,6 +52,7 @@ Flags:
 type options struct {
 	seed            uint64
 	out, planted    string
+	kinds           []string
 	nodes, times    int
 	payments        int
 	duration, round time.Duration
@@ -66,7 +66,8 @@ func (o *options) flags() *pflag.FlagSet {
 	fs.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()), "seed of operations and faults; drawn from the clock if not given")
 	fs.StringVar(&o.out, "out", "", "folder for the results; a new one below the temporary folder if not given")
 	fs.StringVar(&o.planted, "planted", "", "a fault to plant in kvnode; jepsen/planted has them")
-	fs.IntVar(&o.nodes, "nodes", 3, "nodes of a soak, 3 to 9")
+	fs.StringSliceVar(&o.kinds, "kinds", []string{"sequences", "sequences", "swarm"}, "kinds of rounds that a soak runs in turn")
+	fs.IntVar(&o.nodes, "nodes", 3, "nodes of a soak, 3 to 9; sequences rounds use at most 5")
 	fs.IntVar(&o.times, "times", 5, "how often replay and shrink run a schedule")
 	fs.IntVar(&o.payments, "payments", 0, "how many payments the scenario payments strikes at least; one of each sort if not given")
 	fs.DurationVar(&o.duration, "duration", 20*time.Minute, "how long a soak lasts")
@@ -165,31 +166,6 @@ func runAll(ctx context.Context, o *options, names []string) (history.Result, er
 		}
 	}
 	return r.worst(), errors.Join(err, r.finish())
-}
-
-// soak makes rounds with a seed each. The last one may end after the time is over.
-func soak(ctx context.Context, o *options, _ []string) (history.Result, error) {
-	r, err := o.runner(ctx)
-	if err != nil {
-		return "", err
-	}
-	until := time.Now().Add(o.duration)
-	result := history.Pass
-	for i := uint64(0); time.Now().Before(until) && err == nil && (result != history.Fail || o.keepGoing); i++ {
-		result, err = r.round(func() (history.Result, error) {
-			return r.one(ctx, scenario.Swarm(o.round, o.nodes, network(i)), o.seed+i)
-		})
-	}
-	r.total()
-	return r.worst(), errors.Join(err, r.finish())
-}
-
-// network gives every fourth round the loopback, where links between nodes can be slow.
-func network(round uint64) cluster.Backend {
-	if round%4 == 3 {
-		return cluster.Loopback
-	}
-	return cluster.Auto
 }
 
 // judge judges a stored history again.

@@ -28,6 +28,9 @@ func (o *options) again(ctx context.Context, args []string) (*scenario.Scenario,
 		return nil, nil, err
 	}
 	s := scenario.Named(saved.Scenario)
+	if saved.Scenario == scenario.SequencesName {
+		s = scenario.Sequences(o.round, o.nodes, cluster.Auto, saved.Seed)
+	}
 	if s == nil {
 		return nil, nil, fmt.Errorf("there is no scenario %q", saved.Scenario)
 	}

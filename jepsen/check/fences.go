@@ -1,0 +1,38 @@
+package check
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/kvonce/kvonce/jepsen/history"
+)
+
+// Fences checks that fencing tokens are unique, and that no grant has a lower token than one that
+// was acknowledged before it was requested.
+func Fences(ops []history.Operation) history.Verdict {
+	f := &findings{checker: "fencing tokens"}
+	var grants []*history.Operation
+	for i := range ops {
+		if op := &ops[i]; op.Kind == history.Grant && op.Outcome == history.Applied {
+			grants = append(grants, op)
+		}
+	}
+	slices.SortStableFunc(grants, func(a, b *history.Operation) int { return cmp.Compare(b.Number, a.Number) })
+	var earliest *history.Operation // the first to be acknowledged among those with a higher token
+	for i, op := range grants {
+		switch {
+		case i == 0:
+		case op.Number == grants[i-1].Number:
+			f.add(FenceReused, op.Key, []uint64{op.ID, grants[i-1].ID}, "two grants have token %d", op.Number)
+		case earliest.End < op.Start:
+			f.add(FenceDecreased, op.Key, []uint64{op.ID, earliest.ID},
+				"a grant requested at %v has token %d, but token %d was granted at %v",
+				moment(op.Start), op.Number, earliest.Number, moment(earliest.End))
+		}
+		if i == 0 || op.End < earliest.End {
+			earliest = op
+		}
+	}
+	f.least("grants", len(grants), 2)
+	return f.verdict("%d grants", len(grants))
+}

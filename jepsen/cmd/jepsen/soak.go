@@ -1,0 +1,61 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/kvonce/kvonce/jepsen/cluster"
+	"github.com/kvonce/kvonce/jepsen/history"
+	"github.com/kvonce/kvonce/jepsen/scenario"
+)
+
+// soak runs rounds until the time is over; the last one may end later. Each kind of round gets
+// consecutive seeds, with which it covers all its variants soonest.
+func soak(ctx context.Context, o *options, _ []string) (history.Result, error) {
+	unknown := func(kind string) bool { return o.soakRound(kind, o.seed) == nil }
+	if len(o.kinds) == 0 || slices.ContainsFunc(o.kinds, unknown) {
+		return "", fmt.Errorf("invalid --kinds %q: use sequences, swarm or both", o.kinds)
+	}
+	r, err := o.runner(ctx)
+	if err != nil {
+		return "", err
+	}
+	began, rounds, result := time.Now(), map[string]uint64{}, history.Pass
+	for i := 0; time.Since(began) < o.duration && err == nil && (result != history.Fail || o.keepGoing); i++ {
+		kind := o.kinds[i%len(o.kinds)]
+		seed := o.seed + rounds[kind]
+		rounds[kind]++
+		s := o.soakRound(kind, seed)
+		fmt.Printf("seed %d: %s\n", seed, s.About)
+		result, err = r.round(func() (history.Result, error) { return r.one(ctx, s, seed) })
+		if result == history.Fail {
+			fmt.Printf("violation in round %d, after %v\n", i+1, time.Since(began).Round(time.Second))
+		}
+	}
+	r.total()
+	return r.worst(), errors.Join(err, r.finish())
+}
+
+// soakRound returns a round of a kind, nil if there is no such kind.
+func (o *options) soakRound(kind string, seed uint64) *scenario.Scenario {
+	switch kind {
+	case "swarm":
+		return scenario.Swarm(o.round, o.nodes, network(seed))
+	case scenario.SequencesName:
+		return scenario.Sequences(o.round, o.nodes, network(seed), seed)
+	}
+	return nil
+}
+
+// network gives every fourth seed the loopback, where links between nodes can have latency.
+func network(seed uint64) cluster.Backend {
+	if seed%4 == 0 {
+		return cluster.Loopback
+	}
+	return cluster.Auto
+}

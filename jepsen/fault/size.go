@@ -1,0 +1,53 @@
+//go:build linux
+
+package fault
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+// burstTimeout is how long the callers of a burst wait.
+const burstTimeout = 15 * time.Second
+
+// GrowLog appends so many MiB to the log without growing the state by more than one.
+func GrowLog(ctx context.Context, e *Env, mib int) error {
+	return Eventually(ctx, "write large values", func(ctx context.Context) error {
+		_, err := putValues(ctx, e, mib, 1<<20)
+		return err
+	})
+}
+
+// Burst sends concurrent small transactions whose responses have 1 MB each, and returns how many
+// succeeded. The cluster may reject the others, but must survive.
+func Burst(ctx context.Context, e *Env, requests int) (succeeded int64, err error) {
+	var c *client.Client
+	err = Eventually(ctx, "write a large value", func(ctx context.Context) (err error) {
+		if _, err = putValues(ctx, e, 1, 1e6); err == nil {
+			c, err = client.Open(ctx, e.Cluster.ClientOptions()...)
+		}
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, burstTimeout)
+	defer cancel()
+	defer func() { _ = c.Close(ctx) }() // the registration expires otherwise
+	var wg sync.WaitGroup
+	var count atomic.Int64
+	for range requests {
+		wg.Go(func() {
+			txn := c.Unregistered().Txn().Then(client.OpIncrement("bursts", 1), client.OpGet("large"))
+			if _, err := txn.Commit(ctx); err == nil {
+				count.Add(1)
+			}
+		})
+	}
+	wg.Wait()
+	return count.Load(), nil
+}

@@ -1,0 +1,66 @@
+//go:build linux
+
+package scenario
+
+import (
+	"fmt"
+	"math/rand/v2"
+
+	"github.com/kvonce/kvonce/internal/released"
+)
+
+// origin is how a cluster came to be what it is when the faults begin.
+type origin string
+
+const (
+	bootstrapped origin = "bootstrapped"
+	replaced     origin = "members replaced"
+	upgraded     origin = "upgraded"
+	restored     origin = "restored"
+	recovered    origin = "recovered"
+)
+
+var origins = []origin{bootstrapped, replaced, upgraded, restored, recovered}
+
+// profile is what a seed fixes for a whole round.
+type profile struct {
+	origin  origin
+	release string // that an upgraded cluster starts with
+	// snapshot has all members take one before the faults, and compacts has them take more often.
+	snapshot, compacts bool
+	valueBytes         int // of the largest value
+	logMiB             int // written before anything else
+	slowLinks          bool
+	memoryMiB          int // 0 for no cap
+}
+
+// drawProfile covers every origin, with and without a snapshot, in any 10 consecutive seeds.
+func drawProfile(seed uint64) profile {
+	random := rand.New(rand.NewPCG(seed, 13))
+	snapshot := seed%2 == 0
+	return profile{
+		origin: origins[seed%uint64(len(origins))], release: pick(random, released.Versions...),
+		snapshot: snapshot, compacts: pick(random, false, snapshot),
+		valueBytes: pick(random, 256, 32<<10, 128<<10, 1<<20), logMiB: pick(random, 0, 0, 20, 60),
+		slowLinks: pick(random, false, false, true), memoryMiB: pick(random, 0, 768),
+	}
+}
+
+func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+
+func (p profile) String() string {
+	text := string(p.origin)
+	if p.origin == upgraded {
+		text += fmt.Sprintf(" from %.7s", p.release)
+	}
+	return fmt.Sprintf("%s: snapshot=%t compaction=%t values=%dB log=%dMiB slow-links=%t memory-cap=%dMiB",
+		text, p.snapshot, p.compacts, p.valueBytes, p.logMiB, p.slowLinks, p.memoryMiB)
+}
+
+func (p profile) flags() []string {
+	flags := []string{"--disk-stall-timeout=1m"} // no disk stalls on purpose, but a busy machine is slow
+	if p.compacts {
+		return append(flags, "--trailing-entries=50")
+	}
+	return append(flags, "--snapshot-entries=1000000", "--snapshot-bytes=1073741824")
+}

@@ -1,0 +1,62 @@
+//go:build linux
+
+package scenario
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/kvonce/kvonce/jepsen/cluster"
+	"github.com/kvonce/kvonce/jepsen/history"
+	"github.com/kvonce/kvonce/jepsen/workload"
+)
+
+// watchEvery is short because a node that is ready too early soon catches up.
+const watchEvery = 50 * time.Millisecond
+
+// watchReadiness records the applied index with which each process of a node first reports ready.
+// It ignores released versions, which report ready too early, and nodes of unrelated clusters.
+func (m *machinery) watchReadiness(ctx context.Context, n *cluster.Node) {
+	var polled, since int64
+	starts, pending := n.State().Starts, false
+	for ; ctx.Err() == nil; workload.Sleep(ctx, watchEvery) {
+		now := m.recorder.Now()
+		if current := n.State().Starts; current != starts {
+			starts, since, pending = current, polled, n.Binary() == m.options.Binary && !n.Alone()
+		}
+		polled = now
+		if !pending || !n.Running() {
+			continue
+		}
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		s, err := n.Status(brief)
+		cancel()
+		if err == nil && s.GetReady() && n.State().Starts == starts {
+			m.recorder.Event(history.Event{Type: history.Ready, Node: n.ID(), Index: s.GetAppliedIndex(), Since: since})
+			pending = false
+		}
+	}
+}
+
+// watchMemory returns an error as soon as a node has exceeded the memory cap, where a container
+// runtime would have killed it. Unlike a cgroup, this needs no privileges.
+func (m *machinery) watchMemory(ctx context.Context) error {
+	for limit := m.scenario.MemoryMiB; limit > 0 && ctx.Err() == nil; workload.Sleep(ctx, surveyEvery) {
+		for _, n := range m.cluster.Nodes() {
+			if peak := n.PeakMemoryMiB(); peak > limit && n.Binary() == m.options.Binary {
+				return fmt.Errorf("%s used %d MiB of memory, more than its cap of %d MiB", n.ID(), peak, limit)
+			}
+		}
+	}
+	return nil
+}
+
+// memoryLimit returns the environment that tells nodes of the cap. It leaves 20% for memory that
+// the Go runtime does not manage, such as mapped files.
+func (s *Scenario) memoryLimit() []string {
+	if s.MemoryMiB == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", s.MemoryMiB*8/10)}
+}

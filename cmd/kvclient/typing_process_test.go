@@ -60,7 +60,9 @@ func outputOnAFullDisk(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	require.Zero(t, b.run("", "put", "full", "v").code)
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
-	require.NoError(t, err)
+	if err != nil {
+		t.Skip("this system cannot simulate a full disk: ", err)
+	}
 	b.stdout = full
 	for _, args := range []string{"get full", "list", "list -o table", "status -o json", "incr counted", "inbox stats", "settings", "member list"} {
 		r := b.run("", strings.Fields(args)...)

@@ -16,6 +16,9 @@ import (
 // Binaries know the tag that they were built from, or else the commit. This is all that packages and the image need for it.
 func TestBinariesKnowTheirVersion(t *testing.T) {
 	slow.Test(t)
+	if err := exec.Command("git", "ls-files", "--error-unmatch", "main.go").Run(); err != nil {
+		t.Skip("this is not a Git clone: ", err)
+	}
 	testcache.DependsOn(t, "../..")
 	source, programs := t.TempDir(), t.TempDir()
 	run := func(dir, command string) string {
@@ -33,7 +36,7 @@ func TestBinariesKnowTheirVersion(t *testing.T) {
 		run(source, "go build -o "+programs+" ./cmd/"+program)
 		return strings.Fields(run(programs, filepath.Join(programs, program)+" version"))[1]
 	}
-	run("../..", `git ls-files -z --cached --others --exclude-standard | xargs -0 cp --parents --target-directory "$SOURCE"`)
+	run("../..", `git ls-files -z --cached --others --exclude-standard | tar --null -T - -cf - | tar -xf - -C "$SOURCE"`)
 	run(source, "git init --quiet && git add --all && git commit --quiet --message first && git tag v1.2.3")
 	require.Equal(t, "v1.2.3", version("kvnode"))
 	require.Equal(t, "v1.2.3", version("kvclient"))

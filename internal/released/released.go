@@ -26,8 +26,8 @@ const (
 // Levels maps each of Versions to the highest feature level that it supports.
 var Levels = map[string]uint32{V010: 1, V020: 2}
 
-// ErrNoHistory means that the clone doesn't have the commit of a released version.
-var ErrNoHistory = errors.New("the history of this clone ends before the released version: run 'git fetch --unshallow'")
+// ErrNoHistory means that a released commit is unavailable, as in a shallow clone or a source archive.
+var ErrNoHistory = errors.New("released versions need the Git history: clone the repository, or run 'git fetch --unshallow'")
 
 // Programs are the paths of the binaries of one version.
 type Programs struct{ Node, Client string }
@@ -57,7 +57,7 @@ func Build(ctx context.Context, version, dir string, flags ...string) (p Program
 func Source(ctx context.Context, version, dir string) (err error) {
 	top, err := run(ctx, "git", "rev-parse", "--show-toplevel")
 	if err != nil {
-		return err
+		return fmt.Errorf("%w (%w)", ErrNoHistory, err)
 	}
 	if _, err := run(ctx, "git", "cat-file", "-e", version+"^{commit}"); err != nil {
 		return fmt.Errorf("%w (%w)", ErrNoHistory, err)

@@ -1,6 +1,7 @@
 package released
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,7 +13,11 @@ import (
 func TestSource(t *testing.T) {
 	for _, version := range Versions {
 		dir := t.TempDir()
-		require.NoError(t, Source(t.Context(), version, dir))
+		err := Source(t.Context(), version, dir)
+		if errors.Is(err, ErrNoHistory) {
+			t.Skip(err)
+		}
+		require.NoError(t, err)
 		require.FileExists(t, filepath.Join(dir, "cmd", "kvnode", "main.go"))
 		require.NoFileExists(t, filepath.Join(dir, "source.zip"))
 	}
@@ -21,7 +26,9 @@ func TestSource(t *testing.T) {
 // A clone without the history says how to get it.
 func TestShallowClone(t *testing.T) {
 	top, err := run(t.Context(), "git", "rev-parse", "--show-toplevel")
-	require.NoError(t, err)
+	if err != nil {
+		t.Skip("this is not a Git clone: ", err)
+	}
 	clone := filepath.Join(t.TempDir(), "clone")
 	out, err := exec.Command("git", "clone", "--quiet", "--depth=1", "file://"+top, clone).CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -33,4 +40,9 @@ func TestShallowClone(t *testing.T) {
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
+}
+
+func TestSourceArchiveHasNoHistory(t *testing.T) {
+	t.Setenv("GIT_DIR", t.TempDir()) // not a repository
+	require.ErrorIs(t, Source(t.Context(), V010, t.TempDir()), ErrNoHistory)
 }

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -54,9 +55,26 @@ func OnSignal(last ...func() error) (end func()) {
 			}
 		}
 		signal.Reset()
-		_ = syscall.Kill(os.Getpid(), s.(syscall.Signal)) // a signal that has just come can be sent
+		raise(s)
 	}()
 	return ending.Lock
+}
+
+// raise terminates this process with a signal, or with exit code 1 on Windows, which cannot send one.
+func raise(s os.Signal) {
+	if self, err := os.FindProcess(os.Getpid()); err != nil || self.Signal(s) != nil {
+		os.Exit(1)
+	}
+}
+
+// exited reports whether a process is known to have exited.
+func exited(pid int) bool {
+	p, err := os.FindProcess(pid)
+	if err != nil { // only on Windows
+		return !errors.Is(err, os.ErrPermission)
+	}
+	defer func() { _ = p.Release() }()
+	return errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
 // makeFolder also removes the folders of processes that could not.
@@ -67,7 +85,7 @@ func makeFolder() error {
 	}
 	for _, dir := range old {
 		pid, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), folderPrefix))
-		if err == nil && (pid == os.Getpid() || syscall.Kill(pid, 0) == syscall.ESRCH) {
+		if err == nil && (pid == os.Getpid() || exited(pid)) {
 			_ = os.RemoveAll(dir) // it may be somebody else's
 		}
 	}

@@ -14,6 +14,9 @@ type Result struct {
 	Time uint64
 	// Claim is set for a claim about an earlier digest, for the node to compare.
 	Claim *Claim
+	// Retry reports that the entry had no memory left for the response, and that the caller can
+	// safely get it by sending the same request again. Outcome tells whether this attempt ran.
+	Retry bool
 	// fresh is what Bytes say, when the command has just run: whoever answers the caller needn't decode them.
 	fresh *Answer
 }
@@ -75,6 +78,8 @@ type applier struct {
 	lim     registry.Limits
 	results []Result
 	running evaluation // of the command that is being decided
+
+	responseBytes uint64 // total size of the responses so far
 }
 
 // evaluate returns the evaluation of the next command. There is one at a time.
@@ -173,6 +178,9 @@ func (a *applier) node(n *Node) {
 }
 
 func (a *applier) unregistered(command []byte) {
+	if a.rejectOverBudget(command) {
+		return
+	}
 	e := a.evaluate(nil, command)
 	outcome, bytes := e.Evaluate()
 	if most := a.lim.MaxAnswer(); registry.AnswerOverhead+uint64(len(bytes)) > most { // as for a registered client
@@ -185,15 +193,17 @@ func (a *applier) unregistered(command []byte) {
 	}
 	a.lim = a.s.settings.limits()
 	a.add(registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: bytes})
-	a.answered()
+	a.answered(len(command) > 0 && inbox.Kind(command[0]).Valid())
 }
 
 // answered gives the newest result the answer of the command that it is of, if that has run.
-func (a *applier) answered() {
-	if r := &a.results[len(a.results)-1]; r.Code == registry.Done && r.Outcome == registry.Applied && !r.Replayed {
+func (a *applier) answered(deduplicated bool) {
+	r := &a.results[len(a.results)-1]
+	if r.Code == registry.Done && r.Outcome == registry.Applied && !r.Replayed {
 		r.fresh = a.running.fresh
 	}
 	a.running.fresh = nil
+	a.charge(r, deduplicated)
 }
 
 func (a *applier) group(g *Group) {
@@ -204,8 +214,11 @@ func (a *applier) group(g *Group) {
 			a.add(a.gone(gone, g, q))
 			continue
 		}
+		if !q.Cancel && a.rejectOverBudget(q.Command) {
+			continue
+		}
 		a.add(a.request(client, q))
-		a.answered()
+		a.answered(true)
 	}
 	if client != nil {
 		client.End()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -111,20 +112,46 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 		m.replay.applied(took)
 		m.took.Observe(took.Seconds())
 	}()
+	awaited := firstAwaited(logs)
 	for i, l := range logs {
 		if l.Type != raft.LogCommand {
 			continue
 		}
-		results, err := m.state.Apply(l.Index, l.Term, l.Data)
-		if err != nil {
-			m.log.Error("log entry can't be read; every node skips it", "index", l.Index, "term", l.Term, "error", err)
+		done := m.applyEntry(l)
+		if i < awaited {
+			done = applied{err: errResponseDropped}
 		}
-		m.digests.add(l.Index, m.state.Digest(), claimed(results))
-		m.compare(results)
-		out[i] = applied{results, err}
+		out[i] = done
 	}
 	m.publish()
 	return out
+}
+
+// firstAwaited returns the position of the first entry of a batch that callers may be waiting for.
+// A leader has at most maxEntries in flight, so keeping the results of earlier entries would only
+// multiply the memory that a node needs to catch up.
+func firstAwaited(logs []*raft.Log) int {
+	commands := 0
+	for i, l := range slices.Backward(logs) {
+		if l.Type == raft.LogCommand {
+			commands++
+		}
+		if commands == maxEntries {
+			return i
+		}
+	}
+	return 0
+}
+
+// applyEntry applies one command entry without publishing the state.
+func (m *machine) applyEntry(l *raft.Log) applied {
+	results, err := m.state.Apply(l.Index, l.Term, l.Data)
+	if err != nil {
+		m.log.Error("log entry can't be read; every node skips it", "index", l.Index, "term", l.Term, "error", err)
+	}
+	m.digests.add(l.Index, m.state.Digest(), claimed(results))
+	m.compare(results)
+	return applied{results, err}
 }
 
 // compare stops a node whose state differs from what a majority has reported.

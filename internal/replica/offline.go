@@ -20,9 +20,6 @@ type Stored struct {
 	Members     []raft.Server
 }
 
-// offlineBatch is how many entries are applied between two copies of the state.
-const offlineBatch = 256
-
 // ReadStored applies what a node has stored, without the others. Nothing is written.
 func ReadStored(s Stores) (*Stored, error) {
 	var damaged error
@@ -38,7 +35,7 @@ func ReadStored(s Stores) (*Stored, error) {
 	}
 	last, err := out.end(s.Logs)
 	for err == nil && damaged == nil && out.Index < last {
-		err = out.apply(m, s.Logs, min(last, out.Index+offlineBatch))
+		err = out.applyNext(m, s.Logs)
 	}
 	out.State = m.state
 	return out, errors.Join(err, damaged)
@@ -61,19 +58,18 @@ func (s *Stored) end(logs raft.LogStore) (uint64, error) {
 	return last, nil
 }
 
-// apply applies the next entries, up to one.
-func (s *Stored) apply(m *machine, logs raft.LogStore, last uint64) error {
-	var batch []*raft.Log
-	for ; s.Index < last; s.Index++ {
-		l := &raft.Log{}
-		if err := logs.GetLog(s.Index+1, l); err != nil {
-			return fmt.Errorf("log entry %d: %w", s.Index+1, err)
-		}
-		if l.Type == raft.LogConfiguration {
-			s.Members = raft.DecodeConfiguration(l.Data).Servers
-		}
-		s.Term, batch = l.Term, append(batch, l)
+// applyNext applies the next entry.
+func (s *Stored) applyNext(m *machine, logs raft.LogStore) error {
+	var l raft.Log
+	if err := logs.GetLog(s.Index+1, &l); err != nil {
+		return fmt.Errorf("log entry %d: %w", s.Index+1, err)
 	}
-	m.ApplyBatch(batch)
+	switch l.Type {
+	case raft.LogConfiguration:
+		s.Members = raft.DecodeConfiguration(l.Data).Servers
+	case raft.LogCommand:
+		m.applyEntry(&l)
+	}
+	s.Index, s.Term = s.Index+1, l.Term
 	return nil
 }

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -44,6 +45,12 @@ var (
 	ErrLeadershipLost = errors.New("leadership was lost before the entry was known to be committed")
 	ErrTimeout        = errors.New("the entry wasn't committed in time")
 	ErrTooLarge       = errors.New("the request is too large for the log")
+)
+
+// Errors for requests whose responses did not fit in the memory of their entry.
+var (
+	errOverBudget      = fmt.Errorf("%w: too many large responses at once; retry the request", ErrBusy)
+	errResponseDropped = fmt.Errorf("%w, or its response was dropped to limit memory", ErrTimeout)
 )
 
 // Proposal is something for the log with its caller: a touch, a request of a registered client, or another item; a rise or a tick when it
@@ -258,6 +265,10 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 		p.fail(order, ErrLeadershipLost)
 		return
 	}
+	if errors.Is(done.err, errResponseDropped) {
+		p.fail(order, done.err)
+		return
+	}
 	if !ok || done.err != nil || len(done.results) != len(order) {
 		refuse(order, ErrTooLarge) // the entry couldn't be read and changed nothing
 		return
@@ -265,11 +276,18 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 	p.took.Observe(p.now().Sub(began).Seconds())
 	faultpoint.Hit(faultpoint.BeforeAnswer)
 	for i, x := range order {
-		x.Reply(done.results[i], nil)
+		switch r := &done.results[i]; {
+		case !r.Retry:
+			x.Reply(*r, nil)
+		case r.Outcome == registry.Refused:
+			p.fail(order[i:i+1], errOverBudget)
+		default:
+			p.fail(order[i:i+1], errResponseDropped)
+		}
 	}
 }
 
-// fail answers the callers of an entry that raft didn't apply, as far as this node knows.
+// fail responds to callers for which this node has no result.
 func (p *proposer) fail(order []Proposal, err error) {
 	if errors.Is(err, ErrTimeout) || errors.Is(err, ErrLeadershipLost) {
 		p.counts.unknown.Add(uint64(len(order)))

@@ -1,0 +1,101 @@
+package fsm
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/registry"
+)
+
+// largeReads is the number of 1 MB responses in the entries below.
+const largeReads = 50
+
+var readLarge = []Op{increment("n", 1), {Kind: Get, Key: []byte("large")}}
+
+func unregisteredItem(c *Command) Item { return Item{Kind: ItemUnregistered, Command: c.Encode()} }
+
+// largeCallers builds the i-th command with a large response, for each kind of caller.
+var largeCallers = map[string]func(client, i uint64) Item{
+	"unregistered": func(_, _ uint64) Item {
+		return unregisteredItem(&Command{Kind: Transaction, Txn: Txn{Else: readLarge,
+			Compares: []Compare{{Key: []byte("large"), Target: TargetExists, Relation: Equal}}}})
+	},
+	"registered": func(client, i uint64) Item {
+		c := Command{Kind: Transaction, Txn: Txn{Then: readLarge}}
+		q := Request{Seq: i + 1, Progress: registry.Progress{First: i + 1}, Salt: []byte("saltsalt"), Command: c.Encode()}
+		return Item{Kind: ItemGroup, Group: Group{Client: client, Verifier: verifierOf(1), Requests: []Request{q}}}
+	},
+	"messages": func(_, i uint64) Item {
+		return unregisteredItem(message(about(inbox.Process, fmt.Sprint(i), "x"), readLarge...))
+	},
+	"duplicates": func(_, _ uint64) Item {
+		return unregisteredItem(message(about(inbox.Process, "m", "x"), readLarge...))
+	},
+}
+
+// applyLargeReads applies one entry with many large responses, and checks what holds at every level.
+func applyLargeReads(t *testing.T, level uint64, caller string) (*world, []Item, []Result) {
+	w := newWorld(t)
+	w.s.rise(level)
+	client := w.register(1)
+	w.run(plain(put("large", strings.Repeat("x", 1e6))))
+	var items []Item
+	for i := range uint64(largeReads) {
+		items = append(items, largeCallers[caller](client, i))
+	}
+	results := w.apply(&Entry{Items: append(items, unregisteredItem(plain(increment("small", 7))))})
+	held := 0
+	for _, r := range results {
+		held += len(r.Bytes)
+		if r.fresh != nil {
+			held += len(r.Bytes)
+		}
+	}
+	require.Less(t, held, 34*mib)
+	require.EqualValues(t, 7, answerOf(t, results[largeReads]).Ops[0].Number, "small writes are unaffected")
+	return w, items, results[:largeReads]
+}
+
+func TestEntryRejectsReadsBeyondItsResponseBudget(t *testing.T) {
+	for caller := range largeCallers {
+		t.Run(caller, func(t *testing.T) {
+			w, items, results := applyLargeReads(t, 3, caller)
+			require.Less(t, len(snapshotOf(t, w.s)), 20*mib, "recorded results count against the budget")
+			for i, r := range results {
+				if r.Outcome == registry.Refused {
+					r = w.apply(&Entry{Items: items[i : i+1]})[0]
+				}
+				require.Len(t, answerOf(t, r).Ops[1].Keys[0].Value, 1e6)
+			}
+			requireEachRanOnce(t, w, caller)
+		})
+	}
+}
+
+func TestEarlierLevelsRunEveryCommandAndDropResponses(t *testing.T) {
+	for caller := range largeCallers {
+		t.Run(caller, func(t *testing.T) {
+			w, items, results := applyLargeReads(t, 2, caller)
+			last := results[largeReads-1]
+			require.Equal(t, []any{registry.AnswerGone, registry.Applied}, []any{last.Code, last.Outcome})
+			require.Equal(t, caller != "unregistered", last.Retry)
+			if caller != "unregistered" {
+				again := w.apply(&Entry{Items: items[largeReads-1:]})[0]
+				require.Len(t, answerOf(t, again).Ops[1].Keys[0].Value, 1e6)
+			}
+			requireEachRanOnce(t, w, caller)
+		})
+	}
+}
+
+func requireEachRanOnce(t *testing.T, w *world, caller string) {
+	want := largeReads
+	if caller == "duplicates" {
+		want = 1
+	}
+	require.Equal(t, fmt.Sprint(want), w.value("n"))
+}

@@ -1,0 +1,63 @@
+package replica
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/registry"
+)
+
+func quietMachine(fatal func(error)) *machine {
+	return newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, fatal)
+}
+
+// Followers and restarted nodes apply many entries in one batch.
+func TestBatchKeepsOnlyResponsesThatMayBeAwaited(t *testing.T) {
+	swap := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: []byte("v"), Previous: true}}
+	entry := fsm.Entry{Items: []fsm.Item{
+		{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}},
+		{Kind: fsm.ItemUnregistered, Command: swap.Encode()},
+	}}
+	var logs []*raft.Log
+	for i := range uint64(32) {
+		logs = append(logs, &raft.Log{Index: 2*i + 1, Data: entry.Encode(nil)},
+			&raft.Log{Index: 2*i + 2, Type: raft.LogConfiguration})
+	}
+	m := quietMachine(func(err error) { t.Error(err) })
+	var kept []uint64
+	for i, response := range m.ApplyBatch(logs) {
+		if done, _ := response.(applied); done.results != nil {
+			kept = append(kept, logs[i].Index)
+		}
+	}
+	require.Equal(t, []uint64{61, 63}, kept)
+	require.EqualValues(t, 32, m.View().Revision())
+}
+
+func TestG4OutcomeWithoutAResponse(t *testing.T) {
+	retry := func(o registry.Outcome) applied {
+		return applied{results: []fsm.Result{{Decision: registry.Decision{Outcome: o}, Retry: true}}}
+	}
+	for _, c := range []struct {
+		response applied
+		want     error
+	}{
+		{retry(registry.Refused), ErrBusy},
+		{retry(registry.Applied), ErrTimeout},
+		{applied{err: errResponseDropped}, ErrTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, log := startProposer(t)
+			out := propose(p, 1)
+			f := <-log.entries
+			f.resp = c.response
+			f.done <- nil
+			require.ErrorIs(t, <-out, c.want)
+		})
+	}
+}

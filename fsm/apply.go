@@ -51,6 +51,9 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 		return nil, &PoisonError{index, err}
 	}
 	s.advance(e)
+	if s.jumpPending {
+		s.jump()
+	}
 	s.rise(e.Rise)
 	a := applier{s: s, at: registry.Stamp{Time: s.time, Index: index, Term: term}, lim: s.settings.limits()}
 	a.results = make([]Result, 0, e.Results())

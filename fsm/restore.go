@@ -1,24 +1,15 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"github.com/kvonce/kvonce/internal/canon"
 )
 
-// leap is what counters are rounded up to when a state is restored. The cluster that it is from went on counting: none of the numbers
-// that somebody may have from there, a revision to compare with or the fence of a grant, must be given to anything else here. Each cluster goes on
-// from a place of its own behind that, so that two which are made of one state don't give the same numbers either.
-const leap = 1_000_000_000_000
-
-func (id *Incarnation) leapt(n uint64) uint64 {
-	return (n/leap+1)*leap + binary.BigEndian.Uint64(id[:])%(leap/2)
-}
-
 // Restore makes a state the first one of another cluster. Keys, messages and settings stay as they are, and cluster time goes on from
 // where it stood. The nodes are forgotten, and the clients have ended: of what they asked, only what the state knows to have taken effect is certain.
 // Under the same name the new cluster takes the place of the old one; under another it is a copy, which nobody may follow.
+// The counters jump with the next entry; see JumpPending.
 func (s *State) Restore(clusterName string, id Incarnation) {
 	if clusterName == s.clusterName {
 		s.replaced = append(slices.Clip(s.replaced), Replaced{s.incarnation, s.index, s.term})
@@ -27,10 +18,9 @@ func (s *State) Restore(clusterName string, id Incarnation) {
 	}
 	s.clusterName, s.incarnation, s.entryWall = clusterName, id, s.wall
 	s.nodes = New().nodes
-	s.rise(restoredLevel)
-	s.keys.revision = id.leapt(s.keys.revision)
-	s.clients.Restore(s.time, id.leapt(s.clients.LastID()))
-	s.inbox.SetFence(id.leapt(s.inbox.Fence()))
+	s.rise(jumpLevel)
+	s.clients.Restore(s.time, s.clients.LastID())
+	s.jumpPending = s.born
 }
 
 // Replaced is a cluster whose place another one took.

@@ -49,7 +49,7 @@ func TestRestoredState(t *testing.T) {
 	require.Equal(t, before.DataDigest, after.DataDigest)
 	require.NotEqual(t, before.Digest, after.Digest)
 	require.Equal(t, []any{"other", Incarnation{9}, time}, []any{w.s.ClusterName(), w.s.Incarnation(), w.s.Time()})
-	require.GreaterOrEqual(t, w.s.Level(), uint64(restoredLevel), "versions that don't know what ended its clients must not read it")
+	require.GreaterOrEqual(t, w.s.Level(), uint64(jumpLevel), "versions that don't know what ended its clients must not read it")
 	_, known := w.s.Node("n1")
 	require.False(t, known, "or a node with this id couldn't have another folder")
 

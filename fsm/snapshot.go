@@ -147,7 +147,7 @@ func (s *State) loadHead(b []byte) error {
 	r := canon.NewReader(b[16:])
 	s.time, s.wall, s.keys.revision = r.Uint(), r.Uint(), r.Uint()
 	s.clients.SetLastID(r.Uint())
-	s.born = r.Bool()
+	s.loadPhase(r)
 	g := decodeGenesis(r)
 	s.clusterName, s.incarnation, s.settings = g.ClusterName, g.Incarnation, g.Settings
 	s.rises, s.replaced = decodeRises(r), decodeReplaced(r)

@@ -18,6 +18,7 @@ type State struct {
 	time, wall  uint64 // milliseconds: cluster time, highest wall time of a leader
 	entryWall   uint64 // wall time of the entry that is being applied
 	born        bool   // the genesis was applied
+	jumpPending bool   // see JumpPending
 	clusterName string
 	incarnation Incarnation
 	settings    Settings
@@ -139,7 +140,7 @@ func (s *State) appendHead(b []byte) []byte {
 	for _, n := range [...]uint64{s.time, s.wall, s.keys.revision, s.clients.LastID()} {
 		b = canon.AppendUint(b, n)
 	}
-	b = canon.AppendBool(b, s.born)
+	b = s.appendPhase(b)
 	g := Genesis{s.clusterName, s.incarnation, s.settings}
 	return appendReplaced(appendRises(g.append(b), s.rises), s.replaced)
 }

@@ -26,6 +26,7 @@ const (
 
 // leadRaft is what leading needs of raft.
 type leadRaft interface {
+	raftLog
 	Barrier(timeout time.Duration) raft.Future
 	CurrentTerm() uint64
 	State() raft.RaftState
@@ -99,6 +100,9 @@ func (l *leadership) barrier(ctx context.Context) bool {
 	for ctx.Err() == nil && l.raft.State() == raft.Leader {
 		attempt, cancel := context.WithTimeout(ctx, barrierTimeout)
 		err := raftguard.Await(attempt, l.raft.Barrier(barrierTimeout))
+		if err == nil {
+			err = l.commitJump(attempt)
+		}
 		cancel()
 		if err == nil {
 			return true
@@ -110,6 +114,17 @@ func (l *leadership) barrier(ctx context.Context) bool {
 		}
 	}
 	return false
+}
+
+// commitJump commits the first entry of a restored cluster. Any entry makes the counters jump; doing
+// it before the gate opens also keeps linearizable reads from reporting the backup's revision.
+func (l *leadership) commitJump(ctx context.Context) error {
+	view := l.machine.View()
+	if !view.JumpPending() {
+		return nil
+	}
+	entry := fsm.Entry{Time: view.Time(), Wall: uint64(l.now().UnixMilli())}
+	return raftguard.Await(ctx, l.raft.Apply(entry.Encode(nil), enqueueTimeout))
 }
 
 // serve keeps the clock going and does the chores of a leader until ctx ends. The chores wait for other nodes and for

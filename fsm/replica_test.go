@@ -250,7 +250,7 @@ func TestG6DamagedStateIsNotWritten(t *testing.T) {
 	s := full(t)
 	r := string(s.keys.keys.Get("k"))
 	unsafe.Slice(unsafe.StringData(r), len(r))[strings.Index(r, "v")] ^= 1
-	require.ErrorContains(t, s.WriteSnapshot(io.Discard), "memory is damaged")
+	require.ErrorIs(t, s.WriteSnapshot(io.Discard), ErrCorrupt)
 }
 
 // failing takes n bytes and then fails.

@@ -31,6 +31,9 @@ const (
 // errSnapshot is wrapped by every error about the content of a snapshot.
 var errSnapshot = errors.New("snapshot is damaged")
 
+// ErrCorrupt is wrapped by the error of WriteSnapshot when the state does not match its own digest.
+var ErrCorrupt = errors.New("the state in memory is corrupt")
+
 // WriteSnapshot streams the state to w. It recomputes the digest from what it writes, and fails when that isn't the
 // digest that was kept while the state changed: a state that is damaged in memory must not be passed on. The state
 // must not change meanwhile; give it a Copy.
@@ -48,7 +51,7 @@ func (s *State) WriteSnapshot(w io.Writer) error {
 	s.clients.Records(out.row)
 	s.inbox.Records(out.row)
 	if out.err == nil && out.digest != s.Digest() {
-		return fmt.Errorf("digest of the records is %016x, the state says %016x: memory is damaged", out.digest, s.Digest())
+		return fmt.Errorf("%w: its records have digest %016x, expected %016x", ErrCorrupt, out.digest, s.Digest())
 	}
 	return out.end()
 }

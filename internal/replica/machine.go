@@ -191,6 +191,8 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	var size byteCount
 	s, err := fsm.ReadSnapshot(io.TeeReader(r, &size))
 	if err := errors.Join(err, r.Close()); err != nil {
+		// Raft only logs this, although it has already stored the snapshot as the node's newest.
+		m.fatal(Unfit("the newest snapshot can't be read (%w): %s", err, WayOut))
 		return fmt.Errorf("restore: %w", err)
 	}
 	if err := m.rise(s.Level()); err != nil {
@@ -220,7 +222,7 @@ func (c *capture) Persist(sink raft.SnapshotSink) error {
 	began := time.Now()
 	var size byteCount
 	if err := c.state.WriteSnapshot(io.MultiWriter(abandonable{sink, &c.machine.abandoned}, &size)); err != nil {
-		return errors.Join(err, sink.Cancel())
+		return errors.Join(c.machine.stopIfCorrupt(err), sink.Cancel())
 	}
 	faultpoint.Hit(faultpoint.BeforeSnapshot)
 	defer faultpoint.Hit(faultpoint.AfterSnapshot)

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"bytes"
+	"io"
 	"log/slog"
 	"testing"
 	"testing/synctest"
@@ -37,6 +39,15 @@ func TestBatchKeepsOnlyResponsesThatMayBeAwaited(t *testing.T) {
 	}
 	require.Equal(t, []uint64{61, 63}, kept)
 	require.EqualValues(t, 32, m.View().Revision())
+}
+
+func TestG6CorruptSnapshotFromTheLeaderStopsTheNode(t *testing.T) {
+	var snapshot bytes.Buffer
+	require.NoError(t, fsm.New().WriteSnapshot(&snapshot))
+	snapshot.Bytes()[snapshot.Len()-1] ^= 1
+	var fatal error
+	require.Error(t, quietMachine(func(err error) { fatal = err }).Restore(io.NopCloser(&snapshot)))
+	require.ErrorAs(t, fatal, new(*UnfitError))
 }
 
 func TestG4OutcomeWithoutAResponse(t *testing.T) {

@@ -63,7 +63,8 @@ func (o Outage) Run(ctx context.Context, e *Env) (wiped []*cluster.Node, err err
 		}
 		workload.Sleep(ctx, e.pause())
 	}
-	return wiped, each(dismiss)(ctx, e, wiped)
+	// The others must recover while the wiped nodes still try to take part.
+	return wiped, errors.Join(e.AwaitHealthy(ctx), each(dismiss)(ctx, e, wiped))
 }
 
 // lossBudget returns how many disks may be lost without losing an acknowledged write.

@@ -11,6 +11,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/fault"
+	"github.com/kvonce/kvonce/jepsen/history"
 	"github.com/kvonce/kvonce/jepsen/proxy"
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
@@ -154,7 +155,10 @@ func (o *operator) startSuperseded(ctx context.Context, nodes ...*cluster.Node) 
 	for _, n := range nodes {
 		o.Note(n, "restarted although superseded")
 		exited := func(context.Context) error { return ended(n) }
-		err = errors.Join(err, fault.Eventually(ctx, "keep a superseded node out", exited))
+		if err := fault.Eventually(ctx, "keep a superseded node out", exited); err != nil {
+			return err
+		}
+		o.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "superseded"})
 	}
 	return err
 }

@@ -14,12 +14,31 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The nodes of {{ $labels.job }} have different states, and no majority agrees.
+      - alert: KvonceSplitCluster
+        expr: max by (job) (kvonce_split_cluster_alarm) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has split into two live clusters. See docs/recovery.md."
+      - alert: KvonceNoTargets
+        expr: |
+          (group by (job) (last_over_time(up{job=~"kvonce(-.+)?"}[1d])) unless on (job) up)
+            or absent_over_time(up{job=~"kvonce(-.+)?"}[1d])
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus has no targets for {{ or $labels.job "kvonce" }}, so no other alert can fire.
       - alert: KvonceNodeDown
         expr: up{job=~"kvonce(-.+)?"} == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} doesn't answer. The cluster serves as long as a majority does."
+      - alert: KvonceNodeNotReady
+        expr: kvonce_ready == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is running but not ready."
       - alert: KvonceLeaderChanges
         expr: max by (job) (increase(kvonce_leader_changes_total[15m])) > 5
         labels: { severity: warning }
@@ -56,19 +75,31 @@ groups:
             or label_replace(kvonce_key_space_bytes, "name", "key_space_bytes", "", "")
             or label_replace(kvonce_inbox_records, "name", "inbox_records", "", "")
             or label_replace(kvonce_inbox_bytes, "name", "inbox_bytes", "", "")
-          ) / max by (job, name) (kvonce_setting) > 0.8
+            or label_replace(kvonce_inbox_consumers, "name", "inbox_consumers", "", "")
+            or label_replace(kvonce_inbox_entities, "name", "inbox_entities", "", "")
+            or label_replace(kvonce_inbox_dead_letters, "name", "inbox_dead_letters", "", "")
+          ) / max by (job, name) (kvonce_setting) >= 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of the setting {{ $labels.name }}. At the limit it refuses."
+      - alert: KvonceMemoryHigh
+        expr: kvonce_memory_live_bytes / kvonce_memory_limit_bytes >= 0.7
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Live data uses {{ $value | humanizePercentage }} of the memory limit of {{ $labels.instance }}.
+      # The next two ignore nodes that are catching up: their gauges show past states.
       - alert: KvonceUncertainMessages
-        expr: max by (job) (kvonce_inbox_uncertain) > 0
+        expr: max by (job) (kvonce_inbox_uncertain unless kvonce_ready == 0) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} messages of {{ $labels.job }} may have taken effect outside, or not. They wait for somebody to find out."
       - alert: KvonceDeadLetters
-        expr: max by (job) (delta(kvonce_inbox_dead_letters[1h])) > 0
+        expr: |
+          max by (job) (kvonce_inbox_dead_letters unless kvonce_ready == 0)
+            > min_over_time(max by (job) (kvonce_inbox_dead_letters unless kvonce_ready == 0)[1h:1m])
         labels: { severity: warning }
         annotations:
           summary: Messages of {{ $labels.job }} were put aside.
@@ -85,6 +116,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A regular backup of {{ $labels.job }} is overdue.
+      - alert: KvonceAuditLogFailing
+        expr: kvonce_audit_log_failing == 1 or increase(kvonce_audit_events_lost_total[15m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log."
+      # Digests are compared only after new entries.
+      - alert: KvonceDigestComparisonStale
+        expr: |
+          time() - max by (job) (kvonce_last_digest_comparison_timestamp_seconds) > 300
+            and max by (job) (changes(kvonce_applied_index[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} applies entries but does not complete digest comparisons."
       - alert: KvonceClockAlarm
         expr: kvonce_clock_alarm == 1
         for: 1m

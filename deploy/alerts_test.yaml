@@ -208,3 +208,165 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
             exp_annotations: { summary: "Whoever reaches a node of kvonce may do everything." }
+  - name: all targets of one cluster disappear
+    interval: 15s
+    input_series:
+      - { series: 'up{job="kvonce", instance="n1"}', values: "1x20 stale" }
+      - { series: 'up{job="kvonce-other", instance="n1"}', values: "1x20 stale" }
+      - { series: 'up{job="kvonce-other", instance="n2"}', values: "1x60" }
+    alert_rule_test:
+      - { alertname: KvonceNoTargets, eval_time: 5m }
+      - alertname: KvonceNoTargets
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "Prometheus has no targets for kvonce, so no other alert can fire." }
+  - name: no cluster was ever scraped
+    interval: 15s
+    input_series:
+      - { series: 'up{job="prometheus"}', values: "1x20" }
+    alert_rule_test:
+      - { alertname: KvonceNoTargets, eval_time: 30s }
+      - alertname: KvonceNoTargets
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: "Prometheus has no targets for kvonce, so no other alert can fire." }
+  - name: two clusters compete
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_split_cluster_alarm{job="kvonce", instance="n1"}', values: "0x20 1x20" }
+    alert_rule_test:
+      - { alertname: KvonceSplitCluster, eval_time: 4m }
+      - alertname: KvonceSplitCluster
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "kvonce has split into two live clusters. See docs/recovery.md." }
+  - name: a node stays unready
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_ready{job="kvonce", instance="n1"}', values: "1x20 0x60" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n2"}', values: "0x10 1x70" }
+    alert_rule_test:
+      - { alertname: KvonceNodeNotReady, eval_time: 9m }
+      - alertname: KvonceNodeNotReady
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 is running but not ready." }
+  - name: the audit log is unwritable
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_audit_log_failing{job="kvonce", instance="n1"}', values: "0x20 1x20 0x20" }
+    alert_rule_test:
+      - { alertname: KvonceAuditLogFailing, eval_time: 5m }
+      - { alertname: KvonceAuditLogFailing, eval_time: 12m }
+      - alertname: KvonceAuditLogFailing
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 cannot write its audit log." }
+  - name: the audit log drops events
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_audit_events_lost_total{job="kvonce", instance="n1"}', values: "0x20 4x80" }
+    alert_rule_test:
+      - { alertname: KvonceAuditLogFailing, eval_time: 5m }
+      - { alertname: KvonceAuditLogFailing, eval_time: 22m }
+      - alertname: KvonceAuditLogFailing
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 cannot write its audit log." }
+  - name: data approaches the memory limit
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_memory_live_bytes{job="kvonce", instance="n1"}', values: "60x20 75x20" }
+      - { series: 'kvonce_memory_limit_bytes{job="kvonce", instance="n1"}', values: "100x40" }
+    alert_rule_test:
+      - { alertname: KvonceMemoryHigh, eval_time: 5m }
+      - alertname: KvonceMemoryHigh
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "Live data uses 75% of the memory limit of n1." }
+  - name: the other inbox quotas fill up
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_inbox_records{job="kvonce", instance="n1"}', values: "7x20 10x40" }
+      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_records"}', values: "10x60" }
+      - { series: 'kvonce_inbox_consumers{job="kvonce", instance="n1"}', values: "7x20 10x40" }
+      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_consumers"}', values: "10x60" }
+      - { series: 'kvonce_inbox_entities{job="kvonce", instance="n1"}', values: "7x20 10x40" }
+      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_entities"}', values: "10x60" }
+      - { series: 'kvonce_inbox_dead_letters{job="kvonce", instance="n1"}', values: "7x20 10x40" }
+      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_dead_letters"}', values: "10x60" }
+    alert_rule_test:
+      - { alertname: KvonceNearLimit, eval_time: 9m }
+      - alertname: KvonceNearLimit
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: kvonce, name: inbox_records, severity: warning }
+            exp_annotations: { summary: "kvonce has used 100% of the setting inbox_records. At the limit it refuses." }
+          - exp_labels: { job: kvonce, name: inbox_consumers, severity: warning }
+            exp_annotations: { summary: "kvonce has used 100% of the setting inbox_consumers. At the limit it refuses." }
+          - exp_labels: { job: kvonce, name: inbox_entities, severity: warning }
+            exp_annotations: { summary: "kvonce has used 100% of the setting inbox_entities. At the limit it refuses." }
+          - exp_labels: { job: kvonce, name: inbox_dead_letters, severity: warning }
+            exp_annotations: { summary: "kvonce has used 100% of the setting inbox_dead_letters. At the limit it refuses." }
+  - name: a joining node replays old dead letters
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_inbox_dead_letters{job="kvonce", instance="n1"}', values: "3x60" }
+      - { series: 'kvonce_inbox_dead_letters{job="kvonce", instance="n4"}', values: "_x20 0x4 9x4 3x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n4"}', values: "_x20 0x9 1x30" }
+    alert_rule_test:
+      - { alertname: KvonceDeadLetters, eval_time: 7m }
+      - { alertname: KvonceDeadLetters, eval_time: 10m }
+  - name: a restarted cluster reloads its dead letters
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_inbox_dead_letters{job="kvonce", instance="n1"}', values: "3x20 0x8 3x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n1"}', values: "1x20 0x8 1x30" }
+    alert_rule_test:
+      - { alertname: KvonceDeadLetters, eval_time: 10m }
+  - name: a dead letter arrives after others were cleared
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_inbox_dead_letters{job="kvonce", instance="n1"}', values: "5x20 0x20 1x300" }
+    alert_rule_test:
+      - { alertname: KvonceDeadLetters, eval_time: 9m }
+      - { alertname: KvonceDeadLetters, eval_time: 75m }
+      - alertname: KvonceDeadLetters
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: warning }
+            exp_annotations: { summary: "Messages of kvonce were put aside." }
+  - name: a joining node replays resolved messages
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_inbox_uncertain{job="kvonce", instance="n4"}', values: "2x20" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n4"}', values: "0x20" }
+    alert_rule_test:
+      - { alertname: KvonceUncertainMessages, eval_time: 4m }
+  - name: digest comparisons stop under load
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_last_digest_comparison_timestamp_seconds{job="kvonce", instance="n1"}', values: "0+15x20 300x120" }
+      - { series: 'kvonce_last_digest_comparison_timestamp_seconds{job="kvonce", instance="n2"}', values: "0x140" }
+      - { series: 'kvonce_applied_index{job="kvonce", instance="n1"}', values: "0+10x140" }
+    alert_rule_test:
+      - { alertname: KvonceDigestComparisonStale, eval_time: 15m }
+      - alertname: KvonceDigestComparisonStale
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: warning }
+            exp_annotations: { summary: "kvonce applies entries but does not complete digest comparisons." }
+  - name: an idle cluster needs no digest comparisons
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_last_digest_comparison_timestamp_seconds{job="kvonce", instance="n1"}', values: "1x140" }
+      - { series: 'kvonce_applied_index{job="kvonce", instance="n1"}', values: "10x140" }
+    alert_rule_test:
+      - { alertname: KvonceDigestComparisonStale, eval_time: 30m }

@@ -49,8 +49,10 @@ type nodeStatus struct {
 // survey asks the given endpoints, then the members they name that weren't among them.
 func survey(ctx context.Context, c *client.Client, endpoints []string) ([]nodeStatus, error) {
 	all := askAll(ctx, c, endpoints)
+	// A node that lags may not know a new token, so a denial is final only if no node accepts it.
+	accepted := slices.ContainsFunc(all, func(s nodeStatus) bool { return s.err == nil })
 	for _, s := range all {
-		if errors.Is(s.err, client.ErrNotAllowed) {
+		if !accepted && errors.Is(s.err, client.ErrNotAllowed) {
 			return nil, s.err
 		}
 	}
@@ -136,11 +138,13 @@ func judge(all []nodeStatus) error {
 			down = append(down, s.id)
 		}
 	}
-	switch {
+	switch split := those(all, splitCluster); {
 	case leaders == 0:
 		return failure("status", client.CodeUnavailable, client.NotApplied, "no node leads")
 	case len(strangers) > 0:
 		return failure("status", codeDegraded, client.NotApplied, "of another cluster than the others: %s", strings.Join(strangers, ", "))
+	case split != "":
+		return failure("status", codeDegraded, client.NotApplied, "split-cluster alarm on %s", split)
 	case len(down) > 0:
 		return failure("status", codeDegraded, client.NotApplied, "down or not ready: %s", strings.Join(down, ", "))
 	}
@@ -189,6 +193,7 @@ func (a *app) showStatus(all []nodeStatus) error {
 			paragraph = ""
 		}
 	}
+	a.showWarnings(all)
 	if level, by := heldBack(membersOf(all)); len(by) > 0 {
 		a.printf("\nFeature level %d waits for a newer version on %s.\n", level, strings.Join(by, ", "))
 	}

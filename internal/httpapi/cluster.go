@@ -26,7 +26,8 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem {
 	nodes := make([]kvjson.Object, 0, len(all))
 	for _, m := range all {
 		nodes = append(nodes, kvjson.Object{"id": m.GetNodeId(), "answers": m.GetRole() != "", "role": m.GetRole(), "ready": m.GetReady(),
-			"behind": newest - m.GetAppliedIndex(), "version": m.GetVersion(), "digest_alarm": m.GetDigestAlarm(), "clock_alarm": m.GetClockAlarm()})
+			"behind": newest - m.GetAppliedIndex(), "version": m.GetVersion(), "digest_alarm": m.GetDigestAlarm(), "clock_alarm": m.GetClockAlarm(),
+			"conflicting_cluster": m.GetConflictingCluster(), "warnings": kvjson.Warnings(m)})
 	}
 	writeJSON(w, jsonText, http.StatusOK, kvjson.Object{
 		"cluster_name": a.node.Describe().GetClusterName(), "leader": leader.GetNodeId(),

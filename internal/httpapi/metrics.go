@@ -79,9 +79,26 @@ var metrics = []metric{
 	gauge("inbox_in_progress", "Messages that a worker was granted.", func(s *service.Stats) float64 { return float64(s.Inbox.InProgress) }),
 	gauge("inbox_uncertain", "Messages whose effect outside may have happened: an operator has to resolve them.", func(s *service.Stats) float64 { return float64(s.Inbox.Uncertain) }),
 	gauge("inbox_dead_letters", "Messages that were put aside.", func(s *service.Stats) float64 { return float64(s.Inbox.Letters) }),
+	gauge("inbox_consumers", "Consumers in the inbox.",
+		func(s *service.Stats) float64 { return float64(s.Inbox.Consumers) }),
+	gauge("inbox_entities", "Entities whose last sequence is retained.",
+		func(s *service.Stats) float64 { return float64(s.Inbox.Entities) }),
+	gauge("memory_live_bytes", "Live heap at the last garbage collection.",
+		func(s *service.Stats) float64 { return float64(s.Memory.Used) }),
+	gauge("memory_limit_bytes", "The lowest of the Go memory limit, the cgroup limit and the machine's memory.",
+		func(s *service.Stats) float64 { return float64(s.Memory.Limit) }),
+	gauge("audit_log_failing", "1 while the audit log is unwritable.",
+		func(s *service.Stats) float64 { return flag(s.AuditLogFailing) }),
+	counter("audit_events_lost", "Audit events dropped because the audit log was unwritable or too slow.",
+		func(s *service.Stats) float64 { return float64(s.AuditEventsLost) }),
+	gauge("split_cluster_alarm", "1 while another live cluster competes with this one.",
+		func(s *service.Stats) float64 { return flag(s.SplitCluster) }),
+	gauge("last_digest_comparison_timestamp_seconds", "When this node, as leader, last found a quorum with equal digests, in seconds since 1970; 0 for never.",
+		func(s *service.Stats) float64 { return float64(max(s.DigestsCompared.Unix(), 0)) }),
 }
 
 var (
+	readiness  = prometheus.NewDesc("kvonce_ready", "1 while /readyz reports that this node is ready.", nil, nil)
 	build      = prometheus.NewDesc("kvonce_build_info", "1, with the version of this node.", []string{"version", "goversion"}, nil)
 	deliveries = prometheus.NewDesc("kvonce_inbox_deliveries_total", "Calls about messages that this node answered, by what became of them.", []string{"status"}, nil)
 	expired    = prometheus.NewDesc("kvonce_expired_total", "Items that this node removed because their time had come. After a restart it applies a part of the log again, and counts it.", []string{"reason"}, nil)
@@ -98,6 +115,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range metrics {
 		ch <- m.desc
 	}
+	ch <- readiness
 	ch <- build
 	ch <- deliveries
 	ch <- expired
@@ -107,6 +125,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
+	// Readiness comes first, so that a scrape marked ready has no figures from before the catch-up.
+	ch <- prometheus.MustNewConstMetric(readiness, prometheus.GaugeValue, flag(service.Ready(c.node.Checks())))
 	s := c.node.Stats()
 	for _, m := range metrics {
 		ch <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&s))

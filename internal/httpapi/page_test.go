@@ -113,7 +113,7 @@ func TestPageKnowsWhatIsNoToken(t *testing.T) {
 func TestPageFollowsTheLeader(t *testing.T) {
 	slow.Test(t)
 	leads := func(id string, term, writes uint64) *kvoncev1.StatusResponse {
-		return &kvoncev1.StatusResponse{NodeId: id, Role: "leader", Term: term,
+		return &kvoncev1.StatusResponse{NodeId: id, Role: "leader", Ready: true, Term: term,
 			Writes: &kvoncev1.Times{Count: writes, AtMost: []*kvoncev1.TimeBound{{Seconds: 0.5, Count: writes}}}}
 	}
 	n := &watched{looks: []*kvoncev1.StatusResponse{leads("n1", 5, 10), {NodeId: "n1", Role: "follower", Term: 5}, leads("n2", 6, 20), leads("n1", 7, 90_000)}}
@@ -177,5 +177,20 @@ func TestPageIsClosed(t *testing.T) {
 		require.Contains(t, w.Header().Get("Content-Security-Policy"), "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self';")
 		require.NotContains(t, w.Body.String(), "://")
 		require.NotContains(t, w.Body.String(), "innerHTML")
+	}
+}
+
+func TestPageShowsWarningsAndAlarms(t *testing.T) {
+	slow.Test(t)
+	n := &watched{looks: []*kvoncev1.StatusResponse{
+		{NodeId: "n1", Role: "leader"},
+		{NodeId: "n1", Role: "leader", Ready: true, ConflictingCluster: "n2 leads another"},
+		{NodeId: "n1", Role: "leader", Ready: true, Warnings: []*kvoncev1.Warning{{Name: "inbox_records", Message: "it is full"}}},
+	}}
+	dom := browse(t, n, typing("secret")+`
+new MutationObserver(() => document.body.append("[" + at("state").textContent + "]")).observe(at("state"), { childList: true });`)
+	for _, text := range []string{"[n1 leads. Not ready: n1.]", "[n1 reports a split cluster.]",
+		"[n1 leads. Needs attention: inbox_records.]", `<td class="">it is full</td>`, `<section id="attention">`} {
+		require.Contains(t, dom, text)
 	}
 }

@@ -52,7 +52,9 @@ func Status(r *kvoncev1.StatusResponse) Object {
 		"clients": r.GetClients(), "replayed": r.GetReplayed(), "digest": r.GetDigest(), "cluster_time_ms": r.GetClusterTimeMs(),
 		"version": r.GetVersion(), "cluster_name": r.GetClusterName(), "cluster_id": hex.EncodeToString(r.GetIncarnation()),
 		"keys": r.GetKeys(), "revision": r.GetRevision(), "feature_level": r.GetFeatureLevel(),
-		"plain_text_exposed": r.GetPlainTextExposed(), "open_to_all": r.GetOpenToAll(), "leaderless": r.GetLeaderless()}
+		"plain_text_exposed": r.GetPlainTextExposed(), "open_to_all": r.GetOpenToAll(), "leaderless": r.GetLeaderless(),
+		"digest_alarm": r.GetDigestAlarm(), "clock_alarm": r.GetClockAlarm(),
+		"conflicting_cluster": r.GetConflictingCluster(), "warnings": Warnings(r)}
 }
 
 // Member shows a member of the cluster.

@@ -83,6 +83,7 @@ func New(c Config) (*Node, error) {
 	_ = n.protection.Load() // for HTTP, which may be served before Run; that reads it again, and says what is wrong
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
+		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage,
 		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
@@ -204,6 +205,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.watchPlain(alive) })
 	r.wg.Go(func() { r.watchLeader(alive, k) })
 	r.wg.Go(func() { r.watchRivals(ctx, k) })
+	r.wg.Go(func() { r.watchHealth(ctx) })
 	r.wg.Go(func() { r.keepBackups(ctx) })
 	inner, end := context.WithCancel(alive)
 	defer end()
@@ -262,7 +264,6 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	r.layer.Open()
 	r.replica.Store(k)
 	r.service.Start(k, r.remotes)
-	r.server.SetServing(true)
 	return k, nil
 }
 
@@ -331,7 +332,6 @@ func (r *running) watchBirth(ctx context.Context, k *replica.Replica) {
 // stop takes leave of clients and other nodes, then stops raft before its stores.
 func (r *running) stop(k *replica.Replica, end context.CancelFunc, served <-chan struct{}) error {
 	r.log.Info("stopping")
-	r.server.SetServing(false)
 	r.leave(k)
 	r.stopServing()
 	err := r.closeRaftPort()

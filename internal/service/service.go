@@ -34,6 +34,8 @@ type Identity struct {
 	// ConflictingCluster describes another live cluster that competes with this node's. There is no
 	// alarm if it is nil or returns an empty string.
 	ConflictingCluster func() string
+	// Memory returns the live heap and the memory limit of the process, in bytes; nil if unknown.
+	Memory func() Usage
 	// BackupEvery is the time between two regular backups, 0 for none.
 	BackupEvery time.Duration
 	// Tracer makes spans of requests that are traced by their callers; nil for none.

@@ -15,7 +15,10 @@ import (
 // Describe says what the node knows of itself and the cluster.
 func (s *Service) Describe() *kvoncev1.StatusResponse {
 	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
-		PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll()}
+		PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster()}
+	for _, w := range s.Warnings() {
+		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
+	}
 	if q := s.started.Load(); q != nil {
 		q.describe(out)
 	}
@@ -78,7 +81,7 @@ func (q *requests) whyLeaderless() string {
 
 // Stats are the numbers of a node at one moment.
 type Stats struct {
-	// Started is false while the node waits for its cluster; everything else is 0 then.
+	// Started is false while the node waits for its cluster; the figures of raft and the state are 0 then.
 	Started bool
 	// Version is that of the node, PlainTextExposed tells that other machines can reach it in plain text, both also before it has started.
 	Version          string
@@ -87,6 +90,14 @@ type Stats struct {
 	OpenToAll bool
 	// CertificateEnd is when the certificate of the node ends, the zero time if it has none.
 	CertificateEnd time.Time
+	// SplitCluster reports that another live cluster competes with this one.
+	SplitCluster bool
+	// AuditLogFailing reports that the last write to the audit log failed.
+	AuditLogFailing bool
+	// AuditEventsLost counts the audit events dropped since startup.
+	AuditEventsLost uint64
+	// Memory is the live heap and the memory limit, in bytes.
+	Memory Usage
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
@@ -105,7 +116,9 @@ type Stats struct {
 
 // Stats returns the numbers of the node.
 func (s *Service) Stats() Stats {
-	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateEnd()}
+	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateEnd(),
+		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(),
+		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
 	if q := s.started.Load(); q != nil {
 		q.count(&out)
 		out.BackupEvery = s.self.BackupEvery

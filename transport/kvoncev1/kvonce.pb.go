@@ -6661,7 +6661,11 @@ type StatusResponse struct {
 	// Why this node knows of no leader, for people, once it has found out.
 	Leaderless string `protobuf:"bytes,31,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
 	// Other machines can reach this node, and rights aren't enabled: whoever connects may do everything.
-	OpenToAll     bool `protobuf:"varint,32,opt,name=open_to_all,json=openToAll,proto3" json:"open_to_all,omitempty"`
+	OpenToAll bool `protobuf:"varint,32,opt,name=open_to_all,json=openToAll,proto3" json:"open_to_all,omitempty"`
+	// Describes another live cluster that competes with this one. Empty unless the split-cluster alarm is raised.
+	ConflictingCluster string `protobuf:"bytes,33,opt,name=conflicting_cluster,json=conflictingCluster,proto3" json:"conflicting_cluster,omitempty"`
+	// Conditions that need an operator's attention, although the node may be ready.
+	Warnings      []*Warning `protobuf:"bytes,34,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6920,6 +6924,75 @@ func (x *StatusResponse) GetOpenToAll() bool {
 	return false
 }
 
+func (x *StatusResponse) GetConflictingCluster() string {
+	if x != nil {
+		return x.ConflictingCluster
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// Warning reports a resource that is nearly exhausted or unavailable.
+type Warning struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The setting name of a quota, "memory" or "audit_log".
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A human-readable description with the remedy.
+	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Warning) Reset() {
+	*x = Warning{}
+	mi := &file_kvonce_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Warning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Warning) ProtoMessage() {}
+
+func (x *Warning) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Warning.ProtoReflect.Descriptor instead.
+func (*Warning) Descriptor() ([]byte, []int) {
+	return file_kvonce_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *Warning) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Warning) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 // Times counts what took time, in all and up to some bounds.
 type Times struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6931,7 +7004,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6943,7 +7016,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6956,7 +7029,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -6983,7 +7056,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7068,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7081,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -7038,7 +7111,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7050,7 +7123,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7063,7 +7136,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -7095,7 +7168,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7107,7 +7180,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7120,7 +7193,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 type PromoteMemberRequest struct {
@@ -7132,7 +7205,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7144,7 +7217,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7157,7 +7230,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -7175,7 +7248,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7187,7 +7260,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7200,7 +7273,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 type RemoveMemberRequest struct {
@@ -7212,7 +7285,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7297,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7310,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -7255,7 +7328,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7340,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7353,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 type SaveSnapshotRequest struct {
@@ -7294,7 +7367,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7306,7 +7379,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7319,7 +7392,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -7338,7 +7411,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7350,7 +7423,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7363,7 +7436,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -7385,7 +7458,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7397,7 +7470,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7483,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -7445,7 +7518,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7530,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7543,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -7546,7 +7619,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7558,7 +7631,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7571,7 +7644,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -7596,7 +7669,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7608,7 +7681,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7621,7 +7694,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 type SettingInfo struct {
@@ -7640,7 +7713,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7652,7 +7725,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7665,7 +7738,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -7726,7 +7799,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7738,7 +7811,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7751,7 +7824,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -7771,7 +7844,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7783,7 +7856,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7796,7 +7869,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -7815,7 +7888,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7827,7 +7900,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7840,7 +7913,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -7860,7 +7933,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7872,7 +7945,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8385,7 +8458,7 @@ const file_kvonce_proto_rawDesc = "" +
 	"\fhttp_address\x18\x04 \x01(\tR\vhttpAddress\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\xa6\b\n" +
+	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\x87\t\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12 \n" +
@@ -8426,7 +8499,12 @@ const file_kvonce_proto_rawDesc = "" +
 	"\n" +
 	"leaderless\x18\x1f \x01(\tR\n" +
 	"leaderless\x12\x1e\n" +
-	"\vopen_to_all\x18  \x01(\bR\topenToAll\"L\n" +
+	"\vopen_to_all\x18  \x01(\bR\topenToAll\x12/\n" +
+	"\x13conflicting_cluster\x18! \x01(\tR\x12conflictingCluster\x12.\n" +
+	"\bwarnings\x18\" \x03(\v2\x12.kvonce.v1.WarningR\bwarnings\"7\n" +
+	"\aWarning\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"L\n" +
 	"\x05Times\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12-\n" +
 	"\aat_most\x18\x02 \x03(\v2\x14.kvonce.v1.TimeBoundR\x06atMost\";\n" +
@@ -8571,7 +8649,7 @@ func file_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -8655,25 +8733,26 @@ var file_kvonce_proto_goTypes = []any{
 	(*StatusRequest)(nil),          // 79: kvonce.v1.StatusRequest
 	(*Member)(nil),                 // 80: kvonce.v1.Member
 	(*StatusResponse)(nil),         // 81: kvonce.v1.StatusResponse
-	(*Times)(nil),                  // 82: kvonce.v1.Times
-	(*TimeBound)(nil),              // 83: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 84: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 85: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 86: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 87: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 88: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 89: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 90: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 91: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 92: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 93: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 94: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 95: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 96: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 97: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 98: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 99: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 100: kvonce.v1.SetSettings.Setting
+	(*Warning)(nil),                // 82: kvonce.v1.Warning
+	(*Times)(nil),                  // 83: kvonce.v1.Times
+	(*TimeBound)(nil),              // 84: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 85: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 86: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 87: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 88: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 89: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 90: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 91: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 92: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 93: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 94: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 95: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 96: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 97: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 98: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 99: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 100: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 101: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_proto_depIdxs = []int32{
 	12,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
@@ -8729,7 +8808,7 @@ var file_kvonce_proto_depIdxs = []int32{
 	47,  // 50: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
 	37,  // 51: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
 	5,   // 52: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	100, // 53: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	101, // 53: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
 	0,   // 54: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
 	39,  // 55: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
 	47,  // 56: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
@@ -8783,37 +8862,38 @@ var file_kvonce_proto_depIdxs = []int32{
 	62,  // 104: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
 	17,  // 105: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
 	80,  // 106: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	82,  // 107: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	83,  // 108: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 109: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	93,  // 110: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	96,  // 111: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	17,  // 112: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	10,  // 113: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	15,  // 114: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	79,  // 115: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	92,  // 116: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	95,  // 117: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	98,  // 118: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	84,  // 119: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	86,  // 120: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	88,  // 121: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	90,  // 122: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	11,  // 123: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	16,  // 124: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	81,  // 125: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	94,  // 126: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	97,  // 127: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	99,  // 128: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	85,  // 129: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	87,  // 130: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	89,  // 131: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	91,  // 132: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	123, // [123:133] is the sub-list for method output_type
-	113, // [113:123] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	83,  // 107: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	82,  // 108: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	84,  // 109: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 110: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	94,  // 111: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	97,  // 112: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	17,  // 113: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	10,  // 114: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	15,  // 115: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	79,  // 116: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	93,  // 117: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	96,  // 118: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	99,  // 119: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	85,  // 120: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	87,  // 121: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	89,  // 122: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	91,  // 123: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	11,  // 124: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	16,  // 125: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	81,  // 126: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	95,  // 127: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	98,  // 128: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	100, // 129: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	86,  // 130: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	88,  // 131: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	90,  // 132: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	92,  // 133: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	124, // [124:134] is the sub-list for method output_type
+	114, // [114:124] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_proto_init() }
@@ -8906,7 +8986,7 @@ func file_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_proto_rawDesc), len(file_kvonce_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   91,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

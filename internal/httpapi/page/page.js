@@ -49,10 +49,18 @@ function fill(body, rows) {
 function verdict(c) {
   const down = c.nodes.filter((n) => !n.answers).map((n) => n.id);
   const silent = down.length ? ` ${down.join(" and ")} ${down.length > 1 ? "don’t" : "doesn’t"} answer.` : "";
-  const alarms = c.nodes.flatMap((n) => [n.digest_alarm && `${n.id}: states differ`, n.clock_alarm && `The clock of ${n.id} is wrong`]).filter(Boolean);
+  const alarms = c.nodes.flatMap((n) => [
+    n.conflicting_cluster && `${n.id} reports a split cluster`,
+    n.digest_alarm && `${n.id}: states differ`,
+    n.clock_alarm && `The clock of ${n.id} is wrong`,
+  ]).filter(Boolean);
+  const unready = c.nodes.filter((n) => !n.ready).map((n) => n.id);
+  const warnings = [...new Set(c.nodes.flatMap((n) => n.warnings.map((w) => w.name)))];
   if (!c.leader) return ["This node finds no leader, and can’t write." + silent, "act"];
   if (alarms.length) return [alarms.join(", ") + ".", "act"];
   if (silent) return [`${c.leader} leads.${silent}`, "mind"];
+  if (unready.length) return [`${c.leader} leads. Not ready: ${unready.join(", ")}.`, "mind"];
+  if (warnings.length) return [`${c.leader} leads. Needs attention: ${warnings.join(", ")}.`, "mind"];
   if (c.waiting.length) return [`${c.leader} leads. ${c.waiting.length > 1 ? "Messages wait" : "A message waits"} for somebody.`, "mind"];
   return [`All is well. ${c.leader} leads ${c.nodes.length} ${c.nodes.length > 1 ? "nodes" : "node"}.`, "calm"];
 }
@@ -100,10 +108,23 @@ function showMessages(c) {
   fill(at("waiting"), c.waiting.map((m) => [named(m, "key"), named(m, "consumer"), what(m)]));
 }
 
+// showWarnings lists each warning once, with the nodes that report it.
+function showWarnings(c) {
+  const nodes = new Map();
+  for (const n of c.nodes) {
+    for (const message of [n.conflicting_cluster, ...n.warnings.map((w) => w.message)].filter(Boolean)) {
+      nodes.set(message, [...(nodes.get(message) ?? []), n.id]);
+    }
+  }
+  at("attention").hidden = !nodes.size;
+  fill(at("warnings"), [...nodes].map(([message, ids]) => [ids.join(", "), message]));
+}
+
 function show(c) {
   document.title = c.cluster_name || "kvonce";
   put(at("name"), document.title);
   put(at("state"), ...verdict(c));
+  showWarnings(c);
   showWrites(c);
   for (const name of ["clients", "keys", "leader_changes", "term", "replayed"]) put(at(name), number.format(c[name]));
   fill(at("nodes"), c.nodes.map((n) => [n.id, n.answers ? n.role : ["no answer", "mind"], n.answers ? number.format(n.behind) : "–", n.version]));

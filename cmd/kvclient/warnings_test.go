@@ -1,0 +1,33 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func TestStatusShowsWarningsAndAlarms(t *testing.T) {
+	full := []*kvoncev1.Warning{{Name: "inbox_records", Message: "the inbox is full"}}
+	all := []nodeStatus{
+		{id: "n1", answer: &kvoncev1.StatusResponse{Role: "leader", Ready: true, Warnings: full, DigestAlarm: true}},
+		{id: "n2", answer: &kvoncev1.StatusResponse{Role: "follower", Ready: true, Warnings: full, ClockAlarm: true}},
+	}
+	require.NoError(t, judge(all), "a warning must not stall a script that waits for the cluster")
+	all[1].answer.ConflictingCluster = "n3 leads another"
+	require.ErrorContains(t, judge(all), "split-cluster alarm on n2")
+
+	for format, expected := range map[string][]string{
+		"plain": {"n1, n2: the inbox is full.", "n1: digest alarm", "n2: clock alarm", "n2: split-cluster alarm: n3 leads"},
+		"json":  {`"name":"inbox_records"`, `"digest_alarm":true`, `"clock_alarm":true`, `"conflicting_cluster":"n3 leads`},
+	} {
+		var out strings.Builder
+		require.NoError(t, (&app{output: format, stdout: &cli.Output{Writer: &out}}).showStatus(all))
+		for _, text := range expected {
+			require.Contains(t, out.String(), text)
+		}
+	}
+}

@@ -76,14 +76,17 @@ type folder struct {
 
 // openFolder locks the folder and reads its identity, or makes one in an empty folder. An empty id or name is that of the folder.
 func openFolder(dir, id, clusterName string) (*folder, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("data folder: %w", err)
 	}
 	f := &folder{dir: dir, lock: flock.New(filepath.Join(dir, lockFile))}
 	if err := f.takeLock(); err != nil {
 		return nil, err
 	}
-	err := f.finishRecovery()
+	err := durable.SyncTree(dir) // the last process may have exited between a rename and its sync
+	if err == nil {
+		err = f.finishRecovery()
+	}
 	if err == nil {
 		err = f.readIdentity(id, clusterName)
 	}

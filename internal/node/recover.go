@@ -128,7 +128,10 @@ func (f *folder) finishRecovery() error {
 			return err
 		}
 	}
-	if err := errors.Join(durable.WriteFile(filepath.Join(f.dir, identityFile), text), os.RemoveAll(made)); err != nil {
+	if err := durable.WriteFile(filepath.Join(f.dir, identityFile), text); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(made); err != nil {
 		return err
 	}
 	return durable.SyncDir(f.dir)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/durable"
 	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/replica"
@@ -84,7 +85,7 @@ func (f *folder) requireNew() error {
 
 // restore writes a data folder whose log begins after the state. What failed leaves nothing behind.
 func (f *folder) restore(s *fsm.State, c *Config) (err error) {
-	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+	if err := durable.MkdirAll(f.dir); err != nil {
 		return fmt.Errorf("data folder: %w", err)
 	}
 	if err := f.takeLock(); err != nil {

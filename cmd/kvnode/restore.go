@@ -31,6 +31,10 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.ClusterName, "cluster-name", "", "`name` of the new cluster; that of the old one when empty, whose Go clients follow it then")
 	fs.StringVar(&o.token, "cluster-token", "", "any `text`, the same for all nodes; another one whenever a file is restored again at the same addresses, so that nobody takes one cluster for the other")
 	fs.StringVar(&c.LogStore, "log-store", "", "`store` of the log: wal or boltdb; wal when empty")
+	ofNode := new(nodeOptions).flags()
+	for _, name := range safeguards { // a backup does not contain them; the new directory remembers them
+		fs.AddFlag(ofNode.Lookup(name))
+	}
 	configFlag(fs)
 	return fs
 }
@@ -65,6 +69,10 @@ func (m *Main) runRestore(args []string) error {
 		return err
 	}
 	m.restored(s.State, &o)
+	if fs.Lookup("backup-dir").Value.String() == "" {
+		m.out.Printf("Scheduled backups are off: a backup does not contain the old node's flags. Start the node with\n" +
+			"--backup-dir, and with --audit-log and the TLS flags if you used them.\n")
+	}
 	if old := s.OldNodes(context.Background()); len(old) > 0 {
 		_, _ = fmt.Fprintf(m.Stderr, oldClusterWarning, strings.Join(old, "\n  "))
 	}

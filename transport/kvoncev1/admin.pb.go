@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: admin.proto
+// source: kvonce/v1/admin.proto
 
 package kvoncev1
 
@@ -31,7 +31,7 @@ type StateRequest struct {
 
 func (x *StateRequest) Reset() {
 	*x = StateRequest{}
-	mi := &file_admin_proto_msgTypes[0]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +43,7 @@ func (x *StateRequest) String() string {
 func (*StateRequest) ProtoMessage() {}
 
 func (x *StateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[0]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +56,7 @@ func (x *StateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateRequest.ProtoReflect.Descriptor instead.
 func (*StateRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{0}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
 type StateResponse struct {
@@ -90,7 +90,7 @@ type StateResponse struct {
 
 func (x *StateResponse) Reset() {
 	*x = StateResponse{}
-	mi := &file_admin_proto_msgTypes[1]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -102,7 +102,7 @@ func (x *StateResponse) String() string {
 func (*StateResponse) ProtoMessage() {}
 
 func (x *StateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[1]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -115,7 +115,7 @@ func (x *StateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateResponse.ProtoReflect.Descriptor instead.
 func (*StateResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{1}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *StateResponse) GetNodeId() string {
@@ -245,7 +245,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_admin_proto_msgTypes[2]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +257,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[2]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +270,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{2}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 type SnapshotResponse struct {
@@ -282,7 +282,7 @@ type SnapshotResponse struct {
 
 func (x *SnapshotResponse) Reset() {
 	*x = SnapshotResponse{}
-	mi := &file_admin_proto_msgTypes[3]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +294,7 @@ func (x *SnapshotResponse) String() string {
 func (*SnapshotResponse) ProtoMessage() {}
 
 func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[3]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +307,7 @@ func (x *SnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{3}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SnapshotResponse) GetSnapshotIndex() uint64 {
@@ -325,7 +325,7 @@ type ClearAlarmRequest struct {
 
 func (x *ClearAlarmRequest) Reset() {
 	*x = ClearAlarmRequest{}
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +337,7 @@ func (x *ClearAlarmRequest) String() string {
 func (*ClearAlarmRequest) ProtoMessage() {}
 
 func (x *ClearAlarmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[4]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +350,7 @@ func (x *ClearAlarmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearAlarmRequest.ProtoReflect.Descriptor instead.
 func (*ClearAlarmRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{4}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 type AddAdministratorRequest struct {
@@ -363,7 +363,7 @@ type AddAdministratorRequest struct {
 
 func (x *AddAdministratorRequest) Reset() {
 	*x = AddAdministratorRequest{}
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +375,7 @@ func (x *AddAdministratorRequest) String() string {
 func (*AddAdministratorRequest) ProtoMessage() {}
 
 func (x *AddAdministratorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[5]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +388,7 @@ func (x *AddAdministratorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddAdministratorRequest.ProtoReflect.Descriptor instead.
 func (*AddAdministratorRequest) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{5}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AddAdministratorRequest) GetUser() string {
@@ -413,7 +413,7 @@ type AddAdministratorResponse struct {
 
 func (x *AddAdministratorResponse) Reset() {
 	*x = AddAdministratorResponse{}
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -425,7 +425,7 @@ func (x *AddAdministratorResponse) String() string {
 func (*AddAdministratorResponse) ProtoMessage() {}
 
 func (x *AddAdministratorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[6]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -438,7 +438,7 @@ func (x *AddAdministratorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddAdministratorResponse.ProtoReflect.Descriptor instead.
 func (*AddAdministratorResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{6}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 type ClearAlarmResponse struct {
@@ -451,7 +451,7 @@ type ClearAlarmResponse struct {
 
 func (x *ClearAlarmResponse) Reset() {
 	*x = ClearAlarmResponse{}
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +463,7 @@ func (x *ClearAlarmResponse) String() string {
 func (*ClearAlarmResponse) ProtoMessage() {}
 
 func (x *ClearAlarmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_proto_msgTypes[7]
+	mi := &file_kvonce_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +476,7 @@ func (x *ClearAlarmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearAlarmResponse.ProtoReflect.Descriptor instead.
 func (*ClearAlarmResponse) Descriptor() ([]byte, []int) {
-	return file_admin_proto_rawDescGZIP(), []int{7}
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClearAlarmResponse) GetStood() bool {
@@ -486,11 +486,11 @@ func (x *ClearAlarmResponse) GetStood() bool {
 	return false
 }
 
-var File_admin_proto protoreflect.FileDescriptor
+var File_kvonce_v1_admin_proto protoreflect.FileDescriptor
 
-const file_admin_proto_rawDesc = "" +
+const file_kvonce_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\vadmin.proto\x12\tkvonce.v1\"\x0e\n" +
+	"\x15kvonce/v1/admin.proto\x12\tkvonce.v1\"\x0e\n" +
 	"\fStateRequest\"\x96\x04\n" +
 	"\rStateResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x16\n" +
@@ -532,19 +532,19 @@ const file_admin_proto_rawDesc = "" +
 	"\x10AddAdministrator\x12\".kvonce.v1.AddAdministratorRequest\x1a#.kvonce.v1.AddAdministratorResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
-	file_admin_proto_rawDescOnce sync.Once
-	file_admin_proto_rawDescData []byte
+	file_kvonce_v1_admin_proto_rawDescOnce sync.Once
+	file_kvonce_v1_admin_proto_rawDescData []byte
 )
 
-func file_admin_proto_rawDescGZIP() []byte {
-	file_admin_proto_rawDescOnce.Do(func() {
-		file_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)))
+func file_kvonce_v1_admin_proto_rawDescGZIP() []byte {
+	file_kvonce_v1_admin_proto_rawDescOnce.Do(func() {
+		file_kvonce_v1_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kvonce_v1_admin_proto_rawDesc), len(file_kvonce_v1_admin_proto_rawDesc)))
 	})
-	return file_admin_proto_rawDescData
+	return file_kvonce_v1_admin_proto_rawDescData
 }
 
-var file_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
-var file_admin_proto_goTypes = []any{
+var file_kvonce_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_kvonce_v1_admin_proto_goTypes = []any{
 	(*StateRequest)(nil),             // 0: kvonce.v1.StateRequest
 	(*StateResponse)(nil),            // 1: kvonce.v1.StateResponse
 	(*SnapshotRequest)(nil),          // 2: kvonce.v1.SnapshotRequest
@@ -554,7 +554,7 @@ var file_admin_proto_goTypes = []any{
 	(*AddAdministratorResponse)(nil), // 6: kvonce.v1.AddAdministratorResponse
 	(*ClearAlarmResponse)(nil),       // 7: kvonce.v1.ClearAlarmResponse
 }
-var file_admin_proto_depIdxs = []int32{
+var file_kvonce_v1_admin_proto_depIdxs = []int32{
 	0, // 0: kvonce.v1.Admin.State:input_type -> kvonce.v1.StateRequest
 	2, // 1: kvonce.v1.Admin.Snapshot:input_type -> kvonce.v1.SnapshotRequest
 	4, // 2: kvonce.v1.Admin.ClearAlarm:input_type -> kvonce.v1.ClearAlarmRequest
@@ -570,26 +570,26 @@ var file_admin_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for field type_name
 }
 
-func init() { file_admin_proto_init() }
-func file_admin_proto_init() {
-	if File_admin_proto != nil {
+func init() { file_kvonce_v1_admin_proto_init() }
+func file_kvonce_v1_admin_proto_init() {
+	if File_kvonce_v1_admin_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_proto_rawDesc), len(file_admin_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_admin_proto_rawDesc), len(file_kvonce_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_admin_proto_goTypes,
-		DependencyIndexes: file_admin_proto_depIdxs,
-		MessageInfos:      file_admin_proto_msgTypes,
+		GoTypes:           file_kvonce_v1_admin_proto_goTypes,
+		DependencyIndexes: file_kvonce_v1_admin_proto_depIdxs,
+		MessageInfos:      file_kvonce_v1_admin_proto_msgTypes,
 	}.Build()
-	File_admin_proto = out.File
-	file_admin_proto_goTypes = nil
-	file_admin_proto_depIdxs = nil
+	File_kvonce_v1_admin_proto = out.File
+	file_kvonce_v1_admin_proto_goTypes = nil
+	file_kvonce_v1_admin_proto_depIdxs = nil
 }

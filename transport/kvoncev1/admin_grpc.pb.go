@@ -4,7 +4,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             v3.21.12
-// source: admin.proto
+// source: kvonce/v1/admin.proto
 
 package kvoncev1
 
@@ -247,5 +247,5 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "admin.proto",
+	Metadata: "kvonce/v1/admin.proto",
 }

@@ -8,7 +8,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: kvonce.proto
+// source: kvonce/v1/kvonce.proto
 
 package kvoncev1
 
@@ -60,11 +60,11 @@ func (x Consistency) String() string {
 }
 
 func (Consistency) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[0].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[0].Descriptor()
 }
 
 func (Consistency) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[0]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[0]
 }
 
 func (x Consistency) Number() protoreflect.EnumNumber {
@@ -73,7 +73,7 @@ func (x Consistency) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Consistency.Descriptor instead.
 func (Consistency) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{0}
 }
 
 // Outcome says what is known about the effect of a request.
@@ -120,11 +120,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[1].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[1].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[1]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[1]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -133,7 +133,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{1}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{1}
 }
 
 // Code says why. Numbers are never reused.
@@ -356,11 +356,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[2].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[2].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[2]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[2]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -369,7 +369,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{2}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{2}
 }
 
 type Grant_Right int32
@@ -383,6 +383,8 @@ const (
 	Grant_OPERATE Grant_Right = 3
 	// Members, settings and users. Includes everything.
 	Grant_ADMINISTER Grant_Right = 4
+	// Read-only access to metrics, status, clients and settings. Included in OPERATE. Requires feature level 3.
+	Grant_MONITOR Grant_Right = 5
 )
 
 // Enum value maps for Grant_Right.
@@ -393,6 +395,7 @@ var (
 		2: "WRITE",
 		3: "OPERATE",
 		4: "ADMINISTER",
+		5: "MONITOR",
 	}
 	Grant_Right_value = map[string]int32{
 		"RIGHT_UNSPECIFIED": 0,
@@ -400,6 +403,7 @@ var (
 		"WRITE":             2,
 		"OPERATE":           3,
 		"ADMINISTER":        4,
+		"MONITOR":           5,
 	}
 )
 
@@ -414,11 +418,11 @@ func (x Grant_Right) String() string {
 }
 
 func (Grant_Right) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[3].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[3].Descriptor()
 }
 
 func (Grant_Right) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[3]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[3]
 }
 
 func (x Grant_Right) Number() protoreflect.EnumNumber {
@@ -427,13 +431,13 @@ func (x Grant_Right) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Grant_Right.Descriptor instead.
 func (Grant_Right) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{20, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type Grant_Space int32
 
 const (
-	// With OPERATE and ADMINISTER.
+	// With MONITOR, OPERATE and ADMINISTER.
 	Grant_SPACE_UNSPECIFIED Grant_Space = 0
 	Grant_KEYS              Grant_Space = 1
 	Grant_MESSAGES          Grant_Space = 2
@@ -464,11 +468,11 @@ func (x Grant_Space) String() string {
 }
 
 func (Grant_Space) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[4].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[4].Descriptor()
 }
 
 func (Grant_Space) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[4]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[4]
 }
 
 func (x Grant_Space) Number() protoreflect.EnumNumber {
@@ -477,7 +481,7 @@ func (x Grant_Space) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Grant_Space.Descriptor instead.
 func (Grant_Space) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{20, 1}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20, 1}
 }
 
 type Compare_Relation int32
@@ -519,11 +523,11 @@ func (x Compare_Relation) String() string {
 }
 
 func (Compare_Relation) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[5].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[5].Descriptor()
 }
 
 func (Compare_Relation) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[5]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[5]
 }
 
 func (x Compare_Relation) Number() protoreflect.EnumNumber {
@@ -532,7 +536,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{32, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32, 0}
 }
 
 type Resolve_Verdict int32
@@ -574,11 +578,11 @@ func (x Resolve_Verdict) String() string {
 }
 
 func (Resolve_Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[6].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[6].Descriptor()
 }
 
 func (Resolve_Verdict) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[6]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[6]
 }
 
 func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
@@ -587,7 +591,7 @@ func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Resolve_Verdict.Descriptor instead.
 func (Resolve_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{51, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51, 0}
 }
 
 type InboxResult_Status int32
@@ -673,11 +677,11 @@ func (x InboxResult_Status) String() string {
 }
 
 func (InboxResult_Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[7].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[7].Descriptor()
 }
 
 func (InboxResult_Status) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[7]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[7]
 }
 
 func (x InboxResult_Status) Number() protoreflect.EnumNumber {
@@ -686,7 +690,7 @@ func (x InboxResult_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxResult_Status.Descriptor instead.
 func (InboxResult_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{57, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57, 0}
 }
 
 // State is where a message stands.
@@ -741,11 +745,11 @@ func (x MessageRecord_State) String() string {
 }
 
 func (MessageRecord_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[8].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[8].Descriptor()
 }
 
 func (MessageRecord_State) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[8]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[8]
 }
 
 func (x MessageRecord_State) Number() protoreflect.EnumNumber {
@@ -754,7 +758,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{65, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65, 0}
 }
 
 type DeadLetter_Reason int32
@@ -796,11 +800,11 @@ func (x DeadLetter_Reason) String() string {
 }
 
 func (DeadLetter_Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvonce_proto_enumTypes[9].Descriptor()
+	return file_kvonce_v1_kvonce_proto_enumTypes[9].Descriptor()
 }
 
 func (DeadLetter_Reason) Type() protoreflect.EnumType {
-	return &file_kvonce_proto_enumTypes[9]
+	return &file_kvonce_v1_kvonce_proto_enumTypes[9]
 }
 
 func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
@@ -809,7 +813,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{66, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -825,7 +829,7 @@ type SessionRequest struct {
 
 func (x *SessionRequest) Reset() {
 	*x = SessionRequest{}
-	mi := &file_kvonce_proto_msgTypes[0]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +841,7 @@ func (x *SessionRequest) String() string {
 func (*SessionRequest) ProtoMessage() {}
 
 func (x *SessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[0]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +854,7 @@ func (x *SessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRequest.ProtoReflect.Descriptor instead.
 func (*SessionRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *SessionRequest) GetHello() *Hello {
@@ -879,7 +883,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_kvonce_proto_msgTypes[1]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +895,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[1]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +908,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{1}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *SessionResponse) GetWelcome() *Welcome {
@@ -938,7 +942,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_kvonce_proto_msgTypes[2]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +954,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[2]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +967,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{2}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Hello) GetIncarnation() []byte {
@@ -1009,7 +1013,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_kvonce_proto_msgTypes[3]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1025,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[3]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1038,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{3}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Welcome) GetCode() Code {
@@ -1098,7 +1102,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_kvonce_proto_msgTypes[4]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1114,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[4]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1127,7 @@ func (x *Succession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Succession.ProtoReflect.Descriptor instead.
 func (*Succession) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{4}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Succession) GetLastIndex() uint64 {
@@ -1150,7 +1154,7 @@ type CallRequest struct {
 
 func (x *CallRequest) Reset() {
 	*x = CallRequest{}
-	mi := &file_kvonce_proto_msgTypes[5]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1166,7 @@ func (x *CallRequest) String() string {
 func (*CallRequest) ProtoMessage() {}
 
 func (x *CallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[5]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1179,7 @@ func (x *CallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallRequest.ProtoReflect.Descriptor instead.
 func (*CallRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{5}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallRequest) GetHello() *Hello {
@@ -1203,7 +1207,7 @@ type CallResponse struct {
 
 func (x *CallResponse) Reset() {
 	*x = CallResponse{}
-	mi := &file_kvonce_proto_msgTypes[6]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1219,7 @@ func (x *CallResponse) String() string {
 func (*CallResponse) ProtoMessage() {}
 
 func (x *CallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[6]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1232,7 @@ func (x *CallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallResponse.ProtoReflect.Descriptor instead.
 func (*CallResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{6}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallResponse) GetWelcome() *Welcome {
@@ -1258,7 +1262,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_kvonce_proto_msgTypes[7]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1274,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[7]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1287,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{7}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Leader) GetNodeId() string {
@@ -1332,7 +1336,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_kvonce_proto_msgTypes[8]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1348,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[8]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1361,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{8}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Request) GetTag() uint64 {
@@ -1503,7 +1507,7 @@ type SequenceRange struct {
 
 func (x *SequenceRange) Reset() {
 	*x = SequenceRange{}
-	mi := &file_kvonce_proto_msgTypes[9]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1519,7 @@ func (x *SequenceRange) String() string {
 func (*SequenceRange) ProtoMessage() {}
 
 func (x *SequenceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[9]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1532,7 @@ func (x *SequenceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceRange.ProtoReflect.Descriptor instead.
 func (*SequenceRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{9}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SequenceRange) GetLow() uint64 {
@@ -1558,7 +1562,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_kvonce_proto_msgTypes[10]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1574,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[10]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1587,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{10}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Progress) GetFirstOutstanding() uint64 {
@@ -1615,7 +1619,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_kvonce_proto_msgTypes[11]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1631,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[11]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1644,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{11}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Write) GetSequence() uint64 {
@@ -1685,7 +1689,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_kvonce_proto_msgTypes[12]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1701,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[12]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1714,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{12}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Cancel) GetSequence() uint64 {
@@ -1751,7 +1755,7 @@ type Touch struct {
 
 func (x *Touch) Reset() {
 	*x = Touch{}
-	mi := &file_kvonce_proto_msgTypes[13]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1767,7 @@ func (x *Touch) String() string {
 func (*Touch) ProtoMessage() {}
 
 func (x *Touch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[13]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1780,7 @@ func (x *Touch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Touch.ProtoReflect.Descriptor instead.
 func (*Touch) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{13}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Touch) GetProgress() *Progress {
@@ -1804,7 +1808,7 @@ type Register struct {
 
 func (x *Register) Reset() {
 	*x = Register{}
-	mi := &file_kvonce_proto_msgTypes[14]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +1820,7 @@ func (x *Register) String() string {
 func (*Register) ProtoMessage() {}
 
 func (x *Register) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[14]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +1833,7 @@ func (x *Register) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Register.ProtoReflect.Descriptor instead.
 func (*Register) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{14}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Register) GetVerifier() []byte {
@@ -1873,7 +1877,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_kvonce_proto_msgTypes[15]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1885,7 +1889,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[15]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1898,7 +1902,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{15}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Close) GetFirstOutstanding() uint64 {
@@ -1937,7 +1941,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_kvonce_proto_msgTypes[16]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1949,7 +1953,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[16]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1962,7 +1966,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{16}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -2136,7 +2140,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_kvonce_proto_msgTypes[17]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2152,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[17]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2165,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{17}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ChangeAccess) GetChanges() []*AccessChange {
@@ -2189,7 +2193,7 @@ type AccessChange struct {
 
 func (x *AccessChange) Reset() {
 	*x = AccessChange{}
-	mi := &file_kvonce_proto_msgTypes[18]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2205,7 @@ func (x *AccessChange) String() string {
 func (*AccessChange) ProtoMessage() {}
 
 func (x *AccessChange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[18]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2218,7 @@ func (x *AccessChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessChange.ProtoReflect.Descriptor instead.
 func (*AccessChange) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{18}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AccessChange) GetKind() isAccessChange_Kind {
@@ -2350,7 +2354,7 @@ type Role struct {
 
 func (x *Role) Reset() {
 	*x = Role{}
-	mi := &file_kvonce_proto_msgTypes[19]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2366,7 @@ func (x *Role) String() string {
 func (*Role) ProtoMessage() {}
 
 func (x *Role) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[19]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2379,7 @@ func (x *Role) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Role.ProtoReflect.Descriptor instead.
 func (*Role) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{19}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Role) GetName() string {
@@ -2407,7 +2411,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_kvonce_proto_msgTypes[20]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2423,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[20]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2436,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{20}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Grant) GetRight() Grant_Right {
@@ -2474,7 +2478,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_kvonce_proto_msgTypes[21]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2490,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[21]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2503,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{21}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *User) GetName() string {
@@ -2530,7 +2534,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_kvonce_proto_msgTypes[22]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2546,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[22]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2559,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{22}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Token) GetHash() []byte {
@@ -2594,7 +2598,7 @@ type Put struct {
 
 func (x *Put) Reset() {
 	*x = Put{}
-	mi := &file_kvonce_proto_msgTypes[23]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2606,7 +2610,7 @@ func (x *Put) String() string {
 func (*Put) ProtoMessage() {}
 
 func (x *Put) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[23]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2619,7 +2623,7 @@ func (x *Put) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Put.ProtoReflect.Descriptor instead.
 func (*Put) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{23}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Put) GetKey() []byte {
@@ -2661,7 +2665,7 @@ type Delete struct {
 
 func (x *Delete) Reset() {
 	*x = Delete{}
-	mi := &file_kvonce_proto_msgTypes[24]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2677,7 @@ func (x *Delete) String() string {
 func (*Delete) ProtoMessage() {}
 
 func (x *Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[24]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2690,7 @@ func (x *Delete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delete.ProtoReflect.Descriptor instead.
 func (*Delete) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{24}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Delete) GetKey() []byte {
@@ -2715,7 +2719,7 @@ type DeleteRange struct {
 
 func (x *DeleteRange) Reset() {
 	*x = DeleteRange{}
-	mi := &file_kvonce_proto_msgTypes[25]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2731,7 @@ func (x *DeleteRange) String() string {
 func (*DeleteRange) ProtoMessage() {}
 
 func (x *DeleteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[25]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2744,7 @@ func (x *DeleteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRange.ProtoReflect.Descriptor instead.
 func (*DeleteRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{25}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteRange) GetStart() []byte {
@@ -2768,7 +2772,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_kvonce_proto_msgTypes[26]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2784,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[26]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2797,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{26}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Increment) GetKey() []byte {
@@ -2822,7 +2826,7 @@ type IncrementWithMin struct {
 
 func (x *IncrementWithMin) Reset() {
 	*x = IncrementWithMin{}
-	mi := &file_kvonce_proto_msgTypes[27]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2834,7 +2838,7 @@ func (x *IncrementWithMin) String() string {
 func (*IncrementWithMin) ProtoMessage() {}
 
 func (x *IncrementWithMin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[27]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2847,7 +2851,7 @@ func (x *IncrementWithMin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementWithMin.ProtoReflect.Descriptor instead.
 func (*IncrementWithMin) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{27}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *IncrementWithMin) GetKey() []byte {
@@ -2882,7 +2886,7 @@ type Append struct {
 
 func (x *Append) Reset() {
 	*x = Append{}
-	mi := &file_kvonce_proto_msgTypes[28]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +2898,7 @@ func (x *Append) String() string {
 func (*Append) ProtoMessage() {}
 
 func (x *Append) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[28]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +2911,7 @@ func (x *Append) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Append.ProtoReflect.Descriptor instead.
 func (*Append) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{28}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Append) GetKey() []byte {
@@ -2934,7 +2938,7 @@ type Get struct {
 
 func (x *Get) Reset() {
 	*x = Get{}
-	mi := &file_kvonce_proto_msgTypes[29]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +2950,7 @@ func (x *Get) String() string {
 func (*Get) ProtoMessage() {}
 
 func (x *Get) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[29]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +2963,7 @@ func (x *Get) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Get.ProtoReflect.Descriptor instead.
 func (*Get) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{29}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Get) GetKey() []byte {
@@ -2981,7 +2985,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_kvonce_proto_msgTypes[30]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2993,7 +2997,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[30]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3006,7 +3010,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{30}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Txn) GetCompares() []*Compare {
@@ -3049,7 +3053,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3065,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3078,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{31}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Op) GetKind() isOp_Kind {
@@ -3228,7 +3232,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3240,7 +3244,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3253,7 +3257,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{32}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -3386,7 +3390,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3402,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3415,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{33}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetSettings) GetSettings() []*SetSettings_Setting {
@@ -3440,7 +3444,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3456,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3469,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{34}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Read) GetConsistency() Consistency {
@@ -3562,7 +3566,7 @@ type AccessRead struct {
 
 func (x *AccessRead) Reset() {
 	*x = AccessRead{}
-	mi := &file_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3578,7 @@ func (x *AccessRead) String() string {
 func (*AccessRead) ProtoMessage() {}
 
 func (x *AccessRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3591,7 @@ func (x *AccessRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRead.ProtoReflect.Descriptor instead.
 func (*AccessRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{35}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
 }
 
 // Access is who may do what.
@@ -3603,7 +3607,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3615,7 +3619,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3628,7 +3632,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{36}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Access) GetEnabled() bool {
@@ -3674,7 +3678,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3686,7 +3690,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3699,7 +3703,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{37}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Range) GetStart() []byte {
@@ -3766,7 +3770,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3778,7 +3782,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3791,7 +3795,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{38}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Response) GetTag() uint64 {
@@ -3952,7 +3956,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3964,7 +3968,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3977,7 +3981,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{39}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CommandResult) GetRevision() uint64 {
@@ -4029,7 +4033,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4041,7 +4045,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4054,7 +4058,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{40}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OpResult) GetDeleted() uint64 {
@@ -4114,7 +4118,7 @@ type KeyValue struct {
 
 func (x *KeyValue) Reset() {
 	*x = KeyValue{}
-	mi := &file_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4126,7 +4130,7 @@ func (x *KeyValue) String() string {
 func (*KeyValue) ProtoMessage() {}
 
 func (x *KeyValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4139,7 +4143,7 @@ func (x *KeyValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyValue.ProtoReflect.Descriptor instead.
 func (*KeyValue) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{41}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeyValue) GetKey() []byte {
@@ -4200,7 +4204,7 @@ type Registered struct {
 
 func (x *Registered) Reset() {
 	*x = Registered{}
-	mi := &file_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4212,7 +4216,7 @@ func (x *Registered) String() string {
 func (*Registered) ProtoMessage() {}
 
 func (x *Registered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4225,7 +4229,7 @@ func (x *Registered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registered.ProtoReflect.Descriptor instead.
 func (*Registered) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{42}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Registered) GetClientId() uint64 {
@@ -4279,7 +4283,7 @@ type ReadResult struct {
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4291,7 +4295,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4304,7 +4308,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{43}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadResult) GetRevision() uint64 {
@@ -4378,7 +4382,7 @@ type InboxCall struct {
 
 func (x *InboxCall) Reset() {
 	*x = InboxCall{}
-	mi := &file_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4390,7 +4394,7 @@ func (x *InboxCall) String() string {
 func (*InboxCall) ProtoMessage() {}
 
 func (x *InboxCall) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4403,7 +4407,7 @@ func (x *InboxCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCall.ProtoReflect.Descriptor instead.
 func (*InboxCall) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{44}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *InboxCall) GetConsumer() []byte {
@@ -4602,7 +4606,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4614,7 +4618,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4627,7 +4631,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{45}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Delivery) GetFingerprint() []byte {
@@ -4686,7 +4690,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4702,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4715,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{46}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Process) GetDelivery() *Delivery {
@@ -4759,7 +4763,7 @@ type Begin struct {
 
 func (x *Begin) Reset() {
 	*x = Begin{}
-	mi := &file_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4775,7 @@ func (x *Begin) String() string {
 func (*Begin) ProtoMessage() {}
 
 func (x *Begin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4788,7 @@ func (x *Begin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Begin.ProtoReflect.Descriptor instead.
 func (*Begin) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{47}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Begin) GetDelivery() *Delivery {
@@ -4833,7 +4837,7 @@ type Extend struct {
 
 func (x *Extend) Reset() {
 	*x = Extend{}
-	mi := &file_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4845,7 +4849,7 @@ func (x *Extend) String() string {
 func (*Extend) ProtoMessage() {}
 
 func (x *Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4858,7 +4862,7 @@ func (x *Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extend.ProtoReflect.Descriptor instead.
 func (*Extend) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{48}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Extend) GetFence() uint64 {
@@ -4888,7 +4892,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +4904,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4913,7 +4917,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{49}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Complete) GetFence() uint64 {
@@ -4961,7 +4965,7 @@ type Abandon struct {
 
 func (x *Abandon) Reset() {
 	*x = Abandon{}
-	mi := &file_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +4977,7 @@ func (x *Abandon) String() string {
 func (*Abandon) ProtoMessage() {}
 
 func (x *Abandon) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +4990,7 @@ func (x *Abandon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abandon.ProtoReflect.Descriptor instead.
 func (*Abandon) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{50}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Abandon) GetFence() uint64 {
@@ -5043,7 +5047,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5055,7 +5059,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5068,7 +5072,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{51}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Resolve) GetVerdict() Resolve_Verdict {
@@ -5108,7 +5112,7 @@ type Spans struct {
 
 func (x *Spans) Reset() {
 	*x = Spans{}
-	mi := &file_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5120,7 +5124,7 @@ func (x *Spans) String() string {
 func (*Spans) ProtoMessage() {}
 
 func (x *Spans) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5133,7 +5137,7 @@ func (x *Spans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spans.ProtoReflect.Descriptor instead.
 func (*Spans) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{52}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Spans) GetRetentionMs() uint64 {
@@ -5174,7 +5178,7 @@ type SetConsumer struct {
 
 func (x *SetConsumer) Reset() {
 	*x = SetConsumer{}
-	mi := &file_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5186,7 +5190,7 @@ func (x *SetConsumer) String() string {
 func (*SetConsumer) ProtoMessage() {}
 
 func (x *SetConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5199,7 +5203,7 @@ func (x *SetConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConsumer.ProtoReflect.Descriptor instead.
 func (*SetConsumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{53}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetConsumer) GetSpans() *Spans {
@@ -5222,7 +5226,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5234,7 +5238,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5247,7 +5251,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{54}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Redrive) GetFingerprint() []byte {
@@ -5281,7 +5285,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5293,7 +5297,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5306,7 +5310,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{55}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Discard) GetFingerprint() []byte {
@@ -5328,7 +5332,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5340,7 +5344,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5353,7 +5357,7 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{56}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Attach) GetFingerprint() []byte {
@@ -5403,7 +5407,7 @@ type InboxResult struct {
 
 func (x *InboxResult) Reset() {
 	*x = InboxResult{}
-	mi := &file_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5415,7 +5419,7 @@ func (x *InboxResult) String() string {
 func (*InboxResult) ProtoMessage() {}
 
 func (x *InboxResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5428,7 +5432,7 @@ func (x *InboxResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxResult.ProtoReflect.Descriptor instead.
 func (*InboxResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{57}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *InboxResult) GetStatus() InboxResult_Status {
@@ -5519,7 +5523,7 @@ type InboxRead struct {
 
 func (x *InboxRead) Reset() {
 	*x = InboxRead{}
-	mi := &file_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5531,7 +5535,7 @@ func (x *InboxRead) String() string {
 func (*InboxRead) ProtoMessage() {}
 
 func (x *InboxRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5544,7 +5548,7 @@ func (x *InboxRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxRead.ProtoReflect.Descriptor instead.
 func (*InboxRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{58}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *InboxRead) GetConsumer() []byte {
@@ -5651,7 +5655,7 @@ type GetMessage struct {
 
 func (x *GetMessage) Reset() {
 	*x = GetMessage{}
-	mi := &file_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5663,7 +5667,7 @@ func (x *GetMessage) String() string {
 func (*GetMessage) ProtoMessage() {}
 
 func (x *GetMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5676,7 +5680,7 @@ func (x *GetMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessage.ProtoReflect.Descriptor instead.
 func (*GetMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{59}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GetMessage) GetMessageKey() []byte {
@@ -5703,7 +5707,7 @@ type ListMessages struct {
 
 func (x *ListMessages) Reset() {
 	*x = ListMessages{}
-	mi := &file_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5715,7 +5719,7 @@ func (x *ListMessages) String() string {
 func (*ListMessages) ProtoMessage() {}
 
 func (x *ListMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5728,7 +5732,7 @@ func (x *ListMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessages.ProtoReflect.Descriptor instead.
 func (*ListMessages) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{60}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListMessages) GetState() MessageRecord_State {
@@ -5783,7 +5787,7 @@ type ListDeadLetters struct {
 
 func (x *ListDeadLetters) Reset() {
 	*x = ListDeadLetters{}
-	mi := &file_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5795,7 +5799,7 @@ func (x *ListDeadLetters) String() string {
 func (*ListDeadLetters) ProtoMessage() {}
 
 func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5808,7 +5812,7 @@ func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLetters.ProtoReflect.Descriptor instead.
 func (*ListDeadLetters) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{61}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListDeadLetters) GetMessageKey() []byte {
@@ -5857,7 +5861,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5869,7 +5873,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5882,7 +5886,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{62}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -5907,7 +5911,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +5923,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +5936,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{63}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
 }
 
 // InboxView is what an InboxRead found, in the list that belongs to its kind.
@@ -5948,7 +5952,7 @@ type InboxView struct {
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +5964,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +5977,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{64}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -6028,7 +6032,7 @@ type MessageRecord struct {
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6040,7 +6044,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6053,7 +6057,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{65}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -6185,7 +6189,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6197,7 +6201,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6210,7 +6214,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{66}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -6309,7 +6313,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6321,7 +6325,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6334,7 +6338,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{67}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -6379,7 +6383,7 @@ type InboxStats struct {
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +6395,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +6408,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{68}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -6492,7 +6496,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6504,7 +6508,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,7 +6521,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{69}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
 }
 
 type Member struct {
@@ -6536,7 +6540,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6548,7 +6552,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6561,7 +6565,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{70}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Member) GetId() string {
@@ -6648,7 +6652,7 @@ type StatusResponse struct {
 	FeatureLevel uint32 `protobuf:"varint,24,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// Other machines can reach this node in plain text: whoever is in the network between can read and change everything.
 	PlainTextExposed bool `protobuf:"varint,25,opt,name=plain_text_exposed,json=plainTextExposed,proto3" json:"plain_text_exposed,omitempty"`
-	// The caller lacks the right to operate, so that only what nodes and clients need is here: who the node is, whether it leads, which
+	// The caller lacks the monitor permission, so that only what nodes and clients need is here: who the node is, whether it leads, which
 	// members there are, and how far it has got.
 	Restricted bool `protobuf:"varint,26,opt,name=restricted,proto3" json:"restricted,omitempty"`
 	// How often this node learned who leads since it started.
@@ -6672,7 +6676,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6684,7 +6688,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6697,7 +6701,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{71}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -6951,7 +6955,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6963,7 +6967,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6976,7 +6980,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Warning) GetName() string {
@@ -7004,7 +7008,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7020,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7033,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -7056,7 +7060,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7068,7 +7072,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7081,7 +7085,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -7111,7 +7115,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7123,7 +7127,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7136,7 +7140,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -7168,7 +7172,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7184,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7197,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 type PromoteMemberRequest struct {
@@ -7205,7 +7209,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7217,7 +7221,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7230,7 +7234,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -7248,7 +7252,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7260,7 +7264,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7273,7 +7277,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 type RemoveMemberRequest struct {
@@ -7285,7 +7289,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7297,7 +7301,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7310,7 +7314,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -7328,7 +7332,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7340,7 +7344,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7353,7 +7357,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 type SaveSnapshotRequest struct {
@@ -7367,7 +7371,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7379,7 +7383,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7392,7 +7396,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -7411,7 +7415,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7423,7 +7427,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7436,7 +7440,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -7458,7 +7462,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7470,7 +7474,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7483,7 +7487,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -7518,7 +7522,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7530,7 +7534,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7543,7 +7547,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -7619,7 +7623,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7631,7 +7635,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7644,7 +7648,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -7669,7 +7673,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7681,7 +7685,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7694,7 +7698,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 type SettingInfo struct {
@@ -7713,7 +7717,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7725,7 +7729,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7738,7 +7742,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -7799,7 +7803,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7811,7 +7815,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7824,7 +7828,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -7844,7 +7848,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7856,7 +7860,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7869,7 +7873,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -7888,7 +7892,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7900,7 +7904,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7913,7 +7917,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{90}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -7933,7 +7937,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7945,7 +7949,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7958,7 +7962,7 @@ func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings_Setting.ProtoReflect.Descriptor instead.
 func (*SetSettings_Setting) Descriptor() ([]byte, []int) {
-	return file_kvonce_proto_rawDescGZIP(), []int{33, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *SetSettings_Setting) GetName() string {
@@ -7975,11 +7979,11 @@ func (x *SetSettings_Setting) GetValue() uint64 {
 	return 0
 }
 
-var File_kvonce_proto protoreflect.FileDescriptor
+var File_kvonce_v1_kvonce_proto protoreflect.FileDescriptor
 
-const file_kvonce_proto_rawDesc = "" +
+const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\n" +
-	"\fkvonce.proto\x12\tkvonce.v1\"h\n" +
+	"\x16kvonce/v1/kvonce.proto\x12\tkvonce.v1\"h\n" +
 	"\x0eSessionRequest\x12&\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.kvonce.v1.HelloR\x05hello\x12.\n" +
 	"\brequests\x18\x02 \x03(\v2\x12.kvonce.v1.RequestR\brequests\"r\n" +
@@ -8082,19 +8086,20 @@ const file_kvonce_proto_rawDesc = "" +
 	"\x04kind\"D\n" +
 	"\x04Role\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
-	"\x06grants\x18\x02 \x03(\v2\x10.kvonce.v1.GrantR\x06grants\"\x9f\x02\n" +
+	"\x06grants\x18\x02 \x03(\v2\x10.kvonce.v1.GrantR\x06grants\"\xac\x02\n" +
 	"\x05Grant\x12,\n" +
 	"\x05right\x18\x01 \x01(\x0e2\x16.kvonce.v1.Grant.RightR\x05right\x12,\n" +
 	"\x05space\x18\x02 \x01(\x0e2\x16.kvonce.v1.Grant.SpaceR\x05space\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x1c\n" +
-	"\tbeginning\x18\x04 \x01(\bR\tbeginning\"P\n" +
+	"\tbeginning\x18\x04 \x01(\bR\tbeginning\"]\n" +
 	"\x05Right\x12\x15\n" +
 	"\x11RIGHT_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aOPERATE\x10\x03\x12\x0e\n" +
 	"\n" +
-	"ADMINISTER\x10\x04\"6\n" +
+	"ADMINISTER\x10\x04\x12\v\n" +
+	"\aMONITOR\x10\x05\"6\n" +
 	"\x05Space\x12\x15\n" +
 	"\x11SPACE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04KEYS\x10\x01\x12\f\n" +
@@ -8637,20 +8642,20 @@ const file_kvonce_proto_rawDesc = "" +
 	"\fSaveSnapshot\x12\x1e.kvonce.v1.SaveSnapshotRequest\x1a\x1f.kvonce.v1.SaveSnapshotResponse0\x01B6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
-	file_kvonce_proto_rawDescOnce sync.Once
-	file_kvonce_proto_rawDescData []byte
+	file_kvonce_v1_kvonce_proto_rawDescOnce sync.Once
+	file_kvonce_v1_kvonce_proto_rawDescData []byte
 )
 
-func file_kvonce_proto_rawDescGZIP() []byte {
-	file_kvonce_proto_rawDescOnce.Do(func() {
-		file_kvonce_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kvonce_proto_rawDesc), len(file_kvonce_proto_rawDesc)))
+func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
+	file_kvonce_v1_kvonce_proto_rawDescOnce.Do(func() {
+		file_kvonce_v1_kvonce_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)))
 	})
-	return file_kvonce_proto_rawDescData
+	return file_kvonce_v1_kvonce_proto_rawDescData
 }
 
-var file_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
-var file_kvonce_proto_goTypes = []any{
+var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
 	(Code)(0),                      // 2: kvonce.v1.Code
@@ -8754,7 +8759,7 @@ var file_kvonce_proto_goTypes = []any{
 	(*TransferLeaderResponse)(nil), // 100: kvonce.v1.TransferLeaderResponse
 	(*SetSettings_Setting)(nil),    // 101: kvonce.v1.SetSettings.Setting
 }
-var file_kvonce_proto_depIdxs = []int32{
+var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	12,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
 	18,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
 	13,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
@@ -8896,12 +8901,12 @@ var file_kvonce_proto_depIdxs = []int32{
 	0,   // [0:114] is the sub-list for field type_name
 }
 
-func init() { file_kvonce_proto_init() }
-func file_kvonce_proto_init() {
-	if File_kvonce_proto != nil {
+func init() { file_kvonce_v1_kvonce_proto_init() }
+func file_kvonce_v1_kvonce_proto_init() {
+	if File_kvonce_v1_kvonce_proto != nil {
 		return
 	}
-	file_kvonce_proto_msgTypes[8].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[8].OneofWrappers = []any{
 		(*Request_Write)(nil),
 		(*Request_Cancel)(nil),
 		(*Request_Touch)(nil),
@@ -8910,7 +8915,7 @@ func file_kvonce_proto_init() {
 		(*Request_Unregistered)(nil),
 		(*Request_Read)(nil),
 	}
-	file_kvonce_proto_msgTypes[16].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[16].OneofWrappers = []any{
 		(*Command_Put)(nil),
 		(*Command_Delete)(nil),
 		(*Command_DeleteRange)(nil),
@@ -8922,7 +8927,7 @@ func file_kvonce_proto_init() {
 		(*Command_IncrementWithMin)(nil),
 		(*Command_ChangeAccess)(nil),
 	}
-	file_kvonce_proto_msgTypes[18].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[18].OneofWrappers = []any{
 		(*AccessChange_SetRole)(nil),
 		(*AccessChange_RemoveRole)(nil),
 		(*AccessChange_SetUser)(nil),
@@ -8931,7 +8936,7 @@ func file_kvonce_proto_init() {
 		(*AccessChange_RemoveToken)(nil),
 		(*AccessChange_Enable)(nil),
 	}
-	file_kvonce_proto_msgTypes[31].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[31].OneofWrappers = []any{
 		(*Op_Put)(nil),
 		(*Op_Delete)(nil),
 		(*Op_DeleteRange)(nil),
@@ -8941,7 +8946,7 @@ func file_kvonce_proto_init() {
 		(*Op_Range)(nil),
 		(*Op_IncrementWithMin)(nil),
 	}
-	file_kvonce_proto_msgTypes[32].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[32].OneofWrappers = []any{
 		(*Compare_Value)(nil),
 		(*Compare_Version)(nil),
 		(*Compare_ModRevision)(nil),
@@ -8949,19 +8954,19 @@ func file_kvonce_proto_init() {
 		(*Compare_Exists)(nil),
 		(*Compare_Number)(nil),
 	}
-	file_kvonce_proto_msgTypes[34].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[34].OneofWrappers = []any{
 		(*Read_Get)(nil),
 		(*Read_Range)(nil),
 		(*Read_Inbox)(nil),
 		(*Read_Access)(nil),
 	}
-	file_kvonce_proto_msgTypes[38].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[38].OneofWrappers = []any{
 		(*Response_Command)(nil),
 		(*Response_Registered)(nil),
 		(*Response_Read)(nil),
 	}
-	file_kvonce_proto_msgTypes[43].OneofWrappers = []any{}
-	file_kvonce_proto_msgTypes[44].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[43].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[44].OneofWrappers = []any{
 		(*InboxCall_Process)(nil),
 		(*InboxCall_Begin)(nil),
 		(*InboxCall_Extend)(nil),
@@ -8973,7 +8978,7 @@ func file_kvonce_proto_init() {
 		(*InboxCall_Discard)(nil),
 		(*InboxCall_Attach)(nil),
 	}
-	file_kvonce_proto_msgTypes[58].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[58].OneofWrappers = []any{
 		(*InboxRead_Message)(nil),
 		(*InboxRead_Messages)(nil),
 		(*InboxRead_DeadLetters)(nil),
@@ -8984,18 +8989,18 @@ func file_kvonce_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_proto_rawDesc), len(file_kvonce_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      10,
 			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
-		GoTypes:           file_kvonce_proto_goTypes,
-		DependencyIndexes: file_kvonce_proto_depIdxs,
-		EnumInfos:         file_kvonce_proto_enumTypes,
-		MessageInfos:      file_kvonce_proto_msgTypes,
+		GoTypes:           file_kvonce_v1_kvonce_proto_goTypes,
+		DependencyIndexes: file_kvonce_v1_kvonce_proto_depIdxs,
+		EnumInfos:         file_kvonce_v1_kvonce_proto_enumTypes,
+		MessageInfos:      file_kvonce_v1_kvonce_proto_msgTypes,
 	}.Build()
-	File_kvonce_proto = out.File
-	file_kvonce_proto_goTypes = nil
-	file_kvonce_proto_depIdxs = nil
+	File_kvonce_v1_kvonce_proto = out.File
+	file_kvonce_v1_kvonce_proto_goTypes = nil
+	file_kvonce_v1_kvonce_proto_depIdxs = nil
 }

@@ -8,7 +8,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             v3.21.12
-// source: kvonce.proto
+// source: kvonce/v1/kvonce.proto
 
 package kvoncev1
 
@@ -166,7 +166,7 @@ var KV_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 	},
-	Metadata: "kvonce.proto",
+	Metadata: "kvonce/v1/kvonce.proto",
 }
 
 const (
@@ -566,5 +566,5 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
-	Metadata: "kvonce.proto",
+	Metadata: "kvonce/v1/kvonce.proto",
 }

@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: peer.proto
+// source: kvonce/v1/peer.proto
 
 package kvoncev1
 
@@ -62,11 +62,11 @@ func (x PeerHello_Purpose) String() string {
 }
 
 func (PeerHello_Purpose) Descriptor() protoreflect.EnumDescriptor {
-	return file_peer_proto_enumTypes[0].Descriptor()
+	return file_kvonce_v1_peer_proto_enumTypes[0].Descriptor()
 }
 
 func (PeerHello_Purpose) Type() protoreflect.EnumType {
-	return &file_peer_proto_enumTypes[0]
+	return &file_kvonce_v1_peer_proto_enumTypes[0]
 }
 
 func (x PeerHello_Purpose) Number() protoreflect.EnumNumber {
@@ -75,7 +75,7 @@ func (x PeerHello_Purpose) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeerHello_Purpose.Descriptor instead.
 func (PeerHello_Purpose) EnumDescriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{0, 0}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{0, 0}
 }
 
 // PeerHello is the first message in both directions of a connection to a raft port.
@@ -125,7 +125,7 @@ type PeerHello struct {
 
 func (x *PeerHello) Reset() {
 	*x = PeerHello{}
-	mi := &file_peer_proto_msgTypes[0]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -137,7 +137,7 @@ func (x *PeerHello) String() string {
 func (*PeerHello) ProtoMessage() {}
 
 func (x *PeerHello) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[0]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -150,7 +150,7 @@ func (x *PeerHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerHello.ProtoReflect.Descriptor instead.
 func (*PeerHello) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{0}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *PeerHello) GetProtocol() uint32 {
@@ -310,7 +310,7 @@ type PeerAddress struct {
 
 func (x *PeerAddress) Reset() {
 	*x = PeerAddress{}
-	mi := &file_peer_proto_msgTypes[1]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -322,7 +322,7 @@ func (x *PeerAddress) String() string {
 func (*PeerAddress) ProtoMessage() {}
 
 func (x *PeerAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[1]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -335,7 +335,7 @@ func (x *PeerAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerAddress.ProtoReflect.Descriptor instead.
 func (*PeerAddress) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{1}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *PeerAddress) GetNodeId() string {
@@ -362,7 +362,7 @@ type PeerConfirmed struct {
 
 func (x *PeerConfirmed) Reset() {
 	*x = PeerConfirmed{}
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -374,7 +374,7 @@ func (x *PeerConfirmed) String() string {
 func (*PeerConfirmed) ProtoMessage() {}
 
 func (x *PeerConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -387,7 +387,7 @@ func (x *PeerConfirmed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerConfirmed.ProtoReflect.Descriptor instead.
 func (*PeerConfirmed) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{2}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PeerConfirmed) GetNodeId() string {
@@ -414,7 +414,7 @@ type PeerFolder struct {
 
 func (x *PeerFolder) Reset() {
 	*x = PeerFolder{}
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -426,7 +426,7 @@ func (x *PeerFolder) String() string {
 func (*PeerFolder) ProtoMessage() {}
 
 func (x *PeerFolder) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -439,7 +439,7 @@ func (x *PeerFolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerFolder.ProtoReflect.Descriptor instead.
 func (*PeerFolder) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{3}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PeerFolder) GetNodeId() string {
@@ -465,7 +465,7 @@ type PeerStatusRequest struct {
 
 func (x *PeerStatusRequest) Reset() {
 	*x = PeerStatusRequest{}
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +477,7 @@ func (x *PeerStatusRequest) String() string {
 func (*PeerStatusRequest) ProtoMessage() {}
 
 func (x *PeerStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +490,7 @@ func (x *PeerStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerStatusRequest.ProtoReflect.Descriptor instead.
 func (*PeerStatusRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{4}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PeerStatusRequest) GetIncarnation() []byte {
@@ -512,7 +512,7 @@ type SuccessionRequest struct {
 
 func (x *SuccessionRequest) Reset() {
 	*x = SuccessionRequest{}
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +524,7 @@ func (x *SuccessionRequest) String() string {
 func (*SuccessionRequest) ProtoMessage() {}
 
 func (x *SuccessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +537,7 @@ func (x *SuccessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuccessionRequest.ProtoReflect.Descriptor instead.
 func (*SuccessionRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{5}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SuccessionRequest) GetIncarnation() []byte {
@@ -579,7 +579,7 @@ type SuccessionResponse struct {
 
 func (x *SuccessionResponse) Reset() {
 	*x = SuccessionResponse{}
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -591,7 +591,7 @@ func (x *SuccessionResponse) String() string {
 func (*SuccessionResponse) ProtoMessage() {}
 
 func (x *SuccessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -604,7 +604,7 @@ func (x *SuccessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuccessionResponse.ProtoReflect.Descriptor instead.
 func (*SuccessionResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{6}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SuccessionResponse) GetLost() bool {
@@ -664,7 +664,7 @@ type Caller struct {
 
 func (x *Caller) Reset() {
 	*x = Caller{}
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -676,7 +676,7 @@ func (x *Caller) String() string {
 func (*Caller) ProtoMessage() {}
 
 func (x *Caller) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -689,7 +689,7 @@ func (x *Caller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Caller.ProtoReflect.Descriptor instead.
 func (*Caller) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{7}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Caller) GetTokenHash() []byte {
@@ -731,7 +731,7 @@ type CallForRequest struct {
 
 func (x *CallForRequest) Reset() {
 	*x = CallForRequest{}
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +743,7 @@ func (x *CallForRequest) String() string {
 func (*CallForRequest) ProtoMessage() {}
 
 func (x *CallForRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +756,7 @@ func (x *CallForRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallForRequest.ProtoReflect.Descriptor instead.
 func (*CallForRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{8}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CallForRequest) GetIncarnation() []byte {
@@ -797,7 +797,7 @@ type ProcessKeyedRequest struct {
 
 func (x *ProcessKeyedRequest) Reset() {
 	*x = ProcessKeyedRequest{}
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +809,7 @@ func (x *ProcessKeyedRequest) String() string {
 func (*ProcessKeyedRequest) ProtoMessage() {}
 
 func (x *ProcessKeyedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +822,7 @@ func (x *ProcessKeyedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessKeyedRequest.ProtoReflect.Descriptor instead.
 func (*ProcessKeyedRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{9}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ProcessKeyedRequest) GetIncarnation() []byte {
@@ -870,7 +870,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +882,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +895,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{10}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClockRequest) GetIncarnation() []byte {
@@ -917,7 +917,7 @@ type ClockResponse struct {
 
 func (x *ClockResponse) Reset() {
 	*x = ClockResponse{}
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +929,7 @@ func (x *ClockResponse) String() string {
 func (*ClockResponse) ProtoMessage() {}
 
 func (x *ClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +942,7 @@ func (x *ClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockResponse.ProtoReflect.Descriptor instead.
 func (*ClockResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{11}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ClockResponse) GetWallMs() int64 {
@@ -971,7 +971,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +983,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +996,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{12}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DigestRequest) GetIncarnation() []byte {
@@ -1033,7 +1033,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peer_proto_msgTypes[13]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1045,7 +1045,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[13]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1058,7 +1058,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{13}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DigestResponse) GetKnown() bool {
@@ -1092,7 +1092,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_peer_proto_msgTypes[14]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1104,7 +1104,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[14]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1117,7 +1117,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{14}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadIndexRequest) GetIncarnation() []byte {
@@ -1136,7 +1136,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_peer_proto_msgTypes[15]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1148,7 +1148,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[15]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1161,7 +1161,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{15}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -1171,12 +1171,11 @@ func (x *ReadIndexResponse) GetIndex() uint64 {
 	return 0
 }
 
-var File_peer_proto protoreflect.FileDescriptor
+var File_kvonce_v1_peer_proto protoreflect.FileDescriptor
 
-const file_peer_proto_rawDesc = "" +
+const file_kvonce_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\n" +
-	"peer.proto\x12\tkvonce.v1\x1a\fkvonce.proto\"\x97\a\n" +
+	"\x14kvonce/v1/peer.proto\x12\tkvonce.v1\x1a\x16kvonce/v1/kvonce.proto\"\x97\a\n" +
 	"\tPeerHello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x126\n" +
 	"\apurpose\x18\x02 \x01(\x0e2\x1c.kvonce.v1.PeerHello.PurposeR\apurpose\x12!\n" +
@@ -1273,20 +1272,20 @@ const file_peer_proto_rawDesc = "" +
 	"\x06Status\x12\x1c.kvonce.v1.PeerStatusRequest\x1a\x19.kvonce.v1.StatusResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
-	file_peer_proto_rawDescOnce sync.Once
-	file_peer_proto_rawDescData []byte
+	file_kvonce_v1_peer_proto_rawDescOnce sync.Once
+	file_kvonce_v1_peer_proto_rawDescData []byte
 )
 
-func file_peer_proto_rawDescGZIP() []byte {
-	file_peer_proto_rawDescOnce.Do(func() {
-		file_peer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)))
+func file_kvonce_v1_peer_proto_rawDescGZIP() []byte {
+	file_kvonce_v1_peer_proto_rawDescOnce.Do(func() {
+		file_kvonce_v1_peer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kvonce_v1_peer_proto_rawDesc), len(file_kvonce_v1_peer_proto_rawDesc)))
 	})
-	return file_peer_proto_rawDescData
+	return file_kvonce_v1_peer_proto_rawDescData
 }
 
-var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
-var file_peer_proto_goTypes = []any{
+var file_kvonce_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_kvonce_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_kvonce_v1_peer_proto_goTypes = []any{
 	(PeerHello_Purpose)(0),      // 0: kvonce.v1.PeerHello.Purpose
 	(*PeerHello)(nil),           // 1: kvonce.v1.PeerHello
 	(*PeerAddress)(nil),         // 2: kvonce.v1.PeerAddress
@@ -1309,7 +1308,7 @@ var file_peer_proto_goTypes = []any{
 	(*Response)(nil),            // 19: kvonce.v1.Response
 	(*StatusResponse)(nil),      // 20: kvonce.v1.StatusResponse
 }
-var file_peer_proto_depIdxs = []int32{
+var file_kvonce_v1_peer_proto_depIdxs = []int32{
 	0,  // 0: kvonce.v1.PeerHello.purpose:type_name -> kvonce.v1.PeerHello.Purpose
 	2,  // 1: kvonce.v1.PeerHello.initial_cluster:type_name -> kvonce.v1.PeerAddress
 	4,  // 2: kvonce.v1.PeerHello.folders:type_name -> kvonce.v1.PeerFolder
@@ -1342,28 +1341,28 @@ var file_peer_proto_depIdxs = []int32{
 	0,  // [0:11] is the sub-list for field type_name
 }
 
-func init() { file_peer_proto_init() }
-func file_peer_proto_init() {
-	if File_peer_proto != nil {
+func init() { file_kvonce_v1_peer_proto_init() }
+func file_kvonce_v1_peer_proto_init() {
+	if File_kvonce_v1_peer_proto != nil {
 		return
 	}
-	file_kvonce_proto_init()
+	file_kvonce_v1_kvonce_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_peer_proto_rawDesc), len(file_kvonce_v1_peer_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_peer_proto_goTypes,
-		DependencyIndexes: file_peer_proto_depIdxs,
-		EnumInfos:         file_peer_proto_enumTypes,
-		MessageInfos:      file_peer_proto_msgTypes,
+		GoTypes:           file_kvonce_v1_peer_proto_goTypes,
+		DependencyIndexes: file_kvonce_v1_peer_proto_depIdxs,
+		EnumInfos:         file_kvonce_v1_peer_proto_enumTypes,
+		MessageInfos:      file_kvonce_v1_peer_proto_msgTypes,
 	}.Build()
-	File_peer_proto = out.File
-	file_peer_proto_goTypes = nil
-	file_peer_proto_depIdxs = nil
+	File_kvonce_v1_peer_proto = out.File
+	file_kvonce_v1_peer_proto_goTypes = nil
+	file_kvonce_v1_peer_proto_depIdxs = nil
 }

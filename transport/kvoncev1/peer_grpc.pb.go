@@ -4,7 +4,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             v3.21.12
-// source: peer.proto
+// source: kvonce/v1/peer.proto
 
 package kvoncev1
 
@@ -375,5 +375,5 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "peer.proto",
+	Metadata: "kvonce/v1/peer.proto",
 }

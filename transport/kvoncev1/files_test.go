@@ -1,0 +1,21 @@
+package kvoncev1
+
+import (
+	"path"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+// Two files with the same path, such as admin.proto, make the importing program panic at startup.
+func TestDescriptorPathsAreQualified(t *testing.T) {
+	protoregistry.GlobalFiles.RangeFilesByPackage("kvonce.v1", func(f protoreflect.FileDescriptor) bool {
+		require.Equal(t, "kvonce/v1", path.Dir(f.Path()), f.Path())
+		return true
+	})
+	require.Equal(t, "kvonce/v1/admin.proto", File_admin_proto.Path())
+	require.Equal(t, "kvonce/v1/kvonce.proto", File_kvonce_proto.Path())
+	require.Equal(t, "kvonce/v1/peer.proto", File_peer_proto.Path())
+}

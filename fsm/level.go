@@ -15,9 +15,6 @@ import (
 //	3  not released yet; CHANGELOG.md lists what it adds
 const FeatureLevel = 3
 
-// restoredLevel is the least one of a state that comes from another cluster.
-const restoredLevel = 2
-
 // risingVersion is the first byte of an entry that raises the feature level; the level follows it, in every later version.
 const risingVersion = 2
 

@@ -85,7 +85,7 @@ func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.audit.mayInstall)
 	r.transport.SetConfirmed(func(id raft.ServerID, index uint64) { r.config.Confirmed.Note(string(id), index) })
-	return guard.Logs(), guard.Snapshots(), nil
+	return guard.Logs(), &watchedSnapshots{SnapshotStore: guard.Snapshots(), fatal: r.config.Fatal}, nil
 }
 
 // guardVotes watches the store of terms and votes like that of the log, and keeps a vote in one piece.

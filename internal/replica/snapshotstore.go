@@ -1,0 +1,44 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/internal/raftguard"
+)
+
+// crcMismatch is the text of the untyped error with which Raft's file store rejects a snapshot.
+const crcMismatch = "CRC mismatch"
+
+// watchedSnapshots stops a node whose snapshot turns out to be corrupt while it runs. Raft would log
+// the error and retry forever, leaving a follower that needs the snapshot unable to catch up.
+type watchedSnapshots struct {
+	raft.SnapshotStore
+	fatal func(error)
+	once  sync.Once
+}
+
+// Open implements raft.SnapshotStore.
+func (s *watchedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, content, err := s.SnapshotStore.Open(id)
+	if err != nil && err.Error() == crcMismatch {
+		s.stop(&raftguard.DamagedError{What: "snapshot " + id, Why: "its checksum differs"})
+	}
+	return meta, content, err
+}
+
+// List implements raft.SnapshotStore.
+func (s *watchedSnapshots) List() ([]*raft.SnapshotMeta, error) {
+	list, err := s.SnapshotStore.List()
+	if _, ok := errors.AsType[*raftguard.DamagedError](err); ok {
+		// Not wrapped: a transient read error also hides a snapshot, so the checks at startup decide.
+		s.stop(fmt.Errorf("%v; restart the node to verify its snapshots", err))
+	}
+	return list, err
+}
+
+func (s *watchedSnapshots) stop(err error) { s.once.Do(func() { s.fatal(err) }) }

@@ -12,7 +12,8 @@ import (
 //	1  the first release
 //	2  the state knows when it rose; comparisons as numbers, and increments with a least sum; the setting require_tls; clients that
 //	   ended with a cluster before, and which cluster that was; users and their rights
-//	3  not released yet; CHANGELOG.md lists what it adds
+//	3  a response budget per entry; the counter jump after a restore; the monitor permission;
+//	   sources of message results; kept redelivery horizons; live HTTP key retention
 const FeatureLevel = 3
 
 // risingVersion is the first byte of an entry that raises the feature level; the level follows it, in every later version.

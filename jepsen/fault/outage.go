@@ -22,7 +22,7 @@ const (
 	// diskErrorTimeout is how long a node gets to run into a disk error.
 	diskErrorTimeout = time.Second
 	// healthyTimeout is how long members may take to become ready, with a long log on a busy machine.
-	healthyTimeout = 90 * time.Second
+	healthyTimeout = 4 * time.Minute
 )
 
 // Outage is a random sequence of overlapping failures. Members fail one after another, each in its

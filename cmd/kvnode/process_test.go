@@ -1,5 +1,3 @@
-//go:build unix
-
 package main
 
 import (
@@ -91,7 +89,7 @@ func (p *program) pids() (list []int) {
 // gone tells whether a process has ended. A system without anybody who asks for the exit codes of orphans keeps them
 // as zombies.
 func gone(pid int) bool {
-	if syscall.Kill(pid, 0) != nil {
+	if p, err := os.FindProcess(pid); err != nil || p.Signal(syscall.Signal(0)) != nil {
 		return true
 	}
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))

@@ -1,3 +1,5 @@
+//go:build !windows
+
 // Package lossfs is a file system that forgets what wasn't synced and fails when it is told to: it stands under the
 // data folder of a process under test, in the place of a disk that loses power, stalls or fills up.
 //

@@ -1,0 +1,11 @@
+package check_test
+
+import (
+	"testing"
+	"time"
+)
+
+func processorTime(t *testing.T) time.Duration {
+	t.Skip("measuring CPU time needs getrusage, which Windows lacks")
+	return 0
+}

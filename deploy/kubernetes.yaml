@@ -1,13 +1,13 @@
 # Three nodes of kvonce in the namespace into which this is applied. They wait for the secret kvonce-tls: docs/containers.md says how to make it,
-# and how to add, replace and upgrade nodes.
+# how to add, replace and upgrade nodes, and how to restore and recover the cluster.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: kvonce}
 data:
-  # A file for each pod, in which any flag of its node can stand. An id belongs to one volume for ever.
-  kvonce-0.yaml: "id: kvonce-0"
-  kvonce-1.yaml: "id: kvonce-1"
-  kvonce-2.yaml: "id: kvonce-2"
+  # A file for each pod, in which any flag of its node can stand. Within a cluster, an id belongs to one data directory.
+  kvonce-0.yaml: "{id: kvonce-0, data-dir: /var/lib/kvonce}"
+  kvonce-1.yaml: "{id: kvonce-1, data-dir: /var/lib/kvonce}"
+  kvonce-2.yaml: "{id: kvonce-2, data-dir: /var/lib/kvonce}"
 ---
 # The names of the nodes. They find each other before they are ready.
 apiVersion: v1
@@ -75,7 +75,6 @@ spec:
         - name: kvnode
           image: kvonce # where you have pushed what deploy/Dockerfile builds
           args:
-            - --config=/etc/kvonce/$(POD).yaml
             - --initial-cluster=kvonce-0=kvonce-0.kvonce.$(NAMESPACE).svc:4201,kvonce-1=kvonce-1.kvonce.$(NAMESPACE).svc:4201,kvonce-2=kvonce-2.kvonce.$(NAMESPACE).svc:4201
             - --advertise-client=$(POD).kvonce.$(NAMESPACE).svc:4101
             - --advertise-raft=$(POD).kvonce.$(NAMESPACE).svc:4201
@@ -93,6 +92,8 @@ spec:
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: KVNODE_CONFIG, value: "/etc/kvonce/$(POD).yaml"} # also for kvnode admin
+            - {name: KVNODE_DATA_DIR, value: ""} # the image's value would override the pod's file
             # For kvclient in a pod. Who may run commands there can make an administrator anyway.
             - {name: KVCLIENT_TLS_CA, value: /tls/ca.crt}
             - {name: KVCLIENT_TOKEN, valueFrom: {secretKeyRef: {name: kvonce-root, key: token, optional: true}}}

@@ -174,6 +174,20 @@ func TestCompose(t *testing.T) {
 	require.NoError(t, schema(t, composeSchemas, "schema/compose-spec.json", "", false).Validate(asJSON(t, whole)))
 }
 
+// container is what the tests need of a container in a pod.
+type container struct {
+	Args []string
+	Env  []struct{ Name, Value string }
+}
+
+// environment returns the variables as NAME=value, with placeholders replaced in the values.
+func (c container) environment(r *strings.Replacer) (env []string) {
+	for _, e := range c.Env {
+		env = append(env, e.Name+"="+r.Replace(e.Value))
+	}
+	return env
+}
+
 // object is what the test needs to know of an object of Kubernetes.
 type object struct {
 	APIVersion string `yaml:"apiVersion"`
@@ -182,7 +196,7 @@ type object struct {
 	Spec       struct {
 		Replicas int
 		Template struct {
-			Spec struct{ Containers []struct{ Args []string } }
+			Spec struct{ Containers []container }
 		}
 	}
 }
@@ -230,7 +244,7 @@ func TestKubernetesStartsNodes(t *testing.T) {
 				args = append(args, pod.Replace(a))
 			}
 			require.Contains(t, args, "--require-tls")
-			configured(t, nil, args...)
+			configured(t, o.Spec.Template.Spec.Containers[0].environment(pod), args...)
 		}
 	}
 	require.Equal(t, 2, pods)
@@ -239,6 +253,9 @@ func TestKubernetesStartsNodes(t *testing.T) {
 func TestKubernetesSchemas(t *testing.T) {
 	slow.Test(t)
 	known, whole := objects(t)
+	var offline any
+	readYAML(t, "kubernetes-offline.json", &offline)
+	known, whole = append(known, object{APIVersion: "v1", Kind: "Pod"}), append(whole, offline)
 	for i, o := range known {
 		group, version := path.Split(o.APIVersion)
 		file := path.Join("pkg/openapiclient/builtins/1.30/apis", o.APIVersion+".json")

@@ -1,0 +1,199 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/slow"
+)
+
+// The Kubernetes runbooks work one after another, on a scaled cluster with TLS and authentication.
+func TestKubernetesRunbooks(t *testing.T) {
+	slow.Test(t)
+	clustertest.Exclusive(t)
+	o := &operator{statefulSet: newStatefulSet(t), count: 4}
+	o.apply()
+	o.exec(0, "kvclient put k saved")
+	o.clientEnv = []string{"KVCLIENT_TOKEN=" + o.exec(0, "kvnode admin token")}
+	o.exec(0, "kvclient auth enable")
+	o.follow("Add a node", "Replace a lost volume")
+	o.requireCluster(4, "saved")
+
+	o.exec(0, "kvclient snapshot save kvonce.backup")
+	o.exec(0, "kvclient put k unsaved")
+	o.follow("Stop all pods", "Restore a backup", "Rejoin the other pods")
+	o.requireCluster(4, "saved")
+	for pod := range 4 {
+		o.requireOldData(pod, "/var/lib/kvonce")
+	}
+
+	o.exec(0, "kvclient put k newest")
+	o.requireCluster(4, "newest")
+	o.kill(1)
+	o.deleteVolume(2)
+	o.deleteVolume(3)
+	o.requireNoDeletionWithoutQuorum("Replace a lost volume")
+	o.requireNoDeletionWithoutQuorum("Remove a node")
+	o.follow("Stop all pods", "Recover from a lost quorum", "Rejoin the other pods")
+	o.requireCluster(4, "newest")
+	o.requireOldData(1, "/var/lib/kvonce/restore-1")
+
+	o.follow("Replace a lost volume", "Remove a node")
+	o.requireCluster(3, "newest")
+}
+
+// operator follows the runbooks in docs/containers.md.
+type operator struct {
+	*statefulSet
+	count int // the value of replicas before all pods are stopped
+}
+
+// steps returns the manifest edits and commands under a heading. A chain of && is one step.
+func (o *operator) steps(heading string) (steps []string) {
+	page, err := os.ReadFile("../../docs/containers.md")
+	require.NoError(o.t, err)
+	_, section, _ := strings.Cut(string(page), "\n### "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n##")
+	section = strings.NewReplacer("&&\n", "&&", "COUNT", strconv.Itoa(o.count)).Replace(section)
+	for _, block := range regexp.MustCompile("(?s)```\\w+\n(.*?)\n```").FindAllStringSubmatch(section, -1) {
+		if strings.HasPrefix(block[1], "offline()") { // runOffline stands in for it
+			continue
+		}
+		for line := range strings.SplitSeq(block[1], "\n") {
+			steps = append(steps, strings.ReplaceAll(line, "kvonce-N", podName(1)))
+			for pod := 2; pod < o.count && strings.Contains(line, "kvonce-N"); pod++ {
+				steps = append(steps, strings.ReplaceAll(line, "kvonce-N", podName(pod)))
+			}
+		}
+	}
+	require.NotEmpty(o.t, steps, heading)
+	return steps
+}
+
+func (o *operator) follow(headings ...string) {
+	for _, heading := range headings {
+		for _, step := range o.steps(heading) {
+			o.t.Log(step)
+			if strings.HasPrefix(step, " ") {
+				o.edit(step)
+				continue
+			}
+			for command := range strings.SplitSeq(step, "&&") {
+				o.run(strings.TrimSpace(command))
+			}
+		}
+	}
+}
+
+func (o *operator) edit(line string) {
+	var edit struct {
+		Replicas *int
+		Files    map[string]string `yaml:",inline"`
+	}
+	edit.Files = o.files
+	require.NoError(o.t, yaml.Unmarshal([]byte(line), &edit))
+	if edit.Replicas != nil {
+		o.replicas = *edit.Replicas
+	}
+}
+
+func (o *operator) run(command string) {
+	switch words := strings.Fields(command); {
+	case command == "kubectl apply -f deploy/kubernetes.yaml":
+		o.apply()
+	case strings.HasPrefix(command, "kubectl wait --for=delete pod "):
+		require.Empty(o.t, o.pods)
+	case strings.HasPrefix(command, "kubectl delete pvc "):
+		o.deleteVolume(ordinal(words[3]))
+	case strings.HasPrefix(command, "kubectl delete pod "):
+		o.kill(ordinal(words[3]))
+		o.start(ordinal(words[3]))
+	case strings.HasPrefix(command, "kubectl exec "):
+		o.exec(ordinal(words[2]), strings.Join(words[4:], " "))
+	case words[0] == "offline":
+		require.Empty(o.t, o.pods)
+		if _, err := os.Stat(o.volume(ordinal(words[1]))); err == nil { // only on remaining volumes
+			o.runOffline(ordinal(words[1]), strings.Join(words[2:], " "))
+		}
+	default:
+		require.Fail(o.t, "unknown command in a runbook", command)
+	}
+}
+
+// exec repeats a command in a pod until it succeeds, and returns its output.
+func (o *operator) exec(pod int, command string) string {
+	return o.await(pod, command, func(string) bool { return true })
+}
+
+// await repeats a command in a pod until it succeeds with the wanted output.
+func (o *operator) await(pod int, command string, wanted func(string) bool) string {
+	words := strings.Fields(command)
+	for deadline := time.Now().Add(2 * clustertest.ReadyTimeout); ; time.Sleep(200 * time.Millisecond) {
+		var errs bytes.Buffer
+		cmd := o.command(pod, o.node, words[0], words[1:]...)
+		cmd.Stderr = &errs
+		out, err := cmd.Output()
+		if text := strings.TrimSpace(string(out)); err == nil && wanted(text) {
+			return text
+		}
+		require.True(o.t, time.Now().Before(deadline), "%s: %v\n%s%s", command, err, out, &errs)
+	}
+}
+
+// runOffline runs kvnode as the shell function offline does.
+func (o *operator) runOffline(pod int, command string) {
+	args, input, redirected := strings.Cut(command, " < ")
+	cmd := o.command(pod, o.offline, "kvnode", strings.Fields(args)...)
+	if redirected {
+		data, err := os.ReadFile(filepath.Join(o.dir, input))
+		require.NoError(o.t, err)
+		cmd.Stdin = bytes.NewReader(data)
+	}
+	out, err := cmd.CombinedOutput()
+	require.NoError(o.t, err, "%s: %s", command, out)
+}
+
+// requireCluster waits until every pod is a ready voter that has the value.
+func (o *operator) requireCluster(size int, value string) {
+	require.Len(o.t, o.pods, size)
+	for pod := range size {
+		o.exec(pod, "kvnode admin ready")
+		o.await(pod, "kvclient get k --consistency serializable", func(out string) bool { return out == value })
+	}
+	voter := regexp.MustCompile(`(?m)^kvonce-\w+\s+true\s`)
+	o.await(0, "kvclient member list", func(out string) bool { return len(voter.FindAllString(out, -1)) == size })
+}
+
+// requireNoDeletionWithoutQuorum checks that a command that now fails guards every deletion.
+func (o *operator) requireNoDeletionWithoutQuorum(heading string) {
+	for _, step := range o.steps(heading) {
+		if !strings.Contains(step, "delete pvc") {
+			continue
+		}
+		guard, _, _ := strings.Cut(step, "&&")
+		args, found := strings.CutPrefix(guard, "kubectl exec kvonce-0 -- kvclient ")
+		require.True(o.t, found, "unguarded deletion: %s", step)
+		out, err := o.command(0, o.node, "kvclient", strings.Fields(args+" --timeout 2s")...).CombinedOutput()
+		require.Error(o.t, err, "%s", out)
+		require.NotEqual(o.t, 2, exitOf(o.t, err), "a usage error proves nothing: %s", out)
+	}
+}
+
+// requireOldData checks that an earlier data directory of a pod could still be recovered.
+func (o *operator) requireOldData(pod int, dir string) {
+	code, out, errs := runMain(nil, "recover", "--data-dir", o.mounts(pod).Replace(dir))
+	require.Zero(o.t, code, errs)
+	require.Regexp(o.t, `keys +1\n`, out)
+}

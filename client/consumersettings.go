@@ -17,7 +17,8 @@ type Spans struct {
 	// ResultRetention is how long its result is kept, at most Retention.
 	ResultRetention time.Duration
 	// RedeliveryHorizon is how late the queue may deliver a message again, which the retentions of keys and entities must
-	// exceed. 0 keeps the horizon declared earlier, if any; ResetConsumer clears it.
+	// exceed. 0 keeps the horizon declared earlier, if any; ResetConsumer clears it. Below
+	// feature level 3, repeat the horizon in every declaration.
 	RedeliveryHorizon time.Duration
 	// EntityRetention is how long the last sequence of an entity is remembered.
 	EntityRetention time.Duration

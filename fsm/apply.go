@@ -217,7 +217,7 @@ func (a *applier) group(g *Group) {
 			a.add(a.gone(gone, g, q))
 			continue
 		}
-		if !q.Cancel && a.rejectOverBudget(q.Command) {
+		if a.rejectRequestOverBudget(g, q) {
 			continue
 		}
 		a.add(a.request(client, q))

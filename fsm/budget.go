@@ -30,6 +30,17 @@ func (a *applier) rejectOverBudget(command []byte) bool {
 	return true
 }
 
+// rejectRequestOverBudget is rejectOverBudget for a registered client. As with every limit, the
+// duplicate check comes first; a stored response takes no new memory.
+func (a *applier) rejectRequestOverBudget(g *Group, q *Request) bool {
+	if q.Cancel || a.responseBytes < responseBudget {
+		return false
+	}
+	fingerprint := func() registry.Fingerprint { return FingerprintOf(q.Salt, q.Command) }
+	_, duplicate := a.s.clients.Stored(g.Client, g.Verifier, q.Seq, fingerprint)
+	return !duplicate && a.rejectOverBudget(q.Command)
+}
+
 // returnsData reports whether the response to a command can contain stored values or results.
 func (s *State) returnsData(command []byte) bool {
 	defer s.forgetCall()

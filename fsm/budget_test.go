@@ -99,3 +99,16 @@ func requireEachRanOnce(t *testing.T, w *world, caller string) {
 	}
 	require.Equal(t, fmt.Sprint(want), w.value("n"))
 }
+
+func TestRetryIsReplayedBeyondTheResponseBudget(t *testing.T) {
+	w := newWorld(t)
+	w.s.rise(budgetLevel)
+	w.run(plain(put("large", strings.Repeat("x", 1e6))))
+	items := []Item{largeCallers["registered"](w.register(1), 0)}
+	for range 20 {
+		items = append(items, largeCallers["unregistered"](0, 0))
+	}
+	results := w.apply(&Entry{Items: append(items, items[0])})
+	require.Equal(t, registry.Refused, results[20].Outcome)
+	require.True(t, results[21].Replayed, "limits come after the duplicate check")
+}

@@ -66,7 +66,12 @@ func (s *State) runFor(d *inbox.Decision, c *Command, limits *inbox.Limits) *Ans
 		return a
 	}
 	a.Sources = s.sourcesOf(c, a.Succeeded)
-	if p := d.Ran(limits, c.Inbox.Result, s.encoded(a), a.Succeeded); p != nil {
+	p := d.Ran(limits, c.Inbox.Result, s.encoded(a), a.Succeeded)
+	if p != nil && a.Sources != nil { // the work is done, and must be recorded even if its sources do not fit
+		a.Sources = nil
+		p = d.Ran(limits, c.Inbox.Result, s.encoded(a), a.Succeeded)
+	}
+	if p != nil {
 		return problem(p)
 	}
 	if d.Answer.Status == inbox.CompareFailed { // nothing is recorded, so nothing may have happened

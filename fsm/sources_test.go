@@ -30,5 +30,9 @@ func TestSourcesAreStoredFromLevel3(t *testing.T) {
 			got = append(got, string(s.Key)+".."+string(s.End))
 		}
 		require.Equal(t, want, got)
+
+		w.s.settings[InboxResultBytes] = 100
+		long := message(about(inbox.Process, "long", "x"), increment(string(make([]byte, 200)), 1))
+		require.Zero(t, w.run(long).Failure, "a result that fits at level 2 fits at level 3")
 	}
 }

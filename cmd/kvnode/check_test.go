@@ -74,3 +74,19 @@ func TestConfigCheckRejectsACertificateThatPeersWouldReject(t *testing.T) {
 		require.Equal(t, want, code, errs)
 	}
 }
+
+func TestConfigCheckRejectsWhatCannotStart(t *testing.T) {
+	dir := t.TempDir()
+	code, errs := runConfigIn(dir, "check", "--listen-client=127.0.0.1:4301", "--listen-http=127.0.0.1:4301")
+	require.Equal(t, node.ExitUsage, code)
+	require.Contains(t, errs, "--listen-client and --listen-http")
+	for want, identity := range map[string]string{
+		"belongs to node n9":         `{"format":3,"id":"n9","cluster_name":"kvonce"}`,
+		`belongs to cluster "other"`: `{"format":3,"id":"n1","cluster_name":"other"}`,
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "node.json"), []byte(identity), 0o600))
+		code, errs := runConfigIn(dir, "check", "--data-dir", dir)
+		require.Equal(t, node.ExitUsage, code)
+		require.Contains(t, errs, want)
+	}
+}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -46,9 +47,7 @@ func (m *Main) runRecover(args []string) error {
 		return err
 	}
 	m.describe(s)
-	if s.Superseded != nil {
-		_, _ = fmt.Fprintf(m.Stderr, "warning: %v\n", s.Superseded)
-	}
+	m.warnOfSplit(s)
 	switch {
 	case s.Alone:
 		m.out.Printf("\nThis node is the only voter of its cluster: there is nothing to recover. Start it:\n  kvnode --id %s --data-dir %s\n", s.ID, o.dir)
@@ -58,6 +57,18 @@ func (m *Main) runRecover(args []string) error {
 		m.out.Printf(unconfirmedText, o.dir)
 	}
 	return nil
+}
+
+// warnOfSplit reports signs that a recovery would leave two clusters running.
+func (m *Main) warnOfSplit(s *node.Survivor) {
+	if s.Superseded {
+		_, _ = fmt.Fprintln(m.Stderr, "warning: this node's cluster was already restored or recovered elsewhere; "+
+			"stop that cluster before you start this node")
+	}
+	if old := s.OldNodes(context.Background()); len(old) > 0 && !s.Alone {
+		_, _ = fmt.Fprintf(m.Stderr, "warning: other members appear to be running:\n  %s\n"+
+			"If they have a quorum, no recovery is needed. Otherwise stop them first.\n", strings.Join(old, "\n  "))
+	}
 }
 
 // describe prints what is compared between the nodes that are left.

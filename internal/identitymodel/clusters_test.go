@@ -12,7 +12,7 @@ import (
 
 type machine struct {
 	up, successor bool
-	contested     bool // in memory
+	contested     bool // on disk
 	superseded    bool // on disk
 	yielded       bool // history, for the checks
 }
@@ -50,7 +50,7 @@ func (r clusterRules) next(s site, visit func(step, site)) {
 		}
 		first := s.count(func(m machine) bool { return m.successor }) == 0
 		old, fresh := m.up && !m.successor, m.up && m.successor
-		when(m.up, "stop", func(_ *site, m *machine) { m.up, m.contested = false, false })
+		when(m.up, "stop", func(_ *site, m *machine) { m.up = false })
 		when(!m.up && !m.superseded, "start", func(_ *site, m *machine) { m.up = true })
 		when(!m.up && !s.recovered && !s.met, "restore", func(_ *site, m *machine) { *m = machine{successor: true} })
 		when(!m.up && first, "recover", func(s *site, m *machine) { *m, s.recovered = machine{successor: true}, true })
@@ -64,7 +64,7 @@ func (r clusterRules) next(s site, visit func(step, site)) {
 }
 
 func (r clusterRules) contact(s *site, m *machine) {
-	alarm := s.count(func(m machine) bool { return m.contested }) > 0
+	alarm := s.count(func(m machine) bool { return m.up && m.contested }) > 0
 	if s.running(false) >= 2 || alarm && !r.ignoreContest {
 		m.contested = true
 		return

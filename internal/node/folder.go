@@ -57,6 +57,9 @@ type identity struct {
 	AwaitedFounders []Peer `json:"awaited_founders,omitempty"`
 	// Supersedes lists the clusters that this one replaces, once it has committed an entry.
 	Supersedes []hexID `json:"supersedes,omitempty"`
+	// Contested lists the successors next to which this cluster was proven to have a quorum. Both
+	// may have acknowledged writes, so only an operator can choose between them.
+	Contested []hexID `json:"contested,omitempty"`
 }
 
 // founded reports whether the node may run Raft: it has its stores and knows the founders.
@@ -120,6 +123,11 @@ func (f *folder) readIdentity(id, clusterName string) error {
 	} else if err != nil {
 		return fmt.Errorf("data folder: %w", err)
 	}
+	return f.parseIdentity(b, id, clusterName)
+}
+
+// parseIdentity decodes node.json and checks that this node and version may use the directory.
+func (f *folder) parseIdentity(b []byte, id, clusterName string) error {
 	if err := json.Unmarshal(b, &f.id); err != nil || f.id.Format < firstFormat {
 		return replica.Unfit("data folder %s: %s is damaged (%v); %s", f.dir, identityFile, err, replica.WayOut)
 	}
@@ -190,6 +198,12 @@ func (f *folder) setSupersedes(predecessors []fsm.Replaced) error {
 			id.Supersedes = append(id.Supersedes, hexID(p.Cluster))
 		}
 	})
+}
+
+func (f *folder) addContested(successor hexID) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.update(func(id *identity) { id.Contested = append(id.Contested, successor) })
 }
 
 // setFounders stores the directory ids of a restored cluster's members. They count only once

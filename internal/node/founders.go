@@ -54,9 +54,9 @@ func (b *bootstrapper) decideRestored(hellos map[string]*kvoncev1.PeerHello) (me
 	}
 	switch {
 	case len(foreign) > 0:
-		b.say(slog.LevelWarn, fmt.Sprintf("waiting: this node was restored, but not from the same backup, list and token "+
-			"as %s; restore every member to start a new cluster; if the old cluster is healthy and only this node lost "+
-			"its data, %s", strings.Join(foreign, " and "), replica.Replace))
+		b.say(slog.LevelWarn, fmt.Sprintf("waiting: this node was restored, but these members were not, or used "+
+			"another backup, list, token or version: %s. To start a new cluster, restore every member. If only this node "+
+			"lost its data, %s", strings.Join(foreign, ", "), replica.Replace))
 	case len(m) < len(b.config.InitialCluster):
 		b.say(slog.LevelInfo, fmt.Sprintf("waiting until all %d restored members are running", len(b.config.InitialCluster))+b.silent())
 	case b.config.InitialCluster[0].ID == own.ID:

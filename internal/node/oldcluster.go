@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport"
 )
 
@@ -32,18 +33,33 @@ func (r *Restored) OldNodes(ctx context.Context) []string {
 	if len(r.Replaced()) == 0 { // a copy under another name may run next to the original
 		return nil
 	}
+	return findOldNodes(ctx, r.addresses, r.ClusterName(), r.Incarnation())
+}
+
+// OldNodes describes the other members of the survivor's cluster that still run.
+func (s *Survivor) OldNodes(ctx context.Context) []string {
+	var addresses []string
+	for _, m := range s.Members {
+		if address := replica.AddressOf(m); address != "" && string(m.ID) != s.ID {
+			addresses = append(addresses, address)
+		}
+	}
+	return findOldNodes(ctx, addresses, s.State.ClusterName(), s.Successor)
+}
+
+func findOldNodes(ctx context.Context, addresses []string, name string, successor fsm.Incarnation) []string {
 	ctx, cancel := context.WithTimeout(ctx, consultTimeout)
 	defer cancel()
-	found := make([]string, len(r.addresses))
+	found := make([]string, len(addresses))
 	var wg sync.WaitGroup
-	for i, address := range r.addresses {
-		wg.Go(func() { found[i] = r.oldNodeAt(ctx, address) })
+	for i, address := range addresses {
+		wg.Go(func() { found[i] = oldNodeAt(ctx, address, name, successor) })
 	}
 	wg.Wait()
 	return slices.DeleteFunc(found, func(s string) bool { return s == "" })
 }
 
-func (r *Restored) oldNodeAt(ctx context.Context, address string) string {
+func oldNodeAt(ctx context.Context, address, name string, successor fsm.Incarnation) string {
 	connected := false
 	connect := func(ctx context.Context, _ string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 		c, err := dial(ctx)
@@ -56,7 +72,7 @@ func (r *Restored) oldNodeAt(ctx context.Context, address string) string {
 	switch {
 	case err != nil && connected:
 		return fmt.Sprintf("a process at %s (not identified; it may be a node that requires TLS)", address)
-	case h.GetClusterName() == r.ClusterName() && cluster != hexID{} && cluster != hexID(r.Incarnation()):
+	case h.GetClusterName() == name && cluster != hexID{} && cluster != hexID(successor):
 		return fmt.Sprintf("node %s of cluster %x at %s", h.GetNodeId(), cluster, address)
 	}
 	return ""

@@ -126,7 +126,7 @@ func (p *peers) Local() *kvoncev1.PeerHello {
 		Voters:            p.voters(members).wire(),
 		HasLeader:         p.replica != nil && p.replica.Leader() != nil,
 		Replaced:          wireIDs(p.identity.Supersedes),
-		Contested:         p.rivals.contestedIDs(),
+		Contested:         wireIDs(p.identity.Contested),
 		Confirmed:         p.confirmed.List(members),
 		HasCertificate:    p.config.TLS != (secure.Files{}),
 		Addresses:         append([]*kvoncev1.PeerAddress{{NodeId: p.config.ID, RaftAddress: p.config.AdvertiseRaft}}, p.places.tell(members)...),

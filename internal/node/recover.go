@@ -32,8 +32,8 @@ type Survivor struct {
 	Successor fsm.Incarnation
 	// Alone tells that the node is the only voter, so that there is nothing to recover.
 	Alone bool
-	// Superseded is not nil if another cluster has already replaced that of the node.
-	Superseded error
+	// Superseded reports that another cluster has already replaced that of the node.
+	Superseded bool
 }
 
 // Recover reads what the node of a data folder has. If it is confirmed, and the node isn't alone, it also makes the node the first and only one of a
@@ -73,7 +73,7 @@ func (f *folder) survivor() (*Survivor, error) {
 	if !stored.State.Born() {
 		return nil, nothing
 	}
-	s := &Survivor{Stored: *stored, ID: f.id.ID, Superseded: f.checkSuperseded()}
+	s := &Survivor{Stored: *stored, ID: f.id.ID, Superseded: f.checkSuperseded() != nil}
 	voters := 0
 	for _, m := range s.Members {
 		if m.Suffrage == raft.Voter {

@@ -31,9 +31,6 @@ type rivals struct {
 
 	mu       sync.Mutex
 	contacts map[hexID]contact // by directory id
-	// contested has the successors next to which this cluster was proven to have a quorum. Both
-	// may have acknowledged writes, so only an operator can choose between them.
-	contested []hexID
 }
 
 type contact struct {
@@ -73,20 +70,6 @@ func (r *rivals) recent() (hellos []*kvoncev1.PeerHello) {
 	return hellos
 }
 
-func (r *rivals) contest(successor hexID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !slices.Contains(r.contested, successor) {
-		r.contested = append(r.contested, successor)
-	}
-}
-
-func (r *rivals) contestedIDs() [][]byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return wireIDs(r.contested)
-}
-
 // conflictingCluster describes the split-cluster alarm. It is empty if there is none.
 func (n *Node) conflictingCluster() string {
 	if text := n.conflict.Load(); text != nil {
@@ -116,14 +99,14 @@ func (r *running) watchRivals(ctx context.Context, k *replica.Replica) {
 func (r *running) yieldToSuccessor(ctx context.Context, k *replica.Replica, peers []*kvoncev1.PeerHello) {
 	for _, h := range r.peers.rivals.recent() {
 		successor := hexIDOf(h.GetClusterIncarnation())
-		if !r.supersededBy(ctx, h) || containsID(r.peers.rivals.contestedIDs(), successor) {
+		if !r.supersededBy(ctx, h) || r.contests(successor) {
 			continue
 		}
 		contests := func(p *kvoncev1.PeerHello) bool { return containsID(p.GetContested(), successor) }
 		follows := func(p *kvoncev1.PeerHello) bool { return r.hasLeader(ctx, p) }
 		switch {
 		case slices.ContainsFunc(peers, contests), r.hasQuorum(ctx):
-			r.peers.rivals.contest(successor)
+			r.contest(successor)
 		case k.Leader() != nil, slices.ContainsFunc(peers, follows), ctx.Err() != nil:
 			// The leader may be gone already. The next check decides.
 		default:
@@ -132,6 +115,18 @@ func (r *running) yieldToSuccessor(ctx context.Context, k *replica.Replica, peer
 			return
 		}
 	}
+}
+
+// contest records that this cluster had a quorum while a successor was running.
+func (r *running) contest(successor hexID) {
+	if err := r.dir.addContested(successor); err != nil {
+		r.log.Error("cannot record the split cluster in the data directory; retrying", "error", err)
+	}
+	r.peers.identityChanged(r.dir.identity)
+}
+
+func (r *running) contests(successor hexID) bool {
+	return slices.Contains(r.dir.identity().Contested, successor)
 }
 
 // supersededBy reports whether a node belongs to a successor that has committed an entry.
@@ -167,13 +162,24 @@ func (r *running) hasQuorum(ctx context.Context) bool {
 	}
 }
 
+// relation tells the operator which side of a split the other node is on.
+func (r *running) relation(h *kvoncev1.PeerHello) string {
+	switch own := r.dir.identity(); {
+	case containsID(h.GetReplaced(), own.Cluster):
+		return "the new (restored or recovered)"
+	case slices.Contains(own.Supersedes, hexIDOf(h.GetClusterIncarnation())):
+		return "the old"
+	}
+	return "another"
+}
+
 func (r *running) updateSplitAlarm(ctx context.Context, k *replica.Replica) {
 	text := ""
 	for _, h := range r.peers.rivals.recent() {
-		live := k.Leader() != nil || containsID(r.peers.rivals.contestedIDs(), hexIDOf(h.GetClusterIncarnation()))
+		live := k.Leader() != nil || r.contests(hexIDOf(h.GetClusterIncarnation()))
 		if live && r.hasLeader(ctx, h) {
-			text = fmt.Sprintf("node %s at %s serves cluster %x, while this node serves cluster %x",
-				h.GetNodeId(), ownAddress(h), h.GetClusterIncarnation(), r.dir.identity().Cluster)
+			text = fmt.Sprintf("node %s at %s serves %s cluster %x, while this node serves cluster %x",
+				h.GetNodeId(), ownAddress(h), r.relation(h), h.GetClusterIncarnation(), r.dir.identity().Cluster)
 			break
 		}
 	}

@@ -15,6 +15,11 @@ import (
 // part returns a view of some nodes as a cluster of their own.
 func (c *netCluster) part(nodes ...*netNode) *netCluster { return &netCluster{t: c.t, nodes: nodes} }
 
+func (m *netNode) identityHas(field string) bool {
+	text, _ := os.ReadFile(filepath.Join(m.config.DataDir, identityFile))
+	return bytes.Contains(text, []byte(field))
+}
+
 func TestRestoringOneMemberLeavesTheClusterRunning(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -72,10 +77,7 @@ func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
 	hello := &kvoncev1.Hello{Incarnation: predecessor[:]}
 	require.Nil(t, m.node.Service().Welcome(hello).GetSuccession())
 	require.Equal(t, kvoncev1.Code_NOT_READY, m.node.Service().Welcome(hello).GetCode())
-	stored := func() bool {
-		text, _ := os.ReadFile(filepath.Join(m.config.DataDir, identityFile))
-		return bytes.Contains(text, []byte("supersedes"))
-	}
+	stored := func() bool { return m.identityHas("supersedes") }
 	require.False(t, stored())
 
 	c.start(c.nodes[1])
@@ -99,6 +101,7 @@ func TestSupersededNodesStayDownUntilTheMarkIsDeleted(t *testing.T) {
 	successor, old := recovered(t)
 	successor.start(successor.nodes...)
 	successor.mustPut("k", "new")
+	require.Eventually(t, func() bool { return successor.nodes[0].identityHas("supersedes") }, patience, poll)
 	for _, m := range old.nodes {
 		old.start(m)
 		old.requireExit(m, "restored")
@@ -114,6 +117,16 @@ func TestSupersededNodesStayDownUntilTheMarkIsDeleted(t *testing.T) {
 	old.requireValue("k", "v")
 }
 
+func TestRecoverFindsOldNodesThatStillRun(t *testing.T) {
+	t.Parallel()
+	c := survivors(t, 2, "")
+	s, err := Recover(c.nodes[0].config.DataDir, "", false)
+	require.NoError(t, err)
+	require.Empty(t, s.OldNodes(t.Context()))
+	c.start(c.nodes[1])
+	require.Eventually(t, func() bool { return len(s.OldNodes(t.Context())) == 1 }, patience, poll)
+}
+
 func TestSupersededNodeCanBeRecovered(t *testing.T) {
 	t.Parallel()
 	dir := survivors(t, 2, "").nodes[0].config.DataDir
@@ -123,10 +136,10 @@ func TestSupersededNodeCanBeRecovered(t *testing.T) {
 	require.NoError(t, f.Close())
 	s, err := Recover(dir, "", true)
 	require.NoError(t, err)
-	require.ErrorContains(t, s.Superseded, "seen at node n2")
+	require.True(t, s.Superseded)
 	s, err = Recover(dir, "", false)
 	require.NoError(t, err)
-	require.NoError(t, s.Superseded, "the mark applied to the previous cluster")
+	require.False(t, s.Superseded, "the mark applied to the previous cluster")
 }
 
 // Both clusters may have acknowledged writes, so neither stops, not even during a restart.
@@ -147,10 +160,11 @@ func TestTwoLiveClustersRaiseAnAlarm(t *testing.T) {
 	alarm(true, successor.nodes...)
 	alarm(true, old.nodes...)
 
-	restarted := old.leaderNode()
-	old.haltAll(restarted)
-	require.Eventually(t, func() bool { return !old.others(restarted)[0].hasLeader() }, patience, poll)
-	old.start(restarted)
+	for _, m := range old.nodes {
+		require.Eventually(t, func() bool { return m.identityHas("contested") }, patience, poll)
+	}
+	old.haltAll(old.nodes...)
+	old.start(old.nodes...)
 	old.requireValue("k", "old")
 	alarm(true, old.nodes...)
 

@@ -68,7 +68,7 @@ func quotaWarnings(view *fsm.State) (list []Warning) {
 		if u := (Usage{quota.used, limits[quota.setting]}); u.percent() >= quotaWarningPercent {
 			name := fsm.SettingInfos()[quota.setting].Name
 			list = append(list, Warning{Name: name, Exhausted: u.Used >= u.Limit, Message: fmt.Sprintf(
-				"quota %s is %d%% used (%d of %d) and requests that exceed it are rejected; "+
+				"quota %s is %d%% used (%d of %d); at the limit, requests are rejected; "+
 					"free space or raise it with 'kvclient settings set'", name, u.percent(), u.Used, u.Limit)})
 		}
 	}

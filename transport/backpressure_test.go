@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -96,7 +97,12 @@ func TestSlowReaderIsEnded(t *testing.T) {
 	blockSender(t, b, stream)
 	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, patience, time.Millisecond)
 	require.EqualValues(t, 1, answers(t, stream, 1)[0].GetTag())
-	requireEnd(t, stream, codes.ResourceExhausted)
+	frame, err := stream.Recv()
+	if err == nil { // the read above can unblock the second response before gRPC closes the stream
+		require.EqualValues(t, 2, frame.GetResponses()[0].GetTag())
+		_, err = stream.Recv()
+	}
+	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
 }
 
 // Beyond the size that an outbox may ever hold, a read is refused, which is true of it (G4), and any other

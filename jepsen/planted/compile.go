@@ -121,8 +121,14 @@ func (i importer) Import(path string) (*types.Package, error) {
 		return types.Unsafe, nil
 	}
 	p := i.into.Imports[path]
+	packages.Visit([]*packages.Package{i.into}, func(dependency *packages.Package) bool {
+		if p == nil { // a fault may import an indirect dependency
+			p = dependency.Imports[path]
+		}
+		return p == nil
+	}, nil)
 	if p == nil {
-		return nil, fmt.Errorf("%s isn't among what %s imports without the fault", path, i.into.PkgPath)
+		return nil, fmt.Errorf("%s isn't among what %s depends on without the fault", path, i.into.PkgPath)
 	}
 	if checked := i.checked[p]; checked != nil {
 		return checked, nil

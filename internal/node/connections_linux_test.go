@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -50,6 +52,9 @@ func (l *deafenable) deafen(t *testing.T) {
 		require.NoError(t, raw.Control(func(fd uintptr) {
 			err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &nothing})
 		}))
+		if errors.Is(err, unix.EPERM) && os.Geteuid() != 0 {
+			t.Skip("this system lets only root attach a filter to a TCP socket")
+		}
 		require.NoError(t, err)
 	}
 }

@@ -135,7 +135,7 @@ func TestLongHeadersAreRefused(t *testing.T) {
 	for {
 		f, err := c.read()
 		require.NoError(t, err)
-		if reset, ok := f.(*http2.RSTStreamFrame); ok {
+		if reset, ok := f.(*http2.RSTStreamFrame); ok && reset.ErrCode != http2.ErrCodeNo { // gRPC may reset the finished call too
 			require.Equal(t, id, reset.StreamID)
 			return
 		}

@@ -218,12 +218,14 @@ func TestG6NodeWhoseStateDiffersStops(t *testing.T) {
 			Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				c.WaitRecords()
+				awaitComparison(t, l)
 				damaged := l
 				if who == "follower" {
 					damaged = c.Others(l)[0]
 				}
 				l.Do(transport.Caller{}, Put("k", "v"))
 				require.Eventually(t, func() bool { return damaged.Damage(l.View().Index(), 1) }, time.Second, time.Millisecond)
+				require.Eventually(t, func() bool { return len(damaged.Fatal) > 0 }, time.Minute, 100*time.Millisecond)
 				err := <-damaged.Fatal
 				require.ErrorAs(t, err, new(*replica.UnfitError))
 				for _, m := range c.Others(damaged) {
@@ -238,6 +240,7 @@ func TestG6NoSnapshotIsSentWhileNobodyKnowsWhoIsRight(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
+		awaitComparison(t, l)
 		l.Do(transport.Caller{}, Put("k", "v"))
 		index := l.View().Index()
 		for i, m := range c.Others(l) {
@@ -288,4 +291,11 @@ func TestG9UnacknowledgedAnswersStopAtTheCap(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, swap(seq, seq).Code, "the first outstanding one always has room")
 		require.Equal(t, kvoncev1.Code_OK, swap(seq+1, seq+1).Code)
 	})
+}
+
+// awaitComparison returns between two digest comparisons, so that a test can corrupt the digest of
+// its next write before the leader compares it.
+func awaitComparison(t *testing.T, l *Node) {
+	require.Eventually(t, func() bool { return !l.LastDigestComparison().IsZero() }, time.Minute, 10*time.Millisecond)
+	<-time.After(replica.AuditEvery / 5) // simulated time, in which the result is committed
 }

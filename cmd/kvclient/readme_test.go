@@ -59,7 +59,8 @@ var elsewhere = map[string]string{
 }
 
 // container begins the commands that need containers. Tests of cmd/kvnode run what is in the image, and hold the files to their schemas.
-var container = regexp.MustCompile(`^(\w+=\$\()?(docker|kubectl) `)
+// TestKubernetesRunbooks covers offline, the shell function that wraps kubectl run.
+var container = regexp.MustCompile(`^(\w+=\$\()?(docker|kubectl|offline(\(\))?) `)
 
 // shellLines returns the commands in the sh blocks of a Markdown file; one that goes on after a backslash is one.
 func shellLines(t *testing.T, name string) (lines []string) {
@@ -67,6 +68,7 @@ func shellLines(t *testing.T, name string) (lines []string) {
 	require.NoError(t, err)
 	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllSubmatch(b, -1) {
 		text := regexp.MustCompile(`\\\n\s*`).ReplaceAllString(string(block[1]), "")
+		text = regexp.MustCompile(`\n( +|})`).ReplaceAllString(text, " $1") // chains and function bodies
 		lines = append(lines, strings.Split(strings.TrimSpace(text), "\n")...)
 	}
 	return lines

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// timeout is how long a message may take until it is acknowledged.
+	// timeout is the maximum time to wait for a message to be acknowledged.
 	timeout = 30 * time.Second
 	// maxDelay caps the redelivery delay that a handler requests.
 	maxDelay = 20 * time.Millisecond
@@ -34,11 +34,11 @@ func Twice(t testing.TB, handle Handle, messages ...client.Message) []client.Rec
 	t.Helper()
 	last := make([]client.Receipt, len(messages))
 	for i, m := range messages {
-		all := atOnce(t, handle, m)
+		all := deliverConcurrently(t, handle, m)
 		if acknowledged(all) {
-			all = append(all, atOnce(t, handle, m)...)
+			all = append(all, deliverConcurrently(t, handle, m)...)
 		}
-		if acknowledged(all) { // the others have failed the test already
+		if acknowledged(all) { // otherwise deliver has already failed the test
 			check(t, m.Key, all)
 		}
 		last[i] = all[len(all)-1].receipt
@@ -46,21 +46,21 @@ func Twice(t testing.TB, handle Handle, messages ...client.Message) []client.Rec
 	return last
 }
 
-// delivered is what became of a message that was delivered.
-type delivered struct {
+// deliveryResult is the final result of delivering a message.
+type deliveryResult struct {
 	receipt client.Receipt
 	err     error
 	acked   bool
 }
 
-func acknowledged(all []delivered) bool {
-	return !slices.ContainsFunc(all, func(d delivered) bool { return !d.acked })
+func acknowledged(all []deliveryResult) bool {
+	return !slices.ContainsFunc(all, func(d deliveryResult) bool { return !d.acked })
 }
 
-// atOnce delivers a message twice at the same time.
-func atOnce(t testing.TB, handle Handle, m client.Message) []delivered {
+// deliverConcurrently delivers m twice in parallel and returns both results.
+func deliverConcurrently(t testing.TB, handle Handle, m client.Message) []deliveryResult {
 	t.Helper()
-	both := make([]delivered, 2)
+	both := make([]deliveryResult, 2)
 	var deliveries sync.WaitGroup
 	for i := range both {
 		deliveries.Go(func() { both[i] = deliver(t, handle, m) })
@@ -69,24 +69,24 @@ func atOnce(t testing.TB, handle Handle, m client.Message) []delivered {
 	return both
 }
 
-func check(t testing.TB, key string, all []delivered) {
+func check(t testing.TB, key string, all []deliveryResult) {
 	t.Helper()
-	anew, first := 0, all[0].receipt.Result
+	processed, first := 0, all[0].receipt.Result
 	for _, d := range all {
-		if !d.receipt.Duplicate && d.err == nil { // a stale message is acknowledged too
-			anew++
+		if !d.receipt.Duplicate && d.err == nil { // stale messages are acknowledged but not processed
+			processed++
 		}
 		if !bytes.Equal(d.receipt.Result, first) {
 			t.Errorf("message %q returned different results: %q and %q", key, first, d.receipt.Result)
 		}
 	}
-	if anew > 1 {
-		t.Errorf("message %q was processed %d times", key, anew)
+	if processed > 1 {
+		t.Errorf("message %q was processed %d times", key, processed)
 	}
 }
 
-// deliver delivers a message until it is acknowledged.
-func deliver(t testing.TB, handle Handle, m client.Message) delivered {
+// deliver redelivers m until it is acknowledged. It fails the test if that does not happen.
+func deliver(t testing.TB, handle Handle, m client.Message) deliveryResult {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	for {
@@ -95,22 +95,22 @@ func deliver(t testing.TB, handle Handle, m client.Message) delivered {
 		r, err := handle(ctx, m)
 		switch {
 		case d.acked:
-			return delivered{r, err, true}
+			return deliveryResult{r, err, true}
 		case d.dead != nil:
 			t.Errorf("message %q was dead-lettered: %v", m.Key, d.dead)
-			return delivered{receipt: r}
+			return deliveryResult{receipt: r}
 		case misconfigured(err):
 			t.Errorf("message %q cannot be handled: %v", m.Key, err)
-			return delivered{receipt: r}
+			return deliveryResult{receipt: r}
 		}
 		select {
 		case <-time.After(min(d.delay, maxDelay)):
 		case <-ctx.Done():
 			if err == nil {
-				err = errSilent
+				err = errNeverAcked
 			}
 			t.Errorf("message %q was not acknowledged: %v", m.Key, err)
-			return delivered{receipt: r}
+			return deliveryResult{receipt: r}
 		}
 	}
 }
@@ -122,9 +122,9 @@ func misconfigured(err error) bool {
 	return ok && e.Is(client.ErrInvalid)
 }
 
-var errSilent = errors.New("Delivery.Ack was never called; call it or use Consumer.Handle")
+var errNeverAcked = errors.New("Delivery.Ack was never called; call it or use Consumer.Handle")
 
-// delivery notes how it was answered.
+// delivery is a fake client.Delivery that records how the handler responded.
 type delivery struct {
 	acked bool
 	delay time.Duration

@@ -16,14 +16,14 @@ import (
 	"github.com/kvonce/kvonce/client/clienttest"
 )
 
-// judged notes why a test would have failed.
-type judged struct {
+// failureRecorder is a testing.TB that records failures instead of failing the test.
+type failureRecorder struct {
 	testing.TB
 	mu       sync.Mutex
 	failures []string
 }
 
-func (j *judged) Errorf(format string, args ...any) {
+func (j *failureRecorder) Errorf(format string, args ...any) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.failures = append(j.failures, fmt.Sprintf(format, args...))
@@ -38,9 +38,9 @@ func TestTwice(t *testing.T) {
 		handle  clienttest.Handle
 		failure string
 	}{
-		"done once":      {acked(client.Receipt{Duplicate: true}), ""},
-		"done each time": {acked(client.Receipt{}), `message "m" was processed 4 times`},
-		"another result": {func(_ context.Context, m client.Message) (client.Receipt, error) {
+		"processed once":       {acked(client.Receipt{Duplicate: true}), ""},
+		"processed every time": {acked(client.Receipt{}), `message "m" was processed 4 times`},
+		"different results": {func(_ context.Context, m client.Message) (client.Receipt, error) {
 			return client.Receipt{Duplicate: true, Result: fmt.Append(nil, calls.Add(1))}, m.Delivery.Ack()
 		}, `message "m" returned different results`},
 		"stale": {func(_ context.Context, m client.Message) (client.Receipt, error) {
@@ -48,7 +48,7 @@ func TestTwice(t *testing.T) {
 		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			j := &judged{TB: t}
+			j := &failureRecorder{TB: t}
 			clienttest.Twice(j, test.handle, client.Message{Key: "m"})
 			if test.failure == "" {
 				require.Empty(t, j.failures)
@@ -59,7 +59,8 @@ func TestTwice(t *testing.T) {
 	}
 }
 
-// A message that isn't done fails the test for that alone, and isn't waited for twice.
+// If a message is never acknowledged, Twice reports only that failure and skips the second round of
+// deliveries.
 func TestTwiceWithoutAck(t *testing.T) {
 	for failure, handle := range map[string]clienttest.Handle{
 		`message "m" was dead-lettered: what is this?`: func(_ context.Context, m client.Message) (client.Receipt, error) {
@@ -73,14 +74,14 @@ func TestTwiceWithoutAck(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			j := &judged{TB: t}
+			j := &failureRecorder{TB: t}
 			clienttest.Twice(j, handle, client.Message{Key: "m"})
 			require.Equal(t, []string{failure, failure}, j.failures)
 		})
 	}
 }
 
-func TestTwiceDeliversAgainWhenAsked(t *testing.T) {
+func TestTwiceRedeliversAfterRetry(t *testing.T) {
 	var calls atomic.Int32
 	clienttest.Twice(t, func(_ context.Context, m client.Message) (client.Receipt, error) {
 		if calls.Add(1) <= 5 {

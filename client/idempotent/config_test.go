@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/client/idempotent"
 )
 
-// A webhook sender drops a request that gets a 4xx status.
-func TestConfigurationErrorDoesNotBlameTheCaller(t *testing.T) {
+// The status must not be 4xx, because a webhook sender would then drop the request.
+func TestConfigurationErrorReturns503(t *testing.T) {
 	c, err := client.Open(t.Context(), cluster)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close(t.Context())) }()

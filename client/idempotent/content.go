@@ -23,7 +23,7 @@ func (h *handler) fingerprint(r *http.Request, body []byte) (fingerprint []byte,
 		sum := sha256.Sum256(fingerprint)
 		return sum[:], err
 	}
-	content := contentOf(r, body)
+	content := canonicalContent(r, body)
 	if h.KeyFunc != nil { // the message key does not include the method
 		content = idempotencykey.Joined([]byte(r.Method), content)
 	}
@@ -35,33 +35,34 @@ func hasParsedForm(r *http.Request) bool {
 	return len(r.PostForm) > 0 || r.MultipartForm != nil && len(r.MultipartForm.File) > 0
 }
 
-// contentOf returns the content of a request with its type, in the one form of all that say the same: a client that sends a form or
-// JSON again may write it anew. Outer handlers may have parsed a form.
-func contentOf(r *http.Request, body []byte) []byte {
+// canonicalContent returns the request's content type and body in canonical form, because a client
+// may encode a form or JSON differently when it retries. It also handles a form that an outer
+// handler has already parsed.
+func canonicalContent(r *http.Request, body []byte) []byte {
 	header := r.Header.Get("Content-Type")
-	kind, parameters, err := mime.ParseMediaType(header)
+	mediaType, parameters, err := mime.ParseMediaType(header)
 	if err != nil {
-		kind = header
+		mediaType = header
 	}
-	missing := len(body) == 0 && r.ContentLength != 0 // or the length wasn't said, and there was none
+	missing := len(body) == 0 && r.ContentLength != 0 // also true for an empty body of unknown length
 	content := body
 	switch {
 	case missing && hasParsedForm(r):
 		content, err = formContent(r.PostForm, r.MultipartForm)
-	case kind == "application/x-www-form-urlencoded":
+	case mediaType == "application/x-www-form-urlencoded":
 		var form url.Values
 		if form, err = url.ParseQuery(string(body)); err == nil {
 			content, err = formContent(form, nil)
 		}
-	case kind == "multipart/form-data":
+	case mediaType == "multipart/form-data":
 		content, err = multipartContent(body, parameters["boundary"])
-	case kind == "application/json" || strings.HasSuffix(kind, "+json"):
+	case mediaType == "application/json" || strings.HasSuffix(mediaType, "+json"):
 		content, err = kvjson.Canonical(body)
 	}
 	if err != nil {
-		content = body // it isn't what its type says, and counts byte for byte
+		content = body // malformed for its content type: compare the raw bytes
 	}
-	return idempotencykey.Joined([]byte(kind), []byte(r.Header.Get("Content-Encoding")), content)
+	return idempotencykey.Joined([]byte(mediaType), []byte(r.Header.Get("Content-Encoding")), content)
 }
 
 func multipartContent(body []byte, boundary string) ([]byte, error) {
@@ -69,11 +70,11 @@ func multipartContent(body []byte, boundary string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = parts.RemoveAll() }() // all of it is in memory
+	defer func() { _ = parts.RemoveAll() }() // the form is entirely in memory
 	return formContent(parts.Value, parts)
 }
 
-// formContent writes the fields of a form in the order of their names, with the files if it has any.
+// formContent encodes the fields of a form, sorted by name, followed by its files, if any.
 func formContent(fields url.Values, parts *multipart.Form) ([]byte, error) {
 	content := [][]byte{[]byte(fields.Encode())}
 	if parts == nil {
@@ -96,7 +97,7 @@ func hashOf(f *multipart.FileHeader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = file.Close() }() // it was only read
+	defer func() { _ = file.Close() }() // read-only file
 	hash := sha256.New()
 	_, err = io.Copy(hash, file)
 	return hash.Sum(nil), err

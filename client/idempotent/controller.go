@@ -11,32 +11,33 @@ import (
 // and forwards everything else to the underlying writer.
 type controller struct{ *response }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the writer on which http.ResponseController calls its optional methods.
 func (r *response) Unwrap() http.ResponseWriter { return controller{r} }
 
 func (c controller) underlying() *http.ResponseController {
-	return http.NewResponseController(c.beneath)
+	return http.NewResponseController(c.inner)
 }
 
-// SetReadDeadline is for http.ResponseController, as the following methods are.
+// SetReadDeadline forwards the call to the underlying writer.
 func (c controller) SetReadDeadline(t time.Time) error { return c.underlying().SetReadDeadline(t) }
 
-// SetWriteDeadline passes the deadline on.
+// SetWriteDeadline forwards the call to the underlying writer.
 func (c controller) SetWriteDeadline(t time.Time) error { return c.underlying().SetWriteDeadline(t) }
 
-// EnableFullDuplex passes the wish on.
+// EnableFullDuplex forwards the call to the underlying writer.
 func (c controller) EnableFullDuplex() error { return c.underlying().EnableFullDuplex() }
 
-// FlushError notes the flush, if the writer beneath can do it.
+// FlushError buffers a flush. It returns http.ErrNotSupported if the underlying writer cannot
+// flush.
 func (c controller) FlushError() error {
-	if !canFlush(c.beneath) {
+	if !canFlush(c.inner) {
 		return http.ErrNotSupported
 	}
 	flusher{c.response}.Flush()
 	return nil
 }
 
-// canFlush looks where http.ResponseController does.
+// canFlush reports whether w supports flushing. It unwraps w as http.ResponseController does.
 func canFlush(w http.ResponseWriter) bool {
 	for {
 		switch x := w.(type) {
@@ -50,7 +51,7 @@ func canFlush(w http.ResponseWriter) bool {
 	}
 }
 
-// Hijack gives the connection away, and the answer with it.
+// Hijack hands the connection to the caller, which then writes the response itself.
 func (c controller) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return hijacker{c.response}.Hijack()
 }
@@ -69,7 +70,7 @@ func (f flusher) Flush() {
 type hijacker struct{ r *response }
 
 func (h hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	conn, buffered, err := http.NewResponseController(h.r.beneath).Hijack()
+	conn, buffered, err := http.NewResponseController(h.r.inner).Hijack()
 	h.r.hijacked = h.r.hijacked || err == nil
 	return conn, buffered, err
 }

@@ -30,12 +30,12 @@ func (h *handler) serveWithKeyFunc(w http.ResponseWriter, r *http.Request) {
 	case idempotencykey.Unset(key):
 		problem.Write(w, invalid("key %s looks like an unset variable; give each request a unique key", key))
 	case key != "":
-		h.once(w, r, key, body)
+		h.serveOnce(w, r, key, body)
 	case slices.Contains(h.Required, r.Method):
 		problem.Write(w, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
 			Detail: "the request lacks the ID by which this service deduplicates it"})
 	default:
-		r.Body = reader(body)
+		r.Body = newBody(body)
 		h.next.ServeHTTP(w, r)
 	}
 }
@@ -45,19 +45,19 @@ func (h *handler) serveWithKeyFunc(w http.ResponseWriter, r *http.Request) {
 // of this package ends in a comma, so the two kinds cannot collide.
 func customMessageKey(principal, key string) string {
 	if principal != "" || strings.HasSuffix(key, ",") {
-		key = "key " + joined(principal, key)
+		key = "key " + joinWithLengths(principal, key)
 	}
 	if len(key) > maxMessageKeyBytes {
 		sum := sha256.Sum256([]byte(key))
-		key = "sha256 " + joined(hex.EncodeToString(sum[:]))
+		key = "sha256 " + joinWithLengths(hex.EncodeToString(sum[:]))
 	}
 	return key
 }
 
-// statusOnly returns the record of a response whose body is not stored. A webhook provider reads
-// only the status, and would take a 410 for a failed delivery.
+// statusOnly returns the stored form of a response without its body. A webhook provider reads only
+// the status, and would treat a 410 as a failed delivery.
 func (r *response) statusOnly() []byte {
-	short := newResponse(blank{})
+	short := newResponse(discardWriter{})
 	short.WriteHeader(cmp.Or(r.status, http.StatusOK))
 	return short.record(0)
 }

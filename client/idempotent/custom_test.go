@@ -39,16 +39,16 @@ func webhooks(c *client.Client) idempotent.Middleware {
 		Principal: func(r *http.Request) string { return r.URL.Query().Get("tenant") }}
 }
 
-// expect sends a JSON body and checks the status and what send reports.
-func expect(t *testing.T, h http.Handler, target, body string, status int, what string) {
+// expect sends a JSON body and checks the status and summary that send returns.
+func expect(t *testing.T, h http.Handler, target, body string, status int, summary string) {
 	t.Helper()
-	gotStatus, gotWhat := send(h, target, jsonType, body)
-	require.Equal(t, []any{status, what}, []any{gotStatus, gotWhat}, "%s %.80s", target, body)
+	gotStatus, gotSummary := send(h, target, jsonType, body)
+	require.Equal(t, []any{status, summary}, []any{gotStatus, gotSummary}, "%s %.80s", target, body)
 }
 
 func expireResponses(t *testing.T, m idempotent.Middleware) {
-	spans := client.Spans{Retention: time.Hour, ResultRetention: time.Millisecond}
-	_, err := m.Client.Inbox().DeclareConsumer(t.Context(), m.Service, spans)
+	retention := client.Spans{Retention: time.Hour, ResultRetention: time.Millisecond}
+	_, err := m.Client.Inbox().DeclareConsumer(t.Context(), m.Service, retention)
 	require.NoError(t, err)
 }
 
@@ -81,7 +81,7 @@ func TestKeyFuncStoresOneRecordUnderTheProvidersID(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestRequestsWithoutAUsableKeyStoreNothing(t *testing.T) {
+func TestRequestsWithoutValidKeyStoreNothing(t *testing.T) {
 	handled, m := &counter{}, webhooks(open(t))
 	m.FingerprintFunc, m.MaxRequest = eventType, 100
 	h, before := m.Wrap(handled), recordCount(t, m.Client)
@@ -99,7 +99,7 @@ func TestRequestsWithoutAUsableKeyStoreNothing(t *testing.T) {
 	require.Equal(t, before, recordCount(t, m.Client))
 }
 
-func TestHandlerGetsTheBodyThatTheFunctionsRead(t *testing.T) {
+func TestHandlerGetsBodyAfterKeyFuncReadsIt(t *testing.T) {
 	m := webhooks(open(t))
 	m.Required = []string{}
 	m.KeyFunc = func(r *http.Request, _ []byte) (string, error) { return r.PostFormValue("id"), nil }
@@ -169,7 +169,7 @@ func checkRetriesThatDiffer(t *testing.T, m idempotent.Middleware) {
 	require.Equal(t, []string{conflicting}, payloads)
 }
 
-func TestFingerprintFuncToleratesRetriesThatDiffer(t *testing.T) {
+func TestFingerprintFuncIgnoresIrrelevantDifferences(t *testing.T) {
 	checkRetriesThatDiffer(t, webhooks(open(t)))
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
-// ownCode is a code that nothing else gives.
+// ownCode is an error code that only this middleware returns.
 type ownCode string
 
 const (
@@ -42,17 +42,17 @@ func gone(detail string) problem.Details {
 	return problem.Details{Status: http.StatusGone, Code: "ANSWER_GONE", Outcome: problem.Applied, Detail: detail}
 }
 
-// refuse writes the problem of a request with a key that didn't run.
-func refuse(w http.ResponseWriter, p problem.Details) {
+// writeRefused writes the error response for a request that has a key but was not executed.
+func writeRefused(w http.ResponseWriter, p problem.Details) {
 	p.Outcome = problem.Refused
 	problem.Write(w, p)
 }
 
-func (h *handler) unreadable(err error) problem.Details {
-	var over *http.MaxBytesError
-	if errors.As(err, &over) {
+func (h *handler) bodyReadProblem(err error) problem.Details {
+	var tooLarge *http.MaxBytesError
+	if errors.As(err, &tooLarge) {
 		return problem.Details{Status: http.StatusRequestEntityTooLarge, Code: "REQUEST_TOO_LARGE",
-			Detail: fmt.Sprintf("request body exceeds %d bytes, the limit with an %s", over.Limit, h.keyName())}
+			Detail: fmt.Sprintf("request body exceeds %d bytes, the limit with an %s", tooLarge.Limit, h.keyName())}
 	}
 	return invalid("cannot read the body: %v", err)
 }
@@ -60,14 +60,15 @@ func (h *handler) unreadable(err error) problem.Details {
 var unavailable = problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 1,
 	Detail: "this attempt was not executed; retry later"}
 
-// explanations say what a request gets that isn't done now, by the first error that fits.
-var explanations = []struct {
+// errorResponses maps errors to the response for a request whose handler did not run. The first
+// match wins.
+var errorResponses = []struct {
 	err     error
 	details problem.Details
 }{
-	{errForgotten, problem.Details{Status: http.StatusGone, Code: "ANSWER_GONE", Outcome: problem.Unknown,
-		Detail: errForgotten.Error()}},
-	{errTooLate, problem.Details{Status: http.StatusServiceUnavailable, Code: "NOT_READY", Detail: errTooLate.Error(), RetryAfter: 1}},
+	{errOutcomeExpired, problem.Details{Status: http.StatusGone, Code: "ANSWER_GONE", Outcome: problem.Unknown,
+		Detail: errOutcomeExpired.Error()}},
+	{errAdmitTimeout, problem.Details{Status: http.StatusServiceUnavailable, Code: "NOT_READY", Detail: errAdmitTimeout.Error(), RetryAfter: 1}},
 	{client.ErrInProgress, problem.Details{Status: http.StatusConflict, Detail: "the request is still in progress; retry later", RetryAfter: 1}},
 	{client.ErrConflict, problem.Details{Status: http.StatusUnprocessableEntity, Code: "IDEMPOTENCY_KEY_REUSED",
 		Detail: idempotencykey.Reused}},
@@ -76,20 +77,20 @@ var explanations = []struct {
 	{client.ErrDead, problem.Details{Status: http.StatusConflict,
 		Detail: "the request was permanently rejected", Outcome: problem.NotApplied}},
 	{client.ErrUnavailable, unavailable},
-	// The middleware builds only valid messages, so its options are at fault. A 4xx status would make
-	// the sender drop the request.
+	// The middleware builds only valid messages, so its options are at fault. A 4xx status would
+	// make the sender drop the request.
 	{client.ErrInvalid, problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 60,
 		Detail: "the service's idempotency middleware is misconfigured; retry later"}},
 	{client.ErrKeyTooLong, problem.Details{Status: http.StatusRequestURITooLong, Detail: "the path is too long to record"}},
 }
 
-// explain answers a request that isn't done now.
-func (r *run) explain(err error) {
+// writeError writes the error response for a request whose handler did not run.
+func (r *run) writeError(err error) {
 	p := unavailable
 	if client.OutcomeOf(err) == client.Unknown {
 		p.Status, p.Detail = http.StatusGatewayTimeout, "the outcome is unknown; retry with the same "+r.keyName()
 	}
-	for _, e := range explanations {
+	for _, e := range errorResponses {
 		if errors.Is(err, e.err) {
 			p = e.details
 			break
@@ -104,7 +105,7 @@ func (r *run) explain(err error) {
 	case r.KeyFunc != nil: // a webhook provider does not act on the error, so an operator must see it
 		p.Code, p.Detail = string(failure.Code), failure.Message
 	default:
-		r.forget()
+		r.discardDeadLetter()
 	}
 	switch o := client.OutcomeOf(err); {
 	case p.Outcome != "":
@@ -116,9 +117,11 @@ func (r *run) explain(err error) {
 	problem.Write(r.writer, p)
 }
 
-// forget discards the dead letter of a request that came under another one's key: its caller has been told.
-func (r *run) forget() {
+// discardDeadLetter discards the dead letter of a request that reused another request's key. The
+// caller receives the error, so no operator needs to see it.
+func (r *run) discardDeadLetter() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.request.Context()), time.Second)
 	defer cancel()
-	_, _ = r.Client.Inbox().Discard(ctx, client.DeadLetter{Consumer: r.Service, Key: r.message.Key, Fingerprint: r.message.Fingerprint}) // or an operator does
+	// On failure, an operator can discard it.
+	_, _ = r.Client.Inbox().Discard(ctx, client.DeadLetter{Consumer: r.Service, Key: r.message.Key, Fingerprint: r.message.Fingerprint})
 }

@@ -44,24 +44,26 @@ type Middleware struct {
 	Client *client.Client
 	// Service is the inbox consumer name that all instances of the service share. It is required.
 	Service string
-	// Principal returns the authenticated caller, such as a tenant or user. It is required. Keys and
-	// responses are scoped to it: return "" only if all callers may see each other's responses.
+	// Principal returns the authenticated caller, such as a tenant or user. It is required. Keys
+	// and responses are scoped to it: return "" only if all callers may see each other's responses.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the request's key in place of the Idempotency-Key header, such as a
-	// webhook's delivery ID. It must not modify body. An error, whose text the caller sees, or a key
-	// such as "undefined" or "null" results in 400. An empty key counts as missing; see Required.
+	// webhook's delivery ID. It must not modify body. An error, whose text the caller sees, or a
+	// key such as "undefined" or "null" results in 400. An empty key counts as missing; see
+	// Required.
 	//
-	// Verify a webhook's signature in an outer handler. Otherwise a forged request can claim the key.
+	// Verify a webhook's signature in an outer handler. Otherwise a forged request can claim the
+	// key.
 	//
 	// Such a key is scoped to Service and Principal but not to the path, so give each webhook
 	// endpoint its own Service. Because providers read only the status, a duplicate never gets 410:
-	// it gets an empty body, with the original status if the response was too large and 200 if it has
-	// expired. A different request with the same key gets 422 and is kept as a dead letter.
+	// it gets an empty body, with the original status if the response was too large and 200 if it
+	// has expired. A different request with the same key gets 422 and is kept as a dead letter.
 	KeyFunc func(r *http.Request, body []byte) (string, error)
-	// FingerprintFunc, if set, returns the data that a request and its retries must have in common, of
-	// any length. Return nil to treat all requests with the same key as duplicates. It must not modify
-	// body, and an error results in 400. The default is the method, path, query, content and Deciding
-	// headers. If you change the fingerprint, retries of earlier requests get 422.
+	// FingerprintFunc, if set, returns the data that a request and its retries must have in common,
+	// of any length. Return nil to treat all requests with the same key as duplicates. It must not
+	// modify body, and an error results in 400. The default is the method, path, query, content and
+	// Deciding headers. If you change the fingerprint, retries of earlier requests get 422.
 	FingerprintFunc func(r *http.Request, body []byte) ([]byte, error)
 	// Required lists the methods that are rejected without a key; nil means POST and PATCH. The key
 	// is ignored for GET, HEAD, OPTIONS and TRACE, and optional for other methods.
@@ -91,10 +93,10 @@ const maxServiceBytes = 1024
 
 type contextKey struct{}
 
-// attempt is what the context of a handler knows of its request.
+// attempt is the per-request state that the middleware stores in the handler's context.
 type attempt struct {
-	key     string
-	nothing atomic.Bool
+	key         string
+	nothingDone atomic.Bool
 }
 
 // Key returns the idempotency key to send to downstream systems. It is unique to the request and
@@ -111,7 +113,7 @@ func Key(ctx context.Context) string {
 // status, and a retry runs the handler again. For a request without a key the call has no effect.
 func NothingDone(ctx context.Context) {
 	if a, ok := ctx.Value(contextKey{}).(*attempt); ok {
-		a.nothing.Store(true)
+		a.nothingDone.Store(true)
 	}
 }
 
@@ -151,17 +153,17 @@ func (m *Middleware) setDefaults() {
 	}
 }
 
-// handler is what Wrap returns.
+// handler is the HTTP handler behind Wrap.
 type handler struct {
 	Middleware
 	next     http.Handler
 	consumer *client.Consumer
 }
 
-var safe = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
+var safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
 
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
-	if slices.Contains(safe, r.Method) {
+	if slices.Contains(safeMethods, r.Method) {
 		h.next.ServeHTTP(w, r)
 		return
 	}
@@ -175,7 +177,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 		problem.Write(w, invalid("%v", err))
 	case key != "":
 		if body, ok := h.readBody(w, r); ok {
-			h.once(w, r, key, body)
+			h.serveOnce(w, r, key, body)
 		}
 	case slices.Contains(h.Required, r.Method):
 		problem.Write(w, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
@@ -190,41 +192,41 @@ func (h *handler) readBody(w http.ResponseWriter, r *http.Request) ([]byte, bool
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, h.MaxRequest))
 	switch {
 	case err != nil:
-		refuse(w, h.unreadable(err))
+		writeRefused(w, h.bodyReadProblem(err))
 	case len(body) == 0 && r.ContentLength > 0 && !hasParsedForm(r):
-		refuse(w, problem.Details{Status: http.StatusInternalServerError, Code: string(codeBodyConsumed), Detail: bodyConsumed})
+		writeRefused(w, problem.Details{Status: http.StatusInternalServerError, Code: string(codeBodyConsumed), Detail: bodyConsumed})
 	default:
 		return body, true
 	}
 	return nil, false
 }
 
-// once runs the request, or responds with its stored response.
-func (h *handler) once(w http.ResponseWriter, r *http.Request, key string, body []byte) {
+// serveOnce runs the handler, or replays the stored response if the request is a duplicate.
+func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, body []byte) {
 	var principal string
 	inspect(r, body, func() { principal = h.Principal(r) })
 	fingerprint, err := h.fingerprint(r, body)
 	if err != nil {
-		refuse(w, invalid("cannot fingerprint the request: %v", err))
+		writeRefused(w, invalid("cannot fingerprint the request: %v", err))
 		return
 	}
 	message := client.Message{Key: h.messageKey(r, principal, key), Fingerprint: fingerprint}
 	if h.KeyFunc != nil {
-		message.Body = body // for the dead letter of a conflict
+		message.Body = body // stored in the dead letter if there is a conflict
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
 	run := &run{handler: h, writer: w, request: r, body: body, message: message, timeout: time.AfterFunc(clusterTimeout, cancel)}
 	defer run.timeout.Stop()
-	receipt, err := h.handle(ctx, run, h.formerName(r, principal, key, body, fingerprint))
+	receipt, err := h.handle(ctx, run, h.legacyMessage(r, principal, key, body, fingerprint))
 	run.finish(&receipt, err)
 }
 
-// finish answers the caller.
+// finish sends the response to the caller.
 func (r *run) finish(receipt *client.Receipt, err error) {
 	switch {
 	case r.response == nil && err != nil:
-		r.explain(err)
+		r.writeError(err)
 	case r.response == nil && receipt.ResultGone && r.KeyFunc != nil:
 		r.writer.Header().Set("Idempotent-Replayed", "true")
 		r.writer.WriteHeader(http.StatusOK)
@@ -233,7 +235,7 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 	case r.panicked != nil:
 		r.response.send()
 		panic(r.panicked)
-	case err == nil || errors.Is(err, errNotKept) || r.response.hijacked:
+	case err == nil || errors.Is(err, errNotStored) || r.response.hijacked:
 		r.response.send()
 	default:
 		r.response.drop()
@@ -246,86 +248,90 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 // response. Consumer.Handle adds its grace period to the latter.
 const clusterTimeout = 10 * time.Second
 
-// inspect calls f, which may read the request's body or parse its form, and then discards the parsed
-// form so that the handler finds the request unchanged.
+// inspect calls f, which may read the request's body or parse its form, and then discards the
+// parsed form so that the handler finds the request unchanged.
 func inspect(r *http.Request, body []byte, f func()) {
 	form, posted, parts := r.Form, r.PostForm, r.MultipartForm
-	r.Body = reader(body)
+	r.Body = newBody(body)
 	defer func() {
 		if parts == nil && r.MultipartForm != nil {
-			_ = r.MultipartForm.RemoveAll() // a file that stays in the temporary folder changes nothing here
+			_ = r.MultipartForm.RemoveAll() // a leftover temporary file is harmless
 		}
 		r.Form, r.PostForm, r.MultipartForm = form, posted, parts
 	}()
 	f()
 }
 
-// reader returns a body as a server gives it.
-func reader(body []byte) io.ReadCloser {
+// newBody returns body as a request body. Like net/http, it uses http.NoBody for an empty one.
+func newBody(body []byte) io.ReadCloser {
 	if len(body) == 0 {
 		return http.NoBody
 	}
 	return io.NopCloser(bytes.NewReader(body))
 }
 
-// errNotKept is for answers that say that the request isn't done.
-var errNotKept = errors.New("response not stored")
+// errNotStored means that the handler's response is not stored because the request did not
+// complete.
+var errNotStored = errors.New("response not stored")
 
-// errTooLate says that the context had ended when the handler could have run: nobody could tell what it did before it noticed.
-var errTooLate = errors.New("timed out waiting for the cluster to admit the request; retry later")
+// errAdmitTimeout means that the context was cancelled before the handler could start. The handler
+// is not run, because its side effects up to the cancellation would be unknown.
+var errAdmitTimeout = errors.New("timed out waiting for the cluster to admit the request; retry later")
 
-// run is one run of the wrapped handler.
+// run holds the state of one execution of the wrapped handler.
 type run struct {
 	*handler
 	writer   http.ResponseWriter
 	request  *http.Request
 	body     []byte
-	message  client.Message // as which the cluster knows the request
+	message  client.Message // identifies the request in the inbox
 	response *response      // nil until the handler runs
 	panicked any
-	// timeout ends the context unless the handler runs.
+	// timeout cancels the context if the cluster is too slow. It is stopped while the handler runs.
 	timeout *time.Timer
 }
 
-// do has the handler answer, and returns what is to be recorded.
+// do runs the handler and returns the response to store.
 func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	if !r.timeout.Stop() {
-		return nil, client.NotSent(errTooLate)
+		return nil, client.NotSent(errAdmitTimeout)
 	}
 	defer r.timeout.Reset(clusterTimeout)
 	a := &attempt{key: downstreamKey(r.Service, w)}
 	r.response = newResponse(r.writer)
-	r.answer(context.WithValue(ctx, contextKey{}, a))
+	r.callHandler(context.WithValue(ctx, contextKey{}, a))
 	status := r.response.status
 	switch {
-	case a.nothing.Load() || slices.Contains(passing, status) && r.panicked == nil:
-		return nil, client.NotSent(errNotKept)
+	case a.nothingDone.Load() || slices.Contains(transientStatuses, status) && r.panicked == nil:
+		return nil, client.NotSent(errNotStored)
 	case r.panicked != nil:
-		return nil, fmt.Errorf("%w: the handler panicked: %v", errNotKept, r.panicked)
+		return nil, fmt.Errorf("%w: the handler panicked: %v", errNotStored, r.panicked)
 	case status >= http.StatusInternalServerError:
-		return nil, fmt.Errorf("%w: status %d", errNotKept, status)
+		return nil, fmt.Errorf("%w: status %d", errNotStored, status)
 	case r.KeyFunc != nil && (r.response.hijacked || len(r.response.body()) > r.MaxResponse):
 		return r.response.statusOnly(), nil
 	}
 	return r.response.record(r.MaxResponse), nil
 }
 
-// answer runs the handler. What that finds out about its request is seen outside too, as without this package: the pattern of its
-// route, and the files of a form, which the server removes.
-func (r *run) answer(ctx context.Context) {
+// callHandler calls the wrapped handler and copies its changes back to the original request. As
+// without this middleware, outer handlers then see the route pattern, and the server removes the
+// temporary files of a parsed form.
+func (r *run) callHandler(ctx context.Context) {
 	request := r.request.WithContext(ctx)
-	request.Body = reader(r.body)
+	request.Body = newBody(r.body)
 	defer func() {
 		*r.request = *request.WithContext(r.request.Context())
 		if r.panicked = recover(); r.panicked != nil && r.panicked != http.ErrAbortHandler {
-			complain(r.request, r.panicked)
+			logPanic(r.request, r.panicked)
 		}
 	}()
 	r.next.ServeHTTP(r.response.withInterfaces(), request)
 }
 
-// complain logs where a handler panicked, as its server would: that sees the panic later, and from elsewhere.
-func complain(r *http.Request, panicked any) {
+// logPanic logs a handler's panic with its stack trace, as net/http would. The server sees the
+// panic only when it is rethrown, with a different stack.
+func logPanic(r *http.Request, panicked any) {
 	log := log.Default()
 	if server, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && server.ErrorLog != nil {
 		log = server.ErrorLog
@@ -333,14 +339,15 @@ func complain(r *http.Request, panicked any) {
 	log.Printf("idempotent: panic serving %s: %v\n%s", r.RemoteAddr, panicked, debug.Stack())
 }
 
-// passing are answers that say that nothing was done, and that another try may fare better.
-var passing = []int{http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests}
+// transientStatuses are the statuses that mean the request had no effect and a retry may succeed.
+var transientStatuses = []int{http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests}
 
-// downstreamKey returns the key to pass on: that of the grant, which operators see, if it has one.
+// downstreamKey returns the idempotency key for downstream systems. It prefers the grant's key,
+// which is the one that operators see.
 func downstreamKey(service string, w *client.Work) string {
 	if key := w.Grant.IdempotencyKey(); key != "" {
 		return key
 	}
-	sum := sha256.Sum256([]byte(joined(service, w.Message.Key)))
+	sum := sha256.Sum256([]byte(joinWithLengths(service, w.Message.Key)))
 	return "kvonce-" + hex.EncodeToString(sum[:16])
 }

@@ -20,11 +20,11 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// shop is a service of several processes.
+// shop is a test HTTP service that runs as several processes.
 type shop struct {
 	t         *testing.T
 	file      string
-	processes []string // their addresses
+	processes []string // listen address of each process
 }
 
 func newShop(t *testing.T, processes int) *shop {
@@ -36,7 +36,7 @@ func newShop(t *testing.T, processes int) *shop {
 		require.NoError(t, err)
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() {
-			_ = cmd.Process.Kill() // it may have died
+			_ = cmd.Process.Kill() // it may have exited already
 			_ = cmd.Wait()
 		})
 		address, err := bufio.NewReader(out).ReadString('\n')
@@ -46,18 +46,18 @@ func newShop(t *testing.T, processes int) *shop {
 	return s
 }
 
-// answer is what a caller sees.
-type answer struct {
-	status                 int
-	body, code, replayed   string
-	cookie, location, wait string
+// httpResult is the part of an HTTP response that the tests check.
+type httpResult struct {
+	status                       int
+	body, code, replayed         string
+	cookie, location, retryAfter string
 }
 
-func (s *shop) post(process int, path, tenant, key, body string) (answer, error) {
+func (s *shop) post(process int, path, tenant, key, body string) (httpResult, error) {
 	return s.postWith(s.t.Context(), process, path, tenant, key, body)
 }
 
-func (s *shop) postWith(ctx context.Context, process int, path, tenant, key, body string) (answer, error) {
+func (s *shop) postWith(ctx context.Context, process int, path, tenant, key, body string) (httpResult, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.processes[process]+path, strings.NewReader(body))
 	require.NoError(s.t, err)
 	r.Header.Set("Tenant", tenant)
@@ -66,27 +66,28 @@ func (s *shop) postWith(ctx context.Context, process int, path, tenant, key, bod
 	}
 	out, err := http.DefaultClient.Do(r)
 	if err != nil {
-		return answer{}, err
+		return httpResult{}, err
 	}
 	defer func() { _ = out.Body.Close() }()
 	b, err := io.ReadAll(out.Body)
-	a := answer{status: out.StatusCode, body: string(b), replayed: out.Header.Get("Idempotent-Replayed"),
-		cookie: out.Header.Get("Set-Cookie"), location: out.Header.Get("Location"), wait: out.Header.Get("Retry-After")}
+	a := httpResult{status: out.StatusCode, body: string(b), replayed: out.Header.Get("Idempotent-Replayed"),
+		cookie: out.Header.Get("Set-Cookie"), location: out.Header.Get("Location"), retryAfter: out.Header.Get("Retry-After")}
 	if _, rest, ok := strings.Cut(a.body, `"code":"`); ok {
 		a.code, _, _ = strings.Cut(rest, `"`)
 	}
 	return a, err
 }
 
-// must returns an answer that has to come.
-func (s *shop) must(process int, path, tenant, key, body string) answer {
+// mustPost is like post but fails the test on error.
+func (s *shop) mustPost(process int, path, tenant, key, body string) httpResult {
 	s.t.Helper()
 	a, err := s.post(process, path, tenant, key, body)
 	require.NoError(s.t, err)
 	return a
 }
 
-// effects returns the lines of the outside that end with a body.
+// effects returns the side effects that the service logged for requests with the given body, one
+// per line.
 func (s *shop) effects(body string) (lines []string) {
 	b, err := os.ReadFile(s.file)
 	require.NoError(s.t, err)
@@ -98,21 +99,21 @@ func (s *shop) effects(body string) (lines []string) {
 	return lines
 }
 
-func TestAnswers(t *testing.T) {
+func TestRetryResponseDependsOnFirstResponse(t *testing.T) {
 	s := newShop(t, 2)
 	for _, c := range []struct {
 		body          string
-		first, repeat answer
+		first, repeat httpResult
 		effects       int
 	}{
-		{"ok", answer{status: 201, body: "charged for a", location: "/charges/17"}, answer{status: 201, body: "charged for a", location: "/charges/17", replayed: "true"}, 1},
-		{"declined", answer{status: 402, body: "no money\n", location: "/charges/17"}, answer{status: 402, body: "no money\n", location: "/charges/17", replayed: "true"}, 1},
-		{"busy", answer{status: 429, body: "later\n", location: "/charges/17"}, answer{status: 429, body: "later\n", location: "/charges/17"}, 2},
-		{"overloaded", answer{status: 503, body: "no connection to the bank\n", location: "/charges/17"}, answer{status: 503, body: "no connection to the bank\n", location: "/charges/17"}, 2},
-		{"fail", answer{status: 502, body: "the bank is down\n", location: "/charges/17"}, answer{status: 409, code: "UNCERTAIN", wait: "60"}, 1},
-		{"long", answer{status: 200, body: strings.Repeat("x", 1001), location: "/charges/17"}, answer{status: 410, code: "ANSWER_GONE", replayed: "true"}, 1},
+		{"ok", httpResult{status: 201, body: "charged for a", location: "/charges/17"}, httpResult{status: 201, body: "charged for a", location: "/charges/17", replayed: "true"}, 1},
+		{"declined", httpResult{status: 402, body: "no money\n", location: "/charges/17"}, httpResult{status: 402, body: "no money\n", location: "/charges/17", replayed: "true"}, 1},
+		{"busy", httpResult{status: 429, body: "later\n", location: "/charges/17"}, httpResult{status: 429, body: "later\n", location: "/charges/17"}, 2},
+		{"overloaded", httpResult{status: 503, body: "no connection to the bank\n", location: "/charges/17"}, httpResult{status: 503, body: "no connection to the bank\n", location: "/charges/17"}, 2},
+		{"fail", httpResult{status: 502, body: "the bank is down\n", location: "/charges/17"}, httpResult{status: 409, code: "UNCERTAIN", retryAfter: "60"}, 1},
+		{"long", httpResult{status: 200, body: strings.Repeat("x", 1001), location: "/charges/17"}, httpResult{status: 410, code: "ANSWER_GONE", replayed: "true"}, 1},
 	} {
-		first, repeat := s.must(0, "/charges", "a", c.body, c.body), s.must(1, "/charges", "a", c.body, c.body)
+		first, repeat := s.mustPost(0, "/charges", "a", c.body, c.body), s.mustPost(1, "/charges", "a", c.body, c.body)
 		require.Contains(t, first.cookie, "secret")
 		first.cookie = ""
 		if c.effects == 1 {
@@ -122,17 +123,17 @@ func TestAnswers(t *testing.T) {
 		if repeat.code != "" {
 			repeat.body = ""
 		}
-		require.Equal(t, []answer{c.first, c.repeat}, []answer{first, repeat}, c.body)
+		require.Equal(t, []httpResult{c.first, c.repeat}, []httpResult{first, repeat}, c.body)
 		require.Len(t, s.effects(c.body), c.effects)
 	}
-	require.Equal(t, "IDEMPOTENCY_KEY_REQUIRED", s.must(0, "/charges", "a", "", "ok").code)
-	require.Equal(t, "INVALID_ARGUMENT", s.must(0, "/charges", "a", "a b", "ok").code)
-	other := s.must(0, "/charges", "a", "ok", "more")
+	require.Equal(t, "IDEMPOTENCY_KEY_REQUIRED", s.mustPost(0, "/charges", "a", "", "ok").code)
+	require.Equal(t, "INVALID_ARGUMENT", s.mustPost(0, "/charges", "a", "a b", "ok").code)
+	other := s.mustPost(0, "/charges", "a", "ok", "more")
 	require.Equal(t, []any{422, "IDEMPOTENCY_KEY_REUSED"}, []any{other.status, other.code})
 	require.Empty(t, s.effects("more"))
 	c := open(t)
 	for d, err := range c.Inbox().DeadLetters(t.Context(), "shop") {
-		t.Errorf("the caller was told, so nobody has to look: %+v %v", d, err)
+		t.Errorf("unexpected dead letter for a conflict that was reported to the caller: %+v %v", d, err)
 	}
 }
 
@@ -143,20 +144,22 @@ func open(t *testing.T) *client.Client {
 	return c
 }
 
-// The same key of another tenant is another request, even if the rest is the same, and so is that of another route.
-func TestTenantsAreKeptApart(t *testing.T) {
+// The same key identifies a different request when the tenant or the route differs, even if
+// everything else is equal.
+func TestKeysAreScopedToTenantAndRoute(t *testing.T) {
 	s := newShop(t, 1)
 	for _, tenant := range []string{"alice", "bob", "alice"} {
-		require.Equal(t, "charged for "+tenant, s.must(0, "/charges", tenant, "k", "tenants").body)
+		require.Equal(t, "charged for "+tenant, s.mustPost(0, "/charges", tenant, "k", "tenants").body)
 	}
-	require.Empty(t, s.must(0, "/mails", "alice", "k", "tenants").replayed)
+	require.Empty(t, s.mustPost(0, "/mails", "alice", "k", "tenants").replayed)
 	lines := s.effects("tenants")
 	slices.Sort(lines)
-	require.Len(t, slices.Compact(lines), 3, "each has a key of its own to pass on")
+	require.Len(t, slices.Compact(lines), 3, "each request must have its own downstream key")
 }
 
-// Copies that come to all processes at the same time have one effect, and all get its answer in the end.
-func TestCopiesAtTheSameTime(t *testing.T) {
+// Concurrent duplicates sent to different processes have one side effect, and all eventually get
+// the same response.
+func TestConcurrentDuplicatesRunOnce(t *testing.T) {
 	s := newShop(t, 2)
 	var callers sync.WaitGroup
 	for i := range 16 {
@@ -164,8 +167,8 @@ func TestCopiesAtTheSameTime(t *testing.T) {
 			for {
 				a, err := s.post(i%2, "/charges", "a", "same-time", "same-time")
 				switch {
-				case err == nil && a.status == http.StatusConflict && a.wait == "1":
-					<-time.After(5 * time.Millisecond) // it runs
+				case err == nil && a.status == http.StatusConflict && a.retryAfter == "1":
+					<-time.After(5 * time.Millisecond) // still in progress
 					continue
 				case err != nil || a.status != http.StatusCreated:
 					t.Errorf("%+v %v", a, err)
@@ -178,8 +181,9 @@ func TestCopiesAtTheSameTime(t *testing.T) {
 	require.Len(t, s.effects("same-time"), 1)
 }
 
-// While a request runs its copies are told to come again. The caller who hangs up doesn't end it: a retry finds the answer.
-func TestCallerHangsUp(t *testing.T) {
+// While a request is running, duplicates get 409 with Retry-After. The request continues when its
+// caller disconnects, so a retry gets the stored response.
+func TestRequestCompletesAfterCallerDisconnects(t *testing.T) {
 	s := newShop(t, 2)
 	ctx, hangUp := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -191,34 +195,34 @@ func TestCallerHangsUp(t *testing.T) {
 		_, err := os.Stat(s.file)
 		return err == nil
 	}, time.Minute, time.Millisecond)
-	again := s.must(1, "/charges", "a", "wait", "wait")
-	require.Equal(t, []any{409, "IN_PROGRESS", "1"}, []any{again.status, again.code, again.wait})
+	again := s.mustPost(1, "/charges", "a", "wait", "wait")
+	require.Equal(t, []any{409, "IN_PROGRESS", "1"}, []any{again.status, again.code, again.retryAfter})
 	hangUp()
 	require.ErrorIs(t, <-ended, context.Canceled)
 	require.NoError(t, os.WriteFile(s.file+".go", nil, 0o600))
 	require.Eventually(t, func() bool {
-		again = s.must(1, "/charges", "a", "wait", "wait")
+		again = s.mustPost(1, "/charges", "a", "wait", "wait")
 		return again.code != "IN_PROGRESS"
 	}, time.Minute, 5*time.Millisecond)
-	require.Equal(t, answer{status: 201, body: "charged for a", location: "/charges/17", replayed: "true"}, again)
+	require.Equal(t, httpResult{status: 201, body: "charged for a", location: "/charges/17", replayed: "true"}, again)
 	require.Len(t, s.effects("wait"), 1)
 }
 
-// A process that dies after its effect leaves a request that nobody can judge, and that is never run again: unless its
-// route says that it may be.
-func TestProcessDiesAfterItsEffect(t *testing.T) {
+// If a process crashes after its side effect, the request becomes uncertain and is not run again,
+// unless the route is Rerunnable.
+func TestCrashAfterSideEffectLeavesRequestUncertain(t *testing.T) {
 	slow.Test(t)
 	c := open(t)
-	for path, want := range map[string]answer{
-		"/charges": {status: 409, code: "UNCERTAIN", wait: "60"},
+	for path, want := range map[string]httpResult{
+		"/charges": {status: 409, code: "UNCERTAIN", retryAfter: "60"},
 		"/mails":   {status: 201, body: "charged for a", location: "/charges/17"},
 	} {
 		s := newShop(t, 2)
 		_, err := s.post(0, path, "a", "die", "die")
 		require.Error(t, err)
-		var last answer
+		var last httpResult
 		require.Eventually(t, func() bool {
-			last = s.must(1, path, "a", "die", "die")
+			last = s.mustPost(1, path, "a", "die", "die")
 			return last.code != "IN_PROGRESS"
 		}, time.Minute, 50*time.Millisecond)
 		last.cookie = ""
@@ -229,7 +233,7 @@ func TestProcessDiesAfterItsEffect(t *testing.T) {
 		lines := s.effects("die")
 		if want.code == "" {
 			require.Len(t, lines, 2)
-			require.Equal(t, lines[0], lines[1], "with the same key, by which the outside can tell")
+			require.Equal(t, lines[0], lines[1], "both runs must use the same downstream key")
 			continue
 		}
 		require.Len(t, lines, 1)
@@ -240,15 +244,16 @@ func TestProcessDiesAfterItsEffect(t *testing.T) {
 				require.NoError(t, err)
 			}
 		}
-		require.Equal(t, answer{status: 200, body: "charged, says the bank", replayed: "true"}, s.must(1, path, "a", "die", "die"))
+		require.Equal(t, httpResult{status: 200, body: "charged, says the bank", replayed: "true"}, s.mustPost(1, path, "a", "die", "die"))
 	}
 }
 
-// A panic is seen by the server, as without the middleware, and leaves the request uncertain.
-func TestPanic(t *testing.T) {
+// A panic propagates to the server, as it would without the middleware, and leaves the request
+// uncertain.
+func TestPanicLeavesRequestUncertain(t *testing.T) {
 	s := newShop(t, 1)
 	_, err := s.post(0, "/charges", "a", "panic", "panic")
 	require.Error(t, err)
-	require.Equal(t, "UNCERTAIN", s.must(0, "/charges", "a", "panic", "panic").code)
+	require.Equal(t, "UNCERTAIN", s.mustPost(0, "/charges", "a", "panic", "panic").code)
 	require.Len(t, s.effects("panic"), 1)
 }

@@ -2,14 +2,14 @@ package idempotent
 
 import "net/http"
 
-// withInterfaces returns the response with those optional interfaces that the writer beneath has: handlers ask for them by type,
-// and do something else without.
+// withInterfaces returns r as a writer with the same optional interfaces as the underlying writer.
+// Handlers detect these with type assertions and behave differently if they are missing.
 func (r *response) withInterfaces() http.ResponseWriter {
-	_, flushes := r.beneath.(http.Flusher)
-	_, hijacks := r.beneath.(http.Hijacker)
-	pusher, pushes := r.beneath.(http.Pusher)
+	_, flushes := r.inner.(http.Flusher)
+	_, hijacks := r.inner.(http.Hijacker)
+	pusher, pushes := r.inner.(http.Pusher)
 	//lint:ignore SA1019 old handlers ask for it
-	notifier, notifies := r.beneath.(http.CloseNotifier)
+	notifier, notifies := r.inner.(http.CloseNotifier)
 	switch [...]bool{flushes, hijacks, pushes, notifies} {
 	case [...]bool{true, false, false, false}:
 		return struct {

@@ -14,25 +14,26 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
-// cluster is where the cluster of the tests is.
+// cluster is the client option for connecting to the shared test cluster.
 var cluster client.Option
 
-// serviceOf makes the test binary a process of the service, for the cluster at an address.
-const serviceOf = "KVONCE_TEST_SERVICE_OF"
+// serviceClusterEnv names an environment variable that holds a cluster address. If it is set, the
+// test binary runs as a service process for that cluster.
+const serviceClusterEnv = "KVONCE_TEST_SERVICE_OF"
 
 func TestMain(m *testing.M) {
-	if address := os.Getenv(serviceOf); address != "" {
+	if address := os.Getenv(serviceClusterEnv); address != "" {
 		log.Fatal(serve(address))
 	}
 	address, stop := start()
 	cluster = client.WithEndpoints(address)
-	os.Setenv(serviceOf, address)
+	os.Setenv(serviceClusterEnv, address)
 	code := m.Run()
 	stop()
 	os.Exit(code)
 }
 
-// start runs a cluster of one node.
+// start starts a single-node cluster.
 func start() (address string, stop func()) {
 	dir, err := os.MkdirTemp("", "idempotent-")
 	if err != nil {
@@ -57,6 +58,6 @@ func start() (address string, stop func()) {
 			log.Fatal(err)
 		}
 		release()
-		_ = os.RemoveAll(dir) // a leftover in the temporary folder spoils no test
+		_ = os.RemoveAll(dir) // a leftover temporary directory is harmless
 	}
 }

@@ -18,7 +18,8 @@ import (
 // by version 0.1.0, includes the route pattern. Until NoOlderProcess is set, the response is stored
 // under the legacy key, and the record under the current key refers to it.
 
-// maxPath is how much of a path a name has, since the name of a message has a limit. Of a longer one it has a hash.
+// maxPath is the longest path that a message key includes verbatim. Longer paths are hashed,
+// because the length of message keys is limited.
 const maxPath = 1024
 
 // messageKey returns the current message key of a request.
@@ -31,11 +32,11 @@ func (h *handler) messageKey(r *http.Request, principal, key string) string {
 		sum := sha256.Sum256([]byte(path))
 		path = hex.EncodeToString(sum[:])
 	}
-	return "request " + joined(principal, r.Method, path, key)
+	return "request " + joinWithLengths(principal, r.Method, path, key)
 }
 
-// formerName returns the legacy message key and fingerprint of a request.
-func (h *handler) formerName(r *http.Request, principal, key string, body, fingerprint []byte) client.Message {
+// legacyMessage returns the legacy message key and fingerprint of a request.
+func (h *handler) legacyMessage(r *http.Request, principal, key string, body, fingerprint []byte) client.Message {
 	route := r.Pattern
 	if route == "" {
 		route = r.URL.EscapedPath()
@@ -44,12 +45,13 @@ func (h *handler) formerName(r *http.Request, principal, key string, body, finge
 	if h.FingerprintFunc != nil {
 		query, body = "", fingerprint
 	}
-	content := sha256.Sum256([]byte(joined(r.URL.EscapedPath(), query, string(body))))
-	return client.Message{Key: joined(principal, r.Method, route, key), Fingerprint: content[:]}
+	content := sha256.Sum256([]byte(joinWithLengths(r.URL.EscapedPath(), query, string(body))))
+	return client.Message{Key: joinWithLengths(principal, r.Method, route, key), Fingerprint: content[:]}
 }
 
-// joined puts parts behind each other with their lengths, so that nothing can move from one to the next.
-func joined(parts ...string) string {
+// joinWithLengths concatenates parts, each with a length prefix, so that the boundaries between
+// them are unambiguous.
+func joinWithLengths(parts ...string) string {
 	var b strings.Builder
 	for _, p := range parts {
 		fmt.Fprintf(&b, "%d:%s,", len(p), p)
@@ -57,20 +59,21 @@ func joined(parts ...string) string {
 	return b.String()
 }
 
-// handle has a request run once. It keeps in the run under which name it stands.
-func (h *handler) handle(ctx context.Context, r *run, former client.Message) (receipt client.Receipt, err error) {
+// handle executes the request at most once. It sets r.message to the message under which the
+// response is stored.
+func (h *handler) handle(ctx context.Context, r *run, legacy client.Message) (receipt client.Receipt, err error) {
 	if h.NoOlderProcess {
 		receipt, err = h.consumer.Handle(ctx, r.message, r.do)
 	} else {
-		receipt, err = h.consumer.Process(ctx, r.message, nil, client.RecordResult(reference(&former)))
+		receipt, err = h.consumer.Process(ctx, r.message, nil, client.RecordResult(encodeReference(&legacy)))
 	}
 	if err != nil {
 		return receipt, err
 	}
-	m, ok := referred(receipt.Result)
+	m, ok := decodeReference(receipt.Result)
 	if receipt.ResultGone && !h.NoOlderProcess {
-		m, ok = former, true
-		if err := h.known(ctx, &m); err != nil {
+		m, ok = legacy, true
+		if err := h.checkKnown(ctx, &m); err != nil {
 			return receipt, err
 		}
 	}
@@ -81,32 +84,34 @@ func (h *handler) handle(ctx context.Context, r *run, former client.Message) (re
 	return receipt, nil
 }
 
-// errForgotten says that a request has come before, and that nobody can tell what became of it.
-var errForgotten = errors.New("the request was received before, but its outcome is no longer known")
+// errOutcomeExpired means that the request was received before, but its outcome is no longer known.
+var errOutcomeExpired = errors.New("the request was received before, but its outcome is no longer known")
 
-// known makes sure that the cluster knows a request by the name that its route has now. References are results, which may be kept for less time
-// than names; and when the route was renamed meanwhile, the request would run again.
-func (h *handler) known(ctx context.Context, m *client.Message) error {
+// checkKnown returns errOutcomeExpired unless the inbox has a record for m, the legacy message for
+// the request's current route. A reference is stored as a result, and results may expire before
+// keys. If the route was renamed in the meantime, the request would otherwise run again.
+func (h *handler) checkKnown(ctx context.Context, m *client.Message) error {
 	_, err := h.Client.Inbox().Message(ctx, h.Service, m.Key)
 	if errors.Is(err, client.ErrNotFound) {
-		return errForgotten
+		return errOutcomeExpired
 	}
 	return err
 }
 
-// refers begins a result that is the other name of a request rather than its answer.
-const refers = "idempotent: see "
+// referencePrefix marks a stored result as a reference to the request's legacy key instead of a
+// response.
+const referencePrefix = "idempotent: see "
 
-type otherName struct{ Key, Fingerprint []byte }
+type legacyReference struct{ Key, Fingerprint []byte }
 
-func reference(m *client.Message) []byte {
-	b, _ := json.Marshal(otherName{[]byte(m.Key), m.Fingerprint}) // bytes can always be encoded
-	return append([]byte(refers), b...)
+func encodeReference(m *client.Message) []byte {
+	b, _ := json.Marshal(legacyReference{[]byte(m.Key), m.Fingerprint}) // marshaling byte slices cannot fail
+	return append([]byte(referencePrefix), b...)
 }
 
-func referred(result []byte) (client.Message, bool) {
-	text, ok := strings.CutPrefix(string(result), refers)
-	var n otherName
+func decodeReference(result []byte) (client.Message, bool) {
+	text, ok := strings.CutPrefix(string(result), referencePrefix)
+	var n legacyReference
 	if !ok || json.Unmarshal([]byte(text), &n) != nil {
 		return client.Message{}, false
 	}

@@ -28,12 +28,13 @@ func (c *counter) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_, _ = io.WriteString(w, "charged")
 }
 
-func keysOf(t *testing.T, service string) idempotent.Middleware {
+func newMiddleware(t *testing.T, service string) idempotent.Middleware {
 	return idempotent.Middleware{Client: open(t), Service: service, Principal: func(*http.Request) string { return "alice" }}
 }
 
-// send sends a request under the key k, and returns the status with the outcome of a problem, or whether it is a replay.
-func send(h http.Handler, target, contentType, body string) (status int, what string) {
+// send posts a request with the Idempotency-Key "k". It returns the status and a summary: the code
+// and outcome of an error response, or else the Idempotent-Replayed header.
+func send(h http.Handler, target, contentType, body string) (status int, summary string) {
 	r := httptest.NewRequest(http.MethodPost, target, strings.NewReader(body))
 	r.Header.Set("Idempotency-Key", "k")
 	r.Header.Set("Content-Type", contentType)
@@ -46,24 +47,25 @@ func send(h http.Handler, target, contentType, body string) (status int, what st
 	return w.Code, w.Header().Get("Idempotent-Replayed")
 }
 
-// behind puts a handler behind a router.
-func behind(pattern string, h http.Handler) http.Handler {
+// routed returns a ServeMux that routes pattern to h.
+func routed(pattern string, h http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle(pattern, h)
 	return mux
 }
 
-// Between two copies of a request the program may have changed: where the middleware stands, and what its routes are called.
-func TestAnotherProgramKnowsTheRequest(t *testing.T) {
-	for _, alone := range []bool{false, true} {
+// A new version of the service may be deployed between a request and its retry, with the middleware
+// in a different position or with renamed routes.
+func TestRetryIsRecognizedAfterRoutesChange(t *testing.T) {
+	for _, noOlderProcess := range []bool{false, true} {
 		charge := &counter{}
-		keys := keysOf(t, map[bool]string{false: "program", true: "new program"}[alone])
-		keys.NoOlderProcess = alone
+		keys := newMiddleware(t, map[bool]string{false: "program", true: "new program"}[noOlderProcess])
+		keys.NoOlderProcess = noOlderProcess
 		for i, h := range []http.Handler{
-			behind("POST /shops/{id}/charges", keys.Wrap(charge)),
-			behind("POST /shops/{shop}/charges", keys.Wrap(charge)),
-			behind("/shops/", http.StripPrefix("/shops", behind("/{shop}/charges", keys.Wrap(charge)))),
-			keys.Wrap(behind("POST /shops/{shop}/charges", charge)),
+			routed("POST /shops/{id}/charges", keys.Wrap(charge)),
+			routed("POST /shops/{shop}/charges", keys.Wrap(charge)),
+			routed("/shops/", http.StripPrefix("/shops", routed("/{shop}/charges", keys.Wrap(charge)))),
+			keys.Wrap(routed("POST /shops/{shop}/charges", charge)),
 		} {
 			status, replayed := send(h, "/shops/7/charges", "text/plain", "USD 5")
 			require.Equal(t, []any{200, i > 0}, []any{status, replayed == "true"}, i)
@@ -72,8 +74,8 @@ func TestAnotherProgramKnowsTheRequest(t *testing.T) {
 	}
 }
 
-// Content counts as what it says, also when an outer handler has parsed it already.
-func TestContentCountsAsWhatItSays(t *testing.T) {
+// Bodies are compared in canonical form, even if an outer handler has already parsed them.
+func TestEquivalentBodiesHaveSameFingerprint(t *testing.T) {
 	form := func(boundary, amount string) (contentType, body string) {
 		var b bytes.Buffer
 		w := multipart.NewWriter(&b)
@@ -99,13 +101,13 @@ func TestContentCountsAsWhatItSays(t *testing.T) {
 		"type":      {{"text/plain", "5"}, {"text/plain", "5"}, {"text/csv", "5"}},
 	} {
 		charge := &counter{}
-		plain := keysOf(t, "content "+name).Wrap(charge)
+		plain := newMiddleware(t, "content "+name).Wrap(charge)
 		parsing := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_ = r.FormValue("amount")
 			plain.ServeHTTP(w, r)
 		})
 		unsized := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			r.ContentLength = -1 // as of a body that is sent in chunks
+			r.ContentLength = -1 // as for a chunked body
 			parsing.ServeHTTP(w, r)
 		})
 		const reused = "IDEMPOTENCY_KEY_REUSED refused"
@@ -118,10 +120,10 @@ func TestContentCountsAsWhatItSays(t *testing.T) {
 	}
 }
 
-// A body that an outer handler has kept could be anybody's.
-func TestConsumedBodyIsRefused(t *testing.T) {
+// A body that an outer handler has consumed cannot be fingerprinted, so the request is rejected.
+func TestConsumedBodyIsRejected(t *testing.T) {
 	charge := &counter{}
-	h := keysOf(t, "consumed").Wrap(charge)
+	h := newMiddleware(t, "consumed").Wrap(charge)
 	status, what := send(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		h.ServeHTTP(w, r)
@@ -130,11 +132,11 @@ func TestConsumedBodyIsRefused(t *testing.T) {
 	require.Zero(t, charge.runs.Load())
 }
 
-// Processes of the first release name a request by its route. What they have done isn't done again, nor do they do again what
-// was done here.
-func TestProcessesOfTheFirstRelease(t *testing.T) {
-	charge, keys := &counter{}, keysOf(t, "upgraded")
-	h := behind("POST /{kind}", keys.Wrap(charge))
+// Version 0.1.0 identifies a request by its route pattern. Neither version may repeat a request
+// that the other has processed.
+func TestDeduplicationIsCompatibleWithFirstRelease(t *testing.T) {
+	charge, keys := &counter{}, newMiddleware(t, "upgraded")
+	h := routed("POST /{kind}", keys.Wrap(charge))
 	content := sha256.Sum256([]byte("8:/charges,0:,5:USD 5,"))
 	older := keys.Client.Consumer("upgraded", client.WithExternal(0))
 	named := client.Message{Key: "5:alice,4:POST,12:POST /{kind},1:k,", Fingerprint: content[:]}
@@ -149,7 +151,7 @@ func TestProcessesOfTheFirstRelease(t *testing.T) {
 	require.Zero(t, charge.runs.Load())
 
 	_, replayed := send(h, "/refunds", "text/plain", "USD 5")
-	require.Equal(t, "IDEMPOTENCY_KEY_REUSED refused", replayed, "as the first release says for another path of the route")
+	require.Equal(t, "IDEMPOTENCY_KEY_REUSED refused", replayed, "version 0.1.0 also rejects the key on another path of the same route")
 	named.Key = strings.Replace(named.Key, "1:k,", "1:l,", 1)
 	r := httptest.NewRequest(http.MethodPost, "/charges", strings.NewReader("USD 5"))
 	r.Header.Set("Idempotency-Key", "l")
@@ -160,11 +162,12 @@ func TestProcessesOfTheFirstRelease(t *testing.T) {
 	require.Contains(t, string(receipt.Result), "charged")
 }
 
-// Results may be kept for less time than keys. What refers a copy to the name of the first release is a result too.
-func TestRequestOutlivesItsReference(t *testing.T) {
+// Results may expire before keys, and the reference to a request's legacy key is stored as a
+// result.
+func TestRequestIsNotRerunAfterLegacyReferenceExpires(t *testing.T) {
 	const service = "forgetful"
 	failing := &counter{}
-	keys := keysOf(t, service)
+	keys := newMiddleware(t, service)
 	h := keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		failing.ServeHTTP(w, r)
 		if failing.runs.Load() == 1 {
@@ -174,7 +177,7 @@ func TestRequestOutlivesItsReference(t *testing.T) {
 	inbox := keys.Client.Inbox()
 	_, err := inbox.DeclareConsumer(t.Context(), service, client.Spans{Retention: time.Hour, ResultRetention: time.Millisecond})
 	require.NoError(t, err)
-	forgotten := func(want int) {
+	awaitExpired := func(want int) {
 		require.Eventually(t, func() bool {
 			n := 0
 			for m, err := range inbox.Messages(t.Context(), service, client.MessageCompleted, 0) {
@@ -186,11 +189,11 @@ func TestRequestOutlivesItsReference(t *testing.T) {
 		}, time.Minute, 10*time.Millisecond)
 	}
 	for i, want := range []string{"", "", "ANSWER_GONE applied"} {
-		_, what := send(behind("POST /{kind}", h), "/charges", "text/plain", "USD 5")
+		_, what := send(routed("POST /{kind}", h), "/charges", "text/plain", "USD 5")
 		require.Equal(t, want, what, i)
-		forgotten(min(i+1, 2))
+		awaitExpired(min(i+1, 2))
 	}
-	_, what := send(behind("POST /{renamed}", h), "/charges", "text/plain", "USD 5")
+	_, what := send(routed("POST /{renamed}", h), "/charges", "text/plain", "USD 5")
 	require.Equal(t, "ANSWER_GONE unknown", what)
-	require.EqualValues(t, 2, failing.runs.Load(), "once in vain")
+	require.EqualValues(t, 2, failing.runs.Load(), "the first run called NothingDone")
 }

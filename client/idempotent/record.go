@@ -21,15 +21,16 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
-// without names, in what is recorded, the fields that the handler took away from those that outer handlers had set, or kept net/http
-// from filling in.
-const without = "Idempotent-Without"
+// omittedHeader is a header in stored responses. It lists the headers that the handler deleted
+// after an outer handler had set them, or that it prevented net/http from adding.
+const omittedHeader = "Idempotent-Without"
 
-// private are fields for one caller or one connection alone, which are never recorded.
-var private = []string{"Set-Cookie", "Connection", "Keep-Alive", "Upgrade"}
+// privateHeaders are specific to one caller or connection, and are never stored.
+var privateHeaders = []string{"Set-Cookie", "Connection", "Keep-Alive", "Upgrade"}
 
-// record returns what the handler answered, as HTTP/1.1 writes it: of the header only what the handler itself made of it, since outer
-// handlers answer a later copy too. In the place of a body over the limit stands that it isn't kept, with its digest (RFC 9530).
+// record returns the handler's response in HTTP/1.1 wire format. It includes only the headers that
+// the handler changed, because outer handlers run again for a retry. If the body exceeds limit,
+// record returns a 410 response with the body's digest (RFC 9530) instead.
 func (r *response) record(limit int) []byte {
 	body := r.body()
 	switch {
@@ -39,63 +40,68 @@ func (r *response) record(limit int) []byte {
 		sum := sha256.Sum256(body)
 		return recordGone(http.Header{"Repr-Digest": {"sha-256=:" + base64.StdEncoding.EncodeToString(sum[:]) + ":"}})
 	}
-	kept := http.Response{StatusCode: cmp.Or(r.status, http.StatusOK), ProtoMajor: 1, ProtoMinor: 1, Header: r.headerToRecord(),
+	stored := http.Response{StatusCode: cmp.Or(r.status, http.StatusOK), ProtoMajor: 1, ProtoMinor: 1, Header: r.headerToRecord(),
 		ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}
 	if trailer := r.trailer(); len(trailer) > 0 {
-		kept.Trailer, kept.ContentLength, kept.TransferEncoding = trailer, -1, []string{"chunked"}
+		stored.Trailer, stored.ContentLength, stored.TransferEncoding = trailer, -1, []string{"chunked"}
 	}
 	var b bytes.Buffer
-	_ = kept.Write(&b) // a buffer takes everything
+	_ = stored.Write(&b) // writing to a buffer cannot fail
 	return b.Bytes()
 }
 
-// recordGone records that there is no answer to give again.
+// recordGone returns the stored form of a 410 response, which means that the original response
+// cannot be replayed.
 func recordGone(header http.Header) []byte {
-	short := newResponse(blank(header))
+	short := newResponse(discardWriter(header))
 	short.before = nil
 	problem.Write(short, gone(storedGone))
 	return short.record(len(short.body()))
 }
 
-// blank is a writer with nobody at its end.
-type blank http.Header
+// discardWriter is an http.ResponseWriter that discards everything written to it.
+type discardWriter http.Header
 
-func (b blank) Header() http.Header       { return http.Header(b) }
-func (blank) Write(b []byte) (int, error) { return len(b), nil }
-func (blank) WriteHeader(int)             {}
+func (b discardWriter) Header() http.Header       { return http.Header(b) }
+func (discardWriter) Write(b []byte) (int, error) { return len(b), nil }
+func (discardWriter) WriteHeader(int)             {}
 
-// headerToRecord returns what the handler made of the header.
+// headerToRecord returns the handler's changes to the response header.
 func (r *response) headerToRecord() http.Header {
 	written := r.written
 	if written == nil {
 		written = r.Header()
 	}
 	header := difference(r.before, written)
-	maps.DeleteFunc(header, func(name string, _ []string) bool { return slices.Contains(private, http.CanonicalHeaderKey(name)) })
+	maps.DeleteFunc(header, func(name string, _ []string) bool {
+		return slices.Contains(privateHeaders, http.CanonicalHeaderKey(name))
+	})
 	if _, typed := written["Content-Type"]; !typed && written.Get("Content-Encoding") == "" && len(r.body()) > 0 {
-		header["Content-Type"] = r.guessedType()
+		header["Content-Type"] = r.sniffedContentType()
 	}
 	for _, name := range slices.Sorted(maps.Keys(header)) {
 		if len(header[name]) == 0 {
-			header.Add(without, name)
+			header.Add(omittedHeader, name)
 		}
 	}
 	return header
 }
 
-// guessedType returns the type that net/http finds out from what goes out first, if anything does before a flush.
-func (r *response) guessedType() []string {
+// sniffedContentType returns the Content-Type that net/http would detect from the bytes written
+// before the first flush, or nil if there are none.
+func (r *response) sniffedContentType() []string {
 	first := slices.IndexFunc(r.steps, func(b []byte) bool { return b == nil })
 	if first < 0 {
 		first = len(r.steps)
 	}
-	if opening := bytes.Join(r.steps[:first], nil); len(opening) > 0 {
-		return []string{http.DetectContentType(opening)}
+	if prefix := bytes.Join(r.steps[:first], nil); len(prefix) > 0 {
+		return []string{http.DetectContentType(prefix)}
 	}
 	return nil
 }
 
-// trailer returns the fields that the handler set behind the body: announced ones, and those with the prefix that says so.
+// trailer returns the trailers that the handler set: those declared in the Trailer header and those
+// with http.TrailerPrefix.
 func (r *response) trailer() http.Header {
 	t := http.Header{}
 	announced := strings.Split(strings.Join(r.written["Trailer"], ","), ",")
@@ -111,47 +117,48 @@ func (r *response) trailer() http.Header {
 	return t
 }
 
-// replay answers with what is recorded. A result that an operator wrote is no HTTP, and stands as the body.
+// replay writes the stored response. A result supplied by an operator is not in HTTP format and is
+// sent as the body.
 func replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
 	w.Header().Set("Idempotent-Replayed", "true")
 	if receipt.ResultGone {
 		problem.Write(w, gone(idempotencykey.ResponseGone))
 		return
 	}
-	kept, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(receipt.Result)), nil)
+	stored, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(receipt.Result)), nil)
 	if err != nil {
-		_, _ = w.Write(receipt.Result) // what can't be written has no reader
+		_, _ = w.Write(receipt.Result) // a write error means the caller has disconnected
 		return
 	}
-	defer func() { _ = kept.Body.Close() }() // it is in memory
-	if err := readable(kept, r); err != nil {
+	defer func() { _ = stored.Body.Close() }() // in-memory body
+	if err := decodeIfNeeded(stored, r); err != nil {
 		problem.Write(w, problem.Details{Status: http.StatusNotAcceptable, Code: string(codeAnswerEncoded), Outcome: problem.Applied, Detail: err.Error()})
 		return
 	}
-	for _, name := range kept.Header.Values(without) {
+	for _, name := range stored.Header.Values(omittedHeader) {
 		w.Header()[name] = []string{}
 	}
-	kept.Header.Del(without)
-	maps.Copy(w.Header(), kept.Header)
-	for name := range kept.Trailer {
+	stored.Header.Del(omittedHeader)
+	maps.Copy(w.Header(), stored.Header)
+	for name := range stored.Trailer {
 		w.Header().Add("Trailer", name)
 	}
-	if kept.StatusCode != http.StatusOK {
-		w.WriteHeader(kept.StatusCode)
+	if stored.StatusCode != http.StatusOK {
+		w.WriteHeader(stored.StatusCode)
 	}
-	_, _ = io.Copy(w, kept.Body)
-	maps.Copy(w.Header(), kept.Trailer)
+	_, _ = io.Copy(w, stored.Body)
+	maps.Copy(w.Header(), stored.Trailer)
 }
 
-// decoders read the content codings that the standard library knows.
+// decoders has a decoder for each content coding that the standard library supports.
 var decoders = map[string]func(io.Reader) (io.ReadCloser, error){
 	"gzip":    func(r io.Reader) (io.ReadCloser, error) { return gzip.NewReader(r) },
 	"deflate": zlib.NewReader,
 }
 
-// readable decodes an answer that was compressed for the first copy of a request, if this one can't read it.
-func readable(kept *http.Response, r *http.Request) error {
-	coding := strings.ToLower(kept.Header.Get("Content-Encoding"))
+// decodeIfNeeded decompresses a stored response if the retry r does not accept its content coding.
+func decodeIfNeeded(stored *http.Response, r *http.Request) error {
+	coding := strings.ToLower(stored.Header.Get("Content-Encoding"))
 	if coding == "" || coding == "identity" || accept.Coding(r.Header.Values("Accept-Encoding"), coding) {
 		return nil
 	}
@@ -159,12 +166,12 @@ func readable(kept *http.Response, r *http.Request) error {
 	if !ok {
 		return fmt.Errorf("the request was already applied; retry with Accept-Encoding: %s to get its response", coding)
 	}
-	body, err := decode(kept.Body)
+	body, err := decode(stored.Body)
 	if err != nil {
 		return fmt.Errorf("the request was already applied, but its stored response cannot be decoded: %w", err)
 	}
-	kept.Body = body
-	kept.Header.Del("Content-Encoding")
-	kept.Header.Del("Content-Length")
+	stored.Body = body
+	stored.Header.Del("Content-Encoding")
+	stored.Header.Del("Content-Length")
 	return nil
 }

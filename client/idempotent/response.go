@@ -9,42 +9,45 @@ import (
 	"slices"
 )
 
-// response is the http.ResponseWriter of a handler. It holds the answer back and gives it to the writer beneath later, in the same
-// steps. The header is that of the writer beneath, so that the handler sees what outer handlers have set, and adds to it.
+// response is the http.ResponseWriter passed to the wrapped handler. It buffers writes and flushes,
+// and later replays them in order to the underlying writer. It shares that writer's header, so the
+// handler sees and extends the headers set by outer handlers.
 type response struct {
-	beneath http.ResponseWriter
-	// before is the header as the outer handlers left it, and written as it was when the answer began; nil before that.
+	inner http.ResponseWriter
+	// before is the header as outer handlers left it. written is the header at the start of the
+	// response, or nil if the response has not started.
 	before, written http.Header
-	status          int // 0 when the handler left it to the first write
+	status          int // 0 if the handler did not call WriteHeader
 	steps           [][]byte
 	hijacked        bool
 }
 
-// flush stands among the steps for a call of Flush.
+// flush is the nil entry in response.steps that represents a call to Flush.
 var flush []byte
 
 func newResponse(w http.ResponseWriter) *response {
-	return &response{beneath: w, before: w.Header().Clone()}
+	return &response{inner: w, before: w.Header().Clone()}
 }
 
 // Header implements http.ResponseWriter.
-func (r *response) Header() http.Header { return r.beneath.Header() }
+func (r *response) Header() http.Header { return r.inner.Header() }
 
-// WriteHeader implements http.ResponseWriter. Interim answers are hints, and go out at once.
+// WriteHeader implements http.ResponseWriter. Informational (1xx) responses are only hints and are
+// sent immediately.
 func (r *response) WriteHeader(status int) {
 	switch {
 	case r.written != nil || r.hijacked:
 	case status < 100 || status > 999:
-		panic(fmt.Sprintf("invalid WriteHeader code %v", status)) // as net/http does, now rather than when the answer is recorded
+		panic(fmt.Sprintf("invalid WriteHeader code %v", status)) // like net/http; fail before the response is stored
 	case status < http.StatusOK && status != http.StatusSwitchingProtocols:
-		r.beneath.WriteHeader(status)
+		r.inner.WriteHeader(status)
 	default:
 		r.status = status
 		r.begin()
 	}
 }
 
-// begin fixes the header: what comes later can only be a trailer.
+// begin freezes the header. Any field set afterwards can only be a trailer.
 func (r *response) begin() {
 	if r.written == nil {
 		r.written = r.Header().Clone()
@@ -72,12 +75,12 @@ func (r *response) ReadFrom(from io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{r}, from)
 }
 
-// bodiless tells whether the status forbids a body.
+// bodiless reports whether the status forbids a body.
 func (r *response) bodiless() bool {
 	return r.status == http.StatusNoContent || r.status == http.StatusNotModified
 }
 
-// body returns what reaches the caller of what was written.
+// body returns the response body that the caller will receive.
 func (r *response) body() []byte {
 	if r.bodiless() {
 		return nil
@@ -85,28 +88,29 @@ func (r *response) body() []byte {
 	return bytes.Join(r.steps, nil)
 }
 
-// send gives the answer to the writer beneath. What can't be written has no reader.
+// send writes the buffered response to the underlying writer. It ignores write errors, which mean
+// that the caller has disconnected.
 func (r *response) send() {
 	if r.written == nil {
-		return // the handler left everything to those outside, or has the connection
+		return // the handler wrote nothing, or hijacked the connection
 	}
 	header := r.Header()
 	last := header.Clone()
 	replace(header, r.written)
 	if r.status != 0 {
-		r.beneath.WriteHeader(r.status)
+		r.inner.WriteHeader(r.status)
 	}
 	for _, b := range r.steps {
 		if b == nil {
-			_ = http.NewResponseController(r.beneath).Flush()
+			_ = http.NewResponseController(r.inner).Flush()
 			continue
 		}
-		_, _ = r.beneath.Write(b)
+		_, _ = r.inner.Write(b)
 	}
 	apply(header, difference(r.written, last))
 }
 
-// drop forgets the answer: another one is given.
+// drop discards the buffered response so that a different one can be sent.
 func (r *response) drop() { replace(r.Header(), r.before) }
 
 func replace(h, with http.Header) {
@@ -114,8 +118,9 @@ func replace(h, with http.Header) {
 	maps.Copy(h, with)
 }
 
-// difference returns the fields that make one header of another. Those that are gone are nil; a field that is there without
-// values, which keeps net/http from filling it in, is empty.
+// difference returns the changes that turn the header from into the header to. A deleted field has
+// a nil value. A field that is present without values, which stops net/http from adding it, has an
+// empty slice.
 func difference(from, to http.Header) http.Header {
 	d := http.Header{}
 	for name, values := range to {

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// A handler may write the name of a header in any case; a reader of HTTP makes one of all.
-func TestNoCookieIsRecorded(t *testing.T) {
+// A handler may spell a header name in any case, and HTTP parsers treat all spellings as equal.
+func TestCookiesAreNotStored(t *testing.T) {
 	for _, name := range []string{"Set-Cookie", "set-cookie", "SET-COOKIE"} {
 		r := newResponse(httptest.NewRecorder())
 		r.Header()[name] = []string{"session=secret"}
@@ -23,16 +23,16 @@ func TestNoCookieIsRecorded(t *testing.T) {
 	}
 }
 
-func TestNoHandlerBeginsTooLate(t *testing.T) {
+func TestHandlerDoesNotStartAfterTimeout(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	ran, answer := false, httptest.NewRecorder()
+	ran, recorder := false, httptest.NewRecorder()
 	next := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { ran = true })
-	r := &run{handler: &handler{next: next}, writer: answer, request: httptest.NewRequest(http.MethodPost, "/", nil),
+	r := &run{handler: &handler{next: next}, writer: recorder, request: httptest.NewRequest(http.MethodPost, "/", nil),
 		timeout: time.AfterFunc(0, cancel)}
 	<-ctx.Done()
 	_, err := r.do(ctx, &client.Work{Grant: &client.Grant{}})
-	require.ErrorIs(t, err, errTooLate)
+	require.ErrorIs(t, err, errAdmitTimeout)
 	require.False(t, ran)
 	r.finish(nil, err)
-	require.Equal(t, http.StatusServiceUnavailable, answer.Code)
+	require.Equal(t, http.StatusServiceUnavailable, recorder.Code)
 }

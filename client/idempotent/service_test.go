@@ -16,8 +16,9 @@ import (
 	"github.com/kvonce/kvonce/client/idempotent"
 )
 
-// serve runs one process of a shop, and prints where it listens. Its effects outside are the lines of a file that all processes
-// share, the last argument.
+// serve runs one process of the shop service and prints its listen address. The service simulates
+// external side effects by appending lines to a file that all processes share. The file's name is
+// the last command-line argument.
 func serve(cluster string) error {
 	c, err := client.Open(context.Background(), client.WithEndpoints(cluster))
 	if err != nil {
@@ -25,11 +26,11 @@ func serve(cluster string) error {
 	}
 	once := idempotent.Middleware{Client: c, Service: "shop", Lease: 3 * time.Second, MaxResponse: 1000,
 		Principal: func(r *http.Request) string { return r.Header.Get("Tenant") }}
-	again := once
-	again.Rerunnable = true
+	rerunnable := once
+	rerunnable.Rerunnable = true
 	mux := http.NewServeMux()
 	mux.Handle("/charges", once.Wrap(http.HandlerFunc(charge)))
-	mux.Handle("/mails", again.Wrap(http.HandlerFunc(charge)))
+	mux.Handle("/mails", rerunnable.Wrap(http.HandlerFunc(charge)))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -38,18 +39,19 @@ func serve(cluster string) error {
 	return http.Serve(l, mux)
 }
 
-// charge writes the request's body and the key that is passed on into the file. What the body says decides how it goes on.
+// charge logs a side effect with the request's body and downstream key. The body then selects how
+// the handler behaves.
 func charge(w http.ResponseWriter, r *http.Request) {
-	what, err := effect(r)
+	body, err := logEffect(r)
 	if err != nil {
 		log.Fatal(err)
 	}
 	http.SetCookie(w, &http.Cookie{Name: "session", Value: "secret"})
 	w.Header().Set("Location", "/charges/17")
-	switch what {
+	switch body {
 	case "die":
-		if already(r) == 1 {
-			p, _ := os.FindProcess(os.Getpid()) // it is there
+		if countEffects(r) == 1 {
+			p, _ := os.FindProcess(os.Getpid()) // cannot fail for this process
 			log.Fatal(p.Kill(), errors.New("alive"))
 		}
 	case "panic":
@@ -67,8 +69,8 @@ func charge(w http.ResponseWriter, r *http.Request) {
 	case "busy":
 		http.Error(w, "later", http.StatusTooManyRequests)
 		return
-	case "wait": // until the outside has a second file
-		for _, err := os.Stat(outside() + ".go"); err != nil; _, err = os.Stat(outside() + ".go") {
+	case "wait": // block until the test creates the ".go" file
+		for _, err := os.Stat(effectsFile() + ".go"); err != nil; _, err = os.Stat(effectsFile() + ".go") {
 			<-time.After(5 * time.Millisecond)
 		}
 	case "long":
@@ -79,16 +81,16 @@ func charge(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "charged for %s", r.Header.Get("Tenant"))
 }
 
-// outside is the file that stands for whatever a service touches.
-func outside() string { return os.Args[len(os.Args)-1] }
+// effectsFile returns the name of the file that simulates a downstream system.
+func effectsFile() string { return os.Args[len(os.Args)-1] }
 
-// effect adds a line to the outside and returns the body.
-func effect(r *http.Request) (string, error) {
+// logEffect appends a line for the request to the effects file and returns the request body.
+func logEffect(r *http.Request) (string, error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return "", err
 	}
-	f, err := os.OpenFile(outside(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(effectsFile(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return "", err
 	}
@@ -98,9 +100,9 @@ func effect(r *http.Request) (string, error) {
 	return string(body), f.Close()
 }
 
-// already counts the lines that the outside has of the request.
-func already(r *http.Request) int {
-	b, err := os.ReadFile(outside())
+// countEffects returns the number of lines in the effects file for this request.
+func countEffects(r *http.Request) int {
+	b, err := os.ReadFile(effectsFile())
 	if err != nil {
 		return 0
 	}

@@ -20,7 +20,8 @@ import (
 	"github.com/kvonce/kvonce/client/idempotent"
 )
 
-// handlers use what a handler can use of its request and its writer, and say what they saw.
+// Each of these handlers exercises one feature of the request or the ResponseWriter, and reports
+// what it observed in its response.
 var handlers = map[string]http.HandlerFunc{
 	"nothing": func(http.ResponseWriter, *http.Request) {},
 	"form": func(w http.ResponseWriter, r *http.Request) {
@@ -102,7 +103,8 @@ var handlers = map[string]http.HandlerFunc{
 	},
 }
 
-// outer is what stands round a handler in a service: it sets fields before, looks at the request after, and deals with panics.
+// outer simulates a service's outer middleware. It sets headers before calling next, inspects the
+// request afterwards, and recovers from panics.
 func outer(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Vary", "Origin")
@@ -118,8 +120,8 @@ func outer(next http.Handler) http.Handler {
 	})
 }
 
-// seen is all that a caller can see of an answer.
-type seen struct {
+// observedResponse is everything about a response that a caller can observe.
+type observedResponse struct {
 	status, length  int
 	framing         []string
 	header, trailer http.Header
@@ -128,7 +130,7 @@ type seen struct {
 	flushed         bool
 }
 
-func look(t *testing.T, out *http.Response) seen {
+func observe(t *testing.T, out *http.Response) observedResponse {
 	t.Helper()
 	defer func() { _ = out.Body.Close() }()
 	body, err := io.ReadAll(out.Body)
@@ -136,10 +138,10 @@ func look(t *testing.T, out *http.Response) seen {
 	if _, ok := out.Header["Date"]; ok {
 		out.Header.Set("Date", "now")
 	}
-	return seen{status: out.StatusCode, length: int(out.ContentLength), framing: out.TransferEncoding, header: out.Header, trailer: out.Trailer, body: string(body)}
+	return observedResponse{status: out.StatusCode, length: int(out.ContentLength), framing: out.TransferEncoding, header: out.Header, trailer: out.Trailer, body: string(body)}
 }
 
-// newForm makes a request that a browser would send. Another boundary says nothing else.
+// newForm returns a form POST like one that a browser would send.
 func newForm(t *testing.T, target, encoding string) *http.Request {
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, target, strings.NewReader("user=alice&amount=5"))
 	require.NoError(t, err)
@@ -149,10 +151,11 @@ func newForm(t *testing.T, target, encoding string) *http.Request {
 	return r
 }
 
-// A handler behaves with the middleware as without it, whatever it uses of its writer, and with what outer handlers do.
-func TestHandlersDontNoticeTheMiddleware(t *testing.T) {
+// A handler behaves the same with and without the middleware, whichever ResponseWriter features it
+// uses and whatever outer handlers do.
+func TestMiddlewareIsTransparentToHandlers(t *testing.T) {
 	defer log.SetOutput(log.Writer())
-	log.SetOutput(t.Output()) // of the panics
+	log.SetOutput(t.Output()) // capture the logged panics
 	c := open(t)
 	for name, h := range handlers {
 		t.Run(name, func(t *testing.T) {
@@ -160,37 +163,37 @@ func TestHandlersDontNoticeTheMiddleware(t *testing.T) {
 				m := idempotent.Middleware{Client: c, Service: "transparent " + name + service, Principal: func(r *http.Request) string { return r.FormValue("user") }}
 				return outer(m.Wrap(route(h)))
 			}
-			for transport, ask := range map[string]func(*testing.T, http.Handler, string) seen{"recorder": recorded, "HTTP/1": overHTTP1, "HTTP/2": overHTTP2} {
+			for transport, roundTrip := range map[string]func(*testing.T, http.Handler, string) observedResponse{"recorder": overRecorder, "HTTP/1": overHTTP1, "HTTP/2": overHTTP2} {
 				plain, wrapped := outer(route(h)), wrap(transport)
-				want := ask(t, plain, "gzip")
-				require.Equal(t, want, ask(t, wrapped, "gzip"), transport)
+				want := roundTrip(t, plain, "gzip")
+				require.Equal(t, want, roundTrip(t, wrapped, "gzip"), transport)
 			}
 		})
 	}
 }
 
-// route puts a handler behind a router.
+// route returns a ServeMux that routes POST requests to h.
 func route(h http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST /{kind}", h)
 	return mux
 }
 
-func recorded(t *testing.T, h http.Handler, encoding string) seen {
+func overRecorder(t *testing.T, h http.Handler, encoding string) observedResponse {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, newForm(t, "http://shop/charges", encoding))
-	s := look(t, w.Result())
+	s := observe(t, w.Result())
 	s.flushed = w.Flushed
 	return s
 }
 
-func overHTTP1(t *testing.T, h http.Handler, encoding string) seen {
+func overHTTP1(t *testing.T, h http.Handler, encoding string) observedResponse {
 	s := httptest.NewServer(h)
 	defer s.Close()
 	return exchange(t, s, encoding)
 }
 
-func overHTTP2(t *testing.T, h http.Handler, encoding string) seen {
+func overHTTP2(t *testing.T, h http.Handler, encoding string) observedResponse {
 	s := httptest.NewUnstartedServer(h)
 	s.EnableHTTP2 = true
 	s.StartTLS()
@@ -198,7 +201,7 @@ func overHTTP2(t *testing.T, h http.Handler, encoding string) seen {
 	return exchange(t, s, encoding)
 }
 
-func exchange(t *testing.T, s *httptest.Server, encoding string) seen {
+func exchange(t *testing.T, s *httptest.Server, encoding string) observedResponse {
 	r := newForm(t, s.URL+"/charges", encoding)
 	var hints []string
 	r = r.WithContext(httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{Got1xxResponse: func(code int, header textproto.MIMEHeader) error {
@@ -207,13 +210,14 @@ func exchange(t *testing.T, s *httptest.Server, encoding string) seen {
 	}}))
 	out, err := s.Client().Do(r)
 	require.NoError(t, err)
-	a := look(t, out)
+	a := observe(t, out)
 	a.hints = hints
 	return a
 }
 
-// A later copy gets what the first one got, through whatever stands outside, in a coding that it can read.
-func TestReplaysThroughOuterHandlers(t *testing.T) {
+// A retry gets the same response as the first attempt, including the effects of outer handlers, in
+// a content coding that it accepts.
+func TestReplayedResponseMatchesOriginal(t *testing.T) {
 	c := open(t)
 	for _, name := range []string{"nothing", "form", "body", "header", "stream", "trailers", "compressed", "no body"} {
 		m := idempotent.Middleware{Client: c, Service: "replayed " + name, Principal: func(*http.Request) string { return "" }}
@@ -221,8 +225,8 @@ func TestReplaysThroughOuterHandlers(t *testing.T) {
 		first, again := overHTTP1(t, h, "gzip"), overHTTP1(t, h, "gzip")
 		require.Equal(t, "true", again.header.Get("Idempotent-Replayed"), name)
 		again.header.Del("Idempotent-Replayed")
-		first.length, first.framing, again.length, again.framing = 0, nil, 0, nil // how it is cut in pieces is of no account
-		for _, s := range []*seen{&first, &again} {
+		first.length, first.framing, again.length, again.framing = 0, nil, 0, nil // the framing may differ
+		for _, s := range []*observedResponse{&first, &again} {
 			s.header.Del("Content-Length")
 		}
 		require.Equal(t, first, again, name)

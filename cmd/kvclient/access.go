@@ -20,11 +20,11 @@ var roleCommand = group("role", "Manage roles and their permissions.",
 
 var roleCommands = []*command{roleSetCommand, {
 	name: "role list", summary: "List roles and their permissions (the RIGHTS column).",
-	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.roles(ctx) }),
+	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.listRoles(ctx) }),
 }, {
 	name: "role delete", args: "NAME", summary: "Delete a role and remove it from its users.", minArgs: 1, maxArgs: 1,
 	prepare: noFlags(func(ctx context.Context, a *app, args []string) error {
-		return a.change(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveRole{RemoveRole: args[0]}})
+		return a.changeAccess(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveRole{RemoveRole: args[0]}})
 	}),
 }}
 
@@ -36,7 +36,7 @@ var roleSetCommand = &command{
 	prepare: func(fs *pflag.FlagSet) runner {
 		kinds := []struct {
 			flag, usage string
-			right       kvoncev1.Grant_Right
+			permission  kvoncev1.Grant_Right
 			space       kvoncev1.Grant_Space
 			names       *[]string
 		}{
@@ -57,12 +57,12 @@ var roleSetCommand = &command{
 					if name == "" {
 						return usagef("--%s is empty; use '*' to match everything", k.flag)
 					}
-					text, beginning := strings.CutSuffix(name, "*")
-					role.Grants = append(role.Grants, &kvoncev1.Grant{Right: k.right, Space: k.space, Name: []byte(text), Beginning: beginning})
+					text, isPrefix := strings.CutSuffix(name, "*")
+					role.Grants = append(role.Grants, &kvoncev1.Grant{Right: k.permission, Space: k.space, Name: []byte(text), Beginning: isPrefix})
 				}
 			}
 			role.Grants = append(role.Grants, clusterGrants()...)
-			return a.change(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: role}})
+			return a.changeAccess(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: role}})
 		}
 	},
 }
@@ -71,8 +71,8 @@ var roleSetCommand = &command{
 // lists those that were given.
 func clusterGrantFlags(fs *pflag.FlagSet) func() []*kvoncev1.Grant {
 	flags := []struct {
-		right access.Right
-		given *bool
+		permission access.Right
+		given      *bool
 	}{
 		{access.Monitor, fs.Bool("monitor", false, "read metrics, status, clients and settings")},
 		{access.Operate, fs.Bool("operate", false, "monitor, save backups (all data), and manage all consumers and messages")},
@@ -81,7 +81,7 @@ func clusterGrantFlags(fs *pflag.FlagSet) func() []*kvoncev1.Grant {
 	return func() (grants []*kvoncev1.Grant) {
 		for _, f := range flags {
 			if *f.given {
-				grants = append(grants, &kvoncev1.Grant{Right: kvoncev1.Grant_Right(f.right)})
+				grants = append(grants, &kvoncev1.Grant{Right: kvoncev1.Grant_Right(f.permission)})
 			}
 		}
 		return grants
@@ -95,15 +95,15 @@ var userCommands = []*command{{
 	name: "user set", args: "NAME [ROLE ...]", summary: "Create a user, or replace all its roles.", minArgs: 1, maxArgs: -1,
 	details: "A user authenticates with a token, or with a client certificate whose common name is NAME.",
 	prepare: noFlags(func(ctx context.Context, a *app, args []string) error {
-		return a.change(ctx, setUser(args[0], args[1:]...))
+		return a.changeAccess(ctx, setUser(args[0], args[1:]...))
 	}),
 }, {
 	name: "user list", summary: "List users and their roles.",
-	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.users(ctx) }),
+	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.listUsers(ctx) }),
 }, {
 	name: "user delete", args: "NAME", summary: "Delete a user and revoke its tokens.", minArgs: 1, maxArgs: 1,
 	prepare: noFlags(func(ctx context.Context, a *app, args []string) error {
-		return a.change(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveUser{RemoveUser: args[0]}})
+		return a.changeAccess(ctx, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveUser{RemoveUser: args[0]}})
 	}),
 }}
 
@@ -127,13 +127,13 @@ var tokenCommands = []*command{{
 }, {
 	name: "token list", summary: "List tokens by ID (the start of the token's hash).",
 	details: "LASTS is the cluster time left until the token expires.",
-	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.tokens(ctx) }),
+	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.listTokens(ctx) }),
 }, {
 	name: "token delete", args: "ID", summary: "Revoke a token by the ID that 'token list' shows.", minArgs: 1, maxArgs: 1,
 	prepare: noFlags(func(ctx context.Context, a *app, args []string) error { return a.deleteToken(ctx, args[0]) }),
 }}
 
-func enabled(on bool) *kvoncev1.AccessChange {
+func setAuthEnabled(on bool) *kvoncev1.AccessChange {
 	return &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: on}}
 }
 
@@ -147,22 +147,22 @@ func newToken(user string, ttl time.Duration) (token string, add *kvoncev1.Acces
 		AddToken: &kvoncev1.Token{User: user, Hash: hash, TtlMs: uint64(ttl.Milliseconds())}}}
 }
 
-// change changes the rules.
-func (a *app) change(ctx context.Context, changes ...*kvoncev1.AccessChange) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error { return a.changeThrough(ctx, c, changes...) })
+// changeAccess applies changes to the access rules and prints the result.
+func (a *app) changeAccess(ctx context.Context, changes ...*kvoncev1.AccessChange) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return a.changeAccessWith(ctx, c, changes...) })
 }
 
-func (a *app) changeThrough(ctx context.Context, c *client.Client, changes ...*kvoncev1.AccessChange) error {
+func (a *app) changeAccessWith(ctx context.Context, c *client.Client, changes ...*kvoncev1.AccessChange) error {
 	m, err := c.ChangeAccess(ctx, changes...)
 	if err != nil {
 		return err
 	}
-	return a.answer("OK\n", fields{}, m)
+	return a.printResult("OK\n", fields{}, m)
 }
 
-// rules asks who may do what.
-func (a *app) rules(ctx context.Context, show func(*kvoncev1.Access) error) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+// withAccessRules fetches the users, roles and tokens and passes them to show.
+func (a *app) withAccessRules(ctx context.Context, show func(*kvoncev1.Access) error) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		rules, err := c.Access(ctx)
 		if err != nil {
 			return err
@@ -174,50 +174,50 @@ func (a *app) rules(ctx context.Context, show func(*kvoncev1.Access) error) erro
 	})
 }
 
-func (a *app) roles(ctx context.Context) error {
-	return a.rules(ctx, func(rules *kvoncev1.Access) error {
+func (a *app) listRoles(ctx context.Context) error {
+	return a.withAccessRules(ctx, func(rules *kvoncev1.Access) error {
 		list, rows := []fields{}, [][]string{}
 		for _, r := range rules.GetRoles() {
-			rights := []string{}
+			permissions := []string{}
 			for _, g := range r.GetGrants() {
-				rights = append(rights, grantText(g))
+				permissions = append(permissions, grantText(g))
 			}
-			list = append(list, fields{"name": r.GetName(), "rights": rights})
-			rows = append(rows, []string{quoted(r.GetName()), strings.Join(rights, " ")})
+			list = append(list, fields{"name": r.GetName(), "rights": permissions})
+			rows = append(rows, []string{quoted(r.GetName()), strings.Join(permissions, " ")})
 		}
-		return a.show("roles", list, "NAME RIGHTS", rows)
+		return a.printList("roles", list, "NAME RIGHTS", rows)
 	})
 }
 
-// grantText shows a grant as the flag that gives it.
+// grantText formats a grant like the "role set" flag that creates it.
 func grantText(g *kvoncev1.Grant) string {
-	right := strings.ToLower(g.GetRight().String())
+	permission := strings.ToLower(g.GetRight().String())
 	if g.GetSpace() == kvoncev1.Grant_SPACE_UNSPECIFIED {
-		return right
+		return permission
 	}
 	if g.GetSpace() == kvoncev1.Grant_MESSAGES {
-		right += "-messages"
+		permission += "-messages"
 	}
 	name := string(g.GetName())
 	if g.GetBeginning() {
 		name += "*"
 	}
-	return right + "=" + quoted(name)
+	return permission + "=" + quoted(name)
 }
 
-func (a *app) users(ctx context.Context) error {
-	return a.rules(ctx, func(rules *kvoncev1.Access) error {
+func (a *app) listUsers(ctx context.Context) error {
+	return a.withAccessRules(ctx, func(rules *kvoncev1.Access) error {
 		list, rows := []fields{}, [][]string{}
 		for _, u := range rules.GetUsers() {
 			list = append(list, fields{"name": u.GetName(), "roles": slices.Concat([]string{}, u.GetRoles())})
 			rows = append(rows, []string{quoted(u.GetName()), strings.Join(u.GetRoles(), " ")})
 		}
-		return a.show("users", list, "NAME ROLES", rows)
+		return a.printList("users", list, "NAME ROLES", rows)
 	})
 }
 
-func (a *app) tokens(ctx context.Context) error {
-	return a.rules(ctx, func(rules *kvoncev1.Access) error {
+func (a *app) listTokens(ctx context.Context) error {
+	return a.withAccessRules(ctx, func(rules *kvoncev1.Access) error {
 		list, rows := []fields{}, [][]string{}
 		for _, t := range rules.GetTokens() {
 			f, left := fields{"id": access.Hash(t.GetHash()).ID(), "user": t.GetUser()}, "forever"
@@ -227,25 +227,25 @@ func (a *app) tokens(ctx context.Context) error {
 			list = append(list, f)
 			rows = append(rows, []string{access.Hash(t.GetHash()).ID(), quoted(t.GetUser()), left})
 		}
-		return a.show("tokens", list, "ID USER LASTS", rows)
+		return a.printList("tokens", list, "ID USER LASTS", rows)
 	})
 }
 
-// deleteToken finds a token by the beginning of its hash, which must be that of one alone.
+// deleteToken revokes the token whose hash starts with id. Exactly one token must match.
 func (a *app) deleteToken(ctx context.Context, id string) error {
-	beginning, err := hex.DecodeString(strings.ToLower(strings.TrimSpace(id)))
-	if err != nil || len(beginning) == 0 {
+	prefix, err := hex.DecodeString(strings.ToLower(strings.TrimSpace(id)))
+	if err != nil || len(prefix) == 0 {
 		return usagef("%q is not a token ID; see 'kvclient token list'", id)
 	}
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		rules, err := c.Access(ctx)
 		if err != nil {
 			return err
 		}
-		found := slices.DeleteFunc(rules.GetTokens(), func(t *kvoncev1.Token) bool { return !bytes.HasPrefix(t.GetHash(), beginning) })
+		found := slices.DeleteFunc(rules.GetTokens(), func(t *kvoncev1.Token) bool { return !bytes.HasPrefix(t.GetHash(), prefix) })
 		if len(found) != 1 {
 			return failure("token delete", client.CodeNotFound, client.NotApplied, "%d tokens match the ID %s; see 'kvclient token list'", len(found), id)
 		}
-		return a.changeThrough(ctx, c, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: found[0].GetHash()}})
+		return a.changeAccessWith(ctx, c, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: found[0].GetHash()}})
 	})
 }

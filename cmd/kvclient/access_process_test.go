@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// A cluster is closed in one command, and each user then does what its roles allow.
-func TestUsersAndRights(t *testing.T) {
+// One command enables authentication, after which each user can do only what its roles allow.
+func TestRolesLimitWhatUsersCanDo(t *testing.T) {
 	slow.Test(t)
 	dir := t.TempDir()
 	c := clustertest.Start(t, localcluster.Config{DataDir: dir, Flags: clustertest.Steady()})
@@ -66,7 +66,7 @@ func TestUsersAndRights(t *testing.T) {
 	require.Equal(t, "blue", do("", "get", "config/color", "--token-file", file))
 	do(root, "token", "delete", id)
 	require.Equal(t, exitNotAllowed, as(anna, "get", "config/color").code)
-	require.Equal(t, exitDecidedNo, as(root, "user", "delete", "root").code, "nobody could administer")
+	require.Equal(t, exitRejected, as(root, "user", "delete", "root").code, "the last administrator must not be deleted")
 
 	out, err := exec.Command(clustertest.Build(t), "admin", "token", "--data-dir", filepath.Join(dir, "n2")).Output()
 	require.NoError(t, err)

@@ -10,8 +10,9 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
-// Who enables rights and gets no answer would be shut out without the token.
-func TestATokenThatMayCountIsShown(t *testing.T) {
+// If "auth enable" gets no response, it may still have taken effect, and the operator would be
+// locked out without the token.
+func TestTokenIsPrintedWhenOutcomeIsUnknown(t *testing.T) {
 	for outcome, printed := range map[client.Outcome]string{client.Unknown: "secret\n", client.NotApplied: ""} {
 		var out, hint strings.Builder
 		a := &app{stdout: &cli.Output{Writer: &out}, stderr: &hint, output: "plain"}

@@ -19,50 +19,54 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// oneShotTTL is the time to live of the client of a single command, in case it can't close itself.
+// oneShotTTL is the TTL of the client that runs a single command. It matters only if the client
+// cannot close cleanly.
 const oneShotTTL = 30 * time.Second
 
-// app is the program without the process around it.
+// app is one invocation of kvclient. Its arguments, environment and standard streams are fields so
+// that tests can run it in-process.
 type app struct {
 	args   []string
 	env    []string
 	stdin  io.Reader
 	stdout *cli.Output
 	stderr io.Writer
-	// watchdog bounds how long the cluster is waited for; nil while nobody waits.
+	// watchdog limits the time spent waiting for the cluster. It is nil until a command connects.
 	watchdog *watchdog
 
 	endpoints []string
 	tls       secure.Files
-	// found tells that nobody named the authority: it is that of the local cluster in this folder.
-	found bool
-	// encryption is the option for that, none for plain text.
-	encryption []client.Option
+	// autoDetectedCA reports that --tls-ca was not set and the CA of the local cluster in the
+	// working directory is used.
+	autoDetectedCA bool
+	// tlsOptions holds the client option that enables TLS. It is nil for plaintext connections.
+	tlsOptions []client.Option
 	caller     credentials
 	timeout    time.Duration
 	output     string
-	// journal and journalTTL are set for commands that write.
+	// journal and journalTTL are set only for write commands.
 	journal    string
 	journalTTL time.Duration
 	// fence is the key of the lock that a write requires, if any.
 	fence string
-	// jsonErrors is known before anything else, so that errors of usage have the form that was asked for too.
+	// jsonErrors selects JSON error output. It is set before the flags are parsed, so that it
+	// applies to usage errors too.
 	jsonErrors bool
 }
 
-// run does what the arguments ask for and returns the exit code.
+// run executes the command line and returns the exit code.
 func (a *app) run(ctx context.Context) int {
 	a.jsonErrors = a.wantsJSON()
 	err := a.dispatch(ctx)
 	if err == nil || errors.Is(err, pflag.ErrHelp) {
-		err = a.lost()
+		err = a.outputErr()
 	}
 	exit, explicit := errors.AsType[*exitError](err)
 	if err != nil && !(explicit && exit.silent) {
 		a.caller.explain(err)
 		a.report(err)
 	}
-	if a.found && !explicit && exitCode(err) == exitUnavailable {
+	if a.autoDetectedCA && !explicit && exitCode(err) == exitUnavailable {
 		a.hint("using TLS because %s exists; if these nodes do not use TLS, add --tls-ca=", a.tls.Authority)
 	}
 	return exitCode(err)
@@ -90,7 +94,7 @@ func (a *app) dispatch(ctx context.Context) error {
 		switch {
 		case !ok:
 			return err
-		case unknown.GetSpecifiedShortnames() != "" && c.maxArgs != 0: // -5, say
+		case unknown.GetSpecifiedShortnames() != "" && c.maxArgs != 0: // such as a negative number
 			return &syntaxError{usagef("%w (put -- before a value that starts with -)", err), c}
 		}
 		return &syntaxError{err, c}
@@ -107,9 +111,10 @@ func (a *app) dispatch(ctx context.Context) error {
 
 var errNoCommand = errors.New("missing command; see 'kvclient help'")
 
-// command returns the command that arguments name, and the others. Flags may stand anywhere. Without a command, help was asked for.
+// command returns the command that args name, and the remaining arguments. Flags may appear
+// anywhere. A nil command with a nil error means that the user requested help.
 func (a *app) command(args []string) (*command, []string, error) {
-	args, err := cli.CommandFirst(a.everyFlag(), args)
+	args, err := cli.CommandFirst(a.allFlags(), args)
 	switch {
 	case errors.Is(err, pflag.ErrHelp):
 		return nil, nil, nil
@@ -124,8 +129,8 @@ func (a *app) command(args []string) (*command, []string, error) {
 	if c == nil {
 		return nil, nil, unknownCommand("", args[0], append(commandNames(), "help"))
 	}
-	if words, err := cli.CommandFirst(a.everyFlag(), args[1:]); err == nil && len(words) > 0 {
-		if m := c.member(words[0]); m != nil {
+	if words, err := cli.CommandFirst(a.allFlags(), args[1:]); err == nil && len(words) > 0 {
+		if m := c.subcommand(words[0]); m != nil {
 			return m, words[1:], nil
 		}
 		if c.commands != nil {
@@ -135,21 +140,22 @@ func (a *app) command(args []string) (*command, []string, error) {
 	return c, args[1:], nil
 }
 
-// with runs f with a client, until --timeout is over, and closes the client within what is left of it.
-func (a *app) with(ctx context.Context, f func(context.Context, *client.Client) error, more ...client.Option) error {
+// withClient opens a client, runs f and closes the client, all within --timeout.
+func (a *app) withClient(ctx context.Context, f func(context.Context, *client.Client) error, more ...client.Option) error {
 	a.watchdog = newWatchdog(ctx, a.timeout)
 	defer a.watchdog.end()
 	err := a.withNewClient(a.watchdog, f, more...)
-	var refused *client.Error
-	if len(more) == 0 && errors.As(err, &refused) && refused.Code == client.Code(kvoncev1.Code_INVALID.String()) {
-		return a.withNewClient(a.watchdog, f, client.WithTTL(0)) // settings of the cluster forbid oneShotTTL; their default they don't
+	var clientErr *client.Error
+	if len(more) == 0 && errors.As(err, &clientErr) && clientErr.Code == client.Code(kvoncev1.Code_INVALID.String()) {
+		return a.withNewClient(a.watchdog, f, client.WithTTL(0)) // the cluster rejects oneShotTTL; use its default TTL
 	}
 	return err
 }
 
-// reading is with for reads, which every node answers: only the endpoints that were named are asked.
-func (a *app) reading(ctx context.Context, f func(context.Context, *client.Client) error) error {
-	return a.with(ctx, f, client.WithPinnedEndpoints(a.endpoints...))
+// withReadClient is like withClient but contacts only the given endpoints, because any node can
+// serve a read.
+func (a *app) withReadClient(ctx context.Context, f func(context.Context, *client.Client) error) error {
+	return a.withClient(ctx, f, client.WithPinnedEndpoints(a.endpoints...))
 }
 
 // withNewClient opens a client, runs f and closes the client.
@@ -159,7 +165,7 @@ func (a *app) withNewClient(ctx context.Context, f func(context.Context, *client
 		return err
 	}
 	err = f(ctx, c)
-	_ = c.Close(ctx) // what is unresolved was reported with its own call; the client expires by itself
+	_ = c.Close(ctx) // calls report their own errors; an unclosed client expires
 	return err
 }
 
@@ -171,10 +177,10 @@ func (a *app) open(ctx context.Context, name string, more ...client.Option) (*cl
 	}
 	options := []client.Option{client.WithEndpoints(a.endpoints...), client.WithName(name), client.WithoutWaitingForRoom(),
 		client.WithLogger(slog.New(slog.DiscardHandler))}
-	return client.Open(ctx, slices.Concat(options, a.encryption, token, more)...)
+	return client.Open(ctx, slices.Concat(options, a.tlsOptions, token, more)...)
 }
 
-// isTerminal tells whether a stream is a terminal.
+// isTerminal reports whether stream is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))

@@ -18,19 +18,19 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// result is what a run of kvclient left behind.
+// result is the exit code and output of one kvclient run.
 type result struct {
 	code           int
 	stdout, stderr string
 }
 
-// kvclient runs the program in this process; unless the arguments say otherwise, no node can be reached.
+// kvclient runs the program in-process. No node is reachable unless args specify other endpoints.
 func kvclient(stdin string, args ...string) result {
-	return kvclientIn([]string{"KVCLIENT_ENDPOINTS=" + nobody, "KVCLIENT_TIMEOUT=300ms"}, stdin, args...)
+	return kvclientWithEnv([]string{"KVCLIENT_ENDPOINTS=" + unreachableAddress, "KVCLIENT_TIMEOUT=300ms"}, stdin, args...)
 }
 
-// kvclientIn runs it with an environment.
-func kvclientIn(env []string, stdin string, args ...string) result {
+// kvclientWithEnv runs the program in-process with the given environment.
+func kvclientWithEnv(env []string, stdin string, args ...string) result {
 	var out, errs bytes.Buffer
 	a := &app{args: args, env: env, stdin: strings.NewReader(stdin), stdout: &cli.Output{Writer: &out}, stderr: &errs}
 	return result{a.run(context.Background()), out.String(), errs.String()}
@@ -40,7 +40,7 @@ func TestUsageErrorsSendNothing(t *testing.T) {
 	for _, c := range []struct {
 		stdin string
 		args  []string
-		says  string
+		want  string
 	}{
 		{"", nil, "missing command"},
 		{"", []string{"fly"}, `unknown command "fly"`},
@@ -74,7 +74,7 @@ func TestUsageErrorsSendNothing(t *testing.T) {
 		{"", []string{"settings", "set", "window=1", "window=2"}, "window is given twice"},
 		{"", []string{"drill", "--workers", "0"}, "--workers is 0"},
 		{"", []string{"drill", "--ops", "0"}, "--ops is 0"},
-		{"", []string{"get", "a", "--endpoints", "http://" + nobody}, "is an HTTP URL; use host:port"},
+		{"", []string{"get", "a", "--endpoints", "http://" + unreachableAddress}, "is an HTTP URL; use host:port"},
 		{"", []string{"get", "a", "--endpoints", "localhost"}, "expected host:port"},
 		{"", []string{"get", "a", "--endpoints", "localhost:99999"}, "1 to 65535"},
 		{"", []string{"get", "a", "--endpoints", "localhost:0"}, "1 to 65535"},
@@ -85,13 +85,13 @@ func TestUsageErrorsSendNothing(t *testing.T) {
 		t.Run(strings.Join(c.args, " "), func(t *testing.T) {
 			r := kvclient(c.stdin, c.args...)
 			require.Equal(t, exitUsage, r.code, r.stderr)
-			require.Contains(t, r.stderr, c.says)
+			require.Contains(t, r.stderr, c.want)
 			require.Empty(t, r.stdout)
 		})
 	}
 }
 
-func TestUnavailableIsSurelyNotApplied(t *testing.T) {
+func TestCommandsExitUnavailableWhenNoNodeIsReachable(t *testing.T) {
 	for _, args := range [][]string{{"put", "a", "b"}, {"get", "a"}, {"incr", "a"}, {"list"}, {"delete", "a"}, {"status"}, {"clients"}, {"member", "list"}} {
 		t.Run(args[0], func(t *testing.T) {
 			t.Parallel()
@@ -103,8 +103,8 @@ func TestUnavailableIsSurelyNotApplied(t *testing.T) {
 	}
 }
 
-func TestStatusSaysWhyANodeDoesntAnswer(t *testing.T) {
-	require.Contains(t, kvclient("", "status").stdout, "\n"+nobody+" is unreachable: dial tcp "+nobody+": ")
+func TestStatusReportsWhyNodeIsUnreachable(t *testing.T) {
+	require.Contains(t, kvclient("", "status").stdout, "\n"+unreachableAddress+" is unreachable: dial tcp "+unreachableAddress+": ")
 }
 
 func TestErrorsAsJSON(t *testing.T) {
@@ -119,7 +119,8 @@ func TestErrorsAsJSON(t *testing.T) {
 	require.NotEmpty(t, e.Error.Message)
 }
 
-// Errors of usage have the form that was asked for, wherever the wish stands and whatever else is wrong.
+// Usage errors are printed as JSON wherever the output flag appears and whatever else is wrong with
+// the command line.
 func TestUsageErrorsAsJSON(t *testing.T) {
 	for _, args := range []string{"fly -o json", "-o json fly", "get a --nope -o json", "get a --nope 5 --output=json", "-o json", "get a -o json --timeout x",
 		"get a -ojson --ttl -1s"} {
@@ -132,8 +133,8 @@ func TestUsageErrorsAsJSON(t *testing.T) {
 	require.Contains(t, a.stderr.(*bytes.Buffer).String(), `{"error"`)
 }
 
-func TestFlagsMayStandBeforeTheCommand(t *testing.T) {
-	for args, says := range map[string]string{
+func TestFlagsMayPrecedeCommand(t *testing.T) {
+	for args, want := range map[string]string{
 		"--timeout 1s put a b":         "UNAVAILABLE",
 		"--timeout 1s -o json incr a":  `"code":"UNAVAILABLE"`,
 		"--endpoints nonsense put a b": "expected host:port",
@@ -147,51 +148,51 @@ func TestFlagsMayStandBeforeTheCommand(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
-			require.Contains(t, kvclient("", strings.Fields(args)...).stderr, says)
+			require.Contains(t, kvclient("", strings.Fields(args)...).stderr, want)
 		})
 	}
 	require.Equal(t, kvclient("", "help").stdout, kvclient("", "-o", "json", "--help").stdout)
 }
 
-func TestStatusCountsMembersAlone(t *testing.T) {
+func TestStatusIgnoresUnreachableNonMembers(t *testing.T) {
 	member := func(id, role string) *kvoncev1.StatusResponse {
 		members := []*kvoncev1.Member{{Id: "n1", ClientAddress: "a"}, {Id: "n2", ClientAddress: "b"}}
 		return &kvoncev1.StatusResponse{NodeId: id, Role: role, Ready: true, Members: members}
 	}
-	leads := nodeStatus{endpoint: "a", id: "n1", answer: member("n1", "leader")}
-	for endpoint, code := range map[string]int{"b": exitDegraded, "c": exitDone} {
+	leads := nodeStatus{endpoint: "a", id: "n1", response: member("n1", "leader")}
+	for endpoint, code := range map[string]int{"b": exitDegraded, "c": exitOK} {
 		all := []nodeStatus{leads, {endpoint: endpoint, err: errors.New("nobody answers")}}
-		nameSilent(all)
-		require.Equal(t, code, exitCode(judge(all)), "of the members, b alone is down")
+		identifyUnreachable(all)
+		require.Equal(t, code, exitCode(checkHealth(all)), "b is a member, but c is not")
 	}
-	require.Equal(t, exitUnavailable, exitCode(judge([]nodeStatus{{endpoint: "a", err: errors.New("nobody answers")}})))
+	require.Equal(t, exitUnavailable, exitCode(checkHealth([]nodeStatus{{endpoint: "a", err: errors.New("nobody answers")}})))
 	leader := &kvoncev1.StatusResponse{NodeId: "n1", Role: "leader", Ready: true, Members: []*kvoncev1.Member{{Id: "n1"}, {Id: "n2"}}}
-	require.ErrorContains(t, judge([]nodeStatus{{id: "n1", answer: leader}, {endpoint: "b", err: errors.New("nobody answers")}}), "n2",
-		"no node knows where it is")
+	require.ErrorContains(t, checkHealth([]nodeStatus{{id: "n1", response: leader}, {endpoint: "b", err: errors.New("nobody answers")}}), "n2",
+		"a member without an address counts as down")
 }
 
-// A node that was set up anew by mistake leads a cluster of its own.
-func TestStatusNamesANodeOfAnotherCluster(t *testing.T) {
+// A node that was reinitialized by mistake becomes the leader of a separate cluster.
+func TestStatusReportsNodeFromAnotherCluster(t *testing.T) {
 	node := func(id, cluster, role string) nodeStatus {
-		return nodeStatus{endpoint: "at " + id, id: id, answer: &kvoncev1.StatusResponse{NodeId: id, Role: role, Ready: true, Incarnation: []byte(cluster)}}
+		return nodeStatus{endpoint: "at " + id, id: id, response: &kvoncev1.StatusResponse{NodeId: id, Role: role, Ready: true, Incarnation: []byte(cluster)}}
 	}
-	err := judge([]nodeStatus{node("n1", "other", "leader"), node("n2", "own", "leader"), node("n3", "own", "follower")})
+	err := checkHealth([]nodeStatus{node("n1", "other", "leader"), node("n2", "own", "leader"), node("n3", "own", "follower")})
 	require.ErrorContains(t, err, "a different cluster: n1 at at n1")
 	require.Equal(t, exitDegraded, exitCode(err))
-	require.NoError(t, judge([]nodeStatus{node("n2", "own", "leader"), node("n3", "own", "follower")}))
+	require.NoError(t, checkHealth([]nodeStatus{node("n2", "own", "leader"), node("n3", "own", "follower")}))
 }
 
-func TestStatusNamesNodesThatAreUnprotected(t *testing.T) {
+func TestStatusReportsNodesWithoutTLSOrAuthentication(t *testing.T) {
 	all := []nodeStatus{
-		{id: "n1", answer: &kvoncev1.StatusResponse{NodeId: "n1", PlainTextExposed: true}},
-		{id: "n2", answer: &kvoncev1.StatusResponse{NodeId: "n2", OpenToAll: true}},
-		{id: "n3", answer: &kvoncev1.StatusResponse{NodeId: "n3"}},
+		{id: "n1", response: &kvoncev1.StatusResponse{NodeId: "n1", PlainTextExposed: true}},
+		{id: "n2", response: &kvoncev1.StatusResponse{NodeId: "n2", OpenToAll: true}},
+		{id: "n3", response: &kvoncev1.StatusResponse{NodeId: "n3"}},
 	}
 	words := []string{"can reach n1 without TLS", "can reach n2 without authentication"}
-	for output, says := range map[string][]string{"plain": words, "table": words, "json": {`"plain_text_exposed":true`, `"open_to_all":true`}} {
+	for output, want := range map[string][]string{"plain": words, "table": words, "json": {`"plain_text_exposed":true`, `"open_to_all":true`}} {
 		var out bytes.Buffer
 		require.NoError(t, (&app{output: output, stdout: &cli.Output{Writer: &out}}).showStatus(all))
-		for _, s := range says {
+		for _, s := range want {
 			require.Equal(t, 1, strings.Count(out.String(), s), out.String())
 		}
 	}
@@ -200,20 +201,21 @@ func TestStatusNamesNodesThatAreUnprotected(t *testing.T) {
 	require.NotContains(t, out.String(), "Other machines")
 }
 
-func TestStatusSaysWhyANodeHasNoLeader(t *testing.T) {
-	all := []nodeStatus{{id: "n3", answer: &kvoncev1.StatusResponse{NodeId: "n3", Leaderless: "n1 doesn't answer"}}, {id: "n2", answer: &kvoncev1.StatusResponse{}}}
+func TestStatusReportsWhyNodeHasNoLeader(t *testing.T) {
+	all := []nodeStatus{{id: "n3", response: &kvoncev1.StatusResponse{NodeId: "n3", Leaderless: "n1 doesn't answer"}}, {id: "n2", response: &kvoncev1.StatusResponse{}}}
 	var out bytes.Buffer
 	require.NoError(t, (&app{output: "plain", stdout: &cli.Output{Writer: &out}}).showStatus(all))
 	require.Contains(t, out.String(), "\nn3 has no leader: n1 doesn't answer.\n")
 	require.Equal(t, 1, strings.Count(out.String(), "has no leader"))
 }
 
-// When the comparisons of a transaction don't hold, its other half may have had an effect, and the error says so.
-func TestOutcomeOfComparesThatFail(t *testing.T) {
-	require.Equal(t, client.NotApplied, client.OutcomeOf(comparesFailed(client.TxnResult{})))
-	err := comparesFailed(client.TxnResult{Ops: make([]client.OpResult, 1)})
+// When a transaction's comparison fails, its else branch may have been applied. The error's outcome
+// reports that.
+func TestFailedCompareReportsWhetherElseWasApplied(t *testing.T) {
+	require.Equal(t, client.NotApplied, client.OutcomeOf(compareFailedError(client.TxnResult{})))
+	err := compareFailedError(client.TxnResult{Ops: make([]client.OpResult, 1)})
 	require.Equal(t, client.Applied, client.OutcomeOf(err))
-	require.Equal(t, exitDecidedNo, exitCode(err))
+	require.Equal(t, exitRejected, exitCode(err))
 }
 
 func TestExitCodes(t *testing.T) {
@@ -221,15 +223,15 @@ func TestExitCodes(t *testing.T) {
 		err  error
 		code int
 	}{
-		{nil, exitDone},
+		{nil, exitOK},
 		{usagef("x"), exitUsage},
 		{errors.New("x"), exitOther},
 		{failure("status", codeDegraded, client.NotApplied, "x"), exitDegraded},
 		{&client.Error{Code: client.CodeNotFound, Outcome: client.NotApplied}, exitNotFound},
-		{&client.Error{Code: client.CodeCompareFailed, Outcome: client.NotApplied}, exitDecidedNo},
-		{&client.Error{Code: "NOT_A_NUMBER", Outcome: client.NotApplied}, exitDecidedNo},
-		{&client.Error{Code: "OVERFLOW", Outcome: client.NotApplied}, exitDecidedNo},
-		{&client.Error{Code: "BELOW_MIN", Outcome: client.NotApplied}, exitDecidedNo},
+		{&client.Error{Code: client.CodeCompareFailed, Outcome: client.NotApplied}, exitRejected},
+		{&client.Error{Code: "NOT_A_NUMBER", Outcome: client.NotApplied}, exitRejected},
+		{&client.Error{Code: "OVERFLOW", Outcome: client.NotApplied}, exitRejected},
+		{&client.Error{Code: "BELOW_MIN", Outcome: client.NotApplied}, exitRejected},
 		{&client.Error{Code: "KEY_TOO_LONG", Outcome: client.NotApplied}, exitLimit},
 		{&client.Error{Code: "VALUE_TOO_LARGE", Outcome: client.NotApplied}, exitLimit},
 		{&client.Error{Code: "KEY_SPACE_FULL", Outcome: client.NotApplied}, exitLimit},
@@ -249,19 +251,19 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-func TestHelpNamesEveryCommand(t *testing.T) {
+func TestHelpListsEveryCommand(t *testing.T) {
 	r := kvclient("", "help")
-	require.Equal(t, exitDone, r.code)
+	require.Equal(t, exitOK, r.code)
 	for _, c := range commands {
 		require.Contains(t, r.stdout, "  "+c.name+" ")
 		h := kvclient("", c.name, "--help")
-		require.Equal(t, exitDone, h.code)
+		require.Equal(t, exitOK, h.code)
 		require.Contains(t, h.stdout, "Usage: kvclient "+c.name)
 		require.Equal(t, h.stdout, kvclient("", "help", c.name).stdout)
 	}
 }
 
-func TestValuesThatAreNotTextAreBase64(t *testing.T) {
+func TestBinaryDataIsEncodedAsBase64(t *testing.T) {
 	f := keyValue(client.KeyValue{Key: "k\xff", Value: []byte("olá")}, true)
 	require.Equal(t, "a/8=", f["key_base64"])
 	require.Equal(t, "olá", f["value"])
@@ -270,7 +272,7 @@ func TestValuesThatAreNotTextAreBase64(t *testing.T) {
 	require.NotEqual(t, quoted("k\xff"), quoted(`"k\xff"`))
 }
 
-func TestDrillIsExactOnlyWhenItIs(t *testing.T) {
+func TestDrillDetectsDuplicateLostAndUnknownWrites(t *testing.T) {
 	for _, c := range []struct {
 		r     drillResult
 		exact bool
@@ -280,7 +282,7 @@ func TestDrillIsExactOnlyWhenItIs(t *testing.T) {
 		{drillResult{Acknowledged: 10, Final: 9}, false},  // a lost write
 		{drillResult{Acknowledged: 10, Final: 10, Unknown: 1}, false},
 	} {
-		c.r.judge()
+		c.r.evaluate()
 		require.Equal(t, c.exact, c.r.Exact, "%+v", c.r)
 	}
 }

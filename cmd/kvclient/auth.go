@@ -31,12 +31,12 @@ var authCommand = group("auth", "Enable, disable or check authentication.", auth
 	},
 }, {
 	name: "auth disable", summary: "Disable authentication. Users, roles and tokens are kept.",
-	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.change(ctx, enabled(false)) }),
+	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.changeAccess(ctx, setAuthEnabled(false)) }),
 }, {
 	name: "auth status", summary: "Show whether authentication is enabled, and which user you are.",
 	details: "Works without a token. Exits with 8 if you supply credentials and the cluster rejects them.",
-	prepare: reads(func(ctx context.Context, a *app, _ []string, options []client.ReadOption) error {
-		return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	prepare: withReadFlags(func(ctx context.Context, a *app, _ []string, options []client.ReadOption) error {
+		return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 			return a.showAuthStatus(c.Access(ctx, options...))
 		})
 	}),
@@ -48,16 +48,16 @@ func (a *app) enableAuth(ctx context.Context, user, file string) error {
 	}
 	if file == "" && a.caller.hasToken() {
 		a.hint("using the token from %s; no new token is created", a.caller.source)
-		return a.change(ctx, enabled(true))
+		return a.changeAccess(ctx, setAuthEnabled(true))
 	}
 	token, hash := client.NewToken()
-	return a.issueToken(ctx, token, user, file, append(kvoncev1.NewAdministrator(user, hash), enabled(true))...)
+	return a.issueToken(ctx, token, user, file, append(kvoncev1.NewAdministrator(user, hash), setAuthEnabled(true))...)
 }
 
 // enableWithSavedToken never registers the token in the file, which may have been revoked.
 func (a *app) enableWithSavedToken(ctx context.Context, file string) error {
 	a.caller = credentials{file: file, source: "--save-token " + file}
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		rules, err := c.Access(ctx)
 		if err != nil {
 			return err
@@ -67,7 +67,7 @@ func (a *app) enableWithSavedToken(ctx context.Context, file string) error {
 				"if an interrupted run created the file, delete it, or else choose another file", file)
 		}
 		a.hint("using the token already in %s, which belongs to user %s", file, a.caller.userIn(rules))
-		return a.changeThrough(ctx, c, enabled(true))
+		return a.changeAccessWith(ctx, c, setAuthEnabled(true))
 	})
 }
 
@@ -80,7 +80,7 @@ func (a *app) issueToken(ctx context.Context, token, user, file string, changes 
 		}
 	}
 	outcome := client.NotApplied
-	err := a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	err := a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		m, err := c.ChangeAccess(ctx, changes...)
 		outcome = client.OutcomeOf(err)
 		return a.showToken(token, user, file, m, err)
@@ -118,12 +118,12 @@ func (a *app) showToken(token, user, file string, m client.Meta, err error) erro
 	}
 	id := access.HashOf(token).ID()
 	if file == "" {
-		return errors.Join(err, a.answer(token+"\n", fields{"token": token, "id": id, "user": user}, m))
+		return errors.Join(err, a.printResult(token+"\n", fields{"token": token, "id": id, "user": user}, m))
 	}
 	if err != nil {
 		return err
 	}
-	return a.answer("OK\n", fields{"id": id, "user": user}, m)
+	return a.printResult("OK\n", fields{"id": id, "user": user}, m)
 }
 
 // deniedUser finds the user in a NOT_ALLOWED message. The protocol has no other way for callers
@@ -138,7 +138,7 @@ func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
 	case err == nil, errors.Is(err, client.ErrInvalid): // version 0.1.0 has no authentication
 		on, user = rules.GetEnabled(), a.caller.userIn(rules)
 	case errors.Is(err, client.ErrNotAllowed):
-		if m := deniedUser.FindStringSubmatch(because(err)); m != nil {
+		if m := deniedUser.FindStringSubmatch(errorMessage(err)); m != nil {
 			user = m[1]
 		}
 	case !errors.Is(err, client.ErrUnauthenticated):
@@ -146,14 +146,14 @@ func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
 	case a.caller.hasToken() || a.caller.certificate != "":
 		rejected = err
 	default:
-		a.hint("%s", a.caller.whyRejected(because(err)))
+		a.hint("%s", a.caller.whyRejected(errorMessage(err)))
 	}
 	state := "disabled"
 	if on {
 		state = "enabled"
 	}
-	row := []string{state, text(user)}
-	return cmp.Or(a.record("AUTHENTICATION USER", row, fields{"enabled": on, "user": user}), rejected)
+	row := []string{state, optionalText(user)}
+	return cmp.Or(a.printRecord("AUTHENTICATION USER", row, fields{"enabled": on, "user": user}), rejected)
 }
 
 // userIn returns the user whom the credentials identify, or "".

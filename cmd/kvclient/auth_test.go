@@ -24,13 +24,13 @@ import (
 // console runs a command line, requires its exit code, and returns both of its outputs.
 type console func(code int, line string, env ...string) string
 
-// newConsole changes to an empty directory.
+// newConsole changes to an empty directory and returns a console for the given endpoints.
 func newConsole(t *testing.T, endpoints ...string) console {
 	t.Chdir(t.TempDir())
 	return func(code int, line string, env ...string) string {
 		t.Helper()
 		env = append(env, "KVCLIENT_ENDPOINTS="+strings.Join(endpoints, ","), "KVCLIENT_TIMEOUT=1m")
-		r := kvclientIn(env, "", strings.Fields(line)...)
+		r := kvclientWithEnv(env, "", strings.Fields(line)...)
 		require.Equal(t, code, r.code, "%s: %s", line, r.stderr)
 		return r.stdout + r.stderr
 	}
@@ -66,20 +66,20 @@ func TestAuthEnableTwiceKeepsTheToken(t *testing.T) {
 func TestSaveToken(t *testing.T) {
 	run := newConsole(t, startOneNode(t, localcluster.Config{})...)
 	run(exitUsage, "auth enable --save-token missing/root.token")
-	require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitDone, "auth status --json"))
-	require.NotContains(t, run(exitDone, "auth enable --save-token root.token", asRoot), "kvonce_")
+	require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
+	require.NotContains(t, run(exitOK, "auth enable --save-token root.token", asRoot), "kvonce_")
 	info, err := os.Stat("root.token")
 	require.NoError(t, err)
 	require.EqualValues(t, 0o600, info.Mode().Perm())
 	id := tokenID(t, "root.token")
 
-	run(exitDone, "auth enable --save-token root.token")
+	run(exitOK, "auth enable --save-token root.token")
 	run(exitUsage, "token create root --save-token root.token", asRoot)
 	run(exitNotAllowed, "auth enable --save-token second.token")
 	require.NoFileExists(t, "second.token")
 
-	run(exitDone, "auth disable", asRoot)
-	run(exitDone, "token delete "+id)
+	run(exitOK, "auth disable", asRoot)
+	run(exitOK, "token delete "+id)
 	require.Contains(t, run(exitUsage, "auth enable --save-token root.token"), "holds no token of this cluster")
 	require.Equal(t, id, tokenID(t, "root.token"))
 }
@@ -91,12 +91,12 @@ func TestRejectedTokensNameTheCause(t *testing.T) {
 		"token create anna --ttl 30d --save-token anna", "token create anna --ttl 1ms --save-token expired",
 		"token create anna --save-token revoked",
 	} {
-		run(exitDone, line, asRoot)
+		run(exitOK, line, asRoot)
 	}
-	run(exitDone, "token delete "+tokenID(t, "revoked"), asRoot)
+	run(exitOK, "token delete "+tokenID(t, "revoked"), asRoot)
 	require.NoError(t, os.WriteFile("empty", nil, 0o600))
 	expired := tokenID(t, "expired")
-	require.Eventually(t, func() bool { return !strings.Contains(run(exitDone, "token list", asRoot), expired) },
+	require.Eventually(t, func() bool { return !strings.Contains(run(exitOK, "token list", asRoot), expired) },
 		time.Minute, 20*time.Millisecond)
 
 	for env, cause := range map[string]string{
@@ -114,8 +114,8 @@ func TestRejectedTokensNameTheCause(t *testing.T) {
 	for _, line := range []string{"put k v", "drill"} {
 		require.Regexp(t, "user anna needs .*write.*role set", run(exitNotAllowed, line+" --token-file anna"))
 	}
-	require.JSONEq(t, `{"enabled":true,"user":""}`, run(exitDone, "auth status --json"))
-	require.JSONEq(t, `{"enabled":true,"user":"anna"}`, run(exitDone, "auth status --json --token-file anna", "KVCLIENT_TOKEN=x"))
+	require.JSONEq(t, `{"enabled":true,"user":""}`, run(exitOK, "auth status --json"))
+	require.JSONEq(t, `{"enabled":true,"user":"anna"}`, run(exitOK, "auth status --json --token-file anna", "KVCLIENT_TOKEN=x"))
 	require.Regexp(t, `(?s)enabled.*not recognized`, run(exitNotAllowed, "auth status --token-file revoked"))
 }
 
@@ -125,35 +125,35 @@ func TestAuthStatusWithCertificate(t *testing.T) {
 	t.Chdir(filepath.Join(data, "certs"))
 	require.NoError(t, certs.Issue(".", "anna", certs.Client, nil))
 	const status = "auth status --tls-ca ca.crt --tls-cert anna.crt --tls-key anna.key"
-	run(exitDone, "auth enable --save-token root.token --tls-ca ca.crt")
+	run(exitOK, "auth enable --save-token root.token --tls-ca ca.crt")
 	require.Contains(t, run(exitNotAllowed, status), `"anna", which is not a user`)
-	run(exitDone, "user set anna administrator --tls-ca ca.crt", asRoot)
-	require.Regexp(t, "user +anna", run(exitDone, status))
+	run(exitOK, "user set anna administrator --tls-ca ca.crt", asRoot)
+	require.Regexp(t, "user +anna", run(exitOK, status))
 }
 
 func TestUnusableTokensFailBeforeConnecting(t *testing.T) {
-	run := newConsole(t, nobody)
+	run := newConsole(t, unreachableAddress)
 	token, _ := client.NewToken()
 	require.Contains(t, run(exitUsage, "status", asRoot), "KVCLIENT_TOKEN_FILE root.token: cannot read the token file")
 	require.NotContains(t, run(exitUsage, "status --token-file "+token), token)
 	require.Contains(t, run(exitUsage, "status", "KVCLIENT_TOKEN=a\nb"), "KVCLIENT_TOKEN is malformed")
 	run(exitUsage, "auth enable --save-token=")
-	run(exitDone, "version", asRoot)
+	run(exitOK, "version", asRoot)
 
-	notLoopback := strings.Replace(nobody, "127.0.0.1", "0.0.0.0", 1) // still this process's port
+	notLoopback := strings.Replace(unreachableAddress, "127.0.0.1", "0.0.0.0", 1) // still this process's port
 	require.Contains(t, run(exitUsage, "status --token t --endpoints "+notLoopback), "without TLS; set --tls-ca")
 	require.NotContains(t, run(exitUsage, "status --token-file "+token+" --endpoints "+notLoopback), token)
 }
 
 func TestSettingsAcceptUnits(t *testing.T) {
 	run := newConsole(t, startOneNode(t, localcluster.Config{})...)
-	run(exitDone, "settings set key_space_bytes=9GiB Inbox-Retention-MS=30d open_metrics=false")
+	run(exitOK, "settings set key_space_bytes=9GiB Inbox-Retention-MS=30d open_metrics=false")
 	require.Regexp(t, `(?s)key_space_bytes +9663676416 .*inbox_retention_ms +2592000000 .*open_metrics +0 `,
-		run(exitDone, "settings"))
+		run(exitOK, "settings"))
 	require.Contains(t, run(exitUsage, "settings set max_client=5"), "did you mean max_clients?")
-	run(exitDone, "inbox consumer mail --retention 1d12h")
-	require.Contains(t, run(exitDone, "inbox consumer mail"), "36h0m0s")
-	run(exitDone, "inbox list mail --state In-Progress --consistency SERIALIZABLE")
+	run(exitOK, "inbox consumer mail --retention 1d12h")
+	require.Contains(t, run(exitOK, "inbox consumer mail"), "36h0m0s")
+	run(exitOK, "inbox list mail --state In-Progress --consistency SERIALIZABLE")
 }
 
 func TestAuthStatusOnReleasedNodes(t *testing.T) {
@@ -166,15 +166,15 @@ func TestAuthStatusOnReleasedNodes(t *testing.T) {
 			}
 			require.NoError(t, err)
 			run := newConsole(t, startOneNode(t, localcluster.Config{Binary: programs.Node})...)
-			require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitDone, "auth status --json"))
+			require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
 			if version == released.V010 {
 				return // it has no authentication
 			}
-			run(exitDone, "auth enable --save-token root.token")
-			run(exitDone, "user set anna", asRoot)
-			run(exitDone, "token create anna --save-token anna.token", asRoot)
+			run(exitOK, "auth enable --save-token root.token")
+			run(exitOK, "user set anna", asRoot)
+			run(exitOK, "token create anna --save-token anna.token", asRoot)
 			for _, user := range []string{"root", "anna"} {
-				require.Regexp(t, "enabled\nuser +"+user, run(exitDone, "auth status --token-file "+user+".token"))
+				require.Regexp(t, "enabled\nuser +"+user, run(exitOK, "auth status --token-file "+user+".token"))
 			}
 			require.Contains(t, run(exitNotAllowed, "status"), "no token was given")
 		})

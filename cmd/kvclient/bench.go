@@ -13,22 +13,23 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
-// maxBenchKey is the longest key that a cluster can be set to take, in bytes.
+// maxBenchKey is the largest key size in bytes that a cluster can be configured to accept.
 const maxBenchKey = 64 << 10
 
 var benchCommand = group("bench", "Measure throughput and latency.",
 	"kvclient bench put --workers 256\nkvclient bench mixed --reads 95 --workers 64 --rate 5000 --duration 1m\nkvclient help bench put\n", benchCommands)
 
 var benchCommands = []*command{
-	benchOf("put", "Benchmark writes.", "put"),
-	benchOf("get", "Benchmark reads.", "get"),
-	benchOf("mixed", "Benchmark a mix of reads and writes.", "get", "put"),
-	benchOf("txn", "Benchmark transactions that compare one key and write two.", "txn"),
-	benchOf("increment", "Benchmark counter increments.", "increment"),
-	benchOf("inbox", "Benchmark inbox messages that each write one key atomically.", "inbox"),
+	newBenchCommand("put", "Benchmark writes.", "put"),
+	newBenchCommand("get", "Benchmark reads.", "get"),
+	newBenchCommand("mixed", "Benchmark a mix of reads and writes.", "get", "put"),
+	newBenchCommand("txn", "Benchmark transactions that compare one key and write two.", "txn"),
+	newBenchCommand("increment", "Benchmark counter increments.", "increment"),
+	newBenchCommand("inbox", "Benchmark inbox messages that each write one key atomically.", "inbox"),
 }
 
-// benchOptions are the flags of a bench. Requests names the kinds of requests that it makes.
+// benchOptions holds the flags of a bench command. Its requests field lists the request types to
+// send.
 type benchOptions struct {
 	requests           []string
 	workers            int
@@ -45,7 +46,7 @@ type benchOptions struct {
 	idleTimeout time.Duration
 }
 
-func benchOf(name, summary string, requests ...string) *command {
+func newBenchCommand(name, summary string, requests ...string) *command {
 	return &command{
 		name: "bench " + name, summary: summary, examples: "kvclient bench " + name + " --workers 64 --duration 30s\n",
 		prepare: func(fs *pflag.FlagSet) runner {
@@ -63,7 +64,7 @@ func benchOf(name, summary string, requests ...string) *command {
 	}
 }
 
-func (o *benchOptions) makes(request string) bool { return slices.Contains(o.requests, request) }
+func (o *benchOptions) sends(request string) bool { return slices.Contains(o.requests, request) }
 
 func (o *benchOptions) define(fs *pflag.FlagSet) {
 	fs.IntVar(&o.workers, "workers", 1, "number of concurrent requests, 1 to 10000")
@@ -74,11 +75,11 @@ func (o *benchOptions) define(fs *pflag.FlagSet) {
 	fs.Uint64Var(&o.keys, "keys", 10000, "number of distinct keys")
 	fs.IntVar(&o.keySize, "key-size", 32, "key `size` in bytes, including the --under prefix")
 	cli.Size(fs, "key-size")
-	if !o.makes("increment") {
+	if !o.sends("increment") {
 		fs.IntVar(&o.valueSize, "value-size", 100, "value `size`, such as 100 or 4KiB")
 		cli.Size(fs, "value-size")
 	}
-	if o.makes("get") {
+	if o.sends("get") {
 		o.read.define(fs)
 	}
 	if len(o.requests) > 1 {
@@ -89,7 +90,7 @@ func (o *benchOptions) define(fs *pflag.FlagSet) {
 	fs.BoolVarP(&o.verbose, "verbose", "v", false, "show progress every second (always on in a terminal)")
 }
 
-// complete fills in what wasn't given, and refuses what makes no sense, before anything is sent.
+// complete fills in defaults and validates the options before any request is sent.
 func (o *benchOptions) complete(fs *pflag.FlagSet) (err error) {
 	if fs.Changed("ops") && !fs.Changed("duration") {
 		o.duration = 0
@@ -97,15 +98,15 @@ func (o *benchOptions) complete(fs *pflag.FlagSet) (err error) {
 	if !fs.Changed("under") {
 		o.under = "bench/" + rand.Text()[:8] + "/"
 	}
-	if o.makes("get") {
+	if o.sends("get") {
 		if o.readOptions, err = o.read.options(); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(checkLoad(o.workers, o.duration), o.checkEnd(), o.checkData())
+	return cmp.Or(checkLoad(o.workers, o.duration), o.checkRun(), o.checkData())
 }
 
-func (o *benchOptions) checkEnd() error {
+func (o *benchOptions) checkRun() error {
 	switch {
 	case o.duration == 0 && o.ops == 0:
 		return usagef("--duration or --ops must be greater than 0")

@@ -15,7 +15,7 @@ import (
 )
 
 func TestBenchUsageErrorsSendNothing(t *testing.T) {
-	for typed, says := range map[string]string{
+	for line, want := range map[string]string{
 		"bench":                                 "requires a subcommand",
 		"bench fly":                             `unknown command "bench fly"`,
 		"bench put key":                         "bench put takes no arguments",
@@ -34,16 +34,16 @@ func TestBenchUsageErrorsSendNothing(t *testing.T) {
 		"bench get --reads 5":                   "unknown flag: --reads",
 		"bench mixed --reads 101":               "--reads is 101",
 	} {
-		r := kvclient("", strings.Fields(typed)...)
-		require.Equal(t, exitUsage, r.code, "%s: %s", typed, r.stderr)
-		require.Contains(t, r.stderr, says, typed)
+		r := kvclient("", strings.Fields(line)...)
+		require.Equal(t, exitUsage, r.code, "%s: %s", line, r.stderr)
+		require.Contains(t, r.stderr, want, line)
 		require.Empty(t, r.stdout)
 	}
-	require.Equal(t, exitUnavailable, kvclient("", "bench", "put").code, "nothing is wrong with this one")
+	require.Equal(t, exitUnavailable, kvclient("", "bench", "put").code, "a valid command must get as far as connecting")
 }
 
-// The names of the fields are for scripts, and stay.
-func TestBenchResultInEachForm(t *testing.T) {
+// Scripts depend on the field names, so they must not change.
+func TestBenchResultInEachOutputFormat(t *testing.T) {
 	l := &load{took: 2 * time.Second, missed: 5}
 	for n := range 1000 {
 		l.count(0, time.Duration(n+1)*time.Millisecond, nil)
@@ -53,7 +53,7 @@ func TestBenchResultInEachForm(t *testing.T) {
 	l.count(1, 0, failure("put", client.CodeUnanswered, client.Unknown, ""))
 	l.count(1, 0, failure("put", client.CodeUnanswered, client.Unknown, ""))
 	b := &bench{benchOptions: benchOptions{requests: []string{"get", "put"}, under: "b/", rate: 10}}
-	plain, table, json := shown(t, func(a *app) error { a.stderr = &strings.Builder{}; return b.show(a, l) })
+	plain, table, json := renderFormats(t, func(a *app) error { a.stderr = &strings.Builder{}; return b.show(a, l) })
 	require.Equal(t, table, plain)
 	require.Equal(t, `REQUEST     GET          PUT
 operations  1000         1
@@ -76,22 +76,22 @@ max         1000.000 ms  1.000 ms
 			{"min": 1, "mean": 1, "p50": 1, "p90": 1, "p95": 1, "p99": 1, "p99_9": 1, "max": 1}}]}`, json)
 }
 
-// benches measures a few requests of each kind, and finds nothing left of them.
-func (b *binary) benches() {
+// checkBenchCommands runs each benchmark briefly and checks that it leaves no keys behind.
+func (b *binary) checkBenchCommands() {
 	b.t.Helper()
 	for _, c := range benchCommands {
 		args := append(strings.Fields(c.name), "--ops", "40", "--warm-up", "1ms", "--workers", "8", "--keys", "10", "-o", "json")
 		r := b.run("", args...)
-		require.Equal(b.t, result{exitDone, r.stdout, ""}, r, c.name)
-		var answer struct {
+		require.Equal(b.t, result{exitOK, r.stdout, ""}, r, c.name)
+		var report struct {
 			Requests []struct {
 				Operations int
 				Latency    struct{ Min, P50, Max float64 } `json:"latency_ms"`
 			}
 		}
-		require.NoError(b.t, json.Unmarshal([]byte(r.stdout), &answer))
+		require.NoError(b.t, json.Unmarshal([]byte(r.stdout), &report))
 		operations := 0
-		for _, x := range answer.Requests {
+		for _, x := range report.Requests {
 			operations += x.Operations
 			require.LessOrEqual(b.t, x.Latency.Min, x.Latency.P50)
 			require.LessOrEqual(b.t, x.Latency.P50, x.Latency.Max)
@@ -106,11 +106,12 @@ func (b *binary) benches() {
 	r := b.run("", "bench", "put", "--under", "kep")
 	require.Equal(b.t, exitUsage, r.code)
 	require.Contains(b.t, r.stderr, "key kept/0 already exists")
-	b.interruptedBench()
+	b.checkInterruptedBench()
 }
 
-// interruptedBench does what a signal does to main, once some requests were answered.
-func (b *binary) interruptedBench() {
+// checkInterruptedBench cancels a benchmark's context, as a signal would, after some requests have
+// completed.
+func (b *binary) checkInterruptedBench() {
 	b.t.Helper()
 	ctx, cancel := context.WithCancel(b.t.Context())
 	defer cancel()

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// percentiles are shown of latencies, as how many of a thousand.
+// percentiles lists the latency percentiles to report, in thousandths.
 var percentiles = []struct {
 	name, field string
 	permille    uint64
 }{{"p50", "p50", 500}, {"p90", "p90", 900}, {"p95", "p95", 950}, {"p99", "p99", 990}, {"p99.9", "p99_9", 999}}
 
-// show prints what became of a load: a column for each kind of request, or an object.
+// show prints the results of a load, as a table with one column per request type or as JSON.
 func (b *bench) show(a *app, l *load) error {
 	if l.missed > 0 {
 		a.hint("%d scheduled requests were not sent; --rate %d needs more --workers or a faster cluster", l.missed, b.rate)
@@ -41,22 +41,22 @@ func (b *bench) show(a *app, l *load) error {
 	return a.table("REQUEST "+strings.ToUpper(strings.Join(b.requests, " ")), rows)
 }
 
-// lines are the names and texts of what is known of the requests of one kind.
+// lines returns the statistics for one request type as name-value pairs.
 func (t *tally) lines(took time.Duration) [][]string {
-	l := &t.answered
+	l := &t.succeeded
 	lines := [][]string{
-		{"operations", number(l.count)}, {"a second", fmt.Sprintf("%.1f", t.speed(took))},
-		{"errors", t.failed()}, {"unknown", number(t.unknown)},
-		{"min", inMilliseconds(l.least)}, {"mean", inMilliseconds(l.mean())},
+		{"operations", number(l.count)}, {"a second", fmt.Sprintf("%.1f", t.throughput(took))},
+		{"errors", t.errorSummary()}, {"unknown", number(t.unknown)},
+		{"min", formatMilliseconds(l.min)}, {"mean", formatMilliseconds(l.mean())},
 	}
 	for _, p := range percentiles {
-		lines = append(lines, []string{p.name, inMilliseconds(l.within(p.permille))})
+		lines = append(lines, []string{p.name, formatMilliseconds(l.percentile(p.permille))})
 	}
-	return append(lines, []string{"max", inMilliseconds(l.most)})
+	return append(lines, []string{"max", formatMilliseconds(l.max)})
 }
 
-// failed lists the errors by code.
-func (t *tally) failed() string {
+// errorSummary formats the number of errors for each error code.
+func (t *tally) errorSummary() string {
 	var list []string
 	for _, code := range slices.Sorted(maps.Keys(t.errors)) {
 		list = append(list, fmt.Sprintf("%d %s", t.errors[code], code))
@@ -68,29 +68,29 @@ func (t *tally) failed() string {
 }
 
 func (t *tally) fields(took time.Duration) fields {
-	l := &t.answered
-	latency := fields{"min": milliseconds(l.least), "mean": milliseconds(l.mean()), "max": milliseconds(l.most)}
+	l := &t.succeeded
+	latency := fields{"min": milliseconds(l.min), "mean": milliseconds(l.mean()), "max": milliseconds(l.max)}
 	for _, p := range percentiles {
-		latency[p.field] = milliseconds(l.within(p.permille))
+		latency[p.field] = milliseconds(l.percentile(p.permille))
 	}
 	errors := fields{}
 	for code, n := range t.errors {
 		errors[string(code)] = n
 	}
-	return fields{"operations": l.count, "operations_per_second": t.speed(took), "errors": errors, "unknown": t.unknown, "latency_ms": latency}
+	return fields{"operations": l.count, "operations_per_second": t.throughput(took), "errors": errors, "unknown": t.unknown, "latency_ms": latency}
 }
 
-// speed is how many requests were answered in a second, to a tenth.
-func (t *tally) speed(took time.Duration) float64 {
-	return math.Round(float64(t.answered.count)/took.Seconds()*10) / 10
+// throughput returns the successful requests per second, rounded to one decimal place.
+func (t *tally) throughput(took time.Duration) float64 {
+	return math.Round(float64(t.succeeded.count)/took.Seconds()*10) / 10
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-func inMilliseconds(d time.Duration) string { return fmt.Sprintf("%.3f ms", milliseconds(d)) }
+func formatMilliseconds(d time.Duration) string { return fmt.Sprintf("%.3f ms", milliseconds(d)) }
 
-// progress says how far the load is.
+// progress returns a line that summarizes the load's results so far.
 func (l *load) progress(since time.Duration) string {
-	answered, failed := l.counts()
-	return fmt.Sprintf("%d operations, %.0f ops/s, %d errors", answered, float64(answered)/since.Seconds(), failed)
+	succeeded, failed := l.counts()
+	return fmt.Sprintf("%d operations, %.0f ops/s, %d errors", succeeded, float64(succeeded)/since.Seconds(), failed)
 }

@@ -13,46 +13,48 @@ import (
 )
 
 const (
-	// benchFillers is how many requests at least write the keys that are to be read.
+	// benchFillers is the minimum number of workers that populate the keys for a read benchmark.
 	benchFillers = 64
-	// interruptGrace is for how long answers are waited for after an interrupt.
+	// interruptGrace is how long to wait for in-flight requests after an interrupt.
 	interruptGrace = 2 * time.Second
-	// codeInterrupted is what a bench fails with that was ended by a signal.
+	// codeInterrupted is the error code of a benchmark that was interrupted by a signal.
 	codeInterrupted client.Code = "INTERRUPTED"
 )
 
-// bench measures requests to the cluster.
+// bench is one benchmark run.
 type bench struct {
 	benchOptions
 	clients []*client.Client
 	value   []byte
-	// run tells the messages of this bench, which are numbered, from those of others.
-	run      string
+	// runID prefixes this run's numbered message keys, to distinguish them from those of other
+	// runs.
+	runID    string
 	messages atomic.Uint64
 }
 
 func (a *app) bench(ctx context.Context, o benchOptions) (err error) {
-	b := &bench{benchOptions: o, run: rand.Text(), value: make([]byte, o.valueSize)}
-	_, _ = rand.Read(b.value) // it never fails
+	b := &bench{benchOptions: o, runID: rand.Text(), value: make([]byte, o.valueSize)}
+	_, _ = rand.Read(b.value) // never fails
 	if b.clients, err = a.openClients(ctx, "bench", b.workers); err != nil {
 		return err
 	}
 	err = b.checkPrefixUnused(ctx, a.timeout)
-	found := err == nil
-	if found {
+	prefixUnused := err == nil
+	if prefixUnused {
 		err = b.measure(ctx, a)
 	}
 	if ctx.Err() != nil {
 		err = failure("bench", codeInterrupted, client.Applied, "interrupted by a signal")
 	}
-	if !found {
+	if !prefixUnused {
 		closeAll(b.clients, 0)
 		return err
 	}
 	return errors.Join(err, b.clean(a, err == nil))
 }
 
-// checkPrefixUnused makes sure that no key is where the bench will write, and remove all in the end.
+// checkPrefixUnused returns an error if any key exists under the benchmark's prefix, because the
+// benchmark deletes that whole prefix when it finishes.
 func (b *bench) checkPrefixUnused(ctx context.Context, timeout time.Duration) error {
 	p := newWatchdog(ctx, timeout)
 	defer p.end()
@@ -65,14 +67,14 @@ func (b *bench) checkPrefixUnused(ctx context.Context, timeout time.Duration) er
 	return nil
 }
 
-// measure makes the requests and prints what became of them.
+// measure runs the benchmark and prints the results.
 func (b *bench) measure(ctx context.Context, a *app) error {
 	a.hint("%s", b.plan())
 	if err := b.prepare(ctx, a.timeout); err != nil {
 		return err
 	}
 	if b.warmUp > 0 {
-		if err := b.make(ctx, &load{duration: b.warmUp}); err != nil {
+		if err := b.runLoad(ctx, &load{duration: b.warmUp}); err != nil {
 			return err
 		}
 	}
@@ -81,34 +83,35 @@ func (b *bench) measure(ctx context.Context, a *app) error {
 	if b.verbose || isTerminal(a.stderr) {
 		stop = progress(a.stderr, l.progress)
 	}
-	err := b.make(ctx, l)
+	err := b.runLoad(ctx, l)
 	stop()
 	return cmp.Or(b.show(a, l), err)
 }
 
-// plan says what the bench writes, and what becomes of it.
+// plan describes the data that the benchmark writes and whether it is deleted afterwards.
 func (b *bench) plan() string {
 	end := "will be deleted afterwards"
 	if b.keep {
 		end = "will be kept"
 	}
 	text := fmt.Sprintf("writing keys under %s, which %s", quoted(b.under), end)
-	if b.makes("inbox") {
+	if b.sends("inbox") {
 		text += fmt.Sprintf("; messages of consumer %s expire after %v", quoted(benchConsumer), benchRetention)
 	}
 	return text
 }
 
-// prepare writes the keys that are to be read, and makes a first request, which finds what is wrong with all of them.
+// prepare populates the keys to be read. It then sends one trial request, to detect errors that
+// would affect every request.
 func (b *bench) prepare(ctx context.Context, timeout time.Duration) error {
-	if b.makes("get") {
+	if b.sends("get") {
 		if err := b.fill(ctx); err != nil {
 			return err
 		}
 	}
 	p := newWatchdog(ctx, timeout)
 	defer p.end()
-	if b.makes("inbox") {
+	if b.sends("inbox") {
 		if _, err := b.clients[0].Inbox().DeclareConsumer(p, benchConsumer, client.Spans{Retention: benchRetention}); err != nil {
 			return err
 		}
@@ -124,21 +127,21 @@ func (b *bench) fill(ctx context.Context) error {
 		_, err := b.client(worker).Put(ctx, b.key(written.Add(1)-1), b.value)
 		return 0, err
 	}}
-	if err := b.make(ctx, l); err != nil {
+	if err := b.runLoad(ctx, l); err != nil {
 		return err
 	}
 	return l.failed
 }
 
-// make puts a load on the cluster until it ends, ctx does, or the cluster falls silent.
-func (b *bench) make(ctx context.Context, l *load) error {
+// runLoad runs l until it completes, ctx is cancelled, or the cluster stops responding.
+func (b *bench) runLoad(ctx context.Context, l *load) error {
 	p := newWatchdog(context.WithoutCancel(ctx), b.idleTimeout)
 	defer p.end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(interruptGrace, p.end) })()
 	if l.request == nil {
 		l.workers, l.rate, l.request = b.workers, b.rate, b.request
 	}
-	l.answered = p.renew
+	l.afterRequest = p.renew
 	l.run(p, ctx)
 	if p.expired() {
 		return failure("bench", client.CodeUnavailable, l.outcome(), "no response from the cluster for %v", b.idleTimeout)
@@ -146,10 +149,11 @@ func (b *bench) make(ctx context.Context, l *load) error {
 	return nil
 }
 
-// clean removes what the bench has written, once no request can write any more. It takes less time when something went wrong.
-func (b *bench) clean(a *app, well bool) error {
+// clean closes the clients, so that no request can still write, and then deletes the benchmark's
+// keys. After a failure it uses --timeout instead of the idle timeout.
+func (b *bench) clean(a *app, succeeded bool) error {
 	limit := a.timeout
-	if well {
+	if succeeded {
 		limit = b.idleTimeout
 	}
 	closeAll(b.clients, limit)

@@ -12,27 +12,28 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
-// command is one thing kvclient can do.
+// command describes a kvclient subcommand.
 type command struct {
 	name, args, summary string
 	// details follow the summary in the command's own help.
 	details string
-	// examples are shown in the help, one a line.
+	// examples are shown in the help, one per line.
 	examples string
-	// words are what the first argument may be, for commands that have commands of their own.
+	// words lists the valid first arguments of a command that has subcommands.
 	words            []string
-	minArgs, maxArgs int // maxArgs -1 for any number
-	// writes tells that the command changes data, so that it can have a journal.
+	minArgs, maxArgs int // maxArgs is -1 for no limit
+	// writes reports whether the command modifies data and therefore supports --journal.
 	writes bool
-	// commands are those of a group, each of which is named by two words.
+	// commands are the subcommands of a group. Each has a two-word name, such as "role set".
 	commands []*command
-	// prepare defines the flags and returns what runs once they are read.
+	// prepare defines the command's flags and returns the function to run after they are parsed.
 	prepare func(*pflag.FlagSet) runner
 }
 
 type runner func(ctx context.Context, a *app, args []string) error
 
-// commands in the order of the help. It is filled by init, because help reads it.
+// commands lists the top-level commands in the order that the help shows them. It is set in init to
+// avoid an initialization cycle, because the help code refers to it.
 var commands []*command
 
 func init() {
@@ -53,16 +54,16 @@ func commandNamed(name string) *command {
 	return nil
 }
 
-// everyCommand returns the commands with those of groups.
-func everyCommand() (all []*command) {
+// allCommands returns all commands, including the subcommands of groups.
+func allCommands() (all []*command) {
 	for _, c := range commands {
 		all = append(append(all, c), c.commands...)
 	}
 	return all
 }
 
-// member returns the command of a group that a word names, or nil.
-func (c *command) member(word string) *command {
+// subcommand returns the group's subcommand named word, or nil if there is none.
+func (c *command) subcommand(word string) *command {
 	for _, m := range c.commands {
 		if m.name == c.name+" "+word {
 			return m
@@ -130,7 +131,7 @@ func splitFlags(fs *pflag.FlagSet) (own, global *pflag.FlagSet) {
 	return own, global
 }
 
-// summaries lists commands with what they do.
+// summaries formats the name and summary of each command, one per line.
 func summaries(list []*command) string {
 	var b strings.Builder
 	width := 0
@@ -162,7 +163,7 @@ func (a *app) help(args []string) error {
 	return nil
 }
 
-// noFlags is for commands without flags of their own.
+// noFlags returns the prepare function for a command that has no flags of its own.
 func noFlags(run runner) func(*pflag.FlagSet) runner {
 	return func(*pflag.FlagSet) runner { return run }
 }

@@ -9,10 +9,11 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// completeWord is the command that the completion scripts run. It isn't for people.
+// completeWord is the hidden command that the shell completion scripts run.
 const completeWord = "__complete"
 
-// completionScripts ask kvclient itself, so that they fit whatever version is installed.
+// completionScripts holds the script for each shell. The scripts get their candidates from
+// kvclient, so they always match the installed version.
 var completionScripts = map[string]string{
 	"bash": `# kvclient completion for bash: source <(kvclient completion bash)
 _kvclient() {
@@ -48,7 +49,7 @@ var completionCommand = &command{
 	}),
 }
 
-// flagValues are the values of flags that have only a few.
+// flagValues lists the allowed values of enumerated flags.
 var flagValues = map[string][]string{
 	"--output":      {"plain", "json", "table"},
 	"-o":            {"plain", "json", "table"},
@@ -56,7 +57,7 @@ var flagValues = map[string][]string{
 	"--state":       messageStates(),
 }
 
-// complete prints what the last word may become, one candidate a line.
+// complete prints the completions for the last word, one per line.
 func (a *app) complete(words []string) {
 	if len(words) == 0 {
 		words = []string{""}
@@ -69,7 +70,7 @@ func (a *app) complete(words []string) {
 	}
 }
 
-// candidates returns what may follow the words before the last one.
+// candidates returns the words that may follow before on a command line.
 func (a *app) candidates(before []string, last string) []string {
 	if n := len(before); n > 0 && flagValues[before[n-1]] != nil {
 		return flagValues[before[n-1]]
@@ -83,7 +84,7 @@ func (a *app) candidates(before []string, last string) []string {
 	case err != nil:
 		return nil
 	case c == nil:
-		return commandNames() // of which help is wanted
+		return commandNames() // arguments for "help"
 	case dashed:
 		fs, _ := a.flags(c)
 		return flagNames(fs)

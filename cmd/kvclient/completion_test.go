@@ -39,13 +39,13 @@ func TestCompletion(t *testing.T) {
 		"--endp":                     "--endpoints",
 	} {
 		r := kvclient("", append([]string{completeWord}, strings.Split(typed, " ")...)...)
-		require.Equal(t, exitDone, r.code)
+		require.Equal(t, exitOK, r.code)
 		require.Equal(t, want, strings.Join(strings.Fields(r.stdout), " "), "%q", typed)
 	}
 	require.Equal(t, exitUsage, kvclient("", "completion", "tcsh").code)
 }
 
-// The script is run by the shell that it is for, on the binary that is shipped.
+// This test runs the completion script in a real bash against the built binary.
 func TestCompletionInBash(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)

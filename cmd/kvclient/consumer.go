@@ -14,8 +14,8 @@ import (
 var inboxConsumersCommand = &command{
 	name: "inbox consumers", summary: "List consumers, their retention settings and whether they are paused.",
 	details: "Plain output reports paused consumers on standard error; -o table and -o json have a field.",
-	prepare: lists(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-		return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+	prepare: withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			return a.listConsumers(ctx, x, options)
 		})
 	}),
@@ -44,7 +44,7 @@ func (a *app) listConsumers(ctx context.Context, x client.Inbox, options []clien
 			return consumerRow(c)
 		}
 	}
-	return list(a, "consumers", heading, x.Consumers(ctx, options...), row, consumerFields)
+	return printRecords(a, "consumers", heading, x.Consumers(ctx, options...), row, consumerFields)
 }
 
 // hintIfUnknown points out a misspelled consumer, for which a command would succeed silently. The
@@ -80,9 +80,9 @@ var inboxConsumerCommand = &command{
 			case err != nil:
 				return err
 			case s.reset:
-				return a.settle(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) { return x.ResetConsumer(ctx, args[0]) })
+				return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) { return x.ResetConsumer(ctx, args[0]) })
 			case declares:
-				return a.settle(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) { return s.declare(ctx, x, args[0]) })
+				return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) { return s.declare(ctx, x, args[0]) })
 			}
 			return a.consumer(ctx, args)
 		}
@@ -90,12 +90,12 @@ var inboxConsumerCommand = &command{
 }
 
 func (a *app) consumer(ctx context.Context, args []string) error {
-	return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+	return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 		c, err := x.Consumer(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		return a.record(consumerHeading, consumerRow(&c), consumerFields(&c))
+		return a.printRecord(consumerHeading, consumerRow(&c), consumerFields(&c))
 	})
 }
 
@@ -112,7 +112,7 @@ type retentionFlag struct {
 	of          func(*client.Spans) *time.Duration
 }
 
-var spans = []retentionFlag{
+var retentionFlagSpecs = []retentionFlag{
 	{"retention", "how long a completed message is deduplicated; 0 for the cluster default", func(s *client.Spans) *time.Duration { return &s.Retention }},
 	{"result-retention", "how long a message's result is retained; 0 to follow --retention", func(s *client.Spans) *time.Duration { return &s.ResultRetention }},
 	{"redelivery-horizon", "the broker's maximum redelivery delay; omit to keep it; 0 lowers it to 1ms; --default clears it", func(s *client.Spans) *time.Duration { return &s.RedeliveryHorizon }},
@@ -121,15 +121,15 @@ var spans = []retentionFlag{
 
 func (s *retentionFlags) define(fs *pflag.FlagSet) {
 	s.set = fs.Changed
-	for _, f := range spans {
+	for _, f := range retentionFlagSpecs {
 		fs.DurationVar(f.of(&s.given), f.name, 0, f.usage)
 	}
 	fs.BoolVar(&s.reset, "default", false, "reset the consumer to the cluster defaults")
 }
 
-// check tells whether a span is declared.
+// check validates the flags and reports whether any retention flag was given.
 func (s *retentionFlags) check() (declares bool, err error) {
-	for _, f := range spans {
+	for _, f := range retentionFlagSpecs {
 		if d := *f.of(&s.given); d < 0 {
 			return false, usagef("--%s is %v, must not be negative", f.name, d)
 		}
@@ -142,32 +142,33 @@ func (s *retentionFlags) check() (declares bool, err error) {
 }
 
 func (s *retentionFlags) declare(ctx context.Context, x client.Inbox, name string) (client.Meta, error) {
-	was, err := x.Consumer(ctx, name)
+	current, err := x.Consumer(ctx, name)
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return client.Meta{}, err
 	}
-	meta, err := x.DeclareConsumer(ctx, name, s.over(was))
+	meta, err := x.DeclareConsumer(ctx, name, s.applyTo(current))
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == "RETENTION_TOO_SHORT" {
 		e.Message = "--retention and --entity-retention must exceed the redelivery horizon of " + ms(e.Limit)
 	}
 	return meta, err
 }
 
-// over applies the given flags to the current periods, even those of an undeclared consumer: the
-// cluster default may be shorter by now. A period that equals the retention keeps following it.
-func (s *retentionFlags) over(was client.ConsumerSettings) client.Spans {
-	next := was.Spans
+// applyTo returns the consumer's current retention periods, overridden by the given flags. It keeps
+// the periods even of an undeclared consumer, because the cluster default may have been shortened
+// since. A period that equals the retention continues to track it.
+func (s *retentionFlags) applyTo(current client.ConsumerSettings) client.Spans {
+	next := current.Spans
 	for _, follower := range []*time.Duration{&next.ResultRetention, &next.EntityRetention} {
 		if *follower == next.Retention {
 			*follower = 0
 		}
 	}
-	for _, f := range spans {
+	for _, f := range retentionFlagSpecs {
 		if s.set(f.name) {
 			*f.of(&next) = *f.of(&s.given)
 		}
 	}
-	if was.RedeliveryHorizon > 0 { // the server treats 0 as omitted
+	if current.RedeliveryHorizon > 0 { // the server treats 0 as omitted
 		next.RedeliveryHorizon = max(next.RedeliveryHorizon, time.Millisecond)
 	}
 	return next

@@ -77,7 +77,7 @@ func (a *app) tokenOptions() ([]client.Option, error) {
 	if !a.caller.hasToken() {
 		return nil, nil
 	}
-	if a.encryption == nil && !slices.ContainsFunc(a.endpoints, typed.Loopback) {
+	if a.tlsOptions == nil && !slices.ContainsFunc(a.endpoints, typed.Loopback) {
 		return nil, usagef("the token from %s cannot be sent to %s without TLS; set --tls-ca or KVCLIENT_TLS_CA",
 			a.caller.source, a.endpoints[0])
 	}

@@ -17,15 +17,15 @@ import (
 var inboxDeadLettersCommand = &command{
 	name: "inbox dead-letters", args: "CONSUMER", summary: "List a consumer's dead letters.", minArgs: 1, maxArgs: 1,
 	details: "With -o table, LAST is the time since the latest occurrence, and TEXT explains the reason.",
-	prepare: lists(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-		return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+	prepare: withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			a.hintIfUnknown(ctx, x, args[0], options...)
-			return list(a, "dead_letters", letterHeading, x.DeadLetters(ctx, args[0], options...), letterRow, func(d *client.DeadLetter) fields { return letterFields(d, false) })
+			return printRecords(a, "dead_letters", letterHeading, x.DeadLetters(ctx, args[0], options...), letterRow, func(d *client.DeadLetter) fields { return letterFields(d, false) })
 		})
 	}),
 }
 
-// Lists show the first columns of a dead letter only.
+// Column headings for a dead letter. Lists show only the columns in letterHeading.
 const (
 	letterHeading = "KEY FINGERPRINT REASON COUNT LAST CORRELATION-ID REDRIVEN-AS TEXT"
 	letterDetails = " FIRST ORIGINAL PAYLOAD-BYTES PAYLOAD RETRIED"
@@ -33,8 +33,8 @@ const (
 
 func letterRow(d *client.DeadLetter) []string {
 	return []string{
-		quoted(d.Key), text(hex.EncodeToString(d.Fingerprint)), d.Reason, number(d.Count), age(d.Last), text(d.CorrelationID), text(d.RedrivenAs),
-		text(d.Text), age(d.First), text(hex.EncodeToString(d.Original)), number(d.PayloadBytes), text(string(d.Payload)),
+		quoted(d.Key), optionalText(hex.EncodeToString(d.Fingerprint)), d.Reason, number(d.Count), formatAge(d.Last), optionalText(d.CorrelationID), optionalText(d.RedrivenAs),
+		optionalText(d.Text), formatAge(d.First), optionalText(hex.EncodeToString(d.Original)), number(d.PayloadBytes), optionalText(string(d.Payload)),
 		strconv.FormatBool(d.Retried),
 	}
 }
@@ -53,7 +53,7 @@ func letterFields(d *client.DeadLetter, withPayload bool) fields {
 	return f
 }
 
-// letterFlag chooses one of the dead letters of a message.
+// letterFlag implements --fingerprint, which selects one of a message's dead letters.
 type letterFlag struct {
 	fingerprint string
 	set         func(flag string) bool
@@ -66,13 +66,14 @@ func (l *letterFlag) define(fs *pflag.FlagSet) {
 	fs.StringVar(&l.fingerprint, "fingerprint", "", "fingerprint in `hex`, to select one of several dead letters with this key")
 }
 
-// with runs f with the dead letter that the arguments CONSUMER and KEY and the flag name.
-func (l *letterFlag) with(ctx context.Context, a *app, args []string, options []client.ReadOption, f func(context.Context, client.Inbox, client.DeadLetter) error) error {
+// withLetter calls f with the dead letter selected by the CONSUMER and KEY arguments and by
+// --fingerprint.
+func (l *letterFlag) withLetter(ctx context.Context, a *app, args []string, options []client.ReadOption, f func(context.Context, client.Inbox, client.DeadLetter) error) error {
 	fingerprint, err := hex.DecodeString(l.fingerprint)
 	if err != nil {
 		return usagef("--fingerprint is %q, must be hexadecimal", l.fingerprint)
 	}
-	return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+	return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 		var found []client.DeadLetter
 		for d, err := range x.DeadLettersOf(ctx, args[0], args[1], options...) {
 			if err != nil {
@@ -82,7 +83,7 @@ func (l *letterFlag) with(ctx context.Context, a *app, args []string, options []
 				found = append(found, d)
 			}
 		}
-		d, err := only(l.preferred(found))
+		d, err := singleLetter(l.preferred(found))
 		if err != nil {
 			return err
 		}
@@ -98,7 +99,7 @@ func (l *letterFlag) preferred(found []client.DeadLetter) []client.DeadLetter {
 	return matching
 }
 
-func only(found []client.DeadLetter) (client.DeadLetter, error) {
+func singleLetter(found []client.DeadLetter) (client.DeadLetter, error) {
 	switch len(found) {
 	case 0:
 		return client.DeadLetter{}, &client.Error{Op: "dead letter", Code: client.CodeNotFound, Outcome: client.NotApplied, Message: "no matching dead letter"}
@@ -117,9 +118,9 @@ var inboxDeadLetterCommand = &command{
 	prepare: func(fs *pflag.FlagSet) runner {
 		var l letterFlag
 		l.define(fs)
-		return reads(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-			return l.with(ctx, a, args, options, func(_ context.Context, _ client.Inbox, d client.DeadLetter) error {
-				return a.record(letterHeading+letterDetails, letterRow(&d), letterFields(&d, true))
+		return withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+			return l.withLetter(ctx, a, args, options, func(_ context.Context, _ client.Inbox, d client.DeadLetter) error {
+				return a.printRecord(letterHeading+letterDetails, letterRow(&d), letterFields(&d, true))
 			})
 		})(fs)
 	},
@@ -135,13 +136,13 @@ var inboxRetryCommand = &command{
 		l := letterFlag{preferReason: "rejected"}
 		l.define(fs)
 		return func(ctx context.Context, a *app, args []string) error {
-			return l.with(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
+			return l.withLetter(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
 				m, err := x.Retry(ctx, d)
 				if err != nil {
 					return err
 				}
 				a.hint("the key is readmitted; the broker must now redeliver the message")
-				return a.answer("OK\n", fields{}, m)
+				return a.printResult("OK\n", fields{}, m)
 			})
 		}
 	},
@@ -161,30 +162,31 @@ var inboxRedriveCommand = &command{
 			if *as == "" {
 				return usagef("--as is missing: a dead letter needs a new message key")
 			}
-			return l.with(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
+			return l.withLetter(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
 				r, err := x.Redrive(ctx, d, *as, *request)
 				if err != nil {
 					return err
 				}
-				return a.handOut(r)
+				return a.printPayload(r)
 			})
 		}
 	},
 }
 
-// handOut prints a payload. A part of one, or none, is printed as JSON only, which says so: a pipe would take it for the whole
-// message.
-func (a *app) handOut(r client.Redriven) error {
+// printPayload prints a redriven payload. A truncated or missing payload is printed only as JSON,
+// which includes the original size. Otherwise a program reading from a pipe would mistake it for
+// the complete message.
+func (a *app) printPayload(r client.Redriven) error {
 	f := fields{"payload_bytes": r.PayloadBytes}
 	f.bytes("payload", r.Payload)
-	switch kept := uint64(len(r.Payload)); {
+	switch stored := uint64(len(r.Payload)); {
 	case a.output == "json":
 	case r.PayloadBytes == 0:
 		return failure("redrive", "PAYLOAD_GONE", client.Applied, "no payload was stored; get the message from its producer and send it under the new key")
-	case kept < r.PayloadBytes:
-		return failure("redrive", "PAYLOAD_CUT", client.Applied, "only the first %d of %d bytes were stored; get the message from its producer", kept, r.PayloadBytes)
+	case stored < r.PayloadBytes:
+		return failure("redrive", "PAYLOAD_CUT", client.Applied, "only the first %d of %d bytes were stored; get the message from its producer", stored, r.PayloadBytes)
 	}
-	return a.answer(a.raw(r.Payload), f, r.Meta)
+	return a.printResult(a.formatValue(r.Payload), f, r.Meta)
 }
 
 var inboxDiscardCommand = &command{
@@ -193,12 +195,12 @@ var inboxDiscardCommand = &command{
 		var l letterFlag
 		l.define(fs)
 		return func(ctx context.Context, a *app, args []string) error {
-			return l.with(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
+			return l.withLetter(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
 				m, err := x.Discard(ctx, d)
 				if err != nil {
 					return err
 				}
-				return a.answer("OK\n", fields{}, m)
+				return a.printResult("OK\n", fields{}, m)
 			})
 		}
 	},

@@ -62,7 +62,7 @@ func (o *drillOptions) check() error {
 	return nil
 }
 
-// drillResult is what drill prints.
+// drillResult is the JSON output of the drill command.
 type drillResult struct {
 	Key           string  `json:"key"`
 	Initial       int64   `json:"initial"`
@@ -76,7 +76,7 @@ type drillResult struct {
 	Exact         bool    `json:"exact"`
 }
 
-func (r *drillResult) judge() {
+func (r *drillResult) evaluate() {
 	counted := r.Final - r.Initial
 	r.Exact = r.Acknowledged <= counted && counted <= r.Acknowledged+r.Unknown && r.Unknown == 0
 }
@@ -109,7 +109,7 @@ func (a *app) drill(ctx context.Context, o drillOptions) error {
 	return nil
 }
 
-// drill counts from many goroutines.
+// drill increments one counter from many goroutines and tracks the outcomes.
 type drill struct {
 	options drillOptions
 	clients []*client.Client
@@ -119,7 +119,7 @@ type drill struct {
 	acknowledged, replayed int64
 	unknown                []*client.UnknownError
 	terms                  map[uint64]bool
-	last                   time.Time // of the last acknowledgement
+	last                   time.Time // time of the last acknowledgement
 	gap                    time.Duration
 	failed                 error
 	// watchdog is renewed with each acknowledgement.
@@ -151,11 +151,11 @@ func (d *drill) run(ctx context.Context, a *app) (*drillResult, error) {
 	}
 	r := &drillResult{Key: d.options.key, Initial: initial, Acknowledged: d.acknowledged, Final: final, Replayed: d.replayed, Unknown: unknown,
 		LeaderChanges: max(0, len(d.terms)-1), Seconds: seconds, LongestGapMs: d.gap.Milliseconds()}
-	r.judge()
+	r.evaluate()
 	return r, nil
 }
 
-// countWithTimeout counts, and fails when the cluster falls silent.
+// countWithTimeout runs count, and fails if the cluster stops responding.
 func (d *drill) countWithTimeout(ctx context.Context, a *app) error {
 	d.watchdog = newWatchdog(ctx, d.options.idleTimeout)
 	d.count(d.watchdog, a)
@@ -171,7 +171,7 @@ func (d *drill) countWithTimeout(ctx context.Context, a *app) error {
 		d.options.idleTimeout, d.acknowledged, len(d.unknown))
 }
 
-// read returns the counter; a missing one is 0.
+// read returns the counter's value, or 0 if the key does not exist.
 func (d *drill) read(ctx context.Context) (int64, error) {
 	got, err := d.clients[0].Get(ctx, d.options.key)
 	if errors.Is(err, client.ErrNotFound) {
@@ -186,7 +186,7 @@ func (d *drill) read(ctx context.Context) (int64, error) {
 	return n, nil
 }
 
-// count increments until enough was done, the time is over, or ctx ends.
+// count runs the workers until --ops or --duration is reached, or ctx is cancelled.
 func (d *drill) count(ctx context.Context, a *app) {
 	until := ctx
 	if d.options.duration > 0 {
@@ -202,21 +202,23 @@ func (d *drill) count(ctx context.Context, a *app) {
 		workers.Go(func() { d.work(ctx, until, d.clients[i%len(d.clients)]) })
 	}
 	workers.Wait()
-	d.acknowledge(nil) // the time since the last one is a gap too
+	d.acknowledge(nil) // include the gap since the last acknowledgement
 }
 
-// work increments while until hasn't ended. What was begun is only given up when ctx ends.
+// work sends increments until the until context is done. An in-flight increment is abandoned only
+// when ctx is done.
 func (d *drill) work(ctx, until context.Context, c *client.Client) {
 	for until.Err() == nil && (d.options.duration > 0 || d.started.Add(1) <= d.options.ops) {
 		r, err := c.Increment(ctx, d.options.key, 1)
-		if !d.take(&r, err) {
+		if !d.record(&r, err) {
 			return
 		}
 	}
 }
 
-// take counts what became of one increment. It returns false when it makes no sense to go on.
-func (d *drill) take(r *client.IncrementResult, err error) bool {
+// record counts the outcome of one increment. It returns false after an error that retrying cannot
+// fix.
+func (d *drill) record(r *client.IncrementResult, err error) bool {
 	var unknown *client.UnknownError
 	switch {
 	case err == nil:
@@ -240,7 +242,7 @@ func (d *drill) take(r *client.IncrementResult, err error) bool {
 	return true
 }
 
-// acknowledge counts one increment that took effect; without one it only looks at the clock.
+// acknowledge counts an increment that was applied. If m is nil, it only updates the longest gap.
 func (d *drill) acknowledge(m *client.Meta) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -260,7 +262,7 @@ func (d *drill) acknowledge(m *client.Meta) {
 	}
 }
 
-// resolve waits for the increments that were given up, and returns how many stay unknown.
+// resolve waits for the outcomes of abandoned increments and returns how many remain unknown.
 func (d *drill) resolve(ctx context.Context) (left int64) {
 	for _, u := range d.unknown {
 		r, err := u.Wait(ctx)
@@ -280,7 +282,8 @@ func (d *drill) progress(time.Duration) string {
 	return fmt.Sprintf("%d acknowledged, %d replayed, %d leader changes", d.acknowledged, d.replayed, max(0, len(d.terms)-1))
 }
 
-// close takes no time after a failure, which may be that the cluster says nothing.
+// close closes the clients. After a failure it does not wait, because the cluster may be
+// unresponsive.
 func (d *drill) close(failure error) {
 	limit := 5 * time.Second
 	if failure != nil {

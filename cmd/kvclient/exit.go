@@ -11,23 +11,23 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/codes"
 )
 
-// Exit codes, for scripts. What they mean is in codes.Exits.
+// Process exit codes. codes.Exits describes their meanings.
 const (
-	exitDone        = 0
+	exitOK          = 0
 	exitOther       = 1
 	exitUsage       = 2
 	exitNotFound    = 3
-	exitDecidedNo   = 4
+	exitRejected    = 4
 	exitUnavailable = 5
 	exitUnknown     = 6
 	exitLimit       = 7
 	exitNotAllowed  = 8
 	exitDegraded    = 9
-	exitDamaged     = 10
+	exitCorrupt     = 10
 	exitInterrupted = 130
 )
 
-// exitHelp says what exit codes mean.
+// exitHelp returns the help text that lists the exit codes.
 func exitHelp() string {
 	var b strings.Builder
 	b.WriteString("\nExit codes:\n")
@@ -37,7 +37,7 @@ func exitHelp() string {
 	return b.String() + "'kvclient once' and 'kvclient lock' also pass on the exit code of the command that they run.\n"
 }
 
-// usageError is for invalid arguments.
+// usageError reports invalid command-line arguments.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -64,22 +64,25 @@ type exitError struct {
 
 func (e *exitError) Unwrap() error { return e.error }
 
-// codeDegraded is what status fails with when a node is down and the cluster serves.
+// codeDegraded is the error code of "status" when the cluster is available but degraded, as when a
+// node is down.
 const codeDegraded client.Code = "DEGRADED"
 
-// failure makes an error of the command itself, in the form of those that the cluster decides.
+// failure returns an error raised by kvclient itself, in the same form as an error from the
+// cluster.
 func failure(op string, code client.Code, o client.Outcome, format string, args ...any) error {
 	return &client.Error{Op: op, Code: code, Outcome: o, Message: fmt.Sprintf(format, args...)}
 }
 
-// exitCode maps what a command returned. Where the code of an error has no exit code, its outcome decides.
+// exitCode returns the exit code for a command's error. If the error code has no exit code of its
+// own, the outcome determines it.
 func exitCode(err error) int {
 	var usage *usageError
 	var failed *client.Error
 	var explicit *exitError
 	switch {
 	case err == nil:
-		return exitDone
+		return exitOK
 	case errors.As(err, &explicit):
 		return explicit.code
 	case errors.As(err, &usage):
@@ -91,12 +94,12 @@ func exitCode(err error) int {
 	}
 	exit := codes.Of(string(failed.Code)).Exit
 	if exit == 0 && failed.Outcome == client.NotApplied && failed.Cause != nil {
-		return exitUnavailable // the time was over, and every copy was refused or none was sent
+		return exitUnavailable // timed out; every attempt was refused or none was sent
 	}
 	return cmp.Or(exit, exitOther)
 }
 
-// report writes an error to standard error, in the form that --output asks for.
+// report writes err to standard error in the format selected by --output.
 func (a *app) report(err error) {
 	code, outcome := client.Code("ERROR"), client.NotApplied
 	var failed *client.Error
@@ -118,6 +121,6 @@ func (a *app) report(err error) {
 	if failed != nil && failed.RetryAfter > 0 {
 		f["retry_after_ms"] = failed.RetryAfter.Milliseconds()
 	}
-	b, _ := json.Marshal(fields{"error": f}) // texts and a number
+	b, _ := json.Marshal(fields{"error": f}) // marshaling strings and a number cannot fail
 	_, _ = fmt.Fprintf(a.stderr, "%s\n", b)
 }

@@ -19,8 +19,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// TestG10DrillWithExpiries pauses the drill for longer than its clients live, again and again. What was in flight gets its
-// verdict, what has surely not been applied goes on under a new client, and the counter stays exact.
+// TestG10DrillWithExpiries repeatedly suspends the drill for longer than its clients' TTL. The
+// outcome of each in-flight request is resolved, requests known not to have been applied are resent
+// under a new client, and the counter stays exact.
 func TestG10DrillWithExpiries(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{})
@@ -35,7 +36,7 @@ func TestG10DrillWithExpiries(t *testing.T) {
 		<-time.After(time.Second)
 		require.NoError(t, cmd.Process.Signal(syscall.SIGSTOP))
 		require.Eventually(t, func() bool { return !strings.Contains(b.run("", "clients").stdout, "drill") }, clustertest.ReadyTimeout, 200*time.Millisecond,
-			"its clients expire")
+			"the drill's clients must expire")
 		require.NoError(t, cmd.Process.Signal(syscall.SIGCONT))
 	}
 	require.NoError(t, cmd.Wait(), errs.String())

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
-// flags makes the flag set of a command, and returns what runs once it has been read.
+// flags returns a command's flag set, and the function to run after the flags are parsed.
 func (a *app) flags(c *command) (*pflag.FlagSet, runner) {
 	fs := a.globalFlags(c.name)
 	if c.writes {
@@ -24,17 +24,19 @@ func (a *app) flags(c *command) (*pflag.FlagSet, runner) {
 	return fs, c.prepare(fs)
 }
 
-// everyFlag makes a set with the flags of all commands. Flags of one name are all with a value, or all without.
-func (a *app) everyFlag() *pflag.FlagSet {
+// allFlags returns a flag set with the flags of all commands. Flags that share a name must agree on
+// whether they take a value.
+func (a *app) allFlags() *pflag.FlagSet {
 	all := a.globalFlags("")
-	for _, c := range everyCommand() {
+	for _, c := range allCommands() {
 		fs, _ := a.flags(c)
 		all.AddFlagSet(fs)
 	}
 	return all
 }
 
-// wantsJSON looks for --output wherever it stands, beside whatever else is wrong.
+// wantsJSON reports whether JSON output was requested, even if the command line is otherwise
+// invalid.
 func (a *app) wantsJSON() bool {
 	fs := cli.NewFlagSet("")
 	fs.ParseErrorsAllowlist.UnknownFlagsHandling = pflag.IgnoreUnknownFlag
@@ -46,10 +48,10 @@ func (a *app) wantsJSON() bool {
 }
 
 func (a *app) environment() *cli.Environment {
-	return &cli.Environment{Prefix: "KVCLIENT_", Variables: a.env, Only: variables}
+	return &cli.Environment{Prefix: "KVCLIENT_", Variables: a.env, Only: envFlags}
 }
 
-// globalFlags makes a flag set with the flags that all commands have.
+// globalFlags returns a flag set with the flags common to all commands.
 func (a *app) globalFlags(name string) *pflag.FlagSet {
 	fs := cli.NewFlagSet("kvclient " + name)
 	fs.StringSliceVar(&a.endpoints, "endpoints", client.DefaultEndpoints, "comma-separated `list` of node client addresses (host:port)")
@@ -66,10 +68,11 @@ func (a *app) globalFlags(name string) *pflag.FlagSet {
 	return fs
 }
 
-// variables are the flags that the environment can set: how a command is run, never what it does.
-var variables = []string{"endpoints", "tls-ca", "tls-cert", "tls-key", "token", "token-file", "timeout", "output", "journal", "journal-ttl", "consistency", "max-age"}
+// envFlags lists the flags that environment variables can set. They affect only how a command runs,
+// never what it does.
+var envFlags = []string{"endpoints", "tls-ca", "tls-cert", "tls-key", "token", "token-file", "timeout", "output", "journal", "journal-ttl", "consistency", "max-age"}
 
-// parse reads flags, then the environment for those that weren't given.
+// parse parses the flags and fills unset ones from the environment.
 func (a *app) parse(fs *pflag.FlagSet, args []string) error {
 	if err := cli.Parse(fs, args); errors.Is(err, pflag.ErrHelp) {
 		return err
@@ -101,21 +104,21 @@ func (a *app) check(fs *pflag.FlagSet) error {
 	if a.fence != "" && !lockKeyPattern.MatchString(a.fence) {
 		return usagef(`--fence %q is not a lock key; pass "$KVONCE_LOCK_KEY", not the token or the lock's name`, a.fence)
 	}
-	endpoints, err := endpointsOf(a.endpoints)
+	endpoints, err := parseEndpoints(a.endpoints)
 	if err != nil {
 		return usagef("%s: %w", cli.Where(fs, "endpoints"), err)
 	}
 	a.endpoints = endpoints
 	if !fs.Changed("tls-ca") && a.tls == (secure.Files{}) {
 		a.tls.Authority = localcluster.AuthorityFor(localcluster.DefaultDataDir, endpoints)
-		a.found = a.tls.Authority != ""
+		a.autoDetectedCA = a.tls.Authority != ""
 	}
 	a.caller.choose(fs, a.env)
-	return a.encrypt()
+	return a.loadTLS()
 }
 
-// encrypt reads the certificates, if connections are to be encrypted.
-func (a *app) encrypt() error {
+// loadTLS loads the certificates if TLS is configured.
+func (a *app) loadTLS() error {
 	if a.tls == (secure.Files{}) {
 		return nil
 	}
@@ -129,12 +132,12 @@ func (a *app) encrypt() error {
 	if len(config.Certificates) > 0 && config.Certificates[0].Leaf != nil {
 		a.caller.certificate = config.Certificates[0].Leaf.Subject.CommonName
 	}
-	a.encryption = []client.Option{client.WithTLS(config)}
+	a.tlsOptions = []client.Option{client.WithTLS(config)}
 	return nil
 }
 
-// endpointsOf reads client addresses, each of which must be host:port.
-func endpointsOf(texts []string) ([]string, error) {
+// parseEndpoints parses client addresses, each of which must be host:port.
+func parseEndpoints(texts []string) ([]string, error) {
 	list, err := typed.Endpoints(texts...)
 	if err != nil {
 		return nil, err

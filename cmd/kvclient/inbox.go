@@ -24,18 +24,18 @@ var inboxCommands = []*command{
 	inboxConsumersCommand, inboxConsumerCommand, inboxStatsCommand, inboxProcessCommand,
 }
 
-// inbox runs f with the calls for operators, after checking that no argument is empty.
-func (a *app) inbox(ctx context.Context, args []string, f func(context.Context, client.Inbox) error) error {
+// withInbox checks that no argument is empty and calls f with the inbox administration API.
+func (a *app) withInbox(ctx context.Context, args []string, f func(context.Context, client.Inbox) error) error {
 	if slices.Contains(args, "") {
 		return usagef("consumer names and message keys must not be empty")
 	}
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c.Inbox()) })
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c.Inbox()) })
 }
 
 type inboxReader func(ctx context.Context, a *app, args []string, options []client.ReadOption) error
 
-// reads is for commands with the flags of a read.
-func reads(run inboxReader) func(*pflag.FlagSet) runner {
+// withReadFlags returns the prepare function for a command that accepts the read consistency flags.
+func withReadFlags(run inboxReader) func(*pflag.FlagSet) runner {
 	return func(fs *pflag.FlagSet) runner {
 		var r readFlags
 		r.define(fs)
@@ -49,11 +49,11 @@ func reads(run inboxReader) func(*pflag.FlagSet) runner {
 	}
 }
 
-// lists is for commands with the flags of a read that can be long.
-func lists(run inboxReader) func(*pflag.FlagSet) runner {
+// withListFlags is like withReadFlags but also defines --limit.
+func withListFlags(run inboxReader) func(*pflag.FlagSet) runner {
 	return func(fs *pflag.FlagSet) runner {
 		limit := fs.Uint64("limit", 0, "maximum number of entries to list; 0 for all")
-		return reads(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+		return withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 			return run(ctx, a, args, append(options, client.Limit(*limit)))
 		})(fs)
 	}
@@ -64,13 +64,13 @@ var inboxGetCommand = &command{
 	details: "age is the time in the current state, and known is the time since the first delivery.\n" +
 		"attempts counts grants; failures counts those that reported an error, most recently last-error.",
 	examples: "kvclient inbox get payments order-9527\n",
-	prepare: reads(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-		return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+	prepare: withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			m, err := x.Message(ctx, args[0], args[1], options...)
 			if err != nil {
 				return err
 			}
-			return a.record(messageHeading+messageDetails, messageRow(&m), messageFields(&m))
+			return a.printRecord(messageHeading+messageDetails, messageRow(&m), messageFields(&m))
 		})
 	}),
 }
@@ -83,13 +83,13 @@ var inboxListCommand = &command{
 			"; released means waiting for another attempt")
 		cli.Enum(fs, "state", messageStates()...)
 		age := fs.Duration("older-than", 0, "list only messages that have been in the state at least this long")
-		return lists(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+		return withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 			if *age < 0 {
 				return usagef("--older-than is %v, must not be negative", *age)
 			}
-			return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+			return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 				a.hintIfUnknown(ctx, x, args[0], options...)
-				return list(a, "messages", messageHeading, x.Messages(ctx, args[0], client.MessageState(*state), *age, options...), messageRow, messageFields)
+				return printRecords(a, "messages", messageHeading, x.Messages(ctx, args[0], client.MessageState(*state), *age, options...), messageRow, messageFields)
 			})
 		})(fs)
 	},
@@ -102,21 +102,21 @@ func messageStates() (names []string) {
 	return names
 }
 
-// Lists show the first columns of a message only.
+// Column headings for a message. Lists show only the columns in messageHeading.
 const (
 	messageHeading = "KEY STATE AGE ATTEMPTS CORRELATION-ID DOWNSTREAM-KEY"
 	messageDetails = " KNOWN LEASE FENCE FINGERPRINT ENTITY SEQUENCE RESULT FAILURES MAYBE-SENT LAST-ERROR"
 )
 
 func messageRow(m *client.MessageRecord) []string {
-	result := text(string(m.Result))
+	result := optionalText(string(m.Result))
 	if m.ResultGone {
-		result = gone
+		result = expiredPlaceholder
 	}
 	return []string{
-		quoted(m.Key), string(m.State), age(m.Age), number(m.Attempts), text(m.CorrelationID), text(m.DownstreamKey),
-		age(m.Known), age(m.Lease), number(m.Fence), text(hex.EncodeToString(m.Fingerprint)), text(m.Entity), number(m.Sequence), result,
-		number(m.Failures), strconv.FormatBool(m.MaybeSent), text(m.LastError),
+		quoted(m.Key), string(m.State), formatAge(m.Age), number(m.Attempts), optionalText(m.CorrelationID), optionalText(m.DownstreamKey),
+		formatAge(m.Known), formatAge(m.Lease), number(m.Fence), optionalText(hex.EncodeToString(m.Fingerprint)), optionalText(m.Entity), number(m.Sequence), result,
+		number(m.Failures), strconv.FormatBool(m.MaybeSent), optionalText(m.LastError),
 	}
 }
 
@@ -133,22 +133,23 @@ func messageFields(m *client.MessageRecord) fields {
 	return f
 }
 
-// What stands for a text that there is none of.
+// Placeholders for an empty or expired value in text output.
 const (
-	missing = "-"
-	gone    = "no longer kept"
+	emptyPlaceholder   = "-"
+	expiredPlaceholder = "no longer kept"
 )
 
-// text shows a text that may be missing, such that it looks like no other.
-func text(s string) string {
-	if s == missing || s == gone {
+// optionalText formats a string that may be empty. It quotes a string that would look like a
+// placeholder.
+func optionalText(s string) string {
+	if s == emptyPlaceholder || s == expiredPlaceholder {
 		return strconv.Quote(s)
 	}
-	return cmp.Or(quoted(s), missing)
+	return cmp.Or(quoted(s), emptyPlaceholder)
 }
 
-// age shows a span to people, who don't count the milliseconds.
-func age(d time.Duration) string { return d.Truncate(time.Second).String() }
+// formatAge formats a duration for display, truncated to whole seconds.
+func formatAge(d time.Duration) string { return d.Truncate(time.Second).String() }
 
 var inboxResolveCommand = &command{
 	name: "inbox resolve", args: "CONSUMER KEY", summary: "Record the outcome of an uncertain message.",
@@ -156,7 +157,7 @@ var inboxResolveCommand = &command{
 	examples: "kvclient inbox resolve payments order-9527 --applied --result paid\nkvclient inbox resolve payments order-9527 --not-applied\n" +
 		"kvclient inbox resolve payments order-9527 --dead --reason 'refunded by hand'\n", minArgs: 2, maxArgs: 2,
 	prepare: func(fs *pflag.FlagSet) runner {
-		v := verdict{set: fs.Changed}
+		v := resolveFlags{set: fs.Changed}
 		fs.BoolVar(&v.applied, "applied", false, "the external side effect happened; complete the message")
 		fs.StringVar(&v.result, "result", "", "result to return for duplicates (requires --applied)")
 		fs.BoolVar(&v.notApplied, "not-applied", false, "the side effect did not happen; the next delivery processes the message")
@@ -166,24 +167,25 @@ var inboxResolveCommand = &command{
 			if err := v.check(); err != nil {
 				return err
 			}
-			return a.settle(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) {
+			return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) {
 				return v.resolve(ctx, x, args[0], args[1])
 			})
 		}
 	},
 }
 
-// verdict is what an operator found out about a message.
-type verdict struct {
+// resolveFlags holds the flags of "inbox resolve", with which an operator specifies a message's
+// outcome.
+type resolveFlags struct {
 	applied, notApplied, dead bool
 	result, reason            string
 	set                       func(flag string) bool
 }
 
-func (v *verdict) check() error {
+func (v *resolveFlags) check() error {
 	n := 0
-	for _, said := range []bool{v.applied, v.notApplied, v.dead} {
-		if said {
+	for _, given := range []bool{v.applied, v.notApplied, v.dead} {
+		if given {
 			n++
 		}
 	}
@@ -198,7 +200,7 @@ func (v *verdict) check() error {
 	return nil
 }
 
-func (v *verdict) resolve(ctx context.Context, x client.Inbox, consumer, key string) (client.Meta, error) {
+func (v *resolveFlags) resolve(ctx context.Context, x client.Inbox, consumer, key string) (client.Meta, error) {
 	switch {
 	case v.applied:
 		return x.ResolveApplied(ctx, consumer, key, []byte(v.result))
@@ -208,21 +210,21 @@ func (v *verdict) resolve(ctx context.Context, x client.Inbox, consumer, key str
 	return x.ResolveNotApplied(ctx, consumer, key)
 }
 
-// settle makes a call that has no answer beside its success.
-func (a *app) settle(ctx context.Context, args []string, call func(context.Context, client.Inbox) (client.Meta, error)) error {
-	return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+// updateInbox runs an inbox call that returns no data, and prints OK if it succeeds.
+func (a *app) updateInbox(ctx context.Context, args []string, call func(context.Context, client.Inbox) (client.Meta, error)) error {
+	return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 		m, err := call(ctx, x)
 		if err != nil {
 			return err
 		}
-		return a.answer("OK\n", fields{}, m)
+		return a.printResult("OK\n", fields{}, m)
 	})
 }
 
 var inboxStatsCommand = &command{
 	name: "inbox stats", summary: "Show inbox totals for all consumers.",
-	prepare: reads(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-		return a.inbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+	prepare: withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			s, err := x.Stats(ctx, options...)
 			if err != nil {
 				return err
@@ -235,7 +237,7 @@ var inboxStatsCommand = &command{
 				f[strings.ToLower(strings.ReplaceAll(name, "-", "_"))] = counts[i]
 				row = append(row, strconv.FormatUint(counts[i], 10))
 			}
-			return a.record(heading, row, f)
+			return a.printRecord(heading, row, f)
 		})
 	}),
 }

@@ -39,7 +39,7 @@ func forOneOrAll(
 			if *all == (len(args) == 1) {
 				return usagef("specify either a consumer or --all")
 			}
-			return a.settle(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) {
+			return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) {
 				if *all {
 					return every(x, ctx)
 				}

@@ -83,11 +83,11 @@ func startInboxUsers(t *testing.T) inboxUsers {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	anonymous := newInboxUser(t, c, "")
-	root := newInboxUser(t, c, strings.TrimSpace(anonymous.cli(exitDone, "auth enable").stdout))
+	root := newInboxUser(t, c, strings.TrimSpace(anonymous.cli(exitOK, "auth enable").stdout))
 	create := func(name, permission string) *inboxUser {
-		root.cli(exitDone, "role set "+name+" "+permission)
-		root.cli(exitDone, "user set "+name+" "+name)
-		return newInboxUser(t, c, strings.TrimSpace(root.cli(exitDone, "token create "+name).stdout))
+		root.cli(exitOK, "role set "+name+" "+permission)
+		root.cli(exitOK, "user set "+name+" "+name)
+		return newInboxUser(t, c, strings.TrimSpace(root.cli(exitOK, "token create "+name).stdout))
 	}
 	return inboxUsers{c, anonymous, root,
 		create("oncall", "--operate"), create("prometheus", "--monitor"), create("shop", "--write-messages=*")}
@@ -102,7 +102,7 @@ func TestPauseAndResume(t *testing.T) {
 	u := startInboxUsers(t)
 	grant := u.worker.post(200, "begin/payments/1", `{"owner":"a"}`)
 	u.worker.cli(exitNotAllowed, "inbox pause payments")
-	require.Equal(t, result{exitDone, "OK\n", ""}, u.operator.cli(exitDone, "inbox pause payments"))
+	require.Equal(t, result{exitOK, "OK\n", ""}, u.operator.cli(exitOK, "inbox pause payments"))
 	u.restart(t)
 
 	require.Contains(t, u.worker.post(503, "process/payments/2", "")["detail"], "paused")
@@ -110,25 +110,25 @@ func TestPauseAndResume(t *testing.T) {
 	u.worker.post(200, "process/mail/1", "")
 	u.worker.post(403, "resume/payments", "")
 	u.monitor.post(403, "resume-all", "")
-	require.Contains(t, u.monitor.cli(exitDone, "status").stdout, "some consumers are paused")
-	listed := u.operator.cli(exitDone, "inbox consumers")
+	require.Contains(t, u.monitor.cli(exitOK, "status").stdout, "some consumers are paused")
+	listed := u.operator.cli(exitOK, "inbox consumers")
 	require.Equal(t, "kvclient: consumer payments is paused\n", listed.stderr)
 	require.Len(t, strings.Fields(listed.stdout), 2*6, "plain output keeps its released columns")
-	require.Regexp(t, `PAUSED\nmail .* false\npayments .* true\n`, u.operator.cli(exitDone, "inbox consumers -o table").stdout)
+	require.Regexp(t, `PAUSED\nmail .* false\npayments .* true\n`, u.operator.cli(exitOK, "inbox consumers -o table").stdout)
 	require.Contains(t, u.operator.get("/v1/inbox/consumer/payments"), `"paused":true`)
 	u.monitor.awaitMetric(`consumer_paused{consumer="payments"} 1`)
 	u.anonymous.awaitMetric("inbox_paused 1")
 
 	u.operator.post(200, "pause-all", "")
 	require.Contains(t, u.operator.get("/v1/inbox/stats"), `"all_paused":true`)
-	require.Contains(t, u.operator.cli(exitDone, "inbox consumers").stderr, "all consumers are paused")
-	require.Contains(t, u.operator.cli(exitDone, "inbox resume paymnts").stderr, "check the name")
+	require.Contains(t, u.operator.cli(exitOK, "inbox consumers").stderr, "all consumers are paused")
+	require.Contains(t, u.operator.cli(exitOK, "inbox resume paymnts").stderr, "check the name")
 	u.operator.post(200, "resume/payments", "")
 	u.worker.post(200, "process/payments/2", "")
 	u.worker.post(503, "begin/new/1", `{"owner":"a"}`)
-	u.operator.cli(exitDone, "inbox resume --all")
+	u.operator.cli(exitOK, "inbox resume --all")
 	u.worker.post(200, "begin/new/1", `{"owner":"a"}`)
-	require.NotContains(t, u.monitor.cli(exitDone, "status").stdout, "paused")
+	require.NotContains(t, u.monitor.cli(exitOK, "status").stdout, "paused")
 	u.anonymous.awaitMetric("inbox_paused 0")
 }
 
@@ -141,7 +141,7 @@ func TestReleasedMessageShowsItsFailures(t *testing.T) {
 
 	second := u.worker.post(200, "begin/payments/1", begin, "b")
 	require.Subset(t, second, map[string]any{"downstream_key": first["downstream_key"], "failures": 1.0, "maybe_sent": true})
-	require.Subset(t, u.operator.object("get", "payments", "1"),
+	require.Subset(t, u.operator.runInboxJSON("get", "payments", "1"),
 		map[string]any{"attempts": 2.0, "failures": 1.0, "last_error": "bank timed out", "maybe_sent": true})
 	require.Contains(t, u.operator.get("/v1/inbox/message/payments/1"), `"last_error":"bank timed out"`)
 
@@ -157,30 +157,30 @@ func TestReleasedMessageShowsItsFailures(t *testing.T) {
 
 func TestRetryReadmitsARejectedMessage(t *testing.T) {
 	u := startInboxUsers(t)
-	u.root.cli(exitDone, "settings set inbox_payload_bytes=128KiB")
+	u.root.cli(exitOK, "settings set inbox_payload_bytes=128KiB")
 	body := strings.Repeat("x", 200<<10)
 	for _, key := range []string{"1", "2", "3"} {
 		grant := u.worker.post(200, "begin/payments/"+key, `{"owner":"a","body":%q}`, body)
 		u.worker.post(200, "abandon/payments/"+key, `{"fence":%v,"give_up":true,"reason":"bug","body":%q}`, grant["fence"], body)
 	}
-	letter := u.operator.object("dead-letter", "payments", "1")
+	letter := u.operator.runInboxJSON("dead-letter", "payments", "1")
 	require.Equal(t, 128<<10, len(letter["payload"].(string)), "inbox_payload_bytes applies over HTTP")
 	u.worker.post(422, "process/payments/1", `{"body":"a conflict adds a second dead letter"}`)
 	u.worker.post(409, "process/payments/1", `{"body":%q}`, body)
 
 	u.worker.cli(exitNotAllowed, "inbox retry payments 1")
-	require.Contains(t, u.operator.cli(exitDone, "inbox retry payments 1").stderr, "must now redeliver")
+	require.Contains(t, u.operator.cli(exitOK, "inbox retry payments 1").stderr, "must now redeliver")
 	u.operator.post(200, "retry/payments/2", `{"fingerprint":%q}`, letter["fingerprint"])
 	u.restart(t)
-	require.Equal(t, true, u.operator.object("dead-letter", "payments", "2")["retried"])
-	u.operator.cli(exitDecidedNo, "inbox redrive payments 2 --as 2b")
+	require.Equal(t, true, u.operator.runInboxJSON("dead-letter", "payments", "2")["retried"])
+	u.operator.cli(exitRejected, "inbox redrive payments 2 --as 2b")
 	for _, key := range []string{"1", "2"} {
 		for _, status := range []string{"processed", "duplicate"} {
 			require.Equal(t, status, u.worker.post(200, "process/payments/"+key, `{"body":%q}`, body)["status"])
 		}
 	}
-	u.operator.cli(exitDecidedNo, "inbox retry payments 1") // only the conflict is left
+	u.operator.cli(exitRejected, "inbox retry payments 1") // only the conflict is left
 	u.operator.cli(exitNotFound, "inbox retry payments 2")
-	u.operator.object("redrive", "payments", "3", "--as", "3b")
-	u.operator.cli(exitDecidedNo, "inbox retry payments 3")
+	u.operator.runInboxJSON("redrive", "payments", "3", "--as", "3b")
+	u.operator.cli(exitRejected, "inbox retry payments 3")
 }

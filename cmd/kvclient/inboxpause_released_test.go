@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-func TestDataOfReleasesStartsPaused(t *testing.T) {
+func TestDataFromOlderReleasesCanStartPaused(t *testing.T) {
 	slow.Test(t)
 	for _, version := range released.Versions {
 		t.Run(version, func(t *testing.T) {
@@ -28,12 +28,12 @@ func TestDataOfReleasesStartsPaused(t *testing.T) {
 			// With two voters, each has every acknowledged write.
 			c, stop := clustertest.StartUntil(t, localcluster.Config{Binary: programs.Node, Nodes: 2, Flags: clustertest.Steady()})
 			u, n, backup := newInboxUser(t, c, ""), c.Nodes()[0], filepath.Join(dir, "backup")
-			u.cli(exitDone, "inbox process payments old")
+			u.cli(exitOK, "inbox process payments old")
 			require.Contains(t, u.run("", "inbox", "pause", "--all").stderr, "upgrade all members")
-			require.Contains(t, u.cli(exitDone, "inbox consumers").stdout, "payments")
+			require.Contains(t, u.cli(exitOK, "inbox consumers").stdout, "payments")
 			hasBackups := version != released.V010
 			if hasBackups {
-				u.cli(exitDone, "snapshot save "+backup)
+				u.cli(exitOK, "snapshot save "+backup)
 			}
 			stop()
 
@@ -45,7 +45,8 @@ func TestDataOfReleasesStartsPaused(t *testing.T) {
 	}
 }
 
-// requirePausedStart runs a kvnode command with --pause-consumers, then starts dir at n's addresses.
+// requirePausedStart runs a kvnode command with --pause-consumers, then starts dir at n's
+// addresses.
 func requirePausedStart(u *inboxUser, n *localcluster.Node, dir string, command ...string) {
 	t, kvnode := u.t, clustertest.Build(u.t)
 	out, err := exec.Command(kvnode, append(command, "--pause-consumers", "--id=n1", "--data-dir="+dir)...).CombinedOutput()
@@ -61,11 +62,11 @@ func requirePausedStart(u *inboxUser, n *localcluster.Node, dir string, command 
 	require.NoError(t, node.Start())
 	defer func() { _, _ = parent.Close(), node.Wait() }()
 
-	u.cli(exitDone, "inbox get payments old --timeout 1m")
+	u.cli(exitOK, "inbox get payments old --timeout 1m")
 	for _, consumer := range []string{"payments", "unseen"} {
 		require.Contains(t, u.run("", "inbox", "process", consumer, "new").stderr, "paused")
 	}
-	u.cli(exitDone, "inbox resume --all")
-	require.Equal(t, "OK\n", u.cli(exitDone, "inbox process payments new").stdout)
-	require.Equal(t, "duplicate\n", u.cli(exitDone, "inbox process payments old").stdout)
+	u.cli(exitOK, "inbox resume --all")
+	require.Equal(t, "OK\n", u.cli(exitOK, "inbox process payments new").stdout)
+	require.Equal(t, "duplicate\n", u.cli(exitOK, "inbox process payments old").stdout)
 }

@@ -35,7 +35,7 @@ func (a *app) process(ctx context.Context, consumer string, m client.Message, re
 			return err
 		}
 	}
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err := c.Consumer(consumer).Process(ctx, m, c.Txn().Merge(effect), client.RecordResult([]byte(result)))
 		if err != nil {
 			return err
@@ -46,6 +46,6 @@ func (a *app) process(ctx context.Context, consumer string, m client.Message, re
 		}
 		f := fields{"duplicate": r.Duplicate, "result_gone": r.ResultGone}
 		f.bytes("result", r.Result)
-		return a.answer(plain, f, r.Txn.Meta)
+		return a.printResult(plain, f, r.Txn.Meta)
 	})
 }

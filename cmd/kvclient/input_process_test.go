@@ -14,49 +14,50 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// What people and scripts do with a cluster, each with the right result.
-func TestTypingOnACluster(t *testing.T) {
+// This test covers edge cases of input, output and limits that users and scripts run into.
+func TestCommandLineEdgeCasesOnCluster(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
 	for name, test := range map[string]func(*testing.T, *localcluster.Cluster){
-		"standard input is read with a hint":          hintAtStandardInput,
-		"no previous value isn't one that says OK":    previousValues,
-		"output that can't be written is an error":    outputOnAFullDisk,
-		"a long list reaches its reader":              longList,
-		"a full cluster refuses at once":              clientsFull,
-		"no proxy stands before this machine":         proxyBeforeLoopback,
-		"an inbox key that is too long is over limit": longKeys,
-		"a dead letter without content isn't sent":    letterWithoutContent,
+		"reading standard input prints a hint":       testStdinHint,
+		"missing previous value is distinct from OK": testPreviousValues,
+		"failure to write output is an error":        testOutputOnFullDisk,
+		"long list is printed completely":            testLongList,
+		"full client registry fails immediately":     testClientsFull,
+		"loopback addresses bypass the proxy":        testLoopbackBypassesProxy,
+		"overlong inbox key exceeds the limit":       testLongInboxKeys,
+		"redrive without a payload fails":            testRedriveWithoutPayload,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, c) })
 	}
 }
 
-// A variable of a shell that is empty vanishes from the command, which then reads the lines of the loop round it.
-func hintAtStandardInput(t *testing.T, c *localcluster.Cluster) {
+// An empty, unquoted shell variable disappears from the command line. put then reads standard input
+// and consumes the lines meant for an enclosing loop.
+func testStdinHint(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	r := b.run("two\nthree\n", "put", "one")
-	require.Equal(t, exitDone, r.code)
+	require.Equal(t, exitOK, r.code)
 	require.Equal(t, "OK\n", r.stdout)
 	require.Contains(t, r.stderr, "reading the value of one from standard input; pass -")
 	require.Equal(t, "two\nthree\n", b.run("", "get", "one").stdout)
-	require.Equal(t, result{exitDone, "OK\n", ""}, b.run("two\n", "put", "one", "-"))
-	require.Equal(t, result{exitDone, "OK\n", ""}, b.run("two\n", "put", "one", ""))
-	require.Equal(t, result{exitDone, "", ""}, b.run("", "get", "one"))
-	require.Empty(t, b.run("two\n", "put", "one", "-o", "json").stderr, "a program finds nothing there but errors")
+	require.Equal(t, result{exitOK, "OK\n", ""}, b.run("two\n", "put", "one", "-"))
+	require.Equal(t, result{exitOK, "OK\n", ""}, b.run("two\n", "put", "one", ""))
+	require.Equal(t, result{exitOK, "", ""}, b.run("", "get", "one"))
+	require.Empty(t, b.run("two\n", "put", "one", "-o", "json").stderr, "with JSON output, stderr must contain only errors")
 }
 
-func previousValues(t *testing.T, c *localcluster.Cluster) {
+func testPreviousValues(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	first := b.run("", "put", "said", "OK\n", "--prev")
-	require.Equal(t, exitDone, first.code)
+	require.Equal(t, exitOK, first.code)
 	require.Empty(t, first.stdout)
 	require.Contains(t, first.stderr, "said had no previous value")
-	require.Equal(t, result{exitDone, "OK\n", ""}, b.run("", "put", "said", "", "--prev"))
-	require.Equal(t, result{exitDone, "", ""}, b.run("", "put", "said", "x", "--prev"), "the value was empty")
+	require.Equal(t, result{exitOK, "OK\n", ""}, b.run("", "put", "said", "", "--prev"))
+	require.Equal(t, result{exitOK, "", ""}, b.run("", "put", "said", "x", "--prev"), "the value was empty")
 }
 
-func outputOnAFullDisk(t *testing.T, c *localcluster.Cluster) {
+func testOutputOnFullDisk(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	require.Zero(t, b.run("", "put", "full", "v").code)
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
@@ -71,12 +72,12 @@ func outputOnAFullDisk(t *testing.T, c *localcluster.Cluster) {
 	}
 	require.NoError(t, full.Close())
 	b.stdout = nil
-	require.Equal(t, "1", b.run("", "get", "counted").stdout, "it took effect, as the error says")
+	require.Equal(t, "1", b.run("", "get", "counted").stdout, "the increment was applied, as the error reports")
 }
 
-func longList(t *testing.T, c *localcluster.Cluster) {
+func testLongList(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
-	const keys = 3000 // more than a page, and than a pipe holds
+	const keys = 3000 // more than one page, and more than a pipe buffer
 	open, err := client.Open(t.Context(), client.WithEndpoints(c.Endpoints()...))
 	require.NoError(t, err)
 	for begin := 0; begin < keys; begin += 100 {
@@ -93,8 +94,8 @@ func longList(t *testing.T, c *localcluster.Cluster) {
 	require.Equal(t, keys, strings.Count(r.stdout, "\n"))
 }
 
-// The time that is given would end the test: the refusal comes long before.
-func clientsFull(t *testing.T, c *localcluster.Cluster) {
+// The commands must fail immediately. Waiting for the 10-minute --timeout would fail the test.
+func testClientsFull(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	holder, err := client.Open(t.Context(), client.WithEndpoints(c.Endpoints()...), client.WithEagerRegistration())
 	require.NoError(t, err)
@@ -114,9 +115,9 @@ func clientsFull(t *testing.T, c *localcluster.Cluster) {
 	require.NoError(t, holder.Close(t.Context()))
 }
 
-func proxyBeforeLoopback(t *testing.T, c *localcluster.Cluster) {
+func testLoopbackBypassesProxy(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
-	b.env = []string{"HTTPS_PROXY=http://" + nobody, "https_proxy=http://" + nobody, "NO_PROXY=", "no_proxy="}
+	b.env = []string{"HTTPS_PROXY=http://" + unreachableAddress, "https_proxy=http://" + unreachableAddress, "NO_PROXY=", "no_proxy="}
 	_, port, _ := strings.Cut(c.Nodes()[0].ClientAddress(), ":")
 	for _, host := range []string{"127.0.0.1", "localhost", "LOCALHOST", ""} {
 		r := b.run("", "list", "none", "--timeout", "1m", "--endpoints", host+":"+port)
@@ -124,7 +125,7 @@ func proxyBeforeLoopback(t *testing.T, c *localcluster.Cluster) {
 	}
 }
 
-func longKeys(t *testing.T, c *localcluster.Cluster) {
+func testLongInboxKeys(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	long := strings.Repeat("k", 5000)
 	for _, args := range [][]string{{"process", "c", long}, {"process", long, "k"}, {"resolve", "c", long, "--applied"}, {"consumer", long, "--default"}} {
@@ -134,11 +135,11 @@ func longKeys(t *testing.T, c *localcluster.Cluster) {
 	}
 }
 
-// An operator gave the message up, and nobody has said what was in it.
-func letterWithoutContent(t *testing.T, c *localcluster.Cluster) {
+// An operator dead-letters a message whose payload was never sent to the cluster.
+func testRedriveWithoutPayload(t *testing.T, c *localcluster.Cluster) {
 	b, w := newBinary(t, c), newWorker(t, c)
-	w.fail("order-8", time.Second)
-	require.Eventually(t, func() bool { return b.run("", "inbox", "resolve", "payments", "order-8", "--dead").code == exitDone }, clustertest.ReadyTimeout, 100*time.Millisecond)
+	w.makeUncertain("order-8", time.Second)
+	require.Eventually(t, func() bool { return b.run("", "inbox", "resolve", "payments", "order-8", "--dead").code == exitOK }, clustertest.ReadyTimeout, 100*time.Millisecond)
 	r := b.run("", "inbox", "redrive", "payments", "order-8", "--as", "order-8/2")
 	require.Equal(t, exitOther, r.code)
 	require.Empty(t, r.stdout)

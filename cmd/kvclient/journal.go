@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// journalLabel is the label of the one command that a journal of kvclient is for.
+// journalLabel is the label of the single command stored in a kvclient journal.
 const journalLabel = "kvclient"
 
 func (a *app) journalFlags(fs *pflag.FlagSet) {
@@ -27,12 +27,13 @@ func (a *app) fenced(c client.Commands) client.Commands {
 	return c.Fenced(a.fence)
 }
 
-// write runs f with the commands that change data. With --journal they are one call, however often kvclient is run.
+// write calls f with the write API. With --journal, the write takes effect only once, however often
+// kvclient is rerun.
 func (a *app) write(ctx context.Context, f func(context.Context, client.Commands) error) error {
 	if a.journal == "" {
-		return a.with(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, a.fenced(c.Commands)) })
+		return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, a.fenced(c.Commands)) })
 	}
-	err := a.with(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, a.fenced(c.Labeled(journalLabel))) },
+	err := a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, a.fenced(c.Labeled(journalLabel))) },
 		client.WithJournal(a.journal), client.WithTTL(a.journalTTL))
 	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Meta.Replayed {
 		a.hint("this is the result of the first run, replayed from %s; use a new journal file to try again", a.journal)

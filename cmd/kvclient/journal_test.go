@@ -18,51 +18,53 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// killed runs kvclient and kills it with SIGKILL after a while. It returns what was printed until then.
-func (b *binary) killed(after time.Duration, args ...string) string {
+// runAndKill starts kvclient, kills it with SIGKILL after the given delay, and returns its standard
+// output.
+func (b *binary) runAndKill(after time.Duration, args ...string) string {
 	b.t.Helper()
 	var out strings.Builder
 	cmd := exec.Command(b.path, args...)
 	cmd.Env = append(os.Environ(), "KVCLIENT_ENDPOINTS="+b.endpoints)
 	cmd.Stdout = &out
 	require.NoError(b.t, cmd.Start())
-	timer := time.AfterFunc(after, func() { _ = cmd.Process.Kill() }) // it may have ended
+	timer := time.AfterFunc(after, func() { _ = cmd.Process.Kill() }) // it may have exited already
 	defer timer.Stop()
 	_ = cmd.Wait()
 	return out.String()
 }
 
-// A command with a journal takes effect once and has one answer, whenever it is killed and however often it is run.
+// A command with a journal takes effect exactly once and always prints the same result, no matter
+// when it is killed or how often it is rerun.
 func TestG1JournaledCommandsSurviveKills(t *testing.T) {
 	slow.Test(t)
 	b := newBinary(t, clustertest.Start(t, localcluster.Config{}))
 	began := time.Now()
 	require.Zero(t, b.run("", "--journal", filepath.Join(t.TempDir(), "first"), "incr", "other").code)
-	whole := time.Since(began) // about; what a command takes changes with what else the machine does
+	runTime := time.Since(began) // an estimate, which varies with machine load
 	const rounds = 30
 	silent := 0
 	for i := 1; i <= rounds; i++ {
 		args := []string{"--journal", filepath.Join(t.TempDir(), "journal"), "incr", "n"}
-		said := b.killed(rand.N(whole), args...)
-		if said == "" {
+		output := b.runAndKill(rand.N(runTime), args...)
+		if output == "" {
 			silent++
-			whole += whole / 4
+			runTime += runTime / 4
 		} else {
-			whole -= whole / 4
+			runTime -= runTime / 4
 		}
 		for range 2 {
 			r := b.run("", args...)
 			require.Zero(t, r.code, r.stderr)
 			require.Equal(t, strconv.Itoa(i)+"\n", r.stdout)
-			require.Contains(t, []string{"", r.stdout}, said)
+			require.Contains(t, []string{"", r.stdout}, output)
 		}
 	}
 	require.Greater(t, silent, rounds/4, "kills came too late")
 	require.NotContains(t, b.run("", "clients").stdout, "kvclient", "no client is leaked")
 }
 
-// A journal belongs to one command, failures included.
-func TestJournalBindsOneCommand(t *testing.T) {
+// A journal is bound to the first command that uses it, even if that command fails.
+func TestJournalIsBoundToOneCommand(t *testing.T) {
 	slow.Test(t)
 	b := newBinary(t, clustertest.Start(t, localcluster.Config{}))
 	path := filepath.Join(t.TempDir(), "journal")
@@ -77,7 +79,7 @@ func TestJournalBindsOneCommand(t *testing.T) {
 	for command, args := range map[string][]string{"incr": {"incr", "k"}, "cas": {"cas", "k", "x", "--absent"}} {
 		for i := range 2 {
 			r := b.run("", append(args, "--journal", path+command)...)
-			require.Equal(t, exitDecidedNo, r.code, command)
+			require.Equal(t, exitRejected, r.code, command)
 			require.Equal(t, i > 0, strings.Contains(r.stderr, "use a new journal file to try again"), r.stderr)
 			require.Zero(t, b.run("", "delete", "k").code)
 		}
@@ -85,8 +87,8 @@ func TestJournalBindsOneCommand(t *testing.T) {
 	}
 }
 
-// Without the journal nobody knows whether the command ran.
-func TestJournalThatCannotBeRead(t *testing.T) {
+// If the journal is unreadable, kvclient cannot know whether the command has already run.
+func TestUnreadableJournalGivesUnknownOutcome(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	require.NoError(t, os.WriteFile(path, []byte("no journal"), 0o600))
 	r := kvclient("", "--journal", path, "incr", "n", "-o", "json")
@@ -95,9 +97,9 @@ func TestJournalThatCannotBeRead(t *testing.T) {
 	require.Contains(t, r.stderr, `"outcome":"unknown"`)
 }
 
-func TestJournalInUse(t *testing.T) {
+func TestLockedJournalGivesUnknownOutcome(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
-	c, err := client.Open(t.Context(), client.WithJournal(path), client.WithEndpoints(nobody))
+	c, err := client.Open(t.Context(), client.WithJournal(path), client.WithEndpoints(unreachableAddress))
 	require.NoError(t, err)
 	r := kvclient("", "--journal", path, "incr", "n", "--timeout", "2s")
 	require.Equal(t, exitUnknown, r.code, r.stderr)

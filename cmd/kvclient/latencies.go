@@ -6,38 +6,40 @@ import (
 )
 
 const (
-	// latencyBits say how exact latencies are: a bucket is at most 1/2^latencyBits as wide as the times in it.
+	// latencyBits sets the histogram's precision: a bucket's width is at most 1/2^latencyBits of
+	// the durations in it.
 	latencyBits    = 7
 	latencyBuckets = (64 - latencyBits) << latencyBits
 )
 
-// latencies counts times in buckets, so that any number of them takes the same memory. Number, sum, least and greatest are exact.
+// latencies is a fixed-size histogram of durations. The count, sum, minimum and maximum are exact.
 type latencies struct {
-	buckets     [latencyBuckets]uint64
-	count       uint64
-	sum         time.Duration
-	least, most time.Duration
+	buckets  [latencyBuckets]uint64
+	count    uint64
+	sum      time.Duration
+	min, max time.Duration
 }
 
 func (l *latencies) add(d time.Duration) {
 	d = max(d, 0)
-	if l.count == 0 || d < l.least {
-		l.least = d
+	if l.count == 0 || d < l.min {
+		l.min = d
 	}
-	l.most = max(l.most, d)
+	l.max = max(l.max, d)
 	l.count++
 	l.sum += d
 	l.buckets[latencyBucket(d)]++
 }
 
-// latencyBucket returns where a time is counted. Small ones have a bucket each; from there on each power of two has as many.
+// latencyBucket returns the index of the bucket for d. Each small duration has its own bucket.
+// Above those, every power of two is divided into the same number of buckets.
 func latencyBucket(d time.Duration) int {
 	scale := max(0, bits.Len64(uint64(d))-latencyBits-1)
 	return scale<<latencyBits + int(d>>scale)
 }
 
-// longestIn returns the longest time that is counted in a bucket.
-func longestIn(bucket int) time.Duration {
+// bucketUpperBound returns the longest duration that falls into a bucket.
+func bucketUpperBound(bucket int) time.Duration {
 	scale := max(0, bucket>>latencyBits-1)
 	return time.Duration(bucket-scale<<latencyBits+1)<<scale - 1
 }
@@ -49,14 +51,15 @@ func (l *latencies) mean() time.Duration {
 	return l.sum / time.Duration(l.count)
 }
 
-// within returns the time within which so many of a thousand were, rounded up to the end of its bucket.
-func (l *latencies) within(permille uint64) time.Duration {
+// percentile returns the latency at the given percentile, in thousandths, rounded up to its
+// bucket's upper bound.
+func (l *latencies) percentile(permille uint64) time.Duration {
 	rank := (l.count*permille + 999) / 1000
 	for bucket, n := range l.buckets[:] {
 		if rank <= n {
-			return min(longestIn(bucket), l.most)
+			return min(bucketUpperBound(bucket), l.max)
 		}
 		rank -= n
 	}
-	return l.most
+	return l.max
 }

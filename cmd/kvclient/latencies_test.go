@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// What the buckets say is what sorting says, rounded up by less than a hundredth.
-func TestLatenciesAgreeWithSorting(t *testing.T) {
+// A percentile from the histogram equals the exact one from sorting, rounded up by less than 1%.
+func TestLatencyPercentilesMatchSortedValues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		magnitude := rapid.Custom(func(t *rapid.T) time.Duration {
 			return time.Duration(rapid.Int64Range(0, math.MaxInt64>>rapid.IntRange(10, 62).Draw(t, "shift")).Draw(t, "time"))
@@ -24,29 +24,29 @@ func TestLatenciesAgreeWithSorting(t *testing.T) {
 			sum += d
 		}
 		slices.Sort(times)
-		require.Equal(t, times[0], l.least)
-		require.Equal(t, times[len(times)-1], l.most)
+		require.Equal(t, times[0], l.min)
+		require.Equal(t, times[len(times)-1], l.max)
 		require.Equal(t, sum/time.Duration(len(times)), l.mean())
 		permille := rapid.Uint64Range(1, 1000).Draw(t, "permille")
 		exact := times[(len(times)*int(permille)+999)/1000-1]
-		got := l.within(permille)
+		got := l.percentile(permille)
 		require.GreaterOrEqual(t, got, exact)
 		require.LessOrEqual(t, got, exact+exact/100)
 	})
 }
 
-func TestBucketsFollowEachOther(t *testing.T) {
+func TestLatencyBucketsAreContiguous(t *testing.T) {
 	next := time.Duration(0)
 	for bucket := range latencyBuckets {
 		require.Equal(t, bucket, latencyBucket(next))
-		require.Equal(t, bucket, latencyBucket(longestIn(bucket)))
-		next = longestIn(bucket) + 1
+		require.Equal(t, bucket, latencyBucket(bucketUpperBound(bucket)))
+		next = bucketUpperBound(bucket) + 1
 	}
-	require.Equal(t, time.Duration(math.MinInt64), next, "the last one ends with the longest time that there is")
+	require.Equal(t, time.Duration(math.MinInt64), next, "the last bucket must end at the maximum duration")
 }
 
-func TestNoLatencies(t *testing.T) {
+func TestEmptyLatencyHistogramReportsZero(t *testing.T) {
 	var l latencies
 	require.Zero(t, l.mean())
-	require.Zero(t, l.within(999))
+	require.Zero(t, l.percentile(999))
 }

@@ -10,39 +10,41 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// load makes requests from many goroutines, each as soon as the one before is answered, or at a rate.
+// load sends requests from many goroutines, either back to back or at a fixed rate.
 type load struct {
 	workers int
-	// ops and duration bound the load; 0 is no bound.
+	// ops and duration limit the load. Zero means no limit.
 	ops      uint64
 	duration time.Duration
-	// rate is how many requests are due in a second; 0 for as many as are answered.
+	// rate is the number of requests scheduled per second, or 0 to send as fast as the cluster
+	// responds.
 	rate uint64
-	// request makes one from a worker, and says of which kind it was.
+	// request sends one request for a worker and returns its type, as an index into tallies.
 	request func(ctx context.Context, worker int) (kind int, err error)
-	// answered is called after each request.
-	answered func()
+	// afterRequest is called after each request returns.
+	afterRequest func()
 
 	begin time.Time
 	taken atomic.Uint64
 
 	mu      sync.Mutex
-	tallies [2]tally // one for each kind
+	tallies [2]tally // one per request type
 	failed  error    // the first error
 	took    time.Duration
-	// missed counts the requests that were due and not made, because all workers waited for answers.
+	// missed counts scheduled requests that were never sent because all workers were busy.
 	missed uint64
 }
 
-// tally is what became of the requests of one kind.
+// tally holds the results for one request type.
 type tally struct {
-	answered latencies
-	errors   map[client.Code]uint64
-	// unknown counts those among the errors whose outcome isn't known.
+	succeeded latencies
+	errors    map[client.Code]uint64
+	// unknown counts the errors whose outcome is unknown.
 	unknown uint64
 }
 
-// run returns when all that was begun has ended. The end of until lets nothing more begin, that of ctx gives up what has begun too.
+// run generates the load and returns once all in-flight requests have finished. Cancelling until
+// stops new requests. Cancelling ctx also aborts those in flight.
 func (l *load) run(ctx, until context.Context) {
 	until, stop := context.WithCancel(until)
 	defer stop()
@@ -66,24 +68,25 @@ func (l *load) run(ctx, until context.Context) {
 	due := l.due(time.Now())
 	<-ended
 	l.took = time.Since(l.begin)
-	answered, failed := l.counts()
-	l.missed = due - min(due, answered+failed)
+	succeeded, failed := l.counts()
+	l.missed = due - min(due, succeeded+failed)
 }
 
 func (l *load) work(ctx, until context.Context, worker int) {
 	for {
 		due, ok := l.next(until)
-		if !ok || ctx.Err() != nil { // until ends a moment later than ctx
+		if !ok || ctx.Err() != nil { // until is cancelled slightly later than ctx
 			return
 		}
 		kind, err := l.request(ctx, worker)
 		l.count(kind, time.Since(due), err)
-		l.answered()
+		l.afterRequest()
 	}
 }
 
-// next waits until another request is due, and returns since when it is. That is in the past when all workers were busy, and
-// its latency counts from there: what a stall holds up is as late as it is for users.
+// next waits until the next request is due and returns its scheduled time. That time is in the past
+// if all workers were busy. Latency is measured from it, so requests delayed by a stall show the
+// latency that users would see.
 func (l *load) next(until context.Context) (due time.Time, ok bool) {
 	n := l.taken.Add(1) - 1
 	if l.ops > 0 && n >= l.ops {
@@ -103,10 +106,10 @@ func (l *load) next(until context.Context) (due time.Time, ok bool) {
 	case <-timer.C:
 	case <-until.Done():
 	}
-	return due, !time.Now().Before(due) // who waited for it makes it, however late he was woken
+	return due, !time.Now().Before(due) // send a due request even if the worker woke up late
 }
 
-// due returns how many requests the rate has asked for before a time.
+// due returns the number of requests scheduled before t.
 func (l *load) due(t time.Time) uint64 {
 	n := uint64(t.Sub(l.begin).Seconds() * float64(l.rate))
 	if l.ops > 0 {
@@ -120,7 +123,7 @@ func (l *load) count(kind int, latency time.Duration, err error) {
 	defer l.mu.Unlock()
 	t := &l.tallies[kind]
 	if err == nil {
-		t.answered.add(latency)
+		t.succeeded.add(latency)
 		return
 	}
 	if l.failed == nil {
@@ -142,18 +145,18 @@ func codeOf(err error) client.Code {
 	return "ERROR"
 }
 
-// counts returns how many requests were answered, and how many failed, until now.
-func (l *load) counts() (answered, failed uint64) {
+// counts returns the numbers of successful and failed requests so far.
+func (l *load) counts() (succeeded, failed uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.tallies {
-		answered += l.tallies[i].answered.count
+		succeeded += l.tallies[i].succeeded.count
 		failed += l.tallies[i].failures()
 	}
-	return answered, failed
+	return succeeded, failed
 }
 
-// outcome is what is known of all requests together.
+// outcome returns Unknown if the outcome of any request is unknown, and NotApplied otherwise.
 func (l *load) outcome() client.Outcome {
 	if l.tallies[0].unknown+l.tallies[1].unknown > 0 {
 		return client.Unknown

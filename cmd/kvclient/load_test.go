@@ -11,10 +11,11 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// answersIn makes a load whose nth request is answered after what latency says, or not before ctx ends.
-func answersIn(latency func(n int) time.Duration) *load {
+// newFakeLoad returns a load whose nth request completes after latency(n), or fails if ctx is done
+// first.
+func newFakeLoad(latency func(n int) time.Duration) *load {
 	n := 0
-	return &load{workers: 1, answered: func() {}, request: func(ctx context.Context, _ int) (int, error) {
+	return &load{workers: 1, afterRequest: func() {}, request: func(ctx context.Context, _ int) (int, error) {
 		n++
 		select {
 		case <-time.After(latency(n)):
@@ -25,48 +26,49 @@ func answersIn(latency func(n int) time.Duration) *load {
 	}}
 }
 
-// One answer takes half a second. The requests that were due meanwhile are late, and so they count.
-func TestRateShowsWhatAStallHoldsUp(t *testing.T) {
+// One response takes 500 ms. The requests that were scheduled during that stall are sent late, and
+// the delay counts towards their latency.
+func TestFixedRateLatencyIncludesStallDelay(t *testing.T) {
 	stall := func(n int) time.Duration {
 		if n == 11 {
 			return 500 * time.Millisecond
 		}
 		return time.Millisecond
 	}
-	late := func(l *load) time.Duration { return l.tallies[0].answered.within(700) }
+	late := func(l *load) time.Duration { return l.tallies[0].succeeded.percentile(700) }
 	synctest.Test(t, func(t *testing.T) {
-		l := answersIn(stall)
+		l := newFakeLoad(stall)
 		l.rate, l.duration = 100, 995*time.Millisecond
 		l.run(t.Context(), t.Context())
-		require.Equal(t, uint64(100), l.tallies[0].answered.count)
+		require.Equal(t, uint64(100), l.tallies[0].succeeded.count)
 		require.Zero(t, l.missed)
-		require.Equal(t, 500*time.Millisecond, l.tallies[0].answered.most)
+		require.Equal(t, 500*time.Millisecond, l.tallies[0].succeeded.max)
 		require.Greater(t, late(l), 100*time.Millisecond)
 
-		free := answersIn(stall)
+		free := newFakeLoad(stall)
 		free.ops = 100
 		free.run(t.Context(), t.Context())
-		require.Equal(t, uint64(100), free.tallies[0].answered.count)
-		require.Less(t, late(free), 2*time.Millisecond, "without a rate nothing is due while a worker waits")
+		require.Equal(t, uint64(100), free.tallies[0].succeeded.count)
+		require.Less(t, late(free), 2*time.Millisecond, "without a rate, a stall does not delay other requests")
 	})
 }
 
-func TestLoadBelowItsRateSaysWhatItMissed(t *testing.T) {
+func TestLoadCountsMissedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := answersIn(func(int) time.Duration { return 100 * time.Millisecond })
+		l := newFakeLoad(func(int) time.Duration { return 100 * time.Millisecond })
 		l.rate, l.duration = 100, 950*time.Millisecond
 		l.run(t.Context(), t.Context())
-		require.Equal(t, uint64(10), l.tallies[0].answered.count, "what was begun is waited for")
+		require.Equal(t, uint64(10), l.tallies[0].succeeded.count, "in-flight requests must complete")
 		require.Equal(t, uint64(95-10), l.missed)
 		require.Equal(t, time.Second, l.took)
 	})
 }
 
-func TestLoadEndsWithItsContext(t *testing.T) {
+func TestLoadStopsWhenContextIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		l := answersIn(func(n int) time.Duration { return time.Duration(n) * time.Hour })
+		l := newFakeLoad(func(n int) time.Duration { return time.Duration(n) * time.Hour })
 		l.duration = 24 * time.Hour
 		l.run(ctx, t.Context())
 		require.Equal(t, time.Minute, l.took)

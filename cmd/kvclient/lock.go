@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/internal/supervise"
 )
 
-// defaultCommandLockTTL is longer than the library's default, because losing the lock kills the command.
+// defaultCommandLockTTL is longer than the library's default, because losing the lock kills the
+// command.
 const defaultCommandLockTTL = 30 * time.Second
 
 var lockKeyPattern = regexp.MustCompile(`.#[0-9]{20}$`)

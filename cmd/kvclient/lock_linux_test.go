@@ -49,9 +49,9 @@ func testLockQueue(t *testing.T, f *jobFixture) {
 	first := f.locked(`echo $KVONCE_LOCK_TOKEN > token; `+gatedScript, "--value", "first").start()
 	f.pid("started")
 	require.Regexp(t, `^`+strings.TrimSpace(f.read("token"))+`\t.*#\d{20}\tfirst$`, f.admin("holder", f.name))
-	f.locked(effectScript, "--no-wait").requireExit(exitDecidedNo, "LOCK_HELD")
-	require.Empty(t, f.locked(effectScript, "--no-wait", "--quiet").requireExit(exitDecidedNo, "").stderr.String())
-	f.locked(effectScript, "--wait=6s").requireExit(exitDecidedNo, "--wait 6s")
+	f.locked(effectScript, "--no-wait").requireExit(exitRejected, "LOCK_HELD")
+	require.Empty(t, f.locked(effectScript, "--no-wait", "--quiet").requireExit(exitRejected, "").stderr.String())
+	f.locked(effectScript, "--wait=6s").requireExit(exitRejected, "--wait 6s")
 
 	interrupted, second := f.locked(effectScript).start(), f.locked("echo second >> effects", "--value", "second").start()
 	f.awaitOutput(&interrupted.stderr, "waiting for lock")
@@ -84,7 +84,7 @@ func testLockForcedRelease(t *testing.T, f *jobFixture) {
 	key := strings.Split(f.admin("holder", f.name), "\t")[1]
 	f.admin("delete", key)
 	p.requireExit(exitUnknown, "the lock's key was deleted")
-	f.process(f.path, "incr", "fenced", "--fence", key).requireExit(exitDecidedNo, "LOCK_LOST")
+	f.process(f.path, "incr", "fenced", "--fence", key).requireExit(exitRejected, "LOCK_LOST")
 	require.Equal(t, "1", f.admin("get", "fenced"))
 	f.locked(successorScript).requireExit(0, "")
 }

@@ -22,7 +22,7 @@ func TestLockCommandsRejectInvalidArguments(t *testing.T) {
 		"combined with a journal":      {"put", "k", "v", "--ephemeral", "--journal", "j"},
 		"at least 1s with --ephemeral": {"put", "k", "v", "--ephemeral", "--ttl", "1ms"},
 	} {
-		r := kvclient("", append([]string{"--endpoints", nobody}, args...)...)
+		r := kvclient("", append([]string{"--endpoints", unreachableAddress}, args...)...)
 		require.Equal(t, exitUsage, r.code, args)
 		require.Contains(t, r.stderr, want)
 	}

@@ -24,7 +24,7 @@ Deleting the key forces a release.`,
 			case *follow:
 				return a.followHolder(ctx, args[0])
 			}
-			return a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 				holder, err := c.Election(args[0]).Leader(ctx)
 				if err != nil {
 					return err
@@ -36,7 +36,7 @@ Deleting the key forces a release.`,
 }
 
 func (a *app) followHolder(ctx context.Context, name string) error {
-	err := a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+	err := a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go a.cancelOnClosedPipe(ctx, cancel)
@@ -45,15 +45,15 @@ func (a *app) followHolder(ctx context.Context, name string) error {
 				return err
 			}
 			a.watchdog.pause() // never resumed, because the timeout limits only the start
-			if err := a.printHolder(holder); err != nil || a.lost() != nil {
+			if err := a.printHolder(holder); err != nil || a.outputErr() != nil {
 				return err
 			}
 		}
 		return nil
 	})
 	switch {
-	case a.lost() != nil:
-		return a.lost()
+	case a.outputErr() != nil:
+		return a.outputErr()
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return &exitError{error: err, code: exitInterrupted, silent: true}
 	}

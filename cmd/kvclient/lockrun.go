@@ -96,7 +96,8 @@ func (r *lockRun) deadline() supervise.Instant {
 	return now.Add(left)
 }
 
-// renewUntilDone only passes the deadline on, because the client renews the lock.
+// renewUntilDone only forwards the lock's deadline to the command, because the client renews the
+// lock.
 func (r *lockRun) renewUntilDone(ctx context.Context, cmd *supervise.Command) error {
 	for ticks := time.Tick(r.ttl / 30); ; {
 		select {

@@ -12,7 +12,7 @@ import (
 )
 
 func main() {
-	debug.SetTraceback("crash") // a panic ends the process by a signal, not with the exit code of wrong usage
+	debug.SetTraceback("crash") // die by signal on a panic, because exit code 2 means a usage error
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	a := &app{args: os.Args[1:], env: os.Environ(), stdin: os.Stdin, stdout: &cli.Output{Writer: os.Stdout}, stderr: os.Stderr}
 	code := a.run(ctx)

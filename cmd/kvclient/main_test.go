@@ -9,9 +9,9 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 )
 
-// nobody is an address that refuses connections. It is the local end of a connection that TestMain
-// keeps open, so the port belongs to this process.
-var nobody string
+// unreachableAddress is an address that refuses connections. It is the local end of a connection
+// that TestMain keeps open, so the port belongs to this process.
+var unreachableAddress string
 
 func TestMain(m *testing.M) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	nobody = conn.LocalAddr().String()
+	unreachableAddress = conn.LocalAddr().String()
 	code := clustertest.Main(m)
 	_, _ = conn.Close(), l.Close()
 	os.Exit(code)

@@ -63,7 +63,8 @@ func scriptOf(blocks []doctest.Block, c *localcluster.Cluster) (script string) {
 	return strings.NewReplacer(pairs...).Replace(script)
 }
 
-// checkOutputs requires the documented lines, in order. The output of the nth runnable block is outputs[n].
+// checkOutputs requires the documented lines, in order. The output of the nth runnable block is
+// outputs[n].
 func checkOutputs(t *testing.T, blocks []doctest.Block, outputs []string) {
 	ran := 0
 	for _, b := range blocks {

@@ -59,7 +59,7 @@ var memberWords = []string{"list", "add", "update", "promote", "remove", "transf
 const memberUsage = "list, add ID=HOST:PORT, update ID=HOST:PORT, promote ID, remove ID, transfer-leader"
 
 func (a *app) memberChange(ctx context.Context, change func(context.Context, *client.Client) error) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		if err := change(ctx, c); err != nil {
 			return err
 		}
@@ -72,8 +72,8 @@ func (a *app) memberChange(ctx context.Context, change func(context.Context, *cl
 }
 
 func (a *app) memberList(ctx context.Context) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
-		all, err := survey(ctx, c, a.endpoints)
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+		all, err := collectStatus(ctx, c, a.endpoints)
 		if err != nil {
 			return err
 		}
@@ -86,23 +86,23 @@ func (a *app) memberList(ctx context.Context) error {
 			list = append(list, fields(kvjson.Member(m)))
 			rows = append(rows, []string{m.GetId(), strconv.FormatBool(m.GetVoter()), m.GetRaftAddress(), m.GetClientAddress(), m.GetHttpAddress(), m.GetVersion()})
 		}
-		return a.show("members", list, "ID VOTER RAFT CLIENT HTTP VERSION", rows)
+		return a.printList("members", list, "ID VOTER RAFT CLIENT HTTP VERSION", rows)
 	})
 }
 
-// membersOf takes the list of the node that has applied most.
+// membersOf returns the member list of the node with the highest applied index.
 func membersOf(all []nodeStatus) (members []*kvoncev1.Member) {
 	var newest uint64
 	for _, s := range all {
-		if list := s.answer.GetMembers(); len(list) > 0 && s.answer.GetAppliedIndex() >= newest {
-			members, newest = list, s.answer.GetAppliedIndex()
+		if list := s.response.GetMembers(); len(list) > 0 && s.response.GetAppliedIndex() >= newest {
+			members, newest = list, s.response.GetAppliedIndex()
 		}
 	}
 	return members
 }
 
 func (a *app) transferLeader(ctx context.Context, to string) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		l, err := c.TransferLeader(ctx, to)
 		if err != nil {
 			return err

@@ -34,12 +34,12 @@ func TestMonitorPermissionIsReadOnly(t *testing.T) {
 		defer out.Body.Close()
 		return out.StatusCode
 	}
-	root := run(exitDone, "", "auth", "enable")
-	run(exitDone, root, "settings", "set", "open_metrics=0")
+	root := run(exitOK, "", "auth", "enable")
+	run(exitOK, root, "settings", "set", "open_metrics=0")
 	tokenFor := func(name, flag string) string {
-		run(exitDone, root, "role", "set", name, flag)
-		run(exitDone, root, "user", "set", name, name)
-		return run(exitDone, root, "token", "create", name)
+		run(exitOK, root, "role", "set", name, flag)
+		run(exitOK, root, "user", "set", name, name)
+		return run(exitOK, root, "token", "create", name)
 	}
 	monitor, operator, reader := tokenFor("prometheus", "--monitor"), tokenFor("oncall", "--operate"), tokenFor("reader", "--read=*")
 
@@ -52,7 +52,7 @@ func TestMonitorPermissionIsReadOnly(t *testing.T) {
 		require.Equal(t, http.StatusForbidden, get(reader, path), path)
 	}
 	for _, command := range []string{"status", "clients", "settings"} {
-		run(exitDone, monitor, command)
+		run(exitOK, monitor, command)
 	}
 	for _, command := range []string{"put k v", "inbox list mail", "inbox consumer mail --default", "settings set page_keys=7", "role list"} {
 		run(exitNotAllowed, monitor, strings.Fields(command)...)

@@ -95,7 +95,7 @@ func testOnceTerminal(t *testing.T, f *jobFixture) {
 }
 
 func testOnceFailures(t *testing.T, f *jobFixture) {
-	f.script(effectScript, "--endpoints", nobody, "--timeout=100ms").requireExit(exitUnavailable, "")
+	f.script(effectScript, "--endpoints", unreachableAddress, "--timeout=100ms").requireExit(exitUnavailable, "")
 	f.script(effectScript, "--lease=24h").requireExit(exitUsage, "--lease")
 	f.once("--at-most-once", "--", "kvonce-no-such-program").requireExit(127, "next invocation retries")
 	f.once("--at-most-once", "--", "./missing").requireExit(127, "could not start")

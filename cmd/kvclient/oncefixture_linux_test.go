@@ -22,7 +22,7 @@ import (
 
 const jobTestTimeout = 2 * time.Minute
 
-// Scripts for test jobs. Each ends by itself if its test fails.
+// Shell scripts for test jobs. Each one exits eventually even if its test fails.
 const (
 	effectScript = "echo ran >> effects"
 	// gatedScript has its effect once the test has created the file "proceed".

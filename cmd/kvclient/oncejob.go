@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/internal/supervise"
 )
 
-// job is one invocation of kvclient once. In the inbox, the job is a consumer and the run a message.
+// job is one invocation of kvclient once. In the inbox, the job is a consumer and the run a
+// message.
 type job struct {
 	app               *app
 	name, key         string
@@ -64,7 +65,8 @@ func (j *job) message() client.Message {
 	return client.Message{Key: j.key, CorrelationID: processName()}
 }
 
-// recordSuccess outlasts --timeout, because an unrecorded success may be repeated.
+// recordSuccess marks the run as completed. It keeps trying beyond --timeout, because a run whose
+// success is not recorded may be repeated.
 func (j *job) recordSuccess(grant *client.Grant) error {
 	limit := j.app.timeout + j.lease
 	ctx, cancel := context.WithTimeout(context.Background(), limit)

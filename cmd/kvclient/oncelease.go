@@ -9,8 +9,8 @@ import (
 	"github.com/kvonce/kvonce/internal/supervise"
 )
 
-// jobLease ties a command's deadline to a grant. The lease is renewed after a sixth of its duration.
-// The last sixth is a safety margin, in which the command is already dead.
+// jobLease ties a command's deadline to a grant. The lease is renewed after a sixth of its
+// duration. The last sixth is a safety margin, in which the command is already dead.
 type jobLease struct {
 	grant    *client.Grant
 	duration time.Duration

@@ -18,13 +18,13 @@ import (
 // fields is a JSON object.
 type fields map[string]any
 
-// meta adds where an answer comes from.
+// meta adds the response metadata: the revision, log position, replay flag and serving node.
 func (f fields) meta(m client.Meta) fields {
 	f["revision"], f["index"], f["term"], f["replayed"], f["node"] = m.Revision, m.Index, m.Term, m.Replayed, m.Node
 	return f
 }
 
-// age adds how old the state was that was read, where the node knew.
+// age adds the staleness of a read, if the node reported it.
 func (f fields) age(a client.Age) fields {
 	if a.AgeKnown {
 		f["age_ms"] = a.Age.Milliseconds()
@@ -34,7 +34,7 @@ func (f fields) age(a client.Age) fields {
 
 func (f fields) bytes(name string, b []byte) { kvjson.Object(f).Bytes(name, b) }
 
-// keyValue makes the object of a key.
+// keyValue returns the JSON object for a key.
 func keyValue(kv client.KeyValue, withValue bool) fields {
 	return fields(kvjson.KeyValue(wireKeyValue(kv), withValue))
 }
@@ -44,7 +44,8 @@ func wireKeyValue(kv client.KeyValue) *kvoncev1.KeyValue {
 		Version: kv.Version, TtlMs: uint64(kv.TTL.Milliseconds())}
 }
 
-// print writes to standard output, which everything goes through. A slow reader costs the command nothing of its time.
+// print writes to standard output. It pauses the watchdog, so time spent waiting for a slow reader
+// does not count towards --timeout.
 func (a *app) print(text string) {
 	defer a.watchdog.pause()()
 	a.stdout.Printf("%s", text)
@@ -52,23 +53,24 @@ func (a *app) print(text string) {
 
 func (a *app) printf(format string, args ...any) { a.print(fmt.Sprintf(format, args...)) }
 
-// lost returns the error of a command that was done and whose answer can't be written; nil when everything was. What prints much
-// asks for it meanwhile.
-func (a *app) lost() error {
+// outputErr returns an error if a write to standard output has failed, and nil otherwise. Commands
+// with long output check it as they print.
+func (a *app) outputErr() error {
 	if err := a.stdout.Err(); err != nil {
 		return &client.Error{Code: "OUTPUT_FAILED", Outcome: client.Applied, Message: "the command succeeded, but its output was lost", Cause: err}
 	}
 	return nil
 }
 
-// hint tells a person something on standard error. A program, which asks for JSON, gets nothing there but errors.
+// hint prints a note for the user to standard error. With JSON output it prints nothing, because
+// programs expect only errors there.
 func (a *app) hint(format string, args ...any) {
 	if a.output != "json" {
-		_, _ = fmt.Fprintf(a.stderr, "kvclient: "+format+"\n", args...) // there is nowhere else to say it
+		_, _ = fmt.Fprintf(a.stderr, "kvclient: "+format+"\n", args...) // a write error cannot be reported
 	}
 }
 
-// json writes one object on one line.
+// json prints v as a single line of JSON.
 func (a *app) json(v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -78,8 +80,8 @@ func (a *app) json(v any) error {
 	return nil
 }
 
-// answer writes plain text, or the object with where it comes from.
-func (a *app) answer(plain string, f fields, m client.Meta) error {
+// printResult prints plain or, with JSON output, f plus the response metadata.
+func (a *app) printResult(plain string, f fields, m client.Meta) error {
 	if a.output == "json" {
 		return a.json(f.meta(m))
 	}
@@ -87,7 +89,7 @@ func (a *app) answer(plain string, f fields, m client.Meta) error {
 	return nil
 }
 
-// table writes rows in columns under a heading.
+// table prints rows in aligned columns under a heading.
 func (a *app) table(heading string, rows [][]string) error {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -100,16 +102,16 @@ func (a *app) table(heading string, rows [][]string) error {
 	return err
 }
 
-// show prints a list as one object with its name, or as a table.
-func (a *app) show(name string, list []fields, heading string, rows [][]string) error {
+// printList prints a list as a table or, with JSON output, as the field name of an object.
+func (a *app) printList(name string, list []fields, heading string, rows [][]string) error {
 	if a.output == "json" {
 		return a.json(fields{name: list})
 	}
 	return a.table(heading, rows)
 }
 
-// quoted shows a key as it is when every character of it can be printed, and quoted otherwise. One that begins with a quote
-// is quoted too, so that no two keys look the same.
+// quoted returns key unchanged if all its characters are printable, and quoted otherwise. It also
+// quotes a key that starts with a quote, so that no two keys look the same.
 func quoted(key string) string {
 	if strings.HasPrefix(key, `"`) {
 		return strconv.Quote(key)

@@ -20,12 +20,13 @@ import (
 	"github.com/kvonce/kvonce/jepsen/planted"
 )
 
-// binary runs the built kvclient against a cluster; without a path, the same program in this process, which is sooner done.
+// binary runs the built kvclient against a cluster. If path is empty, it runs the program
+// in-process, which is faster.
 type binary struct {
 	t         *testing.T
 	path      string
 	endpoints string
-	// env is added to the environment; stdout takes the output, unless it is nil.
+	// env is added to the environment. If stdout is not nil, it receives the standard output.
 	env    []string
 	stdout *os.File
 }
@@ -37,7 +38,7 @@ func newBinary(t *testing.T, c *localcluster.Cluster) *binary {
 func (b *binary) run(stdin string, args ...string) result {
 	b.t.Helper()
 	if b.path == "" {
-		return kvclientIn([]string{"KVCLIENT_ENDPOINTS=" + b.endpoints}, stdin, args...)
+		return kvclientWithEnv([]string{"KVCLIENT_ENDPOINTS=" + b.endpoints}, stdin, args...)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
@@ -56,7 +57,7 @@ func (b *binary) run(stdin string, args ...string) result {
 	return result{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
-// step is a command with what it is to print and exit with.
+// step is a command with its expected exit code and output.
 type step struct {
 	stdin string
 	args  []string
@@ -64,10 +65,10 @@ type step struct {
 	out   string
 }
 
-// largeValue is above the limit that a cluster begins with.
+// largeValue exceeds the cluster's default limit on value size.
 var largeValue = strings.Repeat("v", 1<<20+1)
 
-// steps are run one after the other.
+// steps returns the commands that TestCommandsOnACluster runs, in order.
 func steps(t *testing.T) []step {
 	return []step{
 		{"", []string{"put", "greeting", "olá"}, 0, "OK\n"},
@@ -103,16 +104,16 @@ func steps(t *testing.T) []step {
 		{"", []string{"delete", "--prefix", "m"}, 0, "3\n"},
 		{"", []string{"put", strings.Repeat("k", 5000), "x"}, 7, ""},
 		{largeValue, []string{"put", "large", "-"}, 7, ""},
-		{tooLarge(t), []string{"txn"}, 7, ""},
+		{oversizedTxn(t), []string{"txn"}, 7, ""},
 		{"", []string{"incr", "fresh", "--by", "9223372036854775808"}, 2, ""},
 		{"", []string{"incr", "fresh", "--by", "-9223372036854775808"}, 0, "-9223372036854775808\n"},
 		{"", []string{"put", "spaced", " 1"}, 0, "OK\n"},
 		{"", []string{"incr", "spaced"}, 4, ""},
 		{"", []string{"put", ""}, 2, ""},
-		{"", []string{"get", "k", "--endpoints", "http://" + nobody}, 2, ""},
+		{"", []string{"get", "k", "--endpoints", "http://" + unreachableAddress}, 2, ""},
 		{"", []string{"get", "k", "--endpoints", "127.0.0.1:70000"}, 2, ""},
-		{"", []string{"get", "k", "--endpoints", nobody, "--timeout", "500ms"}, 5, ""},
-		{"", []string{"put", "k", "v", "--endpoints", nobody, "--timeout", "500ms"}, 5, ""},
+		{"", []string{"get", "k", "--endpoints", unreachableAddress, "--timeout", "500ms"}, 5, ""},
+		{"", []string{"put", "k", "v", "--endpoints", unreachableAddress, "--timeout", "500ms"}, 5, ""},
 		{"", []string{"get", "k", "--wrong"}, 2, ""},
 		{"", []string{"settings", "set", "max_value_bytes = 02097152"}, 0, "OK\n"},
 		{largeValue, []string{"put", "large", "-"}, 0, "OK\n"},
@@ -127,8 +128,8 @@ func steps(t *testing.T) []step {
 func TestCommandsOnACluster(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	built := newBinary(t, c)
-	require.Equal(t, result{exitDone, "OK\n", ""}, built.run("typed", "put", "built", "-"))
-	require.Equal(t, result{exitDone, "typed", ""}, built.run("", "get", "built"))
+	require.Equal(t, result{exitOK, "OK\n", ""}, built.run("typed", "put", "built", "-"))
+	require.Equal(t, result{exitOK, "typed", ""}, built.run("", "get", "built"))
 	require.Equal(t, exitNotFound, built.run("", "get", "nothing").code)
 	b := &binary{t: t, endpoints: built.endpoints}
 	for _, s := range steps(t) {
@@ -136,37 +137,39 @@ func TestCommandsOnACluster(t *testing.T) {
 		name := strings.Join(s.args, " ")
 		require.Equal(t, s.code, r.code, "%.60s: %s", name, r.stderr)
 		require.Equal(t, s.out, r.stdout, "%.60s", name)
-		require.Equal(t, s.code != 0, r.stderr != "", "%.60s: an error and nothing else says something: %s", name, r.stderr)
+		require.Equal(t, s.code != 0, r.stderr != "", "%.60s: only a failed command may write to stderr: %s", name, r.stderr)
 	}
 	require.Equal(t, largeValue, b.run("", "get", "large").stdout)
 	require.Contains(t, b.run("", "get", "session", "-o", "json").stdout, `"ttl_ms":`)
-	b.sellsWhatIsThere()
-	b.readsNameTheirNode(c)
-	b.savesABackup()
-	b.benches()
+	b.checkIncrementWithMinimum()
+	b.checkReadsUseGivenNode(c)
+	b.checkBackupCommands()
+	b.checkBenchCommands()
 	require.Contains(t, b.run("", "settings", "set", "window=0").stderr, "window must be 1 to 65536")
 	require.Contains(t, b.run("", "put", "k", "v", "--ttl", "1000000h").stderr, "ttl_ms is above 3153600000000")
 	require.Equal(t, 0, b.run("", "status").code)
-	require.Eventually(t, func() bool { // the node that is asked may be a little behind
+	require.Eventually(t, func() bool { // the queried node may lag slightly
 		r := b.run("", "clients")
-		return r.code == exitDone && !strings.Contains(r.stdout, "kvclient")
+		return r.code == exitOK && !strings.Contains(r.stdout, "kvclient")
 	}, oneShotTTL/2, 10*time.Millisecond, "one-shot clients close themselves")
 }
 
-// sellsWhatIsThere takes from a stock by number. That waits until the members of the new cluster have said that they know how.
-func (b *binary) sellsWhatIsThere() {
+// checkIncrementWithMinimum checks that a counter cannot drop below --min. It first waits for the
+// new cluster to reach the feature level that supports this.
+func (b *binary) checkIncrementWithMinimum() {
 	b.t.Helper()
-	require.Eventually(b.t, func() bool { return b.run("", "incr", "stock", "--by", "5", "--min", "5").code == exitDone }, time.Minute, 50*time.Millisecond)
+	require.Eventually(b.t, func() bool { return b.run("", "incr", "stock", "--by", "5", "--min", "5").code == exitOK }, time.Minute, 50*time.Millisecond)
 	r := b.run("", "incr", "stock", "--by", "-6", "--min", "0")
-	require.Equal(b.t, exitDecidedNo, r.code, r.stderr)
+	require.Equal(b.t, exitRejected, r.code, r.stderr)
 	require.Contains(b.t, r.stderr, "BELOW_MIN")
 	const sell = `{"compare":[{"key":"stock","op":">","number":10}],"then":[{"increment":{"key":"stock","by":-10,"min":0}}]}`
-	require.Equal(b.t, exitDecidedNo, b.run(sell, "txn").code)
+	require.Equal(b.t, exitRejected, b.run(sell, "txn").code)
 	require.Equal(b.t, "5", b.run("", "get", "stock").stdout)
 }
 
-// readsNameTheirNode asks each node for a key: the one that was named answers, whoever leads.
-func (b *binary) readsNameTheirNode(c *localcluster.Cluster) {
+// checkReadsUseGivenNode reads from each node and checks that the node serves the read itself,
+// whether or not it is the leader.
+func (b *binary) checkReadsUseGivenNode(c *localcluster.Cluster) {
 	b.t.Helper()
 	for _, n := range c.Nodes() {
 		for _, args := range [][]string{{"get", "greeting"}, {"get", "greeting", "--consistency", "serializable"}, {"list", "gr"}} {
@@ -185,8 +188,9 @@ func (b *binary) readsNameTheirNode(c *localcluster.Cluster) {
 	}
 }
 
-// tooLarge is a transaction of which every value is small enough, and the whole is not.
-func tooLarge(t *testing.T) string {
+// oversizedTxn returns a transaction that exceeds the size limit although each of its values is
+// within the limit.
+func oversizedTxn(t *testing.T) string {
 	value := strings.Repeat("v", 600<<10)
 	var ops []any
 	for _, key := range []string{"a", "b", "c"} {
@@ -197,7 +201,7 @@ func tooLarge(t *testing.T) string {
 	return string(b)
 }
 
-func TestStatusTellsDegradedFromDown(t *testing.T) {
+func TestStatusDistinguishesDegradedFromUnavailable(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
 	b := newBinary(t, c)
@@ -214,9 +218,9 @@ func TestStatusTellsDegradedFromDown(t *testing.T) {
 	require.NoError(t, err)
 	degraded := b.run("", "status")
 	require.Equal(t, exitDegraded, degraded.code)
-	require.Regexp(t, `(?m)^`+rest[0].ID()+` .* down`, degraded.stdout, "the others know its name")
+	require.Regexp(t, `(?m)^`+rest[0].ID()+` .* down`, degraded.stdout, "the stopped node's ID comes from the member list")
 	require.Contains(t, degraded.stderr, "down or not ready: "+rest[0].ID())
-	require.Equal(t, 0, b.run("", "put", "k", "v").code, "the cluster serves")
+	require.Equal(t, 0, b.run("", "put", "k", "v").code, "the cluster must remain available")
 	_, err = rest[1].Stop(ctx)
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return b.run("", "status").code == exitUnavailable }, clustertest.ReadyTimeout, 100*time.Millisecond)
@@ -225,7 +229,8 @@ func TestStatusTellsDegradedFromDown(t *testing.T) {
 	require.Equal(t, "v", b.run("", "get", "k", "--timeout", "2s", "--consistency", "serializable").stdout)
 }
 
-// drill runs a drill under kills and returns its result.
+// drillUnderKills runs a drill while repeatedly killing the leader, and returns the drill's result
+// and exit code.
 func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (drillResult, int) {
 	b := newBinary(t, c)
 	done := make(chan result, 1)
@@ -254,14 +259,15 @@ func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (dri
 	return d, r.code
 }
 
-// drills is how many are run until one shows something: on a busy machine few leaders are killed in the time of one.
-const drills = 4
+// maxDrills is how many drills a test may run to get a conclusive result. On a busy machine, a
+// single drill sees few leader kills.
+const maxDrills = 4
 
 func TestG1DrillIsExactUnderKills(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	changes, replayed := 0, int64(0)
-	for try := 0; try < drills && (changes < 3 || replayed < 1); try++ {
+	for try := 0; try < maxDrills && (changes < 3 || replayed < 1); try++ {
 		d, code := drillUnderKills(t, c, "15s")
 		t.Logf("%+v", d)
 		require.True(t, d.Exact)
@@ -272,14 +278,14 @@ func TestG1DrillIsExactUnderKills(t *testing.T) {
 	require.GreaterOrEqual(t, replayed, int64(1))
 }
 
-// The drill is tested too: on a server that doesn't look for duplicates it must not come out exact.
-func TestG1DrillNoticesDuplicates(t *testing.T) {
+// This tests the drill itself: it must fail against a server whose duplicate check is disabled.
+func TestG1DrillDetectsDuplicates(t *testing.T) {
 	slow.Test(t)
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
 	c := clustertest.Start(t, localcluster.Config{Binary: clustertest.Build(t, overlay), RestartDelay: 200 * time.Millisecond})
 	d, code := drillUnderKills(t, c, "20s")
-	for try := 1; try < drills && d.Exact; try++ {
+	for try := 1; try < maxDrills && d.Exact; try++ {
 		d, code = drillUnderKills(t, c, "20s")
 	}
 	t.Logf("%+v", d)

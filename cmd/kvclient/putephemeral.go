@@ -12,7 +12,8 @@ import (
 
 const defaultEphemeralTTL = 10 * time.Second
 
-// putEphemeral holds a key until a signal arrives or the key is lost. ttl is that of the client.
+// putEphemeral holds a key until a signal arrives or the key is lost. ttl is the TTL of the client
+// registration.
 func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl time.Duration, prev bool) error {
 	if ttl = cmp.Or(ttl, defaultEphemeralTTL); ttl < time.Second {
 		return usagef("--ttl is %v, must be at least 1s with --ephemeral", ttl)
@@ -28,7 +29,7 @@ func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl ti
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == client.Code(kvoncev1.Code_INVALID.String()) {
 		e.Message += "; check --ttl"
 	}
-	if err := cmp.Or(err, a.lost()); err != nil {
+	if err := cmp.Or(err, a.outputErr()); err != nil {
 		return err
 	}
 	if err := a.holdKey(ctx, c, key, r); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// readFlags are those of get and list.
+// readFlags holds the consistency flags of read commands such as get and list.
 type readFlags struct {
 	consistency string
 	maxAge      time.Duration
@@ -74,12 +74,12 @@ func (a *app) get(ctx context.Context, key string, r readFlags) error {
 	if err != nil {
 		return err
 	}
-	return a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 		got, err := c.Get(ctx, key, options...)
 		if err != nil {
 			return err
 		}
-		return a.answer(a.raw(got.Value), keyValue(got.KeyValue, true).age(got.Age), got.Meta)
+		return a.printResult(a.formatValue(got.Value), keyValue(got.KeyValue, true).age(got.Age), got.Meta)
 	})
 }
 
@@ -113,10 +113,10 @@ func (a *app) list(ctx context.Context, prefix string, values bool, limit uint64
 	if limit > 0 {
 		options = append(options, client.Limit(limit))
 	}
-	return a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 		l := listing{app: a, values: values, limit: limit, keys: []fields{}}
 		for page, err := range c.Pages(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...) {
-			if err = cmp.Or(err, a.lost()); err != nil {
+			if err = cmp.Or(err, a.outputErr()); err != nil {
 				return err
 			}
 			if !l.add(page) {
@@ -127,18 +127,19 @@ func (a *app) list(ctx context.Context, prefix string, values bool, limit uint64
 	})
 }
 
-// listing prints keys: plain ones as they come, others at the end.
+// listing prints a list of keys. Plain output is streamed; JSON and table output is buffered until
+// the end.
 type listing struct {
 	*app
 	values       bool
 	limit, count uint64
 	keys         []fields
 	rows         [][]string
-	oldest       client.Page // the page from the oldest state
+	oldest       client.Page // the page with the lowest log index
 }
 
-// add takes in a page, and tells whether there is room for more.
-func (l *listing) add(p client.Page) (room bool) {
+// add processes a page and reports whether the limit allows more keys.
+func (l *listing) add(p client.Page) (more bool) {
 	if l.oldest.Node == "" || p.Index < l.oldest.Index {
 		l.oldest = p
 	}
@@ -147,12 +148,12 @@ func (l *listing) add(p client.Page) (room bool) {
 			return false
 		}
 		l.count++
-		l.one(kv)
+		l.addKey(kv)
 	}
 	return l.limit == 0 || l.count < l.limit
 }
 
-func (l *listing) one(kv client.KeyValue) {
+func (l *listing) addKey(kv client.KeyValue) {
 	switch {
 	case l.output == "json":
 		l.keys = append(l.keys, keyValue(kv, l.values))

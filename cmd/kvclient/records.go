@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// record shows one record: a line for each column in plain form, one row as a table, or an object.
-func (a *app) record(heading string, row []string, f fields) error {
+// printRecord prints one record: as one line per column in plain output, as a one-row table, or as
+// a JSON object.
+func (a *app) printRecord(heading string, row []string, f fields) error {
 	switch a.output {
 	case "json":
 		return a.json(f)
@@ -20,12 +21,12 @@ func (a *app) record(heading string, row []string, f fields) error {
 	return nil
 }
 
-// list shows records: one on a line in plain form, with tabs between its columns, under a heading as a table, or as the
-// only field of an object. The heading says how many columns of a row are shown.
-func list[T any](a *app, name, heading string, all iter.Seq2[T, error], row func(*T) []string, object func(*T) fields) error {
+// printRecords prints records: as tab-separated lines in plain output, as a table, or as a JSON
+// array in the field name. Plain and table output show only as many columns as the heading has.
+func printRecords[T any](a *app, name, heading string, all iter.Seq2[T, error], row func(*T) []string, object func(*T) fields) error {
 	objects, rows, columns := []fields{}, [][]string{}, len(strings.Fields(heading))
 	for x, err := range all {
-		if err = cmp.Or(err, a.lost()); err != nil {
+		if err = cmp.Or(err, a.outputErr()); err != nil {
 			return err
 		}
 		switch a.output {

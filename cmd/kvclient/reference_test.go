@@ -29,13 +29,13 @@ func TestReference(t *testing.T) {
 	for _, c := range commands {
 		index = append(index, []string{fmt.Sprintf("[`%s`](#%[1]s)", c.name), c.summary})
 	}
-	for _, name := range variables {
+	for _, name := range envFlags {
 		environment = append(environment, []string{"`" + a.environment().Variable(name) + "`", "`--" + name + "`"})
 	}
 	page := referenceIntroduction + doctest.Table([]string{"Command", "Description"}, index) +
 		"\n## Global flags\n\n" + flagTable(a.globalFlags("")) +
 		environmentIntroduction + doctest.Table([]string{"Variable", "Flag"}, environment)
-	for _, c := range everyCommand() {
+	for _, c := range allCommands() {
 		page += commandReference(c)
 	}
 	doctest.Generated(t, "docs/reference/kvclient.md", page)

@@ -31,7 +31,7 @@ var settingsCommand = &command{
 }
 
 func (a *app) settings(ctx context.Context) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		all, err := c.Settings(ctx)
 		if err != nil {
 			return err
@@ -42,7 +42,7 @@ func (a *app) settings(ctx context.Context) error {
 				"unit": s.GetUnit(), "description": s.GetDescription()})
 			rows = append(rows, []string{s.GetName(), number(s.GetValue()), number(s.GetDefaultValue()), number(s.GetMin()), number(s.GetMax()), s.GetUnit(), s.GetDescription()})
 		}
-		return a.show("settings", list, "NAME VALUE DEFAULT MIN MAX UNIT DESCRIPTION", rows)
+		return a.printList("settings", list, "NAME VALUE DEFAULT MIN MAX UNIT DESCRIPTION", rows)
 	})
 }
 
@@ -80,7 +80,7 @@ func (a *app) setSettings(ctx context.Context, args []string) error {
 		}
 		changes[name] = value
 	}
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		m, err := c.SetSettings(ctx, changes)
 		if exitCode(err) == exitUsage {
 			return fmt.Errorf("%w%s", err, hint)
@@ -88,6 +88,6 @@ func (a *app) setSettings(ctx context.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		return a.answer("OK\n", fields{}, m)
+		return a.printResult("OK\n", fields{}, m)
 	})
 }

@@ -17,7 +17,7 @@ import (
 	report "github.com/kvonce/kvonce/internal/progress"
 )
 
-// codeDamaged is what a backup fails with that can't be used.
+// codeDamaged is the error code for a corrupt or otherwise unusable backup.
 const codeDamaged client.Code = "DAMAGED"
 
 var snapshotCommand = group("snapshot", "Save or inspect a backup. To restore one, use 'kvnode restore'.",
@@ -36,7 +36,7 @@ var snapshotSaveCommand = &command{
 			if err != nil {
 				return err
 			}
-			return a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 				from, err := c.Snapshot(ctx, options...)
 				if err != nil {
 					return err
@@ -62,7 +62,8 @@ func (w *timedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// save puts a backup in its place when it has been checked to its end.
+// save writes a backup to the named file, or to standard output if name is "-". The file is put in
+// place only after the whole backup has been verified.
 func (a *app) save(from io.Reader, name string) error {
 	switch {
 	case name == "-" && isTerminal(a.stdout.Writer):
@@ -78,7 +79,7 @@ func (a *app) save(from io.Reader, name string) error {
 	if err != nil {
 		return err
 	}
-	size := &counted{Writer: file}
+	size := &countingWriter{Writer: file}
 	c, h, err := a.inspect("the backup", io.TeeReader(from, size))
 	if err != nil {
 		return errors.Join(err, file.Discard())
@@ -86,17 +87,17 @@ func (a *app) save(from io.Reader, name string) error {
 	if err := file.Commit(); err != nil {
 		return err
 	}
-	return a.contents(c, h, size.n)
+	return a.printBackupSummary(c, h, size.n)
 }
 
-// counted counts the bytes that are written.
-type counted struct {
+// countingWriter counts the bytes written to it.
+type countingWriter struct {
 	io.Writer
 	n int64
 }
 
 // Write implements io.Writer.
-func (c *counted) Write(b []byte) (int, error) {
+func (c *countingWriter) Write(b []byte) (int, error) {
 	n, err := c.Writer.Write(b)
 	c.n += int64(n)
 	return n, err
@@ -117,16 +118,16 @@ var snapshotInspectCommand = &command{
 			defer f.Close()
 			file = f
 		}
-		size := &counted{Writer: io.Discard}
+		size := &countingWriter{Writer: io.Discard}
 		c, h, err := a.inspect(name, io.TeeReader(file, size))
 		if err != nil {
 			return err
 		}
-		return a.contents(c, h, size.n)
+		return a.printBackupSummary(c, h, size.n)
 	}),
 }
 
-// inspect reads a backup to its end.
+// inspect reads and verifies an entire backup.
 func (a *app) inspect(name string, r io.Reader) (*fsm.Contents, backup.Header, error) {
 	if isTerminal(a.stderr) { // scripts expect only errors there
 		r = io.TeeReader(r, report.NewCounter(func(n uint64) { _, _ = fmt.Fprintf(a.stderr, "%d MiB of the backup read\n", n>>20) }))
@@ -138,8 +139,8 @@ func (a *app) inspect(name string, r io.Reader) (*fsm.Contents, backup.Header, e
 	return c, h, err
 }
 
-// contents says what is in a backup.
-func (a *app) contents(c *fsm.Contents, h backup.Header, size int64) error {
+// printBackupSummary prints a summary of a backup's contents.
+func (a *app) printBackupSummary(c *fsm.Contents, h backup.Header, size int64) error {
 	rows := []struct {
 		name  string
 		value any

@@ -9,8 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// savesABackup saves one to a file and to standard output, and damages it.
-func (b *binary) savesABackup() {
+// checkBackupCommands saves a backup to a file and to standard output, and checks that a truncated
+// backup is detected.
+func (b *binary) checkBackupCommands() {
 	b.t.Helper()
 	name := filepath.Join(b.t.TempDir(), "kvonce.backup")
 	saved := b.run("", "snapshot", "save", name, "-o", "json")
@@ -29,21 +30,21 @@ func (b *binary) savesABackup() {
 	require.Len(b.t, file, c.Bytes)
 	require.NoError(b.t, os.WriteFile(name, file[:len(file)/2], 0o600))
 	cut := b.run("", "snapshot", "inspect", name)
-	require.Equal(b.t, exitDamaged, cut.code)
+	require.Equal(b.t, exitCorrupt, cut.code)
 	require.Contains(b.t, cut.stderr, "the file is truncated")
-	require.Zero(b.t, b.run("", "snapshot", "save", name).code, "it takes the place of an older one")
+	require.Zero(b.t, b.run("", "snapshot", "save", name).code, "save must replace an existing file")
 	require.Zero(b.t, b.run("", "snapshot", "inspect", name).code)
 }
 
-func TestSnapshotOfNothing(t *testing.T) {
+func TestSnapshotCommandErrors(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, "kvonce.backup")
-	r := kvclient("", "snapshot", "save", name, "--endpoints", nobody, "--timeout", "300ms")
+	r := kvclient("", "snapshot", "save", name, "--endpoints", unreachableAddress, "--timeout", "300ms")
 	require.Equal(t, exitUnavailable, r.code, r.stderr)
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
 	require.Equal(t, exitOther, kvclient("", "snapshot", "inspect", name).code, "there is no such file")
-	require.Equal(t, exitDamaged, kvclient("", "snapshot", "inspect", "snapshot_test.go").code)
+	require.Equal(t, exitCorrupt, kvclient("", "snapshot", "inspect", "snapshot_test.go").code)
 	require.Equal(t, exitUsage, kvclient("", "snapshot", "load", name).code)
 }

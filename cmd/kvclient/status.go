@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// statusTimeout bounds asking one node.
+// statusTimeout limits the status request to one node.
 const statusTimeout = 2 * time.Second
 
 var versionCommand = &command{
@@ -43,16 +43,16 @@ var statusCommand = &command{
 	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.status(ctx) }),
 }
 
-// nodeStatus is what is known of a node: its answer, or why there is none.
+// nodeStatus holds a node's status response, or the error from requesting it.
 type nodeStatus struct {
-	endpoint, id string // the id is empty when nobody knows it
-	answer       *kvoncev1.StatusResponse
+	endpoint, id string // id is empty if unknown
+	response     *kvoncev1.StatusResponse
 	err          error
 }
 
-// survey asks the given endpoints, then the members they name that weren't among them.
-func survey(ctx context.Context, c *client.Client, endpoints []string) ([]nodeStatus, error) {
-	all := askAll(ctx, c, endpoints)
+// collectStatus queries the given endpoints, and then any other members that their responses list.
+func collectStatus(ctx context.Context, c *client.Client, endpoints []string) ([]nodeStatus, error) {
+	all := queryStatuses(ctx, c, endpoints)
 	// A node that lags may not know a new token, so a denial is final only if no node accepts it.
 	accepted := slices.ContainsFunc(all, func(s nodeStatus) bool { return s.err == nil })
 	for _, s := range all {
@@ -63,25 +63,26 @@ func survey(ctx context.Context, c *client.Client, endpoints []string) ([]nodeSt
 	known := map[string]bool{}
 	for _, s := range all {
 		known[s.endpoint] = true
-		known[s.answer.GetNodeId()] = true
+		known[s.response.GetNodeId()] = true
 	}
 	var more []string
 	for _, s := range all {
-		for _, m := range s.answer.GetMembers() {
+		for _, m := range s.response.GetMembers() {
 			if address := m.GetClientAddress(); address != "" && !known[address] && !known[m.GetId()] {
 				known[address] = true
 				more = append(more, address)
 			}
 		}
 	}
-	all = append(all, askAll(ctx, c, more)...)
-	nameSilent(all)
+	all = append(all, queryStatuses(ctx, c, more)...)
+	identifyUnreachable(all)
 	slices.SortStableFunc(all, func(a, b nodeStatus) int { return cmp.Compare(a.id, b.id) })
 	return all, nil
 }
 
-// nameSilent gives nodes that don't answer the ids that the others know for their addresses.
-func nameSilent(all []nodeStatus) {
+// identifyUnreachable fills in the IDs of unreachable nodes by looking up their addresses in the
+// member list.
+func identifyUnreachable(all []nodeStatus) {
 	for _, m := range membersOf(all) {
 		for i := range all {
 			if all[i].err != nil && all[i].endpoint == m.GetClientAddress() {
@@ -91,15 +92,15 @@ func nameSilent(all []nodeStatus) {
 	}
 }
 
-func askAll(ctx context.Context, c *client.Client, endpoints []string) []nodeStatus {
+func queryStatuses(ctx context.Context, c *client.Client, endpoints []string) []nodeStatus {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	all := make([]nodeStatus, len(endpoints))
 	var wg sync.WaitGroup
 	for i, e := range endpoints {
 		wg.Go(func() {
-			answer, err := c.Status(ctx, e)
-			all[i] = nodeStatus{endpoint: e, id: answer.GetNodeId(), answer: answer, err: err}
+			response, err := c.Status(ctx, e)
+			all[i] = nodeStatus{endpoint: e, id: response.GetNodeId(), response: response, err: err}
 		})
 	}
 	wg.Wait()
@@ -107,46 +108,47 @@ func askAll(ctx context.Context, c *client.Client, endpoints []string) []nodeSta
 }
 
 func (a *app) status(ctx context.Context) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
-		all, err := survey(ctx, c, a.endpoints)
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+		all, err := collectStatus(ctx, c, a.endpoints)
 		if err != nil {
 			return err
 		}
 		if err := a.showStatus(all); err != nil {
 			return err
 		}
-		return judge(all)
+		return checkHealth(all)
 	})
 }
 
-// judge says what is wrong with the cluster as a whole. An endpoint that doesn't answer and that no node knows isn't of the
-// cluster: it was removed, for one.
-func judge(all []nodeStatus) error {
-	leaders, down, strangers := 0, []string{}, []string{}
-	own := clusterOf(all)
+// checkHealth returns an error if the cluster is unavailable or degraded. It ignores an unreachable
+// endpoint that no node lists as a member, such as a removed node.
+func checkHealth(all []nodeStatus) error {
+	leaders, down, foreign := 0, []string{}, []string{}
+	clusterID := majorityClusterID(all)
 	for _, m := range membersOf(all) {
-		// One that hasn't run since the cluster was restored has no address, so nobody could ask it.
+		// A member that has not run since the cluster was restored has no client address, so it
+		// could not be queried.
 		if m.GetClientAddress() == "" && !slices.ContainsFunc(all, func(s nodeStatus) bool { return s.id == m.GetId() }) {
 			down = append(down, m.GetId())
 		}
 	}
 	for _, s := range all {
-		if id := s.answer.GetIncarnation(); len(id) > 0 && string(id) != own {
-			strangers = append(strangers, fmt.Sprintf("%s at %s", s.id, s.endpoint))
+		if id := s.response.GetIncarnation(); len(id) > 0 && string(id) != clusterID {
+			foreign = append(foreign, fmt.Sprintf("%s at %s", s.id, s.endpoint))
 			continue
 		}
-		if s.answer.GetRole() == "leader" && s.answer.GetReady() {
+		if s.response.GetRole() == "leader" && s.response.GetReady() {
 			leaders++
 		}
-		if s.id != "" && !s.answer.GetReady() {
+		if s.id != "" && !s.response.GetReady() {
 			down = append(down, s.id)
 		}
 	}
-	switch split := those(all, splitCluster); {
+	switch split := nodesWhere(all, splitCluster); {
 	case leaders == 0:
 		return failure("status", client.CodeUnavailable, client.NotApplied, "no leader is reachable")
-	case len(strangers) > 0:
-		return failure("status", codeDegraded, client.NotApplied, "nodes from a different cluster: %s", strings.Join(strangers, ", "))
+	case len(foreign) > 0:
+		return failure("status", codeDegraded, client.NotApplied, "nodes from a different cluster: %s", strings.Join(foreign, ", "))
 	case split != "":
 		return failure("status", codeDegraded, client.NotApplied, "split-cluster alarm on %s", split)
 	case len(down) > 0:
@@ -155,26 +157,27 @@ func judge(all []nodeStatus) error {
 	return nil
 }
 
-// clusterOf returns the id of the cluster that most of the nodes belong to, of the first in their order among equals.
-func clusterOf(all []nodeStatus) (most string) {
+// majorityClusterID returns the cluster ID that most nodes report. In a tie, the earliest node's ID
+// wins.
+func majorityClusterID(all []nodeStatus) (winner string) {
 	counts := map[string]int{}
 	for _, s := range all {
-		if id := string(s.answer.GetIncarnation()); id != "" {
+		if id := string(s.response.GetIncarnation()); id != "" {
 			counts[id]++
 		}
 	}
 	for _, s := range all {
-		if id := string(s.answer.GetIncarnation()); counts[id] > counts[most] {
-			most = id
+		if id := string(s.response.GetIncarnation()); counts[id] > counts[winner] {
+			winner = id
 		}
 	}
-	return most
+	return winner
 }
 
 func (a *app) showStatus(all []nodeStatus) error {
 	var newest uint64
 	for _, s := range all {
-		newest = max(newest, s.answer.GetAppliedIndex())
+		newest = max(newest, s.response.GetAppliedIndex())
 	}
 	if a.output == "json" {
 		list := []fields{}
@@ -193,66 +196,67 @@ func (a *app) showStatus(all []nodeStatus) error {
 	paragraph := "\n"
 	for _, s := range all {
 		if s.err != nil {
-			a.printf("%s%s is unreachable: %s.\n", paragraph, cmp.Or(s.id, s.endpoint), because(s.err))
+			a.printf("%s%s is unreachable: %s.\n", paragraph, cmp.Or(s.id, s.endpoint), errorMessage(s.err))
 			paragraph = ""
 		}
 	}
 	a.showWarnings(all)
-	if level, by := heldBack(membersOf(all)); len(by) > 0 {
-		a.printf("\nFeature level %d requires an upgrade of %s.\n", level, strings.Join(by, ", "))
+	if level, lagging := laggingMembers(membersOf(all)); len(lagging) > 0 {
+		a.printf("\nFeature level %d requires an upgrade of %s.\n", level, strings.Join(lagging, ", "))
 	}
 	for _, s := range all {
-		if why := s.answer.GetLeaderless(); why != "" {
+		if why := s.response.GetLeaderless(); why != "" {
 			a.printf("\n%s has no leader: %s.\n", s.id, why)
 		}
 	}
-	if list := those(all, (*kvoncev1.StatusResponse).GetPlainTextExposed); list != "" {
+	if list := nodesWhere(all, (*kvoncev1.StatusResponse).GetPlainTextExposed); list != "" {
 		a.printf("\nOther machines can reach %s without TLS, so traffic can be read and modified in transit.\n", list)
 	}
-	if list := those(all, (*kvoncev1.StatusResponse).GetOpenToAll); list != "" {
+	if list := nodesWhere(all, (*kvoncev1.StatusResponse).GetOpenToAll); list != "" {
 		a.printf("\nOther machines can reach %s without authentication and have full access; see 'kvclient help auth'.\n", list)
 	}
 	return nil
 }
 
-// because returns the reason alone of an error of the client.
-func because(err error) string {
+// errorMessage returns the message of a client error, without its code and outcome.
+func errorMessage(err error) string {
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Message != "" {
 		return e.Message
 	}
 	return err.Error()
 }
 
-// those names the nodes that say something of themselves.
-func those(all []nodeStatus, says func(*kvoncev1.StatusResponse) bool) string {
+// nodesWhere returns the comma-separated IDs of the nodes whose status satisfies matches.
+func nodesWhere(all []nodeStatus, matches func(*kvoncev1.StatusResponse) bool) string {
 	var list []string
 	for _, s := range all {
-		if says(s.answer) {
+		if matches(s.response) {
 			list = append(list, s.id)
 		}
 	}
 	return strings.Join(list, ", ")
 }
 
-// heldBack returns the highest feature level that a member knows, and the members that don't know it.
-func heldBack(members []*kvoncev1.Member) (level uint32, by []string) {
+// laggingMembers returns the highest feature level that any member supports, and the IDs of the
+// members that do not support it.
+func laggingMembers(members []*kvoncev1.Member) (level uint32, ids []string) {
 	for _, m := range members {
 		level = max(level, m.GetFeatureLevel())
 	}
 	for _, m := range members {
 		if m.GetFeatureLevel() < level {
-			by = append(by, m.GetId())
+			ids = append(ids, m.GetId())
 		}
 	}
-	return level, by
+	return level, ids
 }
 
 func (s *nodeStatus) fields(newest uint64) fields {
 	if s.err != nil {
 		return fields{"node": s.id, "endpoint": s.endpoint, "role": "down", "error": s.err.Error()}
 	}
-	f := fields(kvjson.Status(s.answer))
-	f["endpoint"], f["lag"] = s.endpoint, newest-s.answer.GetAppliedIndex()
+	f := fields(kvjson.Status(s.response))
+	f["endpoint"], f["lag"] = s.endpoint, newest-s.response.GetAppliedIndex()
 	return f
 }
 
@@ -260,7 +264,7 @@ func (s *nodeStatus) row(newest uint64) []string {
 	if s.err != nil {
 		return []string{cmp.Or(s.id, "?"), s.endpoint, "down", "", "", "", "", "", "", "", "", "", "", "", "", ""}
 	}
-	r := s.answer
+	r := s.response
 	archive, free := storageCells(r.GetStorage())
 	return []string{r.GetNodeId(), s.endpoint, r.GetRole(), cmp.Or(r.GetLeader().GetNodeId(), "-"), number(r.GetTerm()), number(r.GetCommitIndex()),
 		number(r.GetAppliedIndex()), number(newest - r.GetAppliedIndex()), number(r.GetClients()), number(r.GetReplayed()),
@@ -277,7 +281,7 @@ var clientsCommand = &command{
 }
 
 func (a *app) clients(ctx context.Context, limit uint64) error {
-	return a.with(ctx, func(ctx context.Context, c *client.Client) error {
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		var all []*kvoncev1.ClientInfo
 		for after, more := uint64(0), true; more && (limit == 0 || uint64(len(all)) < limit); {
 			page, err := c.ListClients(ctx, after, 0)
@@ -303,5 +307,5 @@ func (a *app) showClients(all []*kvoncev1.ClientInfo) error {
 		rows = append(rows, []string{number(x.GetId()), cmp.Or(quoted(x.GetName()), "-"), ms(x.GetTtlMs()), ms(x.GetIdleMs()), number(x.GetFirstOutstanding()),
 			number(x.GetAnswers()), number(x.GetAnswerBytes())})
 	}
-	return a.show("clients", list, "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", rows)
+	return a.printList("clients", list, "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", rows)
 }

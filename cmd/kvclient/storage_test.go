@@ -18,7 +18,7 @@ func TestStatusShowsDiskUse(t *testing.T) {
 		{&kvoncev1.Storage{ArchiveDiskBytes: 3 << 29, DiskTotalBytes: 1 << 31}, "1.5GiB", "0.0KiB"},
 		{&kvoncev1.Storage{ArchiveDiskBytes: 1 << 20, DiskFreeBytes: 1 << 51, DiskTotalBytes: 1 << 52}, "1.0MiB", "2048.0TiB"},
 	} {
-		node := nodeStatus{answer: &kvoncev1.StatusResponse{Storage: c.storage}}
+		node := nodeStatus{response: &kvoncev1.StatusResponse{Storage: c.storage}}
 		row := node.row(0)
 		require.Equal(t, []string{c.archive, c.free}, row[len(row)-2:])
 		require.Contains(t, node.fields(0), "storage")

@@ -22,13 +22,14 @@ type permit interface {
 	deadline() supervise.Instant
 	// grace is how long before the deadline the command receives SIGTERM.
 	grace() time.Duration
-	// renewUntilDone keeps the command's deadline current. It returns why the permit is in doubt, if it is.
+	// renewUntilDone keeps the command's deadline current. It returns why the permit is in doubt,
+	// if it is.
 	renewUntilDone(ctx context.Context, cmd *supervise.Command) error
 }
 
-// runSupervised runs a command for as long as the permit lasts, and returns what finish makes of its
-// result. Background processes survive only if that is nil. Once the command has started, signals are
-// forwarded to it and interrupt neither renewal nor finish.
+// runSupervised runs a command for as long as the permit is valid, passes its result to finish, and
+// returns finish's error. Background processes survive only if that error is nil. Once the command
+// has started, signals are forwarded to it and interrupt neither renewal nor finish.
 func runSupervised(ctx context.Context, p permit, args, env []string, finish func(supervise.Result) error) error {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed stderr must not prevent finish
 	cmd, err := supervise.Start(ctx, supervise.Config{Args: args, Env: env, Deadline: p.deadline(), Grace: p.grace()})

@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A drill of a minute went on for ever, because the cluster may say nothing for a minute.
+// A child context's deadline must fire even though the watchdog keeps being renewed. Otherwise a
+// drill whose duration exceeds the idle timeout would never stop.
 func TestChildDeadlineSurvivesWatchdogRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWatchdog(t.Context(), time.Minute)
@@ -23,6 +24,6 @@ func TestChildDeadlineSurvivesWatchdogRenewal(t *testing.T) {
 		}
 		synctest.Wait()
 		require.ErrorIs(t, until.Err(), context.DeadlineExceeded)
-		require.NoError(t, w.Err(), "the cluster answers")
+		require.NoError(t, w.Err(), "the renewed watchdog must not expire")
 	})
 }

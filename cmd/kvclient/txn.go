@@ -34,8 +34,9 @@ func (a *app) txn(ctx context.Context) error {
 	})
 }
 
-// comparesFailed says that Else was taken, which may have had an effect.
-func comparesFailed(r client.TxnResult) error {
+// compareFailedError returns the error for a transaction whose comparison failed. Its outcome is
+// Applied if the else branch had operations.
+func compareFailedError(r client.TxnResult) error {
 	err := &client.Error{Op: "txn", Code: client.CodeCompareFailed, Outcome: client.NotApplied, Message: "a comparison failed", Meta: r.Meta}
 	if len(r.Ops) > 0 {
 		err.Outcome, err.Message = client.Applied, "a comparison failed, so the else branch was applied"
@@ -43,9 +44,10 @@ func comparesFailed(r client.TxnResult) error {
 	return err
 }
 
-// readTxn reads a transaction from standard input; nil when there is nothing but space. The advice follows what can't be read.
+// readTxn reads a transaction from standard input. It returns nil if the input is blank. If the
+// input is invalid, advice is appended to the error message.
 func (a *app) readTxn(advice string) (*kvoncev1.Txn, error) {
-	text, err := a.input("the transaction as JSON")
+	text, err := a.readStdin("the transaction as JSON")
 	if err != nil || kvjson.IsBlank(text) {
 		return nil, err
 	}
@@ -74,11 +76,11 @@ func (a *app) txnResult(r client.TxnResult) error {
 			plain += fmt.Sprintf("%s\t%s\n", quoted(o.Previous.Key), quoted(string(o.Previous.Value)))
 		}
 	}
-	if err := a.answer(plain, fields{"succeeded": r.Succeeded, "ops": ops}, r.Meta); err != nil {
+	if err := a.printResult(plain, fields{"succeeded": r.Succeeded, "ops": ops}, r.Meta); err != nil {
 		return err
 	}
 	if !r.Succeeded {
-		return comparesFailed(r)
+		return compareFailedError(r)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ func (a *app) showWarnings(all []nodeStatus) {
 	var messages []string
 	nodes := map[string][]string{}
 	for _, s := range all {
-		for _, message := range warningsOf(s.answer) {
+		for _, message := range warningsOf(s.response) {
 			if nodes[message] == nil {
 				messages = append(messages, message)
 			}

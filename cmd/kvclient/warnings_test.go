@@ -13,12 +13,12 @@ import (
 func TestStatusShowsWarningsAndAlarms(t *testing.T) {
 	full := []*kvoncev1.Warning{{Name: "inbox_records", Message: "the inbox is full"}}
 	all := []nodeStatus{
-		{id: "n1", answer: &kvoncev1.StatusResponse{Role: "leader", Ready: true, Warnings: full, DigestAlarm: true}},
-		{id: "n2", answer: &kvoncev1.StatusResponse{Role: "follower", Ready: true, Warnings: full, ClockAlarm: true}},
+		{id: "n1", response: &kvoncev1.StatusResponse{Role: "leader", Ready: true, Warnings: full, DigestAlarm: true}},
+		{id: "n2", response: &kvoncev1.StatusResponse{Role: "follower", Ready: true, Warnings: full, ClockAlarm: true}},
 	}
-	require.NoError(t, judge(all), "a warning must not stall a script that waits for the cluster")
-	all[1].answer.ConflictingCluster = "n3 leads another"
-	require.ErrorContains(t, judge(all), "split-cluster alarm on n2")
+	require.NoError(t, checkHealth(all), "a warning must not stall a script that waits for the cluster")
+	all[1].response.ConflictingCluster = "n3 leads another"
+	require.ErrorContains(t, checkHealth(all), "split-cluster alarm on n2")
 
 	for format, expected := range map[string][]string{
 		"plain": {"n1, n2: the inbox is full.", "n1: digest alarm", "n2: clock alarm", "n2: split-cluster alarm: n3 leads"},

@@ -68,7 +68,7 @@ func (f *watchFlags) check(key string) error {
 }
 
 func (f *watchFlags) options() []client.WatchOption {
-	// Progress tells the command that the watch has started.
+	// WatchProgress lets the command detect that the watch has started.
 	options := []client.WatchOption{client.WatchProgress(), client.WatchHeartbeat(f.heartbeat), client.WatchCluster(f.cluster)}
 	add := func(wanted bool, option client.WatchOption) {
 		if wanted {
@@ -84,7 +84,7 @@ func (f *watchFlags) options() []client.WatchOption {
 }
 
 func (a *app) watch(ctx context.Context, key string, f *watchFlags) error {
-	err := a.reading(ctx, func(ctx context.Context, c *client.Client) error {
+	err := a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go a.cancelOnClosedPipe(ctx, cancel)
@@ -98,23 +98,24 @@ func (a *app) watch(ctx context.Context, key string, f *watchFlags) error {
 			if len(batch.Events) > 0 || batch.Listing || f.progress {
 				err = a.printBatch(batch)
 			}
-			if err != nil || last || a.lost() != nil {
+			if err != nil || last || a.outputErr() != nil {
 				return err
 			}
 		}
 		return nil
 	})
 	switch {
-	case a.lost() != nil:
-		return a.lost()
+	case a.outputErr() != nil:
+		return a.outputErr()
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return &exitError{error: err, code: exitInterrupted, silent: true}
 	}
 	return err
 }
 
-// takeChanges subtracts a batch's changes from those left to print, and reports whether they are the
-// last. The batch then ends with the revision of the last one, so that it is still a resume point.
+// takeChanges subtracts a batch's changes from those left to print, and reports whether they are
+// the last. The batch then ends with the revision of the last one, so that it is still a resume
+// point.
 func takeChanges(b *client.WatchBatch, left *uint64) (last bool) {
 	if b.Listing {
 		return false

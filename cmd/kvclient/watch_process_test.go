@@ -41,7 +41,7 @@ func (b *binary) startWatch(args ...string) *watchProcess {
 	return &watchProcess{cmd, b.t, pipe, bufio.NewScanner(pipe)}
 }
 
-func (w *watchProcess) prints(lines ...string) {
+func (w *watchProcess) expectLines(lines ...string) {
 	w.t.Helper()
 	for _, line := range lines {
 		require.True(w.t, w.lines.Scan(), "want %q", line)
@@ -54,7 +54,7 @@ func (w *watchProcess) status() syscall.WaitStatus {
 	return w.ProcessState.Sys().(syscall.WaitStatus)
 }
 
-func (b *binary) succeeds(stdin string, args ...string) string {
+func (b *binary) mustRun(stdin string, args ...string) string {
 	b.t.Helper()
 	r := b.run(stdin, args...)
 	require.Zero(b.t, r.code, "%v: %s", args, r.stderr)
@@ -66,40 +66,40 @@ func TestWatchCommand(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1, Flags: []string{"--watch-history-bytes=65536"}})
 	b := newBinary(t, c)
 	b.env = []string{"KVCLIENT_TIMEOUT=1m"}
-	b.succeeds("", "put", "flags/color", "blue")
+	b.mustRun("", "put", "flags/color", "blue")
 	w := b.startWatch("--prefix", "flags/", "--list")
-	w.prints("1\treset", "1\tput\tflags/color\tblue", "1\tlisted")
-	b.succeeds("", "put", "flags/color", "green")
-	b.succeeds("", "delete", "flags/color")
-	w.prints("2\tput\tflags/color\tgreen", "3\tdelete\tflags/color")
+	w.expectLines("1\treset", "1\tput\tflags/color\tblue", "1\tlisted")
+	b.mustRun("", "put", "flags/color", "green")
+	b.mustRun("", "delete", "flags/color")
+	w.expectLines("2\tput\tflags/color\tgreen", "3\tdelete\tflags/color")
 
 	require.NoError(t, c.Nodes()[0].Restart(t.Context()))
-	b.succeeds("\x1b[2J\xff\n", "put", "flags/\t", "-")
-	w.prints(`4	put	"flags/\t"	"\x1b[2J\xff\n"`)
+	b.mustRun("\x1b[2J\xff\n", "put", "flags/\t", "-")
+	w.expectLines(`4	put	"flags/\t"	"\x1b[2J\xff\n"`)
 	require.NoError(t, w.Process.Signal(os.Interrupt))
 	require.Equal(t, exitInterrupted, w.status().ExitStatus())
 
 	require.Regexp(t, `^\{"cluster_id":"[0-9a-f]{32}","events":\[\{"create_revision":4,"key":"flags/\\t","mod_revision":4,`+
 		`"type":"put","value_base64":"G1sySv8K","version":1\}\],"listing":false,"more":false,"reset":false,"revision":4\}\n$`,
-		b.succeeds("", "watch", "f", "--until=g", "--after=3", "--count=1", "--json"))
-	require.Contains(t, b.succeeds("", "list", "flags/", "--consistent", "--json"), `"revision":4`)
+		b.mustRun("", "watch", "f", "--until=g", "--after=3", "--count=1", "--json"))
+	require.Contains(t, b.mustRun("", "list", "flags/", "--consistent", "--json"), `"revision":4`)
 	require.Equal(t, exitUsage, b.run("", "watch", "a", "--after=99").code)
 
 	w = b.startWatch("idle", "--progress", "--heartbeat=1m")
-	w.prints("4\tprogress")
+	w.expectLines("4\tprogress")
 	require.NoError(t, w.pipe.Close())
 	began := time.Now()
 	require.Equal(t, syscall.SIGPIPE, w.status().Signal())
 	require.Less(t, time.Since(began), 55*time.Second, "the command exited only when it printed the next heartbeat")
 
-	b.succeeds(strings.Repeat("v", 40<<10), "put", "large", "-")
+	b.mustRun(strings.Repeat("v", 40<<10), "put", "large", "-")
 	r := b.run("", "watch", "large", "--after=4", "--no-reset")
-	require.Equal(t, exitDecidedNo, r.code)
+	require.Equal(t, exitRejected, r.code)
 	require.Contains(t, r.stderr, "HISTORY_GONE")
 
 	w = b.startWatch("idle", "--list")
-	w.prints("5\treset", "5\tlisted")
-	b.succeeds("", "auth", "enable")
+	w.expectLines("5\treset", "5\tlisted")
+	b.mustRun("", "auth", "enable")
 	require.Equal(t, exitNotAllowed, w.status().ExitStatus())
 }
 
@@ -119,9 +119,9 @@ func TestWatchWithAReleasedNode(t *testing.T) {
 	b := newBinary(t, c)
 	b.env = []string{"KVCLIENT_TIMEOUT=1m"}
 	w := b.startWatch("a", "--list", "--count=1")
-	w.prints("0\treset", "0\tlisted")
-	b.succeeds("", "put", "a", "1")
-	w.prints("1\tput\ta\t1")
+	w.expectLines("0\treset", "0\tlisted")
+	b.mustRun("", "put", "a", "1")
+	w.expectLines("1\tput\ta\t1")
 	require.Zero(t, w.status())
 
 	for _, command := range [][]string{{"watch", "a"}, {"list", "--consistent"}} {

@@ -11,7 +11,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// maxSharedClients is how many registered clients the workers of a long command share.
+// maxSharedClients is the maximum number of registered clients that the workers of bench or drill
+// share.
 const maxSharedClients = 4
 
 // defaultIdleTimeout replaces the default --timeout under load. It is longer than a failover.
@@ -29,7 +30,7 @@ func idleTimeoutFlag(fs *pflag.FlagSet) func(timeout time.Duration) time.Duratio
 	}
 }
 
-// checkLoad refuses a load that can't be put on the cluster.
+// checkLoad validates the --workers and --duration flags.
 func checkLoad(workers int, duration time.Duration) error {
 	switch {
 	case workers < 1 || workers > 10000:
@@ -53,16 +54,16 @@ func (a *app) openClients(ctx context.Context, name string, workers int, more ..
 	return list, nil
 }
 
-// closeAll waits for at most limit until what the clients have sent is resolved.
+// closeAll closes the clients, waiting at most limit for their outstanding requests to be resolved.
 func closeAll(list []*client.Client, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	for _, c := range list {
-		_ = c.Close(ctx) // what became of its requests is known or was reported; a client that isn't closed expires
+		_ = c.Close(ctx) // outcomes are already known or reported; an unclosed client expires
 	}
 }
 
-// progress writes a line once a second, until what it returns is called.
+// progress writes a status line to w every second until stop is called.
 func progress(w io.Writer, line func(since time.Duration) string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var shown sync.WaitGroup
@@ -77,7 +78,7 @@ func progress(w io.Writer, line func(since time.Duration) string) (stop func()) 
 				return
 			}
 			since := time.Since(begin)
-			_, _ = fmt.Fprintf(w, "%3.0f s  %s\n", since.Seconds(), line(since)) // for a person
+			_, _ = fmt.Fprintf(w, "%3.0f s  %s\n", since.Seconds(), line(since)) // informational only
 		}
 	})
 	return func() { cancel(); shown.Wait() }

@@ -11,10 +11,10 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// maxStdin bounds what put reads from standard input; the cluster's own limits are below it.
+// maxStdin limits the bytes read from standard input. The cluster's own limits are lower.
 const maxStdin = client.MaxRequestBytes
 
-// requireKey refuses the empty key before anything is sent.
+// requireKey rejects an empty key before any request is sent.
 func requireKey(key string) error {
 	if key == "" {
 		return usagef("KEY is empty")
@@ -22,8 +22,9 @@ func requireKey(key string) error {
 	return nil
 }
 
-// input reads standard input, which holds what the message for a person on a terminal says.
-func (a *app) input(what string) ([]byte, error) {
+// readStdin reads all of standard input. If that is a terminal, it returns a usage error that uses
+// what to describe the expected input.
+func (a *app) readStdin(what string) ([]byte, error) {
 	if isTerminal(a.stdin) {
 		return nil, usagef("standard input is a terminal; supply %s through a pipe or a redirect", what)
 	}
@@ -37,19 +38,21 @@ func (a *app) input(what string) ([]byte, error) {
 	return b, nil
 }
 
-// value returns the second argument of put, or what standard input holds. That is asked for by a minus, but not by one after --.
-// Without an argument it is read too; a variable of a shell that is empty looks the same, and a loop would lose its lines to it.
+// value returns the value for put: the second argument, or standard input if that argument is "-"
+// and does not follow "--". If the argument is missing, value also reads standard input but prints
+// a hint. The cause may be an empty shell variable, in which case put would consume the input of an
+// enclosing loop.
 func (a *app) value(args []string, literal bool) ([]byte, error) {
 	switch {
 	case len(args) > 1 && (args[1] != "-" || literal):
 		return []byte(args[1]), nil
 	case len(args) > 1:
-		return a.input("the value")
+		return a.readStdin("the value")
 	case isTerminal(a.stdin):
 		return nil, usagef("VALUE is missing, and standard input is a terminal")
 	}
 	a.hint("reading the value of %s from standard input; pass - to silence this note, or \"\" for an empty value", quoted(args[0]))
-	return a.input("the value")
+	return a.readStdin("the value")
 }
 
 var putCommand = &command{
@@ -102,16 +105,16 @@ func (a *app) putAndPrint(ctx context.Context, c client.Commands, key string, va
 	case err != nil:
 		return r, err
 	case !prev:
-		return r, a.answer("OK\n", fields{}, r.Meta)
+		return r, a.printResult("OK\n", fields{}, r.Meta)
 	case r.Previous == nil:
 		a.hint("%s had no previous value", quoted(key))
-		return r, a.answer("", fields{}, r.Meta)
+		return r, a.printResult("", fields{}, r.Meta)
 	}
-	return r, a.answer(a.raw(r.Previous.Value), fields{"previous": keyValue(*r.Previous, true)}, r.Meta)
+	return r, a.printResult(a.formatValue(r.Previous.Value), fields{"previous": keyValue(*r.Previous, true)}, r.Meta)
 }
 
-// raw is a value as it is, with a newline on a terminal only.
-func (a *app) raw(value []byte) string {
+// formatValue returns value unchanged, adding a newline only if standard output is a terminal.
+func (a *app) formatValue(value []byte) string {
 	if isTerminal(a.stdout.Writer) {
 		return string(value) + "\n"
 	}
@@ -142,7 +145,7 @@ func (a *app) remove(ctx context.Context, key string, prefix bool) error {
 		if err != nil {
 			return err
 		}
-		return a.answer(number(r.Deleted)+"\n", fields{"deleted": r.Deleted}, r.Meta)
+		return a.printResult(number(r.Deleted)+"\n", fields{"deleted": r.Deleted}, r.Meta)
 	})
 }
 
@@ -151,11 +154,11 @@ var incrCommand = &command{
 	examples: "kvclient incr visits\nkvclient incr stock --by -3 --min 0\n", minArgs: 1, maxArgs: 1, writes: true,
 	prepare: func(fs *pflag.FlagSet) runner {
 		by := fs.Int64("by", 1, "amount to add; may be negative")
-		least := fs.Int64("min", 0, "fail without a change if the result would be below this; no minimum by default")
+		minimum := fs.Int64("min", 0, "fail without a change if the result would be below this; no minimum by default")
 		return func(ctx context.Context, a *app, args []string) error {
 			return a.increment(ctx, args[0], func(ctx context.Context, c client.Commands) (client.IncrementResult, error) {
 				if fs.Changed("min") {
-					return c.IncrementWithMin(ctx, args[0], *by, *least)
+					return c.IncrementWithMin(ctx, args[0], *by, *minimum)
 				}
 				return c.Increment(ctx, args[0], *by)
 			})
@@ -172,7 +175,7 @@ func (a *app) increment(ctx context.Context, key string, add func(context.Contex
 		if err != nil {
 			return err
 		}
-		return a.answer(strconv.FormatInt(r.Value, 10)+"\n", fields{"value": r.Value}, r.Meta)
+		return a.printResult(strconv.FormatInt(r.Value, 10)+"\n", fields{"value": r.Value}, r.Meta)
 	})
 }
 
@@ -191,7 +194,7 @@ func (a *app) append(ctx context.Context, key, suffix string) error {
 		if err != nil {
 			return err
 		}
-		return a.answer(number(r.Length)+"\n", fields{"length": r.Length}, r.Meta)
+		return a.printResult(number(r.Length)+"\n", fields{"length": r.Length}, r.Meta)
 	})
 }
 
@@ -216,7 +219,8 @@ type casOptions struct {
 	set     func(flag string) bool
 }
 
-// condition wants exactly one of the three.
+// condition returns the comparison that the flags specify. Exactly one of --expect,
+// --expect-version and --absent must be given.
 func (o *casOptions) condition(key string) (c client.Cmp, err error) {
 	n := 0
 	if o.set("expect") {
@@ -250,6 +254,6 @@ func (a *app) cas(ctx context.Context, key, value string, o casOptions) error {
 		if err != nil {
 			return err
 		}
-		return a.answer("OK\n", fields{}, r.Meta)
+		return a.printResult("OK\n", fields{}, r.Meta)
 	})
 }

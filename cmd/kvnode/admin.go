@@ -21,7 +21,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// adminOptions are the flags of what asks a node on this machine.
+// adminOptions holds the flags of kvnode admin.
 type adminOptions struct {
 	dataDir, output string
 	timeout         time.Duration
@@ -43,18 +43,19 @@ type adminClient struct {
 	health healthpb.HealthClient
 }
 
-// adminCalls are what a node can be asked. Each returns names and values in the order in which they are printed.
+// adminCalls maps each admin subcommand to its implementation, which returns the output fields in
+// print order.
 var adminCalls = map[string]func(context.Context, adminClient) ([]field, error){
 	"ready": adminReady, "state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm, "token": adminToken,
 }
 
-// field is one line of an answer.
+// field is one name-value pair of a command's output.
 type field struct {
 	name  string
 	value any
 }
 
-// runAdmin asks the node that runs on a data folder.
+// runAdmin runs an admin subcommand against the node that is using the data directory.
 func (m *Main) runAdmin(ctx context.Context, args []string) error {
 	var o adminOptions
 	fs := o.flags()
@@ -69,21 +70,21 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 	if o.timeout <= 0 {
 		return usagef("--timeout is %v, must be positive", o.timeout)
 	}
-	fields, err := o.ask(ctx, adminCalls[fs.Arg(0)])
+	fields, err := o.callNode(ctx, adminCalls[fs.Arg(0)])
 	if err != nil {
 		return err
 	}
 	if fs.Arg(0) == "snapshot" && fields[0].value == uint64(0) {
-		m.tell("No snapshot was written: the node has no data yet.\n")
+		m.eprintf("No snapshot was written: the node has no data yet.\n")
 	}
-	if fs.Arg(0) == "token" && o.output == "plain" { // alone, for a variable or a file
+	if fs.Arg(0) == "token" && o.output == "plain" { // print only the token, so that scripts can capture it
 		m.out.Printf("%s\n", fields[1].value)
 		return nil
 	}
 	return m.printFields(fields, o.output)
 }
 
-func (o *adminOptions) ask(ctx context.Context, call func(context.Context, adminClient) ([]field, error)) (fields []field, err error) {
+func (o *adminOptions) callNode(ctx context.Context, call func(context.Context, adminClient) ([]field, error)) (fields []field, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	conn, err := localadmin.Dial(o.dataDir)
@@ -128,7 +129,7 @@ func adminClearAlarm(ctx context.Context, c adminClient) ([]field, error) {
 	return []field{{"alarm_stood", s.GetStood()}}, err
 }
 
-// adminToken makes a token for an administrator, whatever tokens there are.
+// adminToken creates a new administrator token without requiring an existing one.
 func adminToken(ctx context.Context, c adminClient) ([]field, error) {
 	const user = "root"
 	token, hash := client.NewToken()
@@ -136,7 +137,7 @@ func adminToken(ctx context.Context, c adminClient) ([]field, error) {
 	return []field{{"user", user}, {"token", token}}, err
 }
 
-// printFields prints a line for each field, or one JSON object.
+// printFields prints the fields one per line, or as a JSON object.
 func (m *Main) printFields(fields []field, output string) error {
 	if output == "plain" {
 		for _, f := range fields {

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
-// certsOptions are the flags of what makes certificates.
+// certsOptions holds the flags of kvnode certs.
 type certsOptions struct {
 	dir, cluster string
 	hosts        []string
@@ -30,7 +30,7 @@ func (o *certsOptions) flags() *pflag.FlagSet {
 	return fs
 }
 
-// runCerts makes an authority, or a certificate.
+// runCerts creates a CA or issues a certificate.
 func (m *Main) runCerts(args []string) error {
 	var o certsOptions
 	fs := o.flags()
@@ -43,24 +43,27 @@ func (m *Main) runCerts(args []string) error {
 	for _, h := range o.hosts {
 		hosts = append(hosts, typed.List(h)...)
 	}
-	if i := slices.IndexFunc(hosts, noHost); i >= 0 {
+	if i := slices.IndexFunc(hosts, invalidHost); i >= 0 {
 		return usagef("--host: %q is not a DNS name or IP address; omit the scheme, port and brackets", hosts[i])
 	}
-	switch what, names := fs.Arg(0), fs.Args(); {
-	case what == "init" && len(names) == 1:
-		return m.made(o.dir, "ca", certs.Init(o.dir, o.cluster))
-	case what == "node" && len(names) == 2 && len(hosts) == 0:
+	switch subcommand, names := fs.Arg(0), fs.Args(); {
+	case subcommand == "init" && len(names) == 1:
+		return m.printCertFiles(o.dir, "ca", certs.Init(o.dir, o.cluster))
+	case subcommand == "node" && len(names) == 2 && len(hosts) == 0:
 		return usagef("kvnode certs node %s needs --host with the node's DNS names and IP addresses", names[1])
-	case what == "node" && len(names) == 2:
-		return m.made(o.dir, names[1], o.issue(names[1], certs.Node, hosts))
-	case what == "client" && len(names) == 2:
-		return m.made(o.dir, names[1], o.issue(names[1], certs.Client, nil))
+	case subcommand == "node" && len(names) == 2:
+		return m.printCertFiles(o.dir, names[1], o.issue(names[1], certs.Node, hosts))
+	case subcommand == "client" && len(names) == 2:
+		return m.printCertFiles(o.dir, names[1], o.issue(names[1], certs.Client, nil))
 	}
 	return badSubcommand("certs", fs.Arg(0), "init", "node NAME --host HOST", "client NAME")
 }
 
-// noHost finds what nobody can connect to: a certificate would hold it all the same.
-func noHost(host string) bool { return net.ParseIP(host) == nil && strings.ContainsAny(host, ":/[] ") }
+// invalidHost reports whether host is clearly neither a DNS name nor an IP address. A certificate
+// would accept such a value, but no client could connect to it.
+func invalidHost(host string) bool {
+	return net.ParseIP(host) == nil && strings.ContainsAny(host, ":/[] ")
+}
 
 func (o *certsOptions) issue(name string, kind certs.Kind, hosts []string) error {
 	if o.renew {
@@ -73,8 +76,8 @@ func (o *certsOptions) issue(name string, kind certs.Kind, hosts []string) error
 	return err
 }
 
-// made says which files there are now.
-func (m *Main) made(dir, name string, err error) error {
+// printCertFiles prints the paths of the new certificate and key if err is nil. It returns err.
+func (m *Main) printCertFiles(dir, name string, err error) error {
 	if err == nil {
 		m.out.Printf("%s\n%s\n", filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"))
 	}

@@ -26,7 +26,7 @@ func TestDocumentedCertificateCommands(t *testing.T) {
 	}
 }
 
-func TestCertsAreMadeAsTheDocsSay(t *testing.T) {
+func TestCertsCommandIssuesUsableCertificates(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	run := func(want string, args ...string) {
 		t.Helper()
@@ -80,7 +80,7 @@ func TestCertsAreMadeAsTheDocsSay(t *testing.T) {
 	}
 }
 
-func TestCertificatesThatAreWrongAreNamed(t *testing.T) {
+func TestInvalidCertificateOptionsAreReported(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, certs.Init(dir, "test"))
 	for _, host := range []string{"http://n1.example", "n1.example:4201", "[::1]", "10.0.0.1 n1.example"} {

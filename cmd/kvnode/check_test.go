@@ -75,7 +75,7 @@ func TestConfigCheckRejectsACertificateThatPeersWouldReject(t *testing.T) {
 	}
 }
 
-func TestConfigCheckRejectsWhatCannotStart(t *testing.T) {
+func TestConfigCheckRejectsPortConflictAndWrongDataDir(t *testing.T) {
 	dir := t.TempDir()
 	code, errs := runConfigIn(dir, "check", "--listen-client=127.0.0.1:4301", "--listen-http=127.0.0.1:4301")
 	require.Equal(t, node.ExitUsage, code)

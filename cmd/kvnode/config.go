@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
-// runConfig checks or shows how a node would be started with these flags, the environment and the file of --config.
+// runConfig validates or prints the configuration that a node would get from its flags, environment
+// and --config file.
 func (m *Main) runConfig(args []string) error {
 	var o nodeOptions
 	fs := o.flags()
@@ -39,30 +40,31 @@ func (m *Main) runConfig(args []string) error {
 	return m.showConfig(fs)
 }
 
-// showConfig prints every option as a file for --config, with where it is from.
+// showConfig prints every option in the format of a --config file, with its source as a comment.
 func (m *Main) showConfig(fs *pflag.FlagSet) error {
-	text, err := asFile(fs, func(f *pflag.Flag) bool { return !f.Hidden && f.Name != "config" }, true)
+	text, err := flagsAsYAML(fs, func(f *pflag.Flag) bool { return !f.Hidden && f.Name != "config" }, true)
 	m.out.Printf("%s", text)
 	return err
 }
 
-// asFile returns flags as a file for --config, each with where it is from if that is wanted.
-func asFile(fs *pflag.FlagSet, include func(*pflag.Flag) bool, origins bool) ([]byte, error) {
+// flagsAsYAML encodes the flags selected by include as a --config file. If origins is true, a
+// comment shows the source of each value.
+func flagsAsYAML(fs *pflag.FlagSet, include func(*pflag.Flag) bool, origins bool) ([]byte, error) {
 	doc := &yaml.Node{Kind: yaml.MappingNode}
 	fs.VisitAll(func(f *pflag.Flag) {
 		if !include(f) {
 			return
 		}
 		key, value := textNode(f.Name), valueNode(f)
-		from := &value.LineComment
+		comment := &value.LineComment
 		if value.Kind == yaml.SequenceNode {
-			from = &key.HeadComment
+			comment = &key.HeadComment
 		}
 		switch {
 		case origins && f.Changed:
-			*from = cli.Where(fs, f.Name)
+			*comment = cli.Where(fs, f.Name)
 		case origins:
-			*from = "default"
+			*comment = "default"
 		}
 		doc.Content = append(doc.Content, key, value)
 	})

@@ -52,8 +52,9 @@ func TestConfigFile(t *testing.T) {
 	require.Contains(t, errs, "kvnode.yaml, line 2, data_dri: unknown option; did you mean data-dir?")
 }
 
-// A node that has data needs to be told neither its addresses nor its cluster again; what it is told replaces that alone.
-func TestDataFolderRemembersHowItsNodeIsReached(t *testing.T) {
+// A node with existing data restarts without its address and cluster flags. A flag that is given
+// overrides only its own saved value.
+func TestNetworkFlagsAreSavedInDataDir(t *testing.T) {
 	dir := t.TempDir()
 	base := freeport.Block(t)
 	args := nodeArgs(dir, base)
@@ -98,9 +99,9 @@ func TestDataFolderRemembersHowItsNodeIsReached(t *testing.T) {
 		require.Contains(t, shown(), "\n"+line+" # flags.yaml")
 	}
 
-	whole := filepath.Join(dir, "kvnode.yaml")
-	require.NoError(t, os.WriteFile(whole, []byte("listen-http: "+moved), 0o600))
-	require.Contains(t, shown("--config", whole), "\ntls-cert: \"\" # default", "it was taken out of the file")
+	configFile := filepath.Join(dir, "kvnode.yaml")
+	require.NoError(t, os.WriteFile(configFile, []byte("listen-http: "+moved), 0o600))
+	require.Contains(t, shown("--config", configFile), "\ntls-cert: \"\" # default", "a config file with network flags replaces all saved flags")
 
 	ready, errs = run("--id=n1", data, "--parent-pipe", "--tls-cert=", "--tls-key=", "--tls-ca=")
 	require.True(t, ready, errs)
@@ -108,5 +109,5 @@ func TestDataFolderRemembersHowItsNodeIsReached(t *testing.T) {
 
 	require.NoError(t, os.Remove(filepath.Join(dir, "n1", flagsFile)))
 	ready, errs = run(args[:6]...)
-	require.True(t, ready, "data need no --initial-cluster: %s", errs)
+	require.True(t, ready, "a node with data needs no --initial-cluster: %s", errs)
 }

@@ -29,13 +29,14 @@ import (
 
 const containersPage = "docs/operations/containers.md"
 
-// Modules that have the schemas of our files.
+// Go modules that contain the JSON schemas for the deployment files.
 const (
 	composeSchemas    = "github.com/compose-spec/compose-go/v2@v2.16.2"
 	kubernetesSchemas = "sigs.k8s.io/kubectl-validate@v0.0.4"
 )
 
-// schema reads a file of a module, and finds a schema in it. It refuses fields that it doesn't name if it is strict.
+// schema compiles the JSON schema at pointer in a file of a Go module. If strict is true, the
+// schema rejects unknown fields.
 func schema(t *testing.T, module, file, pointer string, strict bool) *jsonschema.Schema {
 	out, err := exec.Command("go", "mod", "download", "-json", module).Output()
 	require.NoError(t, err, "%s", out)
@@ -47,7 +48,7 @@ func schema(t *testing.T, module, file, pointer string, strict bool) *jsonschema
 	doc, err := jsonschema.UnmarshalJSON(text)
 	require.NoError(t, err)
 	if strict {
-		closeObjects(doc)
+		rejectUnknownFields(doc)
 	}
 	c := jsonschema.NewCompiler()
 	require.NoError(t, c.AddResource(file, doc))
@@ -56,25 +57,25 @@ func schema(t *testing.T, module, file, pointer string, strict bool) *jsonschema
 	return s
 }
 
-// closeObjects has the schemas in a document refuse fields that they don't name.
-func closeObjects(doc any) {
+// rejectUnknownFields changes the object schemas in doc to reject fields that they do not define.
+func rejectUnknownFields(doc any) {
 	switch doc := doc.(type) {
 	case []any:
 		for _, x := range doc {
-			closeObjects(x)
+			rejectUnknownFields(x)
 		}
 	case map[string]any:
 		_, object := doc["properties"].(map[string]any)
-		if _, said := doc["additionalProperties"]; object && !said {
+		if _, specified := doc["additionalProperties"]; object && !specified {
 			doc["additionalProperties"] = false
 		}
 		for _, x := range doc {
-			closeObjects(x)
+			rejectUnknownFields(x)
 		}
 	}
 }
 
-// asJSON returns what was read from YAML as schemas take it.
+// asJSON converts a value decoded from YAML to the form that the schema validator expects.
 func asJSON(t *testing.T, value any) any {
 	text, err := json.Marshal(value)
 	require.NoError(t, err)
@@ -83,20 +84,21 @@ func asJSON(t *testing.T, value any) any {
 	return out
 }
 
-// image is what the Dockerfile makes, in a folder.
+// image is a directory that simulates the container image built by the Dockerfile.
 type image struct {
 	root        string
 	env, health []string
 }
 
-// instruction returns what follows a word of the Dockerfile, for the last time that it stands there.
+// instruction returns the arguments of the last Dockerfile instruction named word.
 func instruction(t *testing.T, file, word string) string {
 	found := regexp.MustCompile(`(?m)^`+word+` (.*)$`).FindAllStringSubmatch(file, -1)
 	require.NotEmpty(t, found, word)
 	return found[len(found)-1][1]
 }
 
-// newImage does what the Dockerfile says, but for a container.
+// newImage follows the Dockerfile's instructions to build the image in a directory, without a
+// container runtime.
 func newImage(t *testing.T) *image {
 	text, err := os.ReadFile(deploy + "Dockerfile")
 	require.NoError(t, err)
@@ -117,7 +119,7 @@ func newImage(t *testing.T) *image {
 	return i
 }
 
-// command runs a program of the image as its user, who sees nothing but the image.
+// command returns a command that runs one of the image's programs as the image's user, in a chroot.
 func (i *image) command(args ...string) *exec.Cmd {
 	cmd := exec.Command("/usr/bin/"+args[0], args[1:]...)
 	cmd.Dir, cmd.Env = "/", i.env
@@ -125,14 +127,15 @@ func (i *image) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// The binaries that the Dockerfile builds need nothing else, and the image says when its node serves.
-func TestImage(t *testing.T) {
+// The binaries that the Dockerfile builds have no runtime dependencies, and the image's health
+// check passes once the node is ready.
+func TestContainerImageRunsNode(t *testing.T) {
 	slow.Test(t)
 	if os.Getuid() != 0 {
-		t.Skip("only root can give a process another root folder")
+		t.Skip("chroot requires root")
 	}
 	i, base := newImage(t), freeport.Block(t)
-	require.Error(t, i.command(i.health...).Run(), "no node runs")
+	require.Error(t, i.command(i.health...).Run(), "the health check must fail without a node")
 	node := i.command("kvnode", "--id=n1", "--initial-cluster=n1="+freeport.Address(base+2),
 		"--listen-client="+freeport.Address(base+1), "--listen-raft="+freeport.Address(base+2), "--listen-http="+freeport.Address(base+3))
 	node.Stdout, node.Stderr = t.Output(), t.Output()
@@ -145,8 +148,9 @@ func TestImage(t *testing.T) {
 	require.NoError(t, node.Wait())
 }
 
-// configured requires that a node of the image starts with these arguments and variables.
-func configured(t *testing.T, env []string, args ...string) {
+// requireValidConfig checks that a node in the image would accept these arguments and environment
+// variables.
+func requireValidConfig(t *testing.T, env []string, args ...string) {
 	t.Helper()
 	text, err := os.ReadFile(deploy + "Dockerfile")
 	require.NoError(t, err)
@@ -155,7 +159,7 @@ func configured(t *testing.T, env []string, args ...string) {
 	require.Zero(t, code, errs)
 }
 
-func TestCompose(t *testing.T) {
+func TestComposeFileIsValid(t *testing.T) {
 	text, err := os.ReadFile(deploy + "compose.yaml")
 	require.NoError(t, err)
 	var file struct {
@@ -169,15 +173,15 @@ func TestCompose(t *testing.T) {
 		for variable, value := range s.Environment {
 			env = append(env, variable+"="+value)
 		}
-		configured(t, env)
+		requireValidConfig(t, env)
 	}
-	slow.Test(t) // the schema has to be fetched
+	slow.Test(t) // downloads the schema
 	var whole map[string]any
 	require.NoError(t, yaml.Unmarshal(text, &whole))
 	require.NoError(t, schema(t, composeSchemas, "schema/compose-spec.json", "", false).Validate(asJSON(t, whole)))
 }
 
-// container is what the tests need of a container in a pod.
+// container holds the fields of a pod's container that the tests use.
 type container struct {
 	Args []string
 	Env  []struct{ Name, Value string }
@@ -191,7 +195,7 @@ func (c container) environment(r *strings.Replacer) (env []string) {
 	return env
 }
 
-// object is what the test needs to know of an object of Kubernetes.
+// object holds the fields of a Kubernetes object that the tests use.
 type object struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string
@@ -204,15 +208,16 @@ type object struct {
 	}
 }
 
-// objects reads the file for Kubernetes, as what the test needs and as what it says.
-func objects(t *testing.T) (known []object, whole []any) {
+// objects decodes the Kubernetes manifest and returns each object both as a struct and in generic
+// form.
+func objects(t *testing.T) (parsed []object, raw []any) {
 	file, err := os.Open(deploy + "kubernetes.yaml")
 	require.NoError(t, err)
 	defer file.Close()
 	for d := yaml.NewDecoder(file); ; {
 		var n yaml.Node
 		if err := d.Decode(&n); errors.Is(err, io.EOF) {
-			return known, whole
+			return parsed, raw
 		} else {
 			require.NoError(t, err)
 		}
@@ -220,12 +225,13 @@ func objects(t *testing.T) (known []object, whole []any) {
 		var w any
 		require.NoError(t, n.Decode(&o))
 		require.NoError(t, n.Decode(&w))
-		known, whole = append(known, o), append(whole, w)
+		parsed, raw = append(parsed, o), append(raw, w)
 	}
 }
 
-// Every pod has a file of its own, and starts with it and with the certificate that the docs make.
-func TestKubernetesStartsNodes(t *testing.T) {
+// Each pod has its own configuration file, which is valid together with the certificate that the
+// documented commands create.
+func TestKubernetesPodConfigsAreValid(t *testing.T) {
 	dir := t.TempDir()
 	for _, command := range doctest.Commands(t, containersPage, "kubernetes-certificates") {
 		args := strings.Fields(strings.NewReplacer("NAMESPACE", "shop", "'", "").Replace(command))[1:]
@@ -245,13 +251,13 @@ func TestKubernetesStartsNodes(t *testing.T) {
 				args = append(args, pod.Replace(a))
 			}
 			require.Contains(t, args, "--require-tls")
-			configured(t, o.Spec.Template.Spec.Containers[0].environment(pod), args...)
+			requireValidConfig(t, o.Spec.Template.Spec.Containers[0].environment(pod), args...)
 		}
 	}
 	require.Equal(t, 2, pods)
 }
 
-func TestKubernetesSchemas(t *testing.T) {
+func TestKubernetesManifestsMatchSchemas(t *testing.T) {
 	slow.Test(t)
 	known, whole := objects(t)
 	var offline any

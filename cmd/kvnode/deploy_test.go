@@ -21,13 +21,14 @@ import (
 
 const deploy = "../../deploy/"
 
-func TestUnit(t *testing.T) {
+func TestSystemdUnitIsValid(t *testing.T) {
 	unit, err := os.ReadFile(deploy + "kvonce.service")
 	require.NoError(t, err)
 	verifyUnit(t, string(unit), "/bin/true")
 }
 
-// verifyUnit requires a unit that systemd takes as it is, with a binary where it looks for it.
+// verifyUnit checks that systemd accepts the unit without warnings. It substitutes binary for the
+// path of kvnode, which must exist.
 func verifyUnit(t *testing.T, unit, binary string) {
 	t.Helper()
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
@@ -40,8 +41,8 @@ func verifyUnit(t *testing.T, unit, binary string) {
 	require.Empty(t, string(out))
 }
 
-// The sample has only what kvnode knows.
-func TestSampleConfiguration(t *testing.T) {
+// The sample configuration file uses only options that kvnode accepts.
+func TestSampleConfigurationIsValid(t *testing.T) {
 	sample, err := os.ReadFile(deploy + "kvnode.yaml")
 	require.NoError(t, err)
 	dir := t.TempDir()
@@ -55,8 +56,8 @@ func TestSampleConfiguration(t *testing.T) {
 	require.Zero(t, code, errs)
 }
 
-// Each alert goes off when it should, and not before.
-func TestAlerts(t *testing.T) {
+// The promtool tests pass, and they cover each alert both firing and not firing.
+func TestAlertRulesFireWhenExpected(t *testing.T) {
 	promtool(t, "test", "rules", deploy+"alerts_test.yaml")
 	var rules struct {
 		Groups []struct{ Rules []struct{ Alert string } }
@@ -71,20 +72,20 @@ func TestAlerts(t *testing.T) {
 	}
 	readYAML(t, "alerts.yaml", &rules)
 	readYAML(t, "alerts_test.yaml", &tests)
-	quiet, loud := map[string]bool{}, map[string]bool{}
+	quiet, firing := map[string]bool{}, map[string]bool{}
 	for _, x := range tests.Tests {
 		for _, c := range x.Cases {
 			quiet[c.Alert] = quiet[c.Alert] || c.Expected == nil
-			loud[c.Alert] = loud[c.Alert] || c.Expected != nil
+			firing[c.Alert] = firing[c.Alert] || c.Expected != nil
 		}
 	}
 	for _, r := range rules.Groups[0].Rules {
-		require.True(t, quiet[r.Alert] && loud[r.Alert], "%s has no test", r.Alert)
+		require.True(t, quiet[r.Alert] && firing[r.Alert], "%s has no test", r.Alert)
 	}
 }
 
-// Prometheus can read what the panels ask it.
-func TestDashboard(t *testing.T) {
+// The queries of all dashboard panels are valid PromQL.
+func TestDashboardQueriesAreValid(t *testing.T) {
 	text, err := os.ReadFile(deploy + "grafana.json")
 	require.NoError(t, err)
 	var board struct {
@@ -116,8 +117,8 @@ func promtool(t *testing.T, args ...string) {
 	require.NoError(t, err, "%s", out)
 }
 
-// A node tells systemd when it serves.
-func TestNodeTellsSystemd(t *testing.T) {
+// A node sends READY=1 to systemd once it can serve requests.
+func TestNodeNotifiesSystemdWhenReady(t *testing.T) {
 	slow.Test(t)
 	socket := filepath.Join(t.TempDir(), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
@@ -126,13 +127,13 @@ func TestNodeTellsSystemd(t *testing.T) {
 	require.NoError(t, manager.SetReadDeadline(time.Now().Add(2*time.Minute)))
 	cmd := exec.Command(clustertest.Build(t), nodeArgs(t.TempDir(), freeport.Block(t))...)
 	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+socket)
-	_, err = cmd.StdinPipe() // the node stops when it ends
+	_, err = cmd.StdinPipe() // the node stops when this pipe closes
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
-	for b, said := make([]byte, 1024), ""; !strings.Contains(said, "READY=1"); {
+	for b, message := make([]byte, 1024), ""; !strings.Contains(message, "READY=1"); {
 		n, err := manager.Read(b)
-		require.NoError(t, err, said)
-		said = string(b[:n])
+		require.NoError(t, err, message)
+		message = string(b[:n])
 	}
 }

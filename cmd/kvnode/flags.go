@@ -19,24 +19,24 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
-// envPrefix begins the environment variable of each flag.
+// envPrefix is the prefix of the environment variables that set flags.
 const envPrefix = "KVNODE_"
 
-// nodeOptions are the flags of one node.
+// nodeOptions holds the flags for running a node.
 type nodeOptions struct {
 	config     node.Config
-	cluster    []string // id=raft address
-	settings   []string // name=value
+	cluster    []string // each is id=host:port
+	settings   []string // each is name=value
 	peerNames  []string
 	logLevel   string
 	logFormat  string
 	otlp       string
-	stopTraces func() // nil without
+	stopTraces func() // nil if tracing is disabled
 	parentPipe bool
 	file       string
 }
 
-// identityFlags say which node this is. A local cluster decides them itself.
+// identityFlags are the flags that identify an individual node. kvnode local sets them itself.
 var identityFlags = []string{
 	"id", "data-dir", "listen-client", "listen-raft", "listen-http", "advertise-client", "advertise-raft", "advertise-http",
 	"initial-cluster", "join", "parent-pipe", "config",
@@ -48,7 +48,7 @@ func newFlagSet(name string) *pflag.FlagSet {
 	return fs
 }
 
-// flags makes the flag set that fills the options.
+// flags returns a flag set bound to o.
 func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs := newFlagSet("kvnode")
 	c := &o.config
@@ -91,12 +91,13 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	cli.Enum(fs, "log-level", "debug", "info", "warn", "error")
 	cli.Enum(fs, "log-format", "text", "json")
 	fs.BoolVar(&o.parentPipe, "parent-pipe", false, "shut down when standard input closes or receives the line \"stop\"")
-	// pflag fails here only for a flag that doesn't exist.
+	// MarkHidden fails only for an undefined flag.
 	_ = fs.MarkHidden("parent-pipe")
 	return fs
 }
 
-// tuningFlags have the ranges that replica.Tuning documents and Validate checks.
+// tuningFlags defines the flags for t. The ranges in their help must match those that
+// replica.Tuning documents and Validate enforces.
 func tuningFlags(fs *pflag.FlagSet, t *replica.Tuning) {
 	d := replica.DefaultTuning()
 	fs.DurationVar(&t.HeartbeatTimeout, "heartbeat-timeout", d.HeartbeatTimeout, "how long a follower waits for the leader before starting an election, 200ms to 10s")
@@ -112,7 +113,8 @@ func tuningFlags(fs *pflag.FlagSet, t *replica.Tuning) {
 	fs.DurationVar(&t.DiskStallTimeout, "disk-stall-timeout", d.DiskStallTimeout, "exit with code 11 if a log write or an archive access takes longer than this, 1s to 10m")
 }
 
-// parse parses arguments, then takes the flags that weren't given from the environment, and then from the file that --config names.
+// parse parses args, and then fills unset flags from the environment and finally from the --config
+// file.
 func parse(fs *pflag.FlagSet, args, env []string) error {
 	if err := cli.Parse(fs, args); errors.Is(err, pflag.ErrHelp) {
 		return err
@@ -134,19 +136,22 @@ func fromEnv(fs *pflag.FlagSet, env []string) error {
 	return nil
 }
 
-// configFlag lets another command take its flags from the file of a node.
+// configFlag defines --config, so that a subcommand can read its flags from a node's configuration
+// file.
 func configFlag(fs *pflag.FlagSet) {
 	fs.String("config", "", "read unset flags from the node's configuration `file`")
 }
 
-// fromFile fills in what the file of a node says. Other commands take those of its flags that they have too.
+// fromFile fills unset flags from a node's configuration file. A subcommand uses only the options
+// that it shares with the node.
 func fromFile(fs *pflag.FlagSet, path string) error {
-	ofNode, both := new(nodeOptions).flags(), newFlagSet("")
-	ofNode.VisitAll(func(f *pflag.Flag) { both.AddFlag(cmp.Or(fs.Lookup(f.Name), f)) })
+	nodeFlags, both := new(nodeOptions).flags(), newFlagSet("")
+	nodeFlags.VisitAll(func(f *pflag.Flag) { both.AddFlag(cmp.Or(fs.Lookup(f.Name), f)) })
 	return cli.FillFile(both, path)
 }
 
-// finish makes the configuration of the node out of the options, but for the logger. The flag set is the one that filled them.
+// finish completes the node's configuration from the options, except for the logger. fs must be the
+// flag set that parsed the options.
 func (o *nodeOptions) finish(fs *pflag.FlagSet) error {
 	c := &o.config
 	c.Version = cli.Version()
@@ -161,11 +166,11 @@ func (o *nodeOptions) finish(fs *pflag.FlagSet) error {
 		if *a.address == "" {
 			continue
 		}
-		read, err := typed.Address(*a.address)
+		parsed, err := typed.Address(*a.address)
 		if err != nil {
 			return usagef("%s is %q: %w", cli.Where(fs, a.name), *a.address, err)
 		}
-		*a.address = read
+		*a.address = parsed
 	}
 	if err := o.parseCluster(cli.Where(fs, "initial-cluster")); err != nil {
 		return err

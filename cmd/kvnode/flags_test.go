@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
-func TestNodeFlagsAsTyped(t *testing.T) {
+func TestNodeFlagValuesAreNormalized(t *testing.T) {
 	var o nodeOptions
 	fs := o.flags()
 	require.NoError(t, parse(fs, []string{"--id", "n1", "--initial-cluster", "n1=127.0.0.1:4201, n2 = 127.0.0.1:04202,", "--setting", "window = 010, max_clients=9",
@@ -28,35 +28,36 @@ func TestNodeFlagsAsTyped(t *testing.T) {
 	require.Equal(t, []uint64{10, 9}, []uint64{o.config.Settings[fsm.Window], o.config.Settings[fsm.MaxClients]})
 	require.Equal(t, "127.0.0.1:4301", o.config.ListenHTTP)
 	require.Equal(t, 8192, o.config.Tuning.BatchBytes)
-	require.Equal(t, "./kvonce-node", o.config.DataDir, "a variable without text is none")
+	require.Equal(t, "./kvonce-node", o.config.DataDir, "an empty environment variable counts as unset")
 	require.Equal(t, "127.0.0.1:4201", o.config.ListenRaft)
 }
 
-func TestLocalFlagsAsTyped(t *testing.T) {
+func TestLocalFlagValuesAreNormalized(t *testing.T) {
 	var o localOptions
 	require.NoError(t, parse(o.flags(), []string{"--base-port", "056534"}, []string{"KVNODE_NODES= 05"}))
 	require.Equal(t, []int{56534, 5}, []int{o.basePort, o.nodes})
 }
 
-func TestFlagsMayStandBeforeTheCommand(t *testing.T) {
-	for typed, says := range map[string]string{
+func TestFlagsMayPrecedeCommand(t *testing.T) {
+	for line, want := range map[string]string{
 		"--data-dir ./nowhere -o json admin state": "cannot reach a node in data directory ./nowhere",
 		"--nodes 0 local":                          "--nodes is 0",
 		"--nodes 3 local -- --batch-bytes 1":       "--batch-bytes is 1",
 		"--id n1 admin state":                      "--id",
 	} {
-		code, stdout, stderr := runMain(nil, strings.Fields(typed)...)
-		require.NotZero(t, code, typed)
-		require.Contains(t, stderr, says, typed)
-		require.Empty(t, stdout, typed)
+		code, stdout, stderr := runMain(nil, strings.Fields(line)...)
+		require.NotZero(t, code, line)
+		require.Contains(t, stderr, want, line)
+		require.Empty(t, stdout, line)
 	}
 }
 
-// Where a command stands among flags can be told only when each flag takes a value in all commands, or in none.
-func TestFlagsOfOneNameAreAlike(t *testing.T) {
+// The parser can find the command name among the flags only if each flag takes a value either in
+// all commands or in none.
+func TestFlagsWithSameNameHaveSameSyntax(t *testing.T) {
 	var l localOptions
 	var a adminOptions
-	all := everyFlag()
+	all := allFlags()
 	for _, fs := range []*pflag.FlagSet{l.flags(), a.flags()} {
 		fs.VisitAll(func(f *pflag.Flag) { require.Equal(t, all.Lookup(f.Name).NoOptDefVal, f.NoOptDefVal, f.Name) })
 	}
@@ -66,7 +67,7 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, errors.New("no space left") }
 
-func TestLostOutputIsAnError(t *testing.T) {
+func TestFailureToWriteOutputIsAnError(t *testing.T) {
 	for _, args := range []string{"help", "version", "local --help"} {
 		var errs bytes.Buffer
 		m := &Main{Args: strings.Fields(args), Stdout: fullDisk{}, Stderr: &errs}
@@ -106,7 +107,7 @@ func TestUnitsAndLetterCaseFromEverySource(t *testing.T) {
 				[]uint64{c.Settings[fsm.KeySpaceBytes], c.Settings[fsm.InboxRetention], c.Settings[fsm.OpenMetrics]})
 
 			c.DataDir = t.TempDir()
-			require.NoError(t, o.remember(fs))
+			require.NoError(t, o.saveFlags(fs))
 			saved, err := os.ReadFile(filepath.Join(c.DataDir, flagsFile))
 			require.NoError(t, err)
 			require.Equal(t, "join: true\nbackup-every: 720h0m0s\n", string(saved), "earlier releases must parse it")

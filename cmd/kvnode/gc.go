@@ -11,18 +11,23 @@ import (
 )
 
 const (
-	// little is what may live before memory counts. Up to it, three times as much garbage gathers before it is collected: each collection
-	// looks at all that lives, and with Go's 100 % a node would be busy with that for a sixth of its time under load.
-	little = 32 << 20
-	// share is the part by which garbage grows with what lives beyond that. Collections stay rare, as it takes longer to gather.
-	share = 4
+	// smallHeapBytes is the live heap size up to which speed matters more than memory use. Up to
+	// this size, garbage may grow to three times the live heap (GOGC=300). Each collection scans
+	// the whole live heap, and with the default GOGC=100 a node under load would spend a sixth of
+	// its time collecting.
+	smallHeapBytes = 32 << 20
+	// largeHeapDivisor limits garbage on larger heaps: live bytes beyond smallHeapBytes allow only
+	// 1/largeHeapDivisor as much extra garbage. Collections stay rare, because that much garbage
+	// takes longer to accumulate.
+	largeHeapDivisor = 4
 )
 
-// tuneMemory gives memory for speed, up to nine tenths of what the machine or container has, which is memlimit's default. GOGC,
-// GOMEMLIMIT and AUTOMEMLIMIT in the environment come first.
+// tuneMemory configures the garbage collector to trade memory for speed. It limits the heap to 90%
+// of the machine's or container's memory, which is memlimit's default. The environment variables
+// GOGC, GOMEMLIMIT and AUTOMEMLIMIT take precedence.
 func tuneMemory(log *slog.Logger) {
 	if os.Getenv("GOGC") == "" {
-		boundGarbage()
+		adjustGCPercent()
 	}
 	memory := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)
 	if _, err := memlimit.Set(memlimit.WithProvider(memory)); err != nil {
@@ -30,22 +35,23 @@ func tuneMemory(log *slog.Logger) {
 	}
 }
 
-// boundGarbage sets how much garbage may gather, now and after each collection.
-func boundGarbage() {
+// adjustGCPercent sets the GC percentage for the current live heap, and schedules itself to run
+// again after the next collection.
+func adjustGCPercent() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	debug.SetGCPercent(garbage(live[0].Value.Uint64()))
-	runtime.AddCleanup(&collected{}, func(struct{}) { boundGarbage() }, struct{}{})
+	debug.SetGCPercent(gcPercent(live[0].Value.Uint64()))
+	runtime.AddCleanup(&gcSentinel{}, func(struct{}) { adjustGCPercent() }, struct{}{})
 }
 
-// collected is garbage at once, so that the next collection finds it. The pointer keeps it apart from small objects that are collected
-// together.
-type collected struct{ _ *byte }
+// gcSentinel is allocated and immediately dropped, so that its cleanup runs after the next
+// collection. The pointer field stops the runtime from batching it with other tiny objects.
+type gcSentinel struct{ _ *byte }
 
-// garbage returns how much of it may gather, in percent of the bytes that live.
-func garbage(live uint64) int {
-	if live <= little {
+// gcPercent returns the GOGC value for a live heap of the given size in bytes.
+func gcPercent(live uint64) int {
+	if live <= smallHeapBytes {
 		return 300
 	}
-	return int((3*little + (live-little)/share) * 100 / live)
+	return int((3*smallHeapBytes + (live-smallHeapBytes)/largeHeapDivisor) * 100 / live)
 }

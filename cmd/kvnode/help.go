@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
-// helpWidth is where help texts are wrapped, in columns.
+// helpWidth is the column at which help text is wrapped.
 const helpWidth = 100
 
 const nodeHelp = `kvnode runs a node of kvonce, a Raft key-value store with exactly-once writes.
@@ -142,13 +142,13 @@ automatically. Other nodes must join it with empty data directories.
 The previous data is kept in a subdirectory of DIR. If the command is interrupted, run it again.
 `
 
-// commandHelp is what there is to say about a command.
+// commandHelp holds a command's help text and flags.
 type commandHelp struct {
 	text  string
 	flags *pflag.FlagSet
 }
 
-// commandHelps returns that of each command, by its name.
+// commandHelps returns the help for each command, keyed by command name.
 func commandHelps() map[string]commandHelp {
 	return map[string]commandHelp{
 		"local":   {localHelp, new(localOptions).flags()},

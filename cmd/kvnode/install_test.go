@@ -19,37 +19,40 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// machines is what the commands of docs/operations/install.md find here in the place of three machines: the user, the package and systemd are tested
+// installStubs replaces the system commands in docs/operations/install.md, so that its three
+// machines can be simulated on this one. The service user, the package and systemd are tested
 // elsewhere. TestDebianPackage installs the same files.
-const machines = `
+const installStubs = `
 apt() { :; }
 install() { shift 2; command install "$@"; }
 runuser() { shift 3; "$@"; }
 systemctl() { kvnode --config "$MACHINE/kvnode.yaml" >"$MACHINE/log" 2>&1 & }
 `
 
-// Whoever follows the page has three nodes on three addresses, to which nobody talks in plain text or without a token.
-func TestThreeMachinesAsTheDocsSay(t *testing.T) {
+// Following the install guide produces three nodes on three addresses that reject plaintext and
+// unauthenticated clients.
+func TestInstallGuideProducesSecureCluster(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	sample, err := os.ReadFile(deploy + "kvnode.yaml")
 	require.NoError(t, err)
 
 	dir := t.TempDir()
-	script := machines + installStep(t, "install-certificates")
+	script := installStubs + installStep(t, "install-certificates")
 	for n := 1; n <= 3; n++ {
-		here := filepath.Join(dir, fmt.Sprint("n", n))
-		require.NoError(t, os.Mkdir(here, 0o700))
-		of := strings.NewReplacer("n1", fmt.Sprint("n", n), "10.0.0.1", fmt.Sprint("10.0.0.", n), "/etc/kvonce", here, "/var/lib/kvonce", here+"/data")
-		config := regexp.MustCompile(`(?m)^[a-z].*$`).ReplaceAllStringFunc(string(sample), of.Replace) // the list of all nodes stays
-		require.NoError(t, os.WriteFile(filepath.Join(here, "kvnode.yaml"), []byte(loopback(config)), 0o600))
-		script += "(cd kvonce-certs; MACHINE=" + here + "\n" + of.Replace(installStep(t, "install-node")) + ")\n"
+		nodeDir := filepath.Join(dir, fmt.Sprint("n", n))
+		require.NoError(t, os.Mkdir(nodeDir, 0o700))
+		forNode := strings.NewReplacer("n1", fmt.Sprint("n", n), "10.0.0.1", fmt.Sprint("10.0.0.", n), "/etc/kvonce", nodeDir, "/var/lib/kvonce", nodeDir+"/data")
+		config := regexp.MustCompile(`(?m)^[a-z].*$`).ReplaceAllStringFunc(string(sample), forNode.Replace) // leaves the indented member list unchanged
+		require.NoError(t, os.WriteFile(filepath.Join(nodeDir, "kvnode.yaml"), []byte(loopback(config)), 0o600))
+		script += "(cd kvonce-certs; MACHINE=" + nodeDir + "\n" + forNode.Replace(installStep(t, "install-node")) + ")\n"
 	}
 	// The operator repeats the status check until the cluster is ready.
 	script += "until " + installStep(t, "install-connect") + `do [ $SECONDS -lt 120 ]; sleep 0.1; done
 until kvclient settings | grep -E '^require_tls[ =]+1'; do [ $SECONDS -lt 120 ]; sleep 0.1; done
 `
-	// Repeating the authentication step, in the same shell or a new one, must leave the root token intact.
+	// Repeating the authentication step, in the same shell or a new one, must leave the root token
+	// intact.
 	auth := installStep(t, "install-auth")
 	script += auth + `cp "$KVCLIENT_TOKEN_FILE" first.token` + "\n"
 	script += auth + "unset KVCLIENT_TOKEN_FILE\n" + auth + installStep(t, "install-verify")
@@ -64,15 +67,15 @@ if KVCLIENT_TLS_CA= kvclient get greeting; then exit 1; fi
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(clustertest.Build(t))+":"+filepath.Dir(clustertest.BuildClient(t))+":"+os.Getenv("PATH"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	out, err := os.Create(filepath.Join(dir, "out")) // nodes that go on would hold a pipe open
+	out, err := os.Create(filepath.Join(dir, "out")) // not a pipe, which the background nodes would keep open
 	require.NoError(t, err)
 	defer out.Close()
 	cmd.Stdout, cmd.Stderr = out, out
 	require.NoError(t, cmd.Start())
 	defer func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }()
 	err = cmd.Wait()
-	said, _ := os.ReadFile(out.Name())
-	require.NoError(t, err, "%s", said)
+	output, _ := os.ReadFile(out.Name())
+	require.NoError(t, err, "%s", output)
 }
 
 // installStep returns a step of the install page as a shell script.
@@ -80,5 +83,5 @@ func installStep(t *testing.T, name string) string {
 	return strings.Join(doctest.Commands(t, "docs/operations/install.md", name), "\n") + "\n"
 }
 
-// loopback gives the machines of the docs addresses on this one.
+// loopback replaces the example IP addresses in the docs with loopback addresses.
 func loopback(text string) string { return strings.ReplaceAll(text, "10.0.0.", "127.0.77.") }

@@ -16,16 +16,16 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
-// Ranges of the flags of a local cluster.
+// Minimum values for the flags of kvnode local.
 const (
 	minRestartDelay = 10 * time.Millisecond
 	minKillEvery    = time.Second
 )
 
-// readyNotice is after how long a cluster that isn't ready says why, again and again.
-const readyNotice = 10 * time.Second
+// notReadyInterval is how often kvnode local reports why the cluster is not ready yet.
+const notReadyInterval = 10 * time.Second
 
-// localOptions are the flags of a local cluster.
+// localOptions holds the flags of kvnode local.
 type localOptions struct {
 	nodes, basePort         int
 	dataDir                 string
@@ -45,8 +45,8 @@ func (o *localOptions) flags() *pflag.FlagSet {
 	return fs
 }
 
-// config checks the flags and makes the configuration of the cluster.
-func (o *localOptions) config(passed []string, authority string, log io.Writer) (localcluster.Config, error) {
+// config validates the flags and returns the local cluster's configuration.
+func (o *localOptions) config(nodeFlags []string, caFile string, log io.Writer) (localcluster.Config, error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return localcluster.Config{}, err
@@ -57,18 +57,18 @@ func (o *localOptions) config(passed []string, authority string, log io.Writer) 
 	if o.killEvery != 0 && o.killEvery < minKillEvery {
 		return localcluster.Config{}, usagef("--kill-leader-every is %v, must be 0 or at least %v", o.killEvery, minKillEvery)
 	}
-	if o.secure && authority != "" {
+	if o.secure && caFile != "" {
 		return localcluster.Config{}, usagef("--secure generates its own certificates; omit --tls-cert, --tls-key and --tls-ca")
 	}
-	c := localcluster.Config{Binary: binary, Nodes: o.nodes, BasePort: o.basePort, DataDir: o.dataDir, Flags: passed,
-		RestartDelay: o.restartDelay, Log: log, Secure: o.secure, Authority: authority}
+	c := localcluster.Config{Binary: binary, Nodes: o.nodes, BasePort: o.basePort, DataDir: o.dataDir, Flags: nodeFlags,
+		RestartDelay: o.restartDelay, Log: log, Secure: o.secure, Authority: caFile}
 	if err := c.Validate(); err != nil {
 		return c, &usageError{err}
 	}
 	return c, nil
 }
 
-// runLocal runs a cluster of processes.
+// runLocal runs a local cluster with one process per node.
 func (m *Main) runLocal(ctx context.Context, args []string) error {
 	var o localOptions
 	fs := o.flags()
@@ -81,11 +81,11 @@ func (m *Main) runLocal(ctx context.Context, args []string) error {
 	if dash > 0 || dash < 0 && fs.NArg() > 0 {
 		return usagef("unexpected argument %q; node flags go after --", fs.Arg(0))
 	}
-	passed, authority, err := passedOn(fs.Args(), m.Env)
+	nodeFlags, caFile, err := forwardedFlags(fs.Args(), m.Env)
 	if err != nil {
 		return err
 	}
-	config, err := o.config(passed, authority, m.out)
+	config, err := o.config(nodeFlags, caFile, m.out)
 	if err != nil {
 		return err
 	}
@@ -94,12 +94,13 @@ func (m *Main) runLocal(ctx context.Context, args []string) error {
 		return &usageError{err}
 	}
 	m.out.Printf("starting a %d-node cluster with data in %s\n", o.nodes, o.dataDir)
-	signal.Ignore(syscall.SIGPIPE) // as for a node
+	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of the output exits
 	return m.supervise(ctx, cluster, &o)
 }
 
-// passedOn checks the flags for all nodes and returns them, with those from the environment, and the authority that they name.
-func passedOn(args, env []string) (flags []string, authority string, err error) {
+// forwardedFlags validates and returns the flags to pass to every node, including those set in the
+// environment. It also returns the value of --tls-ca.
+func forwardedFlags(args, env []string) (flags []string, caFile string, err error) {
 	var o nodeOptions
 	fs := o.flags()
 	if err := cli.Parse(fs, args); err != nil {
@@ -112,7 +113,7 @@ func passedOn(args, env []string) (flags []string, authority string, err error) 
 		if fs.Changed(name) {
 			return nil, "", usagef("after --: --%s is managed by kvnode local and cannot be set", name)
 		}
-		fs.Lookup(name).Hidden = true // its variable is for a single node
+		fs.Lookup(name).Hidden = true // ignore its environment variable, which is meant for a single node
 	}
 	if err := fromEnv(fs, env); err != nil {
 		return nil, "", err
@@ -121,14 +122,15 @@ func passedOn(args, env []string) (flags []string, authority string, err error) 
 	return flags, o.config.TLS.Authority, o.check(fs)
 }
 
-// check tells whether a node would take the options. Its name and addresses are decided elsewhere.
+// check returns an error if a node would reject the options. It uses a placeholder ID and member
+// list, because kvnode local assigns those.
 func (o *nodeOptions) check(fs *pflag.FlagSet) error {
 	o.config.ID, o.cluster = "n1", []string{"n1=" + o.config.ListenRaft}
 	_, _, err := o.build(fs, io.Discard)
 	return err
 }
 
-// flagText writes a flag as arguments, one for each value.
+// flagText returns a flag as command-line arguments, one per value.
 func flagText(f *pflag.Flag) (args []string) {
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		for _, v := range list.GetSlice() {
@@ -139,7 +141,7 @@ func flagText(f *pflag.Flag) (args []string) {
 	return []string{"--" + f.Name + "=" + f.Value.String()}
 }
 
-// supervise runs the cluster and tells what it does.
+// supervise runs the cluster and prints its progress.
 func (m *Main) supervise(ctx context.Context, cluster *localcluster.Cluster, o *localOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -159,10 +161,11 @@ func (m *Main) supervise(ctx context.Context, cluster *localcluster.Cluster, o *
 	return err
 }
 
-// announce waits until the cluster is ready, and then says so and what can be done with it.
+// announce waits until the cluster is ready and then prints example commands. It returns false if
+// the cluster stops first.
 func (m *Main) announce(ctx context.Context, cluster *localcluster.Cluster, o *localOptions) bool {
 	for {
-		attempt, cancel := context.WithTimeout(ctx, readyNotice)
+		attempt, cancel := context.WithTimeout(ctx, notReadyInterval)
 		leader, err := cluster.WaitReady(attempt)
 		cancel()
 		switch {
@@ -176,7 +179,7 @@ func (m *Main) announce(ctx context.Context, cluster *localcluster.Cluster, o *l
 	}
 }
 
-// killLeaders kills the leader again and again.
+// killLeaders kills the current leader at the given interval until ctx is done.
 func (m *Main) killLeaders(ctx context.Context, cluster *localcluster.Cluster, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -188,7 +191,7 @@ func (m *Main) killLeaders(ctx context.Context, cluster *localcluster.Cluster, e
 		}
 		f, err := cluster.KillLeader(ctx)
 		if err != nil {
-			return // only the end of the cluster ends the wait for a leader
+			return // KillLeader fails only when the cluster is stopping
 		}
 		m.out.Printf("killed leader %s (pid %d), new leader %s after %.1f s\n", f.Killed.ID(), f.PID, f.Leader.ID(), f.After.Seconds())
 	}

@@ -23,7 +23,7 @@ import (
 
 func main() {
 	superviseIfPID1()
-	debug.SetTraceback("crash") // a panic ends the process by a signal: exit code 2 belongs to flags alone
+	debug.SetTraceback("crash") // die by signal on a panic, because exit code 2 means invalid flags
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	ctx := stopOn(signals, func() { os.Exit(node.ExitOther) })
@@ -31,7 +31,7 @@ func main() {
 	os.Exit(m.Run(ctx))
 }
 
-// stopOn returns a context that ends at the first signal. The second one calls exit.
+// stopOn returns a context that is cancelled by the first signal. The second signal calls exit.
 func stopOn(signals <-chan os.Signal, exit func()) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -43,20 +43,21 @@ func stopOn(signals <-chan os.Signal, exit func()) context.Context {
 	return ctx
 }
 
-// Main is the program without the process around it.
+// Main is one invocation of kvnode. Its arguments, environment and standard streams are fields so
+// that tests can run it in-process.
 type Main struct {
-	// Args are the arguments without the name of the program.
+	// Args are the command-line arguments, without the program name.
 	Args []string
-	// Env is the environment as NAME=value.
+	// Env is the environment, as NAME=value strings.
 	Env            []string
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 
-	// out writes to Stdout. What gets lost there makes the exit code another than 0.
+	// out wraps Stdout. A failed write causes a nonzero exit code.
 	out *cli.Output
 }
 
-// usageError is for invalid arguments.
+// usageError reports invalid command-line arguments.
 type usageError struct{ err error }
 
 func (e *usageError) Error() string { return e.err.Error() }
@@ -65,41 +66,41 @@ func (e *usageError) Unwrap() error { return e.err }
 
 func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// reportedError is one that the log of the node holds already.
+// reportedError wraps an error that the node has already logged.
 type reportedError struct{ err error }
 
 func (e *reportedError) Error() string { return e.err.Error() }
 
 func (e *reportedError) Unwrap() error { return e.err }
 
-// Run does what the arguments ask for until it is done or ctx ends, and returns the exit code.
+// Run executes the command line until it finishes or ctx is cancelled, and returns the exit code.
 func (m *Main) Run(ctx context.Context) int {
 	m.out = &cli.Output{Writer: m.Stdout}
 	err := cmp.Or(m.run(ctx), m.out.Err())
 	code := exitCode(err)
 	var reported *reportedError
 	if err != nil && !errors.As(err, &reported) {
-		m.tell("kvnode: %v\n", err)
+		m.eprintf("kvnode: %v\n", err)
 	}
 	if code == node.ExitUsage {
-		if hint := cli.SwitchHint(everyFlag(), m.Args); hint != "" {
-			m.tell("A boolean flag needs '=' before its value%s\n", hint)
+		if hint := cli.SwitchHint(allFlags(), m.Args); hint != "" {
+			m.eprintf("A boolean flag needs '=' before its value%s\n", hint)
 		}
-		m.tell("See '%s'.\n", m.helpCommand())
+		m.eprintf("See '%s'.\n", m.helpCommand())
 	}
 	return code
 }
 
 // helpCommand returns the command line that shows the help for what the user tried to run.
 func (m *Main) helpCommand() string {
-	if args, _ := cli.CommandFirst(everyFlag(), m.Args); len(args) > 0 && commandHelps()[args[0]].text != "" {
+	if args, _ := cli.CommandFirst(allFlags(), m.Args); len(args) > 0 && commandHelps()[args[0]].text != "" {
 		return "kvnode help " + args[0]
 	}
 	return "kvnode help"
 }
 
 func (m *Main) run(ctx context.Context) error {
-	args, err := cli.CommandFirst(everyFlag(), m.Args)
+	args, err := cli.CommandFirst(allFlags(), m.Args)
 	if err := checkPlatform(runtime.GOOS, args); err != nil {
 		return err
 	}
@@ -128,7 +129,8 @@ func (m *Main) run(ctx context.Context) error {
 	return usagef("unknown command %q%s", args[0], cli.Suggest(args[0], commandNames()...))
 }
 
-// checkPlatform rejects commands that use a data directory on Windows, which cannot sync directories.
+// checkPlatform rejects commands that use a data directory on Windows, which cannot sync
+// directories.
 func checkPlatform(goos string, args []string) error {
 	if goos != "windows" || len(args) > 0 && slices.Contains([]string{"help", "version", "certs"}, args[0]) {
 		return nil
@@ -136,8 +138,9 @@ func checkPlatform(goos string, args []string) error {
 	return usagef("nodes do not run on Windows; run kvnode in WSL (Windows Subsystem for Linux)")
 }
 
-// everyFlag makes a set with the flags of all commands. Flags of one name are all with a value, or all without.
-func everyFlag() *pflag.FlagSet {
+// allFlags returns a flag set with the flags of all commands. Flags that share a name must agree on
+// whether they take a value.
+func allFlags() *pflag.FlagSet {
 	all := new(nodeOptions).flags()
 	for _, c := range commandHelps() {
 		all.AddFlagSet(c.flags)
@@ -145,7 +148,7 @@ func everyFlag() *pflag.FlagSet {
 	return all
 }
 
-// exitCode maps what a command returned.
+// exitCode returns the exit code for a command's error.
 func exitCode(err error) int {
 	var usage *usageError
 	switch {
@@ -157,5 +160,6 @@ func exitCode(err error) int {
 	return node.ExitCode(err)
 }
 
-// tell writes to standard error. What can't be written there can't be said anywhere.
-func (m *Main) tell(format string, args ...any) { _, _ = fmt.Fprintf(m.Stderr, format, args...) }
+// eprintf prints to standard error. It ignores write errors, because there is nowhere to report
+// them.
+func (m *Main) eprintf(format string, args ...any) { _, _ = fmt.Fprintf(m.Stderr, format, args...) }

@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-// runMain runs the program in this process.
+// runMain runs kvnode in-process.
 func runMain(env []string, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	m := &Main{Args: args, Env: env, Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errs}
@@ -30,7 +30,7 @@ func runMain(env []string, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), errs.String()
 }
 
-// usageErrors are invalid command lines, with what the message must name.
+// usageErrors lists invalid command lines, each with text that its error message must contain.
 var usageErrors = []struct{ args, env, want string }{
 	{"", "", "--id"},
 	{"--nonsense", "", "--nonsense"},
@@ -136,7 +136,7 @@ func TestUsageErrors(t *testing.T) {
 	}
 }
 
-func TestHelpNamesEveryFlag(t *testing.T) {
+func TestHelpListsEveryFlag(t *testing.T) {
 	var o nodeOptions
 	var l localOptions
 	for _, args := range []string{"help", "--help", "-h"} {
@@ -175,28 +175,28 @@ func TestFlagWinsOverEnvironment(t *testing.T) {
 	require.Equal(t, 8192, o.config.Tuning.BatchBytes)
 	require.Equal(t, uint64(7), o.config.Settings[fsm.Window])
 	require.Equal(t, uint64(9), o.config.Settings[fsm.MaxClients])
-	require.False(t, o.parentPipe, "it isn't for people")
+	require.False(t, o.parentPipe, "hidden flags must not be set from the environment")
 }
 
-func TestFlagsThatLocalPassesOn(t *testing.T) {
+func TestLocalForwardsNodeFlags(t *testing.T) {
 	env := []string{"KVNODE_ID=n7", "KVNODE_LISTEN_RAFT=nonsense", "KVNODE_NODES=5", "KVNODE_BATCH_BYTES=8192", "KVNODE_LOG_LEVEL=warn"}
-	got, authority, err := passedOn([]string{"--setting=window=7", "--setting", "max_clients=9", "--log-level=debug"}, env)
+	got, authority, err := forwardedFlags([]string{"--setting=window=7", "--setting", "max_clients=9", "--log-level=debug"}, env)
 	require.NoError(t, err)
 	require.Empty(t, authority)
 	require.Equal(t, "--setting=window=7 --setting=max_clients=9 --log-level=debug --batch-bytes=8192", strings.Join(got, " "))
 }
 
-func TestQuickStartNamesOtherEndpoints(t *testing.T) {
+func TestQuickStartShowsNonDefaultEndpoints(t *testing.T) {
 	cluster := func(nodes, basePort int) *localcluster.Cluster {
 		c, err := localcluster.New(localcluster.Config{Binary: "kvnode", Nodes: nodes, BasePort: basePort, DataDir: "d"})
 		require.NoError(t, err)
 		return c
 	}
-	require.Contains(t, quickStart(cluster(3, 4100)), "go run ./cmd/kvclient put greeting olá", "no kvclient lies beside the test binary")
+	require.Contains(t, quickStart(cluster(3, 4100)), "go run ./cmd/kvclient put greeting olá", "there is no kvclient next to the test binary")
 	require.Contains(t, quickStart(cluster(1, 5100)), "--endpoints 127.0.0.1:5101 put")
 }
 
-// A node in this process: it serves HTTP, and ends at "stop" and with the pipe.
+// An in-process node serves HTTP, and stops when it reads "stop" or when its parent pipe closes.
 func TestNodeStopsWithItsParent(t *testing.T) {
 	clustertest.Exclusive(t)
 	for _, last := range []string{"stop\n", "nonsense\n", ""} {
@@ -215,7 +215,7 @@ func TestNodeStopsWithItsParent(t *testing.T) {
 	}
 }
 
-// nodeArgs are the flags of a cluster of one node.
+// nodeArgs returns the flags for a single-node cluster.
 func nodeArgs(dir string, base int) []string {
 	address := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", base+offset+1) }
 	return []string{"--id=n1", "--data-dir=" + filepath.Join(dir, "n1"), "--parent-pipe", "--listen-client=" + address(0),

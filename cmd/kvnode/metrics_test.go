@@ -23,7 +23,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// metrics returns what a node exports.
+// metrics returns the first node's /metrics response.
 func (l local) metrics(t require.TestingT, query ...string) string {
 	r, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics%s", l.base+201, strings.Join(query, "")))
 	require.NoError(t, err)
@@ -33,8 +33,9 @@ func (l local) metrics(t require.TestingT, query ...string) string {
 	return string(text)
 }
 
-// namesExist requires that a node exports every metric that the alerts, the dashboard and the docs name.
-func namesExist(t *testing.T, exported string) {
+// requireMentionedMetricsExist checks that a node exports every metric mentioned in the alerts, the
+// dashboard and the docs.
+func requireMentionedMetricsExist(t *testing.T, exported string) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
 	require.NoError(t, err)
 	named := 0
@@ -45,7 +46,7 @@ func namesExist(t *testing.T, exported string) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, name := range regexp.MustCompile(`\b(kvonce|process)_[a-z_]+\b`).FindAllString(string(text), -1) {
-			if !strings.HasPrefix(name, "kvonce_raft_") { // they appear when something happens
+			if !strings.HasPrefix(name, "kvonce_raft_") { // Raft metrics appear only after their first event
 				require.True(t, regexp.MustCompile("(?m)^(# TYPE )?"+name+"[ {]").MatchString(exported), "%s names %s", page, name)
 				named++
 			}
@@ -69,7 +70,7 @@ func TestMetrics(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	brief := put("brief", "v")
 	brief.GetUnregistered().GetPut().TtlMs = 1
 	l.call(t, brief)
@@ -86,7 +87,7 @@ func TestMetrics(t *testing.T) {
 			require.Regexp(t, "(?m)^kvonce_"+strings.NewReplacer("{", `\{`, "}", `\}`).Replace(line), text)
 		}
 	}, clustertest.ReadyTimeout, 100*time.Millisecond)
-	namesExist(t, l.metrics(t))
+	requireMentionedMetricsExist(t, l.metrics(t))
 	requireDocumented(t, l.metrics(t))
 	tidy := l.metrics(t, "?names=snake_case")
 	require.Contains(t, tidy, "\nkvonce_raft_commit_time_count ")
@@ -94,5 +95,5 @@ func TestMetrics(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, problems)
 	p.signal(syscall.SIGTERM)
-	p.exits(0)
+	p.requireExit(0)
 }

@@ -24,14 +24,14 @@ import (
 )
 
 const (
-	// stopTimeout is how long a node may take to stop before the process ends anyway.
+	// stopTimeout is how long a graceful shutdown may take before the process exits anyway.
 	stopTimeout = 14 * time.Second
-	// httpTimeout is how long requests on the HTTP port may take to end.
-	httpTimeout = time.Second
+	// httpShutdownTimeout is how long in-flight HTTP requests may take to finish at shutdown.
+	httpShutdownTimeout = time.Second
 )
 
-// errStop means that the node didn't end when it was asked to.
-var errStop = errors.New("graceful shutdown timed out")
+// errStopTimeout means that the node did not shut down within stopTimeout.
+var errStopTimeout = errors.New("graceful shutdown timed out")
 
 // runNode runs one node.
 func (m *Main) runNode(ctx context.Context, args []string) error {
@@ -49,11 +49,11 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 		return err
 	}
 	o.config.Opened = func() {
-		if err := o.remember(fs); err != nil {
+		if err := o.saveFlags(fs); err != nil {
 			o.config.Logger.Warn("cannot save flags in the data directory; pass them again at the next start", "error", err)
 		}
 	}
-	signal.Ignore(syscall.SIGPIPE) // whoever reads the log may end before the node
+	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of the log exits
 	n, log, err := o.build(fs, m.Stderr)
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 	return nil
 }
 
-// build makes the node and its logger. Nothing is started.
+// build creates the node and its logger without starting the node.
 func (o *nodeOptions) build(fs *pflag.FlagSet, logs io.Writer) (*node.Node, *slog.Logger, error) {
 	if err := o.finish(fs); err != nil {
 		return nil, nil, err
@@ -87,7 +87,7 @@ func (o *nodeOptions) build(fs *pflag.FlagSet, logs io.Writer) (*node.Node, *slo
 	}
 	o.config.Logger = log
 	if o.otlp != "" {
-		if o.stopTraces, err = traceTo(o.otlp, &o.config, log); err != nil {
+		if o.stopTraces, err = startTracing(o.otlp, &o.config, log); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -98,50 +98,50 @@ func (o *nodeOptions) build(fs *pflag.FlagSet, logs io.Writer) (*node.Node, *slo
 	return n, log, nil
 }
 
-// serve runs the node and its HTTP port until ctx ends or the node does.
+// serve runs the node and its HTTP server until ctx is cancelled or the node stops.
 func serve(ctx context.Context, n *node.Node, address string) error {
-	port, err := net.Listen("tcp", address)
+	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return fmt.Errorf("--listen-http: %w", err)
 	}
 	registry, err := newMetrics()
 	if err != nil {
-		return errors.Join(err, port.Close())
+		return errors.Join(err, listener.Close())
 	}
 	registry.MustRegister(n.Service().Times())
 	server := httpapi.NewServer(n.Service(), registry, httpapi.WithConnectionLimit(node.MaxConnections()))
 	ended, failed := make(chan error, 1), make(chan error, 1)
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() { failed <- n.ServeHTTP(server, port) }()
+	go func() { failed <- n.ServeHTTP(server, listener) }()
 	go func() { ended <- n.Run(inner) }()
 	go notifySystemd(inner, n.Service())
 	select {
 	case err = <-ended:
 	case <-ctx.Done():
-		err = await(ended)
+		err = awaitStop(ended)
 	case err = <-failed:
 		cancel()
-		return errors.Join(fmt.Errorf("--listen-http: %w", err), await(ended))
+		return errors.Join(fmt.Errorf("--listen-http: %w", err), awaitStop(ended))
 	}
 	return errors.Join(err, closeHTTP(server))
 }
 
-// await bounds the graceful stop of the node.
-func await(ended <-chan error) error {
+// awaitStop waits up to stopTimeout for the node to shut down.
+func awaitStop(ended <-chan error) error {
 	timeout := time.NewTimer(stopTimeout)
 	defer timeout.Stop()
 	select {
 	case err := <-ended:
 		return err
 	case <-timeout.C:
-		return errStop
+		return errStopTimeout
 	}
 }
 
-// closeHTTP lets requests end for a moment.
+// closeHTTP shuts down the HTTP server, giving in-flight requests a short time to finish.
 func closeHTTP(server *http.Server) error {
-	ctx, cancel := context.WithTimeout(context.Background(), httpTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), httpShutdownTimeout)
 	defer cancel()
 	if err := server.Shutdown(ctx); err != nil {
 		return server.Close()
@@ -149,12 +149,12 @@ func closeHTTP(server *http.Server) error {
 	return nil
 }
 
-// newMetrics makes the registry of what isn't ours: the process, and raft with its log store, which report to the
-// global sink of go-metrics.
+// newMetrics returns a registry with the third-party metrics: those of the process, and those of
+// Raft and its log store, which report to the global go-metrics sink.
 func newMetrics() (*prometheus.Registry, error) {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	// Without Expiration 0 the gauges of an idle cluster vanish after a minute.
+	// Expiration must be 0, or the gauges of an idle cluster would expire after a minute.
 	sink, err := metricsprometheus.NewPrometheusSinkFrom(metricsprometheus.PrometheusOpts{Registerer: r, Expiration: 0})
 	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
@@ -167,14 +167,14 @@ func newMetrics() (*prometheus.Registry, error) {
 	return r, nil
 }
 
-// watchParent stops the node when its parent says so or is gone. Either way the whole cluster is stopping, so
-// leadership stays where it is.
+// watchParent stops the node when the parent process writes "stop" to the pipe or exits. In both
+// cases the whole cluster is stopping, so the node does not transfer leadership.
 func watchParent(pipe io.Reader, n *node.Node, log *slog.Logger, stop func()) {
-	asked := false
-	for lines := bufio.NewScanner(pipe); !asked && lines.Scan(); {
-		asked = lines.Text() == "stop"
+	stopRequested := false
+	for lines := bufio.NewScanner(pipe); !stopRequested && lines.Scan(); {
+		stopRequested = lines.Text() == "stop"
 	}
-	if !asked {
+	if !stopRequested {
 		log.Warn("parent process exited; shutting down")
 	}
 	n.KeepLeadership()

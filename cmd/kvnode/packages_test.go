@@ -14,10 +14,11 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// nfpm makes packages out of what .goreleaser.yaml says of them, as goreleaser does.
+// nfpm is the tool with which goreleaser builds the packages described in .goreleaser.yaml.
 const nfpm = "github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0"
 
-// makePackages makes a deb and an rpm of a version, and returns the folder that has them.
+// makePackages builds deb and rpm packages with the given version and returns the directory that
+// contains them.
 func makePackages(t *testing.T, version string) string {
 	text, err := os.ReadFile("../../.goreleaser.yaml")
 	require.NoError(t, err)
@@ -32,7 +33,7 @@ func makePackages(t *testing.T, version string) string {
 		p["contents"] = append(p["contents"].([]any), map[string]string{"src": path, "dst": filepath.Join(p["bindir"].(string), name)})
 	}
 	formats := p["formats"].([]any)
-	for _, own := range []string{"formats", "bindir", "dependencies"} { // goreleaser's names
+	for _, own := range []string{"formats", "bindir", "dependencies"} { // goreleaser keys that nfpm does not have
 		delete(p, own)
 	}
 	dir := t.TempDir()
@@ -48,8 +49,8 @@ func makePackages(t *testing.T, version string) string {
 	return dir
 }
 
-// The package for Debian brings a user, a unit that systemd takes, and a configuration that an upgrade leaves as it was changed. All of it
-// goes into a folder of the test.
+// The Debian package installs a user, a valid systemd unit, and a configuration file whose local
+// changes survive an upgrade. The test installs it into a temporary directory.
 func TestDebianPackage(t *testing.T) {
 	slow.Test(t)
 	root := t.TempDir()

@@ -10,7 +10,8 @@ import (
 
 // superviseIfPID1 reruns the program as a child and exits with its status, if this is the first
 // process of a container. The kernel does not let PID 1 abort itself, so the Go runtime would end a
-// crash with exit code 2, which tells supervisors that the flags are wrong and a restart is useless.
+// crash with exit code 2, which tells supervisors that the flags are wrong and a restart is
+// useless.
 func superviseIfPID1() {
 	if os.Getpid() != 1 {
 		return
@@ -34,7 +35,7 @@ func superviseIfPID1() {
 			_ = child.Process.Signal(s) // fails only once the child has exited
 		}
 	}()
-	_ = child.Wait() // the status tells how it ended
+	_ = child.Wait() // ProcessState is checked below
 	if status := child.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
 		os.Exit(128 + int(status.Signal()))
 	}

@@ -31,7 +31,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// program is a running kvnode, whose output is collected.
+// program is a running kvnode process whose output is captured.
 type program struct {
 	t    *testing.T
 	cmd  *exec.Cmd
@@ -39,14 +39,14 @@ type program struct {
 	out  lockedbuffer.Buffer
 }
 
-// start starts the built binary. It is killed at the end of the test at the latest.
+// start starts the built kvnode binary. The process is killed when the test finishes.
 func start(t *testing.T, args ...string) *program {
 	t.Helper()
 	p := &program{t: t, cmd: exec.Command(clustertest.Build(t), args...), done: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = &p.out, &p.out
 	require.NoError(t, p.cmd.Start())
 	go func() {
-		_ = p.cmd.Wait() // the state of the process tells more
+		_ = p.cmd.Wait() // tests check ProcessState instead
 		close(p.done)
 	}()
 	t.Cleanup(func() {
@@ -56,27 +56,27 @@ func start(t *testing.T, args ...string) *program {
 	return p
 }
 
-// says waits until the output contains a text.
-func (p *program) says(text string) {
+// awaitOutput waits until the process's output contains text.
+func (p *program) awaitOutput(text string) {
 	p.t.Helper()
 	require.Eventually(p.t, func() bool { return strings.Contains(p.out.String(), text) }, clustertest.ReadyTimeout, 20*time.Millisecond,
-		"it doesn't say %q: %s", text, &p.out)
+		"the output does not contain %q: %s", text, &p.out)
 }
 
 func (p *program) signal(s os.Signal) { require.NoError(p.t, p.cmd.Process.Signal(s)) }
 
-// exits waits for the end and requires the exit code.
-func (p *program) exits(code int) {
+// requireExit waits for the process to exit and checks its exit code.
+func (p *program) requireExit(code int) {
 	p.t.Helper()
 	select {
 	case <-p.done:
 	case <-time.After(clustertest.ReadyTimeout):
-		require.Fail(p.t, "it doesn't end", p.out.String())
+		require.Fail(p.t, "the process did not exit", p.out.String())
 	}
 	require.Equal(p.t, code, p.cmd.ProcessState.ExitCode(), p.out.String())
 }
 
-// pids returns those of all nodes that were started.
+// pids returns the process IDs of all nodes that were started.
 func (p *program) pids() (list []int) {
 	for _, m := range regexp.MustCompile(`started \(pid (\d+)\)`).FindAllStringSubmatch(p.out.String(), -1) {
 		pid, err := strconv.Atoi(m[1])
@@ -86,9 +86,9 @@ func (p *program) pids() (list []int) {
 	return list
 }
 
-// gone tells whether a process has ended. A system without anybody who asks for the exit codes of orphans keeps them
-// as zombies.
-func gone(pid int) bool {
+// hasExited reports whether a process has exited. That includes zombies, which remain on systems
+// where no init process reaps orphans.
+func hasExited(pid int) bool {
 	if p, err := os.FindProcess(pid); err != nil || p.Signal(syscall.Signal(0)) != nil {
 		return true
 	}
@@ -96,14 +96,14 @@ func gone(pid int) bool {
 	return err == nil && bytes.Contains(stat, []byte(") Z "))
 }
 
-func (p *program) leavesNothing() {
+func (p *program) requireNodesExited() {
 	p.t.Helper()
 	for _, pid := range p.pids() {
-		require.Eventually(p.t, func() bool { return gone(pid) }, clustertest.ReadyTimeout, 20*time.Millisecond, "process %d", pid)
+		require.Eventually(p.t, func() bool { return hasExited(pid) }, clustertest.ReadyTimeout, 20*time.Millisecond, "process %d", pid)
 	}
 }
 
-// local is a local cluster and its parameters.
+// local holds the parameters of a local cluster.
 type local struct {
 	nodes, base int
 	dir         string
@@ -119,7 +119,7 @@ func (l local) start(t *testing.T, more ...string) *program {
 	return start(t, append(args, more...)...)
 }
 
-// call asks node after node until one doesn't refuse.
+// call sends r to each node in turn until one applies it.
 func (l local) call(t *testing.T, r *kvoncev1.Request) (out *kvoncev1.Response) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -141,7 +141,7 @@ func callOne(t *testing.T, address string, r *kvoncev1.Request) *kvoncev1.Respon
 	defer cancel()
 	out, err := kvoncev1.NewKVClient(conn).Call(ctx, &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: r})
 	if err != nil {
-		return nil // the next node is asked
+		return nil // the caller tries the next node
 	}
 	return out.Response
 }
@@ -155,102 +155,103 @@ func get(key string) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(key)}}}}}
 }
 
-// G2: what was acknowledged is there after all nodes have stopped and started.
-func TestG2LocalKeepsItsData(t *testing.T) {
+// G2: acknowledged writes survive a restart of all nodes.
+func TestG2LocalClusterKeepsDataAcrossRestart(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	for round, end := range []os.Signal{syscall.SIGINT, syscall.SIGTERM} {
 		p := l.start(t)
-		p.says("cluster is ready: leader n")
-		p.says("put greeting olá")
+		p.awaitOutput("cluster is ready: leader n")
+		p.awaitOutput("put greeting olá")
 		if round > 0 {
 			require.Equal(t, "olá", string(l.call(t, get("greeting")).GetRead().Kvs[0].Value))
 		}
 		require.Equal(t, kvoncev1.Code_OK, l.call(t, put("greeting", "olá")).Code)
 		p.signal(end)
-		p.exits(0)
+		p.requireExit(0)
 		require.Contains(t, p.out.String(), "all nodes have stopped")
 		require.Equal(t, 3, strings.Count(p.out.String(), "stopped (exit status 0)"), p.out.String())
 		require.Len(t, p.pids(), 3)
-		p.leavesNothing()
+		p.requireNodesExited()
 	}
 }
 
-// A supervisor that is killed leaves no node behind, and the data come up again right after it.
-func TestG2LocalKilledLeavesNoChild(t *testing.T) {
+// Killing the supervisor stops all its nodes, and the cluster can be restarted immediately with its
+// data intact.
+func TestG2KillingLocalSupervisorStopsAllNodes(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	p := l.start(t)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	l.call(t, put("k", "v"))
 	p.signal(syscall.SIGKILL)
 	next := l.start(t)
-	p.leavesNothing()
-	next.says("cluster is ready")
+	p.requireNodesExited()
+	next.awaitOutput("cluster is ready")
 	require.Equal(t, "v", string(l.call(t, get("k")).GetRead().Kvs[0].Value))
 	next.signal(syscall.SIGINT)
-	next.exits(0)
+	next.requireExit(0)
 }
 
-func TestLocalRefusals(t *testing.T) {
+func TestLocalRejectsBusyOrMismatchedDataDirAndPorts(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	second := l.start(t)
-	second.exits(1)
+	second.requireExit(1)
 	require.Contains(t, second.out.String(), fmt.Sprintf("process %d", p.cmd.Process.Pid))
 
 	node := start(t, nodeArgs(l.dir, freeport.Block(t))...)
-	node.exits(1)
+	node.requireExit(1)
 	require.Contains(t, node.out.String(), fmt.Sprintf("in use by another process (pid %d)", p.pids()[0]))
 	elsewhere := l
 	elsewhere.dir = t.TempDir()
 	taken := elsewhere.start(t)
-	taken.exits(1)
+	taken.requireExit(1)
 	require.Contains(t, taken.out.String(), "address already in use")
 	p.signal(syscall.SIGINT)
-	p.exits(0)
+	p.requireExit(0)
 
-	l.start(t, "--nodes=2").exits(2)
-	l.start(t, "--base-port=2000").exits(2)
+	l.start(t, "--nodes=2").requireExit(2)
+	l.start(t, "--base-port=2000").requireExit(2)
 	require.NoError(t, os.WriteFile(filepath.Join(l.dir, "local.json"), []byte("nonsense"), 0o600))
-	l.start(t).exits(10)
+	l.start(t).requireExit(10)
 }
 
-// A node whose folder was emptied is given up, and the others serve.
-func TestG2LocalGivesUpAnEmptiedNode(t *testing.T) {
+// A node whose data directory was deleted is not restarted, and the other nodes keep serving.
+func TestG2LocalDoesNotRestartNodeThatLostItsData(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	p := l.start(t)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	p.signal(syscall.SIGINT)
-	p.exits(0)
+	p.requireExit(0)
 	require.NoError(t, os.RemoveAll(filepath.Join(l.dir, "n2")))
 	p = l.start(t)
-	p.says("n2 exited (exit status 10) and will not be restarted")
-	p.says("under a new id")
-	p.says("cluster is ready")
+	p.awaitOutput("n2 exited (exit status 10) and will not be restarted")
+	p.awaitOutput("under a new id")
+	p.awaitOutput("cluster is ready")
 	require.Equal(t, kvoncev1.Code_OK, l.call(t, put("k", "v")).Code)
 	p.signal(syscall.SIGINT)
-	p.exits(0)
+	p.requireExit(0)
 }
 
-func TestLocalKillsLeadersAndStartsThemAgain(t *testing.T) {
+func TestLocalKillsAndRestartsLeaders(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	p := l.start(t, "--kill-leader-every=1s", "--", "--log-format=json")
 	require.Eventually(t, func() bool { return strings.Count(p.out.String(), "killed leader n") >= 2 }, clustertest.ReadyTimeout, 20*time.Millisecond)
 	require.Regexp(t, `killed leader n\d \(pid \d+\), new leader n\d after \d+\.\d s`, p.out.String())
 	p.signal(syscall.SIGINT)
-	p.exits(0)
-	p.leavesNothing()
+	p.requireExit(0)
+	p.requireNodesExited()
 	logged, err := os.ReadFile(filepath.Join(l.dir, "n1", "log"))
 	require.NoError(t, err)
 	require.Equal(t, byte('{'), logged[0], "flags after -- reach the nodes")
 }
 
-func TestExitCodesOfTheBinary(t *testing.T) {
+func TestBinaryExitCodes(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	binary := clustertest.Build(t)
@@ -273,16 +274,16 @@ func TestNodeStopsOnSignal(t *testing.T) {
 	for _, s := range []os.Signal{syscall.SIGTERM, syscall.SIGINT} {
 		base := freeport.Block(t)
 		args := nodeArgs(t.TempDir(), base)
-		args = append(args[:2], args[3:]...) // without --parent-pipe: the test has no pipe
+		args = append(args[:2], args[3:]...) // drop --parent-pipe, because the test has no pipe
 		p := start(t, args...)
 		require.Eventually(t, func() bool { return readyz(base) == 200 }, clustertest.ReadyTimeout, 20*time.Millisecond, p.out.String())
 		p.signal(s)
-		p.exits(0)
+		p.requireExit(0)
 		require.Contains(t, p.out.String(), "msg=stopped")
 	}
 }
 
-func TestSecondSignalEndsAtOnce(t *testing.T) {
+func TestSecondSignalExitsImmediately(t *testing.T) {
 	exit := make(chan struct{})
 	signals := make(chan os.Signal)
 	ctx := stopOn(signals, func() { close(exit) })
@@ -297,24 +298,24 @@ func TestSecondSignalEndsAtOnce(t *testing.T) {
 	<-exit
 }
 
-func TestOperatorAsksOneNode(t *testing.T) {
+func TestAdminCommandsOnRunningNode(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	l.call(t, put("k", "v"))
-	ask := func(args ...string) (string, error) {
+	admin := func(args ...string) (string, error) {
 		out, err := exec.Command(clustertest.Build(t), append([]string{"admin", "--data-dir", filepath.Join(l.dir, "n1")}, args...)...).CombinedOutput()
 		return string(out), err
 	}
-	out, err := ask("snapshot", "-o", "json")
+	out, err := admin("snapshot", "-o", "json")
 	require.NoError(t, err, out)
 	var taken struct {
 		Index uint64 `json:"snapshot_index"`
 	}
 	require.NoError(t, json.Unmarshal([]byte(out), &taken), out)
 	require.Positive(t, taken.Index)
-	out, err = ask("state", "-o", "json")
+	out, err = admin("state", "-o", "json")
 	require.NoError(t, err, out)
 	var state map[string]any
 	require.NoError(t, json.Unmarshal([]byte(out), &state), out)
@@ -325,25 +326,26 @@ func TestOperatorAsksOneNode(t *testing.T) {
 	require.NoError(t, err)
 	metrics, err := io.ReadAll(r.Body)
 	require.NoError(t, errors.Join(err, r.Body.Close()))
-	require.Contains(t, string(metrics), "\nkvonce_leader 1\n", "ours")
-	require.Contains(t, string(metrics), "\nkvonce_raft_commitTime_count ", "raft's")
-	require.Contains(t, string(metrics), "\nprocess_open_fds ", "the process's")
-	require.Contains(t, string(metrics), "\ngo_gc_gogc_percent 300\n", "memory is given for speed")
-	require.NotContains(t, string(metrics), "\ngo_gc_gomemlimit_bytes 9.223372036854776e+18\n", "as long as there is some")
-	out, err = ask("clear-alarm")
+	require.Contains(t, string(metrics), "\nkvonce_leader 1\n", "kvonce metrics")
+	require.Contains(t, string(metrics), "\nkvonce_raft_commitTime_count ", "Raft metrics")
+	require.Contains(t, string(metrics), "\nprocess_open_fds ", "process metrics")
+	require.Contains(t, string(metrics), "\ngo_gc_gogc_percent 300\n", "GOGC must be raised for a small heap")
+	require.NotContains(t, string(metrics), "\ngo_gc_gomemlimit_bytes 9.223372036854776e+18\n", "a memory limit must be set")
+	out, err = admin("clear-alarm")
 	require.NoError(t, err, out)
 	require.Regexp(t, `alarm_stood +false\n`, out)
-	_, err = ask("dance")
+	_, err = admin("dance")
 	require.Equal(t, 2, exitOf(t, err))
 	p.signal(syscall.SIGTERM)
-	p.exits(0)
-	out, err = ask("state")
+	p.requireExit(0)
+	out, err = admin("state")
 	require.Equal(t, 1, exitOf(t, err), out)
 	require.Contains(t, out, "admin.sock")
 }
 
-// A node that belongs to no cluster yet goes on when nobody reads its log any more, and says what an operator can expect of it.
-func TestNodeWithoutReaderAndData(t *testing.T) {
+// A node that has not joined a cluster yet keeps running after its log pipe closes, and "admin
+// snapshot" reports that there is no data.
+func TestUnjoinedNodeSurvivesClosedLogPipe(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	base, dir := freeport.Block(t), filepath.Join(t.TempDir(), "n1")
@@ -370,12 +372,13 @@ func exitOf(t *testing.T, err error) int {
 	return ended.ExitCode()
 }
 
-// Numbers of 64 bits at their ends: refused with a reason, nothing wraps, and the next right request works.
-func TestG4ExtremesOfSequences(t *testing.T) {
+// Values at the limits of 64-bit integers never wrap around. Invalid ones are rejected with a
+// reason, and the next valid request succeeds.
+func TestG4ExtremeSequenceNumbersDoNotWrap(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	secret := []byte("0123456789abcdef")
 	verifier := sha256.Sum256(secret)
 	me := l.call(t, &kvoncev1.Request{Kind: &kvoncev1.Request_Register{Register: &kvoncev1.Register{Verifier: verifier[:]}}}).GetRegistered()
@@ -412,8 +415,8 @@ func TestG4ExtremesOfSequences(t *testing.T) {
 	require.Equal(t, kvoncev1.Code_OVERFLOW, send(2, 1, -1).GetCode())
 	require.Equal(t, int64(-1), send(3, 1, math.MaxInt64).GetCommand().GetOps()[0].GetNumber())
 	last := send(math.MaxInt64, math.MaxInt64, 1)
-	require.Equal(t, kvoncev1.Code_OK, last.GetCode(), "the last sequence there is: %s", last.GetMessage())
+	require.Equal(t, kvoncev1.Code_OK, last.GetCode(), "the highest valid sequence number: %s", last.GetMessage())
 	require.Equal(t, int64(0), last.GetCommand().GetOps()[0].GetNumber())
 	p.signal(syscall.SIGINT)
-	p.exits(0)
+	p.requireExit(0)
 }

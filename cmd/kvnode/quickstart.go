@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
-// defaultEndpoints are those that kvclient dials unless it is told otherwise.
+// defaultEndpoints are the endpoints that kvclient dials by default.
 const defaultEndpoints = "127.0.0.1:4101,127.0.0.1:4102,127.0.0.1:4103"
 
 // quickStart returns example commands for a local cluster and the URL of its console.
@@ -20,14 +20,14 @@ func quickStart(cluster *localcluster.Cluster) string {
 	if list := strings.Join(cluster.Endpoints(), ","); list != defaultEndpoints {
 		command += " --endpoints " + list
 	}
-	if authority := cluster.Authority(); authority != "" {
-		if localcluster.AuthorityFor(localcluster.DefaultDataDir, cluster.Endpoints()) == authority {
-			where = ", in this directory" // where kvclient finds it
+	if caFile := cluster.Authority(); caFile != "" {
+		if localcluster.AuthorityFor(localcluster.DefaultDataDir, cluster.Endpoints()) == caFile {
+			where = ", in this directory" // kvclient detects the CA from there
 		} else {
-			command += " --tls-ca " + shellPath(authority)
+			command += " --tls-ca " + shellPath(caFile)
 		}
 		page = "https://" + cluster.Nodes()[0].HTTPAddress()
-		curl = fmt.Sprintf("\n  curl --cacert %s %s/v1/kv/greeting", shellPath(authority), page)
+		curl = fmt.Sprintf("\n  curl --cacert %s %s/v1/kv/greeting", shellPath(caFile), page)
 	}
 	return fmt.Sprintf(`In another terminal%[2]s:
   %[1]s put greeting olá
@@ -40,20 +40,21 @@ Ctrl-C stops all nodes.
 
 // shellPath returns an absolute path, quoted for a shell.
 func shellPath(path string) string {
-	if whole, err := filepath.Abs(path); err == nil {
-		path = whole
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
 	}
 	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
-// clientCommand returns how to call kvclient: the binary beside this one, by name where that finds it, or the source.
+// clientCommand returns the command line for running kvclient. It prefers the binary next to this
+// one, by its bare name if PATH resolves to it, and falls back to "go run".
 func clientCommand() string {
 	self, err := os.Executable()
 	if err != nil {
 		return "go run ./cmd/kvclient"
 	}
-	beside := filepath.Join(filepath.Dir(self), "kvclient"+filepath.Ext(self))
-	info, err := os.Stat(beside)
+	sibling := filepath.Join(filepath.Dir(self), "kvclient"+filepath.Ext(self))
+	info, err := os.Stat(sibling)
 	if err != nil || !info.Mode().IsRegular() {
 		return "go run ./cmd/kvclient"
 	}
@@ -62,5 +63,5 @@ func clientCommand() string {
 			return "kvclient"
 		}
 	}
-	return beside
+	return sibling
 }

@@ -17,28 +17,28 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// The commands that a local cluster prints can be pasted, also when its ports aren't the usual ones.
+// The example commands that kvnode local prints work when pasted, even with non-default ports.
 func TestPrintedCommandsWork(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	for _, c := range []struct {
 		flags    []string
 		commands int
-	}{{nil, 3}, {[]string{"--secure"}, 4}, {nil, 4}} { // what was secure once stays so
+	}{{nil, 3}, {[]string{"--secure"}, 4}, {nil, 4}} { // TLS stays enabled after --secure
 		p := l.start(t, c.flags...)
-		p.says("Ctrl-C stops all nodes")
+		p.awaitOutput("Ctrl-C stops all nodes")
 		commands := regexp.MustCompile(`(?m)^  (.*(?:kvclient|curl) .+)$`).FindAllStringSubmatch(p.out.String(), -1)
 		require.Len(t, commands, c.commands, p.out.String())
 		for _, c := range commands {
-			runShell(t, top, c[1])
+			runShell(t, repoRoot, c[1])
 		}
 		p.signal(syscall.SIGINT)
-		p.exits(0)
+		p.requireExit(0)
 	}
 }
 
-// top is the folder of the repository.
-const top = "../.."
+// repoRoot is the root directory of the repository.
+const repoRoot = "../.."
 
 func runShell(t *testing.T, dir, line string) string {
 	t.Helper()
@@ -49,24 +49,25 @@ func runShell(t *testing.T, dir, line string) string {
 	return string(out)
 }
 
-// A cluster with data becomes secure. From then on it refuses plain text, and kvclient needs no flag for that where the data folder is.
-func TestLocalBecomesSecure(t *testing.T) {
+// --secure switches an existing cluster to TLS permanently. The cluster then rejects plaintext, and
+// kvclient finds the CA without a flag when it runs next to the data directory.
+func TestLocalSecureFlagSwitchesExistingClusterToTLS(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	l.dir = filepath.Join(filepath.Dir(l.dir), localcluster.DefaultDataDir)
 	get := fmt.Sprintf("%s --endpoints 127.0.0.1:%d get greeting", clustertest.BuildClient(t), l.base+1)
 	for i, secure := range []string{"--secure=false", "--secure", "--secure=false"} {
 		p := l.start(t, secure)
-		p.says("cluster is ready")
+		p.awaitOutput("cluster is ready")
 		if i == 0 {
 			l.call(t, put("greeting", "olá"))
 		}
 		require.Equal(t, "olá", runShell(t, filepath.Dir(l.dir), get))
 		if i > 0 {
-			require.Contains(t, runShell(t, top, get+" 2>&1 || true"), "takes TLS alone", "elsewhere nothing says that it is secure")
+			require.Contains(t, runShell(t, repoRoot, get+" 2>&1 || true"), "takes TLS alone", "in another directory kvclient cannot detect the CA")
 			require.Contains(t, runShell(t, filepath.Dir(l.dir), get+" --tls-ca= 2>&1 || true"), "takes TLS alone")
 		}
 		p.signal(syscall.SIGINT)
-		p.exits(0)
+		p.requireExit(0)
 	}
 }

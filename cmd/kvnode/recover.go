@@ -80,7 +80,7 @@ func (m *Main) warnOfSplit(s *datadir.Survivor) {
 	}
 }
 
-// describe prints what is compared between the nodes that are left.
+// describe prints the details that an operator compares across the surviving nodes.
 func (m *Main) describe(s *datadir.Survivor) {
 	var members []string
 	for _, p := range s.Members {

@@ -29,8 +29,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Two of three nodes are lost with their disks. Whoever types what the page says has the data again, and a second node.
-func TestRecoverAsTheDocsSay(t *testing.T) {
+// Two of three nodes are lost along with their disks. Following the recovery guide brings back the
+// data and adds a second node.
+func TestRecoveryGuideRebuildsCluster(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	dir, base := t.TempDir(), freeport.Block(t)
@@ -51,13 +52,13 @@ func TestRecoverAsTheDocsSay(t *testing.T) {
 	config, err := secure.Caller(secure.Files{Authority: authority})
 	require.NoError(t, err)
 	caller := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
-	ask := func(method string) bool {
+	requestSucceeds := func(method string) bool {
 		r, err := http.NewRequestWithContext(t.Context(), method, "https://"+address(1, 200)+"/v1/kv/k", strings.NewReader("v"))
 		require.NoError(t, err)
 		out, err := caller.Do(r)
 		return err == nil && out.Body.Close() == nil && out.StatusCode < 300
 	}
-	require.Eventually(t, func() bool { return ask(http.MethodPut) && ask(http.MethodGet) }, clustertest.ReadyTimeout, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return requestSucceeds(http.MethodPut) && requestSucceeds(http.MethodGet) }, clustertest.ReadyTimeout, 20*time.Millisecond)
 	kvclient := func(args ...string) (output string) {
 		require.Eventually(t, func() bool {
 			cmd := exec.Command(clustertest.BuildClient(t), args...)
@@ -74,10 +75,10 @@ func TestRecoverAsTheDocsSay(t *testing.T) {
 		<-p.done
 	}
 
-	here := strings.NewReplacer("/var/lib/kvonce-new", filepath.Join(dir, "new"), "/var/lib/kvonce", filepath.Join(dir, "data1"), "/etc/kvonce", dir,
+	localize := strings.NewReplacer("/var/lib/kvonce-new", filepath.Join(dir, "new"), "/var/lib/kvonce", filepath.Join(dir, "data1"), "/etc/kvonce", dir,
 		"10.0.0.2:4201", address(2, 100), "10.0.0.2:4101", address(2, 0), "10.0.0.2:4301", address(2, 200))
 	for _, line := range doctest.Commands(t, "docs/operations/recovery.md", "recover") {
-		args := strings.Fields(here.Replace(line))
+		args := strings.Fields(localize.Replace(line))
 		switch {
 		case args[0] == "kvclient":
 			kvclient(args[1:]...)
@@ -88,7 +89,7 @@ func TestRecoverAsTheDocsSay(t *testing.T) {
 			require.Equal(t, strings.Contains(line, "--confirm"), strings.Contains(out, "first member of a new cluster"), out)
 		default:
 			start(t, args[1:]...)
-			require.Eventually(t, func() bool { return ask(http.MethodGet) }, clustertest.ReadyTimeout, 20*time.Millisecond, "the data are there")
+			require.Eventually(t, func() bool { return requestSucceeds(http.MethodGet) }, clustertest.ReadyTimeout, 20*time.Millisecond, "the recovered node must serve the data")
 			require.Contains(t, kvclient("status"), "all consumers are paused")
 		}
 	}
@@ -98,20 +99,22 @@ func TestRecoverAsTheDocsSay(t *testing.T) {
 	require.NotRegexp(t, `(?m)^n3\s`, members)
 }
 
-// The usual way out of damage, another node instead of this one, needs the majority that is gone.
-func TestRecoverOfADamagedNode(t *testing.T) {
+// The usual fix for a corrupt node, replacing it, requires a quorum. During a recovery there is
+// none, so the error suggests using another surviving node.
+func TestRecoverOnCorruptNodeSuggestsAnotherNode(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "node.json"), []byte("{"), 0o600))
-	var said bytes.Buffer
-	m := &Main{Args: []string{"recover", "--data-dir", dir}, Stdout: &said, Stderr: &said}
+	var output bytes.Buffer
+	m := &Main{Args: []string{"recover", "--data-dir", dir}, Stdout: &output, Stderr: &output}
 	require.Equal(t, node.ExitDoNotRestart, m.Run(t.Context()))
-	require.Contains(t, said.String(), "another surviving node")
+	require.Contains(t, output.String(), "another surviving node")
 }
 
-// A member whose address belongs to another one by now has none that means anything.
-func TestRecoverNamesNoAddressThatIsMadeUp(t *testing.T) {
-	var said bytes.Buffer
-	m := &Main{out: &cli.Output{Writer: &said}}
+// A member whose address was taken over by another node has only a placeholder address, which must
+// not be shown.
+func TestRecoverOmitsPlaceholderAddresses(t *testing.T) {
+	var output bytes.Buffer
+	m := &Main{out: &cli.Output{Writer: &output}}
 	m.describe(&datadir.Survivor{ID: "n1", Stored: replica.Stored{State: fsm.New(), Members: []raft.Server{{ID: "n1", Address: "10.0.0.1:4201"}, {ID: "n2", Address: "n2.invalid:0"}}}})
-	require.Contains(t, said.String(), "n1=10.0.0.1:4201,n2=\n")
+	require.Contains(t, output.String(), "n1=10.0.0.1:4201,n2=\n")
 }

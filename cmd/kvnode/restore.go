@@ -36,9 +36,9 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.BoolVar(&o.PauseConsumers, "pause-consumers", false, pauseConsumersUsage+"; use it on all nodes or none")
 	fs.StringVar(&c.LogStore, "log-store", "", "Raft log `store`: wal (the default) or boltdb")
 	cli.Enum(fs, "log-store", datadir.LogInWAL, datadir.LogInBolt)
-	ofNode := new(nodeOptions).flags()
-	for _, name := range safeguards { // a backup does not contain them; the new directory remembers them
-		fs.AddFlag(ofNode.Lookup(name))
+	nodeFlags := new(nodeOptions).flags()
+	for _, name := range safeguards { // not part of a backup; saved in the new data directory
+		fs.AddFlag(nodeFlags.Lookup(name))
 	}
 	configFlag(fs)
 	return fs
@@ -77,7 +77,7 @@ func (m *Main) runRestore(args []string) error {
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	m.restored(s.State, &o, fs.Lookup("config").Value.String())
+	m.printRestoreSummary(s.State, &o, fs.Lookup("config").Value.String())
 	if fs.Lookup("backup-dir").Value.String() == "" {
 		m.out.Printf("Scheduled backups are off: a backup does not contain the old node's flags. Start the node with\n" +
 			"--backup-dir, and with --audit-log and the TLS flags if you used them.\n")
@@ -85,7 +85,7 @@ func (m *Main) runRestore(args []string) error {
 	if old := s.OldNodes(context.Background()); len(old) > 0 {
 		_, _ = fmt.Fprintf(m.Stderr, oldClusterWarning, strings.Join(old, "\n  "))
 	}
-	return errors.Join(fs.Set("cluster-name", s.ClusterName()), o.remember(fs))
+	return errors.Join(fs.Set("cluster-name", s.ClusterName()), o.saveFlags(fs))
 }
 
 const oldClusterWarning = `
@@ -96,8 +96,8 @@ not start it from this directory: replace it under a new id (kvnode --join, kvcl
 Otherwise stop every old node before you start the restored ones.
 `
 
-// restored prints a summary and the next steps.
-func (m *Main) restored(s *fsm.State, o *restoreOptions, configFile string) {
+// printRestoreSummary prints a summary and the next steps.
+func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile string) {
 	var start nodeOptions
 	rest := "..."
 	if configFile != "" {

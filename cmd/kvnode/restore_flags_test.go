@@ -21,7 +21,7 @@ func TestRestoreKeepsTheBackupDirectoryOrWarns(t *testing.T) {
 	const warning = "Scheduled backups are off"
 	dir, list := t.TempDir(), "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+1)
 	file, config, backups := filepath.Join(dir, "backup"), filepath.Join(dir, "kvnode.yaml"), filepath.Join(dir, "scheduled")
-	require.NoError(t, os.WriteFile(file, aBackup(t), 0o600))
+	require.NoError(t, os.WriteFile(file, sampleBackup(t), 0o600))
 	require.NoError(t, os.WriteFile(config, []byte("backup-dir: "+backups), 0o600))
 	for _, flag := range []string{"--backup-dir=" + backups, "--config=" + config} {
 		data := "--data-dir=" + t.TempDir()

@@ -23,8 +23,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// aBackup returns one of a cluster with one key.
-func aBackup(t *testing.T) []byte {
+// sampleBackup returns the backup of a cluster with one key.
+func sampleBackup(t *testing.T) []byte {
 	s := fsm.New()
 	put := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: []byte("v")}}
 	e := &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Settings: fsm.DefaultSettings()}},
@@ -36,32 +36,33 @@ func aBackup(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// documentedRestore returns the arguments of the command on the page about backups.
+// documentedRestore returns the arguments of the restore command in the backup guide.
 func documentedRestore(t *testing.T) string {
 	return strings.TrimPrefix(doctest.Commands(t, "docs/operations/backup.md", "restore")[0], "kvnode ")
 }
 
-// Each node of a new cluster is restored by the command of the docs, and started by the one that it prints.
-func TestRestoreAsTheDocsSay(t *testing.T) {
+// Each node of a new cluster is restored with the documented command, and started with the command
+// that restore prints.
+func TestDocumentedRestoreCreatesWorkingCluster(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	dir, base := t.TempDir(), freeport.Block(t)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "kvonce.backup"), aBackup(t), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "kvonce.backup"), sampleBackup(t), 0o600))
 	digest := ""
 	var programs []*program
 	for i := range 3 {
-		here := strings.NewReplacer("kvonce.backup", filepath.Join(dir, "kvonce.backup"), "--id n1", fmt.Sprint("--id n", i+1),
+		localize := strings.NewReplacer("kvonce.backup", filepath.Join(dir, "kvonce.backup"), "--id n1", fmt.Sprint("--id n", i+1),
 			"/var/lib/kvonce-restored", filepath.Join(dir, fmt.Sprint("n", i+1)),
 			"10.0.0.1:4201", fmt.Sprint("127.0.0.1:", base+101), "10.0.0.2:4201", fmt.Sprint("127.0.0.1:", base+102), "10.0.0.3:4201", fmt.Sprint("127.0.0.1:", base+103))
-		code, out, errs := runMain(nil, strings.Fields(here.Replace(documentedRestore(t)))...)
+		code, out, errs := runMain(nil, strings.Fields(localize.Replace(documentedRestore(t)))...)
 		require.Zero(t, code, errs)
 		require.Contains(t, out, "Consumers are paused")
-		said := regexp.MustCompile(`(?m)^digest .*$`).FindString(out)
-		require.NotEmpty(t, said)
+		digestLine := regexp.MustCompile(`(?m)^digest .*$`).FindString(out)
+		require.NotEmpty(t, digestLine)
 		if digest == "" {
-			digest = said
+			digest = digestLine
 		}
-		require.Equal(t, digest, said)
+		require.Equal(t, digest, digestLine)
 		command := regexp.MustCompile(`(?m)^  kvnode (.*) \.\.\.$`).FindStringSubmatch(out)
 		require.NotNil(t, command, out)
 		programs = append(programs, start(t, append(strings.Fields(command[1]), fmt.Sprint("--listen-client=127.0.0.1:", base+i+1),
@@ -77,11 +78,11 @@ func TestRestoreAsTheDocsSay(t *testing.T) {
 	}, clustertest.ReadyTimeout, 20*time.Millisecond)
 	for _, p := range programs {
 		p.signal(os.Interrupt)
-		p.exits(0)
+		p.requireExit(0)
 	}
 }
 
-func TestRestoreOfSomethingElse(t *testing.T) {
+func TestRestoreRejectsFileThatIsNotABackup(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"restore", "restore_test.go", "--id=n1", "--data-dir=" + filepath.Join(dir, "n1"), "--initial-cluster=n1=127.0.0.1:4201"}
 	code, _, errs := runMain(nil, args...)
@@ -93,24 +94,25 @@ func TestRestoreOfSomethingElse(t *testing.T) {
 	require.Contains(t, errs, "the file is empty", "standard input is read")
 }
 
-// The file of a node does for the commands that work on its folder, and that remembers the cluster.
-func TestRestoreByTheFileOfANode(t *testing.T) {
+// The restore, recover and admin commands accept a node's configuration file, and the restored data
+// directory stores the cluster name.
+func TestSubcommandsAcceptNodeConfigFile(t *testing.T) {
 	dir := t.TempDir()
 	saved, config, data := filepath.Join(dir, "backup"), filepath.Join(dir, "kvnode.yaml"), filepath.Join(dir, "data")
-	require.NoError(t, os.WriteFile(saved, aBackup(t), 0o600))
+	require.NoError(t, os.WriteFile(saved, sampleBackup(t), 0o600))
 	text := "id: n1\ndata-dir: " + data + "\ninitial-cluster: {n1: '127.0.0.1:4201'}\nlog-level: warn\n"
 	require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
-	says := func(want string, args ...string) {
+	requireOutput := func(want string, args ...string) {
 		t.Helper()
 		_, out, errs := runMain(nil, args...)
 		require.Contains(t, out+errs, want)
 	}
-	says("every client has full access", "restore", saved, "--config", config)
-	says("n1 of cluster", "recover", "--config", config)
-	says("consumers were not paused", "recover", "--config", config, "--confirm", "--pause-consumers")
-	says("cannot reach a node in data directory "+data, "admin", "state", "--config", config)
-	says("cluster-name: shop # flags.yaml", "config", "show", "--id=n1", "--data-dir", data)
+	requireOutput("every client has full access", "restore", saved, "--config", config)
+	requireOutput("n1 of cluster", "recover", "--config", config)
+	requireOutput("consumers were not paused", "recover", "--config", config, "--confirm", "--pause-consumers")
+	requireOutput("cannot reach a node in data directory "+data, "admin", "state", "--config", config)
+	requireOutput("cluster-name: shop # flags.yaml", "config", "show", "--id=n1", "--data-dir", data)
 
 	require.NoError(t, os.WriteFile(config, []byte(text+"confirm: true\n"), 0o600))
-	says("confirm: unknown option", "recover", "--config", config)
+	requireOutput("confirm: unknown option", "recover", "--config", config)
 }

@@ -20,7 +20,8 @@ const flagsFile = "flags.yaml"
 var networkFlags = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
 	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
 
-// safeguards are the flags whose absence goes unnoticed until it is too late.
+// safeguards are the backup, audit and peer verification flags. If one of them is omitted by
+// accident, the node still starts, and the mistake may go unnoticed until it is too late.
 var safeguards = []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes", "tls-peer-ca", "tls-peer-names"}
 
 // savedFlags are the flags that keep their value from the last start unless they are given.
@@ -43,8 +44,8 @@ func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// remember writes savedFlags to the data directory, with absolute paths.
-func (o *nodeOptions) remember(flags *pflag.FlagSet) error {
+// saveFlags writes savedFlags to the data directory, with absolute paths.
+func (o *nodeOptions) saveFlags(flags *pflag.FlagSet) error {
 	for _, path := range []string{"tls-cert", "tls-key", "tls-ca", "tls-peer-ca", "backup-dir", "audit-log"} {
 		if f := flags.Lookup(path); f != nil && f.Value.String() != "" && f.Value.String() != "-" {
 			full, err := filepath.Abs(f.Value.String())
@@ -56,7 +57,7 @@ func (o *nodeOptions) remember(flags *pflag.FlagSet) error {
 			}
 		}
 	}
-	text, err := asFile(flags, func(f *pflag.Flag) bool { return f.Changed && slices.Contains(savedFlags, f.Name) }, false)
+	text, err := flagsAsYAML(flags, func(f *pflag.Flag) bool { return f.Changed && slices.Contains(savedFlags, f.Name) }, false)
 	if err != nil {
 		return err
 	}

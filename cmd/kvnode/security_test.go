@@ -23,7 +23,7 @@ func TestDocumentedAuthenticationCanBeRepeated(t *testing.T) {
 	dir := filepath.Dir(l.dir)
 	l.dir = filepath.Join(dir, localcluster.DefaultDataDir)
 	p := l.start(t, "--secure")
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 	documented := func(marker string) string {
 		return strings.Join(doctest.Commands(t, "docs/operations/security.md", marker), "\n")
 	}
@@ -41,5 +41,5 @@ func TestDocumentedAuthenticationCanBeRepeated(t *testing.T) {
 	require.Regexp(t, `user +root`, out)
 	require.Contains(t, out, "exit code 8")
 	p.signal(syscall.SIGINT)
-	p.exits(0)
+	p.requireExit(0)
 }

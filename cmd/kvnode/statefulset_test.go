@@ -28,7 +28,7 @@ type statefulSet struct {
 	base          int
 	node, offline container
 	files         map[string]string // the ConfigMap as edited; it takes effect in apply
-	replicas      int               // likewise
+	replicas      int               // also takes effect in apply
 	pods          map[int]*exec.Cmd
 	clientEnv     []string
 }
@@ -70,7 +70,7 @@ func (s *statefulSet) mounts(pod int) *strings.Replacer {
 		"/etc/kvonce", s.dir, "/tls", s.dir, "/var/lib/kvonce", s.volume(pod))
 }
 
-// address returns the loopback address that stands for a port of a pod.
+// address returns the loopback address that simulates a port of a pod.
 func (s *statefulSet) address(pod int, port string) string {
 	return freeport.Address(s.base + 1 + pod + map[string]int{"4101": 0, "4201": 100, "4301": 200}[port])
 }
@@ -89,10 +89,10 @@ func (s *statefulSet) command(pod int, c container, name string, args ...string)
 		require.NotContains(s.t, arg, ".svc", "every address must be on loopback")
 		cmd.Args = append(cmd.Args, arg)
 	}
-	ofImage := []string{"KVNODE_DATA_DIR=" + s.volume(pod), "KVNODE_LISTEN_CLIENT=" + s.address(pod, "4101"),
+	imageEnv := []string{"KVNODE_DATA_DIR=" + s.volume(pod), "KVNODE_LISTEN_CLIENT=" + s.address(pod, "4101"),
 		"KVNODE_LISTEN_RAFT=" + s.address(pod, "4201"), "KVNODE_LISTEN_HTTP=" + s.address(pod, "4301"),
 		"KVCLIENT_ENDPOINTS=" + s.address(pod, "4101"), "KVCLIENT_TIMEOUT=30s"}
-	cmd.Dir, cmd.Env = s.dir, slices.Concat(ofImage, c.environment(s.mounts(pod)), s.clientEnv)
+	cmd.Dir, cmd.Env = s.dir, slices.Concat(imageEnv, c.environment(s.mounts(pod)), s.clientEnv)
 	return cmd
 }
 

@@ -9,15 +9,15 @@ import (
 	"github.com/kvonce/kvonce/internal/service"
 )
 
-// readyCheck is how often a node looks whether it serves, until it does.
-const readyCheck = 100 * time.Millisecond
+// readyPollInterval is how often notifySystemd checks whether the node has become ready.
+const readyPollInterval = 100 * time.Millisecond
 
 // notifySystemd reports readiness to systemd, if systemd started the process.
 func notifySystemd(ctx context.Context, s *service.Service) {
-	if told, err := daemon.SdNotify(false, "STATUS=waiting for the cluster"); !told || err != nil {
+	if sent, err := daemon.SdNotify(false, "STATUS=waiting for the cluster"); !sent || err != nil {
 		return
 	}
-	tick := time.NewTicker(readyCheck)
+	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
 	for !service.Ready(s.Checks()) {
 		select {
@@ -26,5 +26,5 @@ func notifySystemd(ctx context.Context, s *service.Service) {
 			return
 		}
 	}
-	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady+"\nSTATUS=serving") // it answered before
+	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady+"\nSTATUS=serving") // the first notification succeeded
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/node"
 )
 
-// traceTimeout is how long a node that stops may take to send its last spans.
+// traceTimeout is how long a node may take to export its remaining spans at shutdown.
 const traceTimeout = time.Second
 
 // traceResource describes the node. OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence.
@@ -27,13 +27,14 @@ func traceResource(c *node.Config) *resource.Resource {
 	return merged
 }
 
-// traceTo has a node send its spans to a collector. The function that it returns sends the last ones.
-func traceTo(endpoint string, c *node.Config, log *slog.Logger) (stop func(), err error) {
+// startTracing configures a node to export its spans to an OTLP collector. The returned function
+// flushes the remaining spans.
+func startTracing(endpoint string, c *node.Config, log *slog.Logger) (stop func(), err error) {
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, usagef("--otlp-endpoint is %q, must be http://host:port or https://host:port", endpoint)
 	}
-	exporter, err := otlptracegrpc.New(context.Background(), otlptracegrpc.WithEndpointURL(endpoint)) // it doesn't wait for a connection
+	exporter, err := otlptracegrpc.New(context.Background(), otlptracegrpc.WithEndpointURL(endpoint)) // connects lazily
 	if err != nil {
 		return nil, fmt.Errorf("--otlp-endpoint: %w", err)
 	}
@@ -44,7 +45,7 @@ func traceTo(endpoint string, c *node.Config, log *slog.Logger) (stop func(), er
 		}
 	}))
 	limits := sdktrace.NewSpanLimits()
-	limits.LinkCountLimit = c.Tuning.BatchRequests // a log entry has one for each request
+	limits.LinkCountLimit = c.Tuning.BatchRequests // a log entry's span links to each of its requests
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithRawSpanLimits(limits),
 		sdktrace.WithResource(traceResource(c)))
 	c.Tracer = provider.Tracer("github.com/kvonce/kvonce")

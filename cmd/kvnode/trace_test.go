@@ -25,7 +25,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// spanCollector is a collector that keeps the spans that it is sent.
+// spanCollector is an OTLP collector that stores the spans it receives.
 type spanCollector struct {
 	collector.UnimplementedTraceServiceServer
 	mu    sync.Mutex
@@ -43,8 +43,9 @@ func (c *spanCollector) Export(_ context.Context, r *collector.ExportTraceServic
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
-// follow requires a request below a span, and a log entry with a link to that request.
-func (c *spanCollector) follow(t require.TestingT, traceID, spanID string) {
+// requireTrace checks that the given span has a child span for the write request, and that a log
+// entry span links to that child.
+func (c *spanCollector) requireTrace(t require.TestingT, traceID, spanID string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	request := slices.IndexFunc(c.spans, func(s *otlp.Span) bool {
@@ -58,8 +59,8 @@ func (c *spanCollector) follow(t require.TestingT, traceID, spanID string) {
 	}), "the log entry")
 }
 
-// A trace goes from the caller through a follower and the leader into the log.
-func TestTraces(t *testing.T) {
+// A trace propagates from the caller through a follower and the leader to the log entry.
+func TestTracePropagatesToLogEntry(t *testing.T) {
 	slow.Test(t)
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -69,7 +70,7 @@ func TestTraces(t *testing.T) {
 	defer server.Stop()
 	l := newLocal(t, 2)
 	p := l.start(t, append([]string{"--", "--otlp-endpoint=http://" + port.Addr().String()}, clustertest.Steady()...)...)
-	p.says("cluster is ready")
+	p.awaitOutput("cluster is ready")
 
 	own := tracetest.NewInMemoryExporter()
 	c, err := client.Open(t.Context(), client.WithEndpoints(fmt.Sprintf("127.0.0.1:%d", l.base+1)),
@@ -86,29 +87,29 @@ func TestTraces(t *testing.T) {
 		for _, key := range []string{"", fmt.Sprint("key-", i)} {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d/v1/kv/k", l.base+200+i), strings.NewReader("v"))
 			require.NoError(t, err)
-			r.Header.Set("traceparent", fmt.Sprintf("00-%s-%s-01", traceID, spanOf(spanID, i, key)))
+			r.Header.Set("traceparent", fmt.Sprintf("00-%s-%s-01", traceID, uniqueSpanID(spanID, i, key)))
 			if key != "" {
 				r.Header.Set("Idempotency-Key", key)
 			}
-			answer, err := http.DefaultClient.Do(r)
+			response, err := http.DefaultClient.Do(r)
 			require.NoError(t, err)
-			require.NoError(t, answer.Body.Close())
-			require.Equal(t, http.StatusNoContent, answer.StatusCode)
+			require.NoError(t, response.Body.Close())
+			require.Equal(t, http.StatusNoContent, response.StatusCode)
 		}
 	}
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		spans.follow(t, call.SpanContext.TraceID().String(), call.SpanContext.SpanID().String())
+		spans.requireTrace(t, call.SpanContext.TraceID().String(), call.SpanContext.SpanID().String())
 		for i := 1; i <= l.nodes; i++ {
-			spans.follow(t, traceID, spanOf(spanID, i, ""))
-			spans.follow(t, traceID, spanOf(spanID, i, "with a key"))
+			spans.requireTrace(t, traceID, uniqueSpanID(spanID, i, ""))
+			spans.requireTrace(t, traceID, uniqueSpanID(spanID, i, "with a key"))
 		}
 	}, clustertest.ReadyTimeout, 100*time.Millisecond)
 	p.signal(syscall.SIGTERM)
-	p.exits(0)
+	p.requireExit(0)
 }
 
-// spanOf makes the span id of each request another one.
-func spanOf(id string, node int, key string) string {
+// uniqueSpanID derives a distinct span ID for each request from id.
+func uniqueSpanID(id string, node int, key string) string {
 	if key != "" {
 		node += 4
 	}

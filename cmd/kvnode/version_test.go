@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
-// Binaries know the tag that they were built from, or else the commit. This is all that packages and the image need for it.
-func TestBinariesKnowTheirVersion(t *testing.T) {
+// A binary reports the tag that it was built from, or else the commit. The packages and the
+// container image need no other version stamping.
+func TestBinariesReportTheirVersion(t *testing.T) {
 	slow.Test(t)
 	if err := exec.Command("git", "ls-files", "--error-unmatch", "main.go").Run(); err != nil {
 		t.Skip("this is not a Git clone: ", err)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// options are one flag of each type.
+// options has one flag of each type.
 type options struct {
 	*pflag.FlagSet
 	n      int
@@ -34,8 +34,8 @@ func newOptions() *options {
 	return o
 }
 
-// Flags and variables are read in the same way.
-func TestValuesAsTyped(t *testing.T) {
+// Flags and environment variables are parsed in the same way.
+func TestFlagsAndEnvironmentVariablesParseAlike(t *testing.T) {
 	for name, read := range map[string]func(o *options, flag, typed string) error{
 		"flag": func(o *options, flag, typed string) error { return Parse(o.FlagSet, []string{"--" + flag, typed}) },
 		"variable": func(o *options, flag, typed string) error {
@@ -50,8 +50,8 @@ func TestValuesAsTyped(t *testing.T) {
 				require.NoError(t, read(o, flag, typed), flag)
 			}
 			require.Equal(t, []any{56534, int64(-10), uint64(16), 90 * time.Second, []string{"a", "b"}, " 010, "}, []any{o.n, o.by, o.limit, o.wait, o.list, o.text})
-			for flag, says := range map[string]string{"n": "an integer", "limit": "non-negative", "max-wait": "with a unit"} {
-				require.ErrorContains(t, read(newOptions(), flag, "-x"), says)
+			for flag, want := range map[string]string{"n": "an integer", "limit": "non-negative", "max-wait": "with a unit"} {
+				require.ErrorContains(t, read(newOptions(), flag, "-x"), want)
 			}
 			require.ErrorContains(t, read(newOptions(), "by", "9223372036854775808"), "fits in 64 bits")
 		})
@@ -94,20 +94,20 @@ func TestCommandFirst(t *testing.T) {
 	require.ErrorIs(t, err, pflag.ErrHelp)
 }
 
-// broken takes a number of writes.
-type broken struct{ left int }
+// failingWriter accepts a fixed number of writes and then fails.
+type failingWriter struct{ left int }
 
 var errFull = errors.New("no space left")
 
-func (b *broken) Write(p []byte) (int, error) {
+func (b *failingWriter) Write(p []byte) (int, error) {
 	if b.left--; b.left < 0 {
 		return 0, errFull
 	}
 	return len(p), nil
 }
 
-func TestOutputRemembersItsFirstError(t *testing.T) {
-	w := &broken{left: 1}
+func TestOutputStopsWritingAfterFirstError(t *testing.T) {
+	w := &failingWriter{left: 1}
 	o := &Output{Writer: w}
 	o.Printf("%s", "first")
 	require.NoError(t, o.Err())

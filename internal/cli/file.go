@@ -12,7 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxFile bounds a configuration file, in bytes.
+// maxFile is the maximum size of a configuration file, in bytes.
 const maxFile = 1 << 20
 
 // FillFile sets unset flags from a YAML file whose keys are flag names. A list flag also accepts a
@@ -42,21 +42,21 @@ func FillFile(fs *pflag.FlagSet, path string) error {
 	return nil
 }
 
-// readYAML returns the names and values of a file, none if it is empty.
+// readYAML returns the top-level mapping of a YAML file. The mapping is empty if the file is.
 func readYAML(path string) (*yaml.Node, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, errors.Unwrap(err) // the caller names the file
+		return nil, errors.Unwrap(err) // the caller adds the path
 	}
 	defer f.Close()
-	from := &io.LimitedReader{R: f, N: maxFile + 1}
+	limited := &io.LimitedReader{R: f, N: maxFile + 1}
 	var doc yaml.Node
-	decoder := yaml.NewDecoder(from)
+	decoder := yaml.NewDecoder(limited)
 	if err = decoder.Decode(&doc); err == nil {
 		err = requireEnd(decoder)
 	}
 	switch {
-	case from.N == 0:
+	case limited.N == 0:
 		return nil, fmt.Errorf("the configuration file is larger than the limit of %d bytes", maxFile)
 	case errors.Is(err, io.EOF) || err == nil && doc.Content[0].Tag == "!!null":
 		return &yaml.Node{}, nil
@@ -84,7 +84,7 @@ func requireEnd(decoder *yaml.Decoder) error {
 }
 
 func fillOne(fs *pflag.FlagSet, f *pflag.Flag, where string, value *yaml.Node) error {
-	text, err := textOf(f, value)
+	text, err := flagText(f, value)
 	if err != nil {
 		return fmt.Errorf("%s %w", where, err)
 	}
@@ -97,12 +97,12 @@ func fillOne(fs *pflag.FlagSet, f *pflag.Flag, where string, value *yaml.Node) e
 	return fs.SetAnnotation(f.Name, origin, []string{where})
 }
 
-// textOf returns a value as it would be typed for a flag.
-func textOf(f *pflag.Flag, value *yaml.Node) (string, error) {
+// flagText converts a YAML value to the text that would set the flag on the command line.
+func flagText(f *pflag.Flag, value *yaml.Node) (string, error) {
 	list := strings.HasSuffix(f.Value.Type(), "Slice")
 	switch {
 	case value.Kind == yaml.AliasNode:
-		return textOf(f, value.Alias)
+		return flagText(f, value.Alias)
 	case value.Kind == yaml.ScalarNode && value.Tag == "!!null":
 		return "", nil
 	case value.Kind == yaml.ScalarNode:

@@ -17,15 +17,15 @@ func fileWith(t *testing.T, text string) string {
 	return path
 }
 
-func TestFileFillsWhatWasntGiven(t *testing.T) {
+func TestFillFileSetsOnlyUnsetFlags(t *testing.T) {
 	const text = "# a comment\nn: 056534\nMax_Wait: 1m 30s\nlist:\n  - a\n  - b\ntext: from the file\nlimit:\nprefix: true\n"
 	wide := []byte{0xff, 0xfe}
 	for _, u := range utf16.Encode([]rune(text)) {
 		wide = append(wide, byte(u), byte(u>>8))
 	}
 	for name, saved := range map[string]string{
-		"as typed": text, "with a mark at the beginning": "\ufeff" + text, "by Windows": strings.ReplaceAll(text, "\n", "\r\n"), "in UTF-16": string(wide),
-		"without an end": strings.TrimSpace(text),
+		"plain UTF-8": text, "byte order mark": "\ufeff" + text, "CRLF line endings": strings.ReplaceAll(text, "\n", "\r\n"), "in UTF-16": string(wide),
+		"no final newline": strings.TrimSpace(text),
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := newOptions()
@@ -37,7 +37,7 @@ func TestFileFillsWhatWasntGiven(t *testing.T) {
 	}
 }
 
-func TestListsInAFile(t *testing.T) {
+func TestFillFileAcceptsEveryListSyntax(t *testing.T) {
 	for _, text := range []string{"list: a=1, b=2", "list: [a=1, b=2]", "list: {a: 1, b: 2}", "list:\n  a: 1\n  b: 2\n"} {
 		o := newOptions()
 		require.NoError(t, FillFile(o.FlagSet, fileWith(t, text)), text)
@@ -45,8 +45,8 @@ func TestListsInAFile(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongInAFileIsNamed(t *testing.T) {
-	for text, says := range map[string]string{
+func TestFillFileErrorsDescribeTheProblem(t *testing.T) {
+	for text, want := range map[string]string{
 		"n: 1\nmaxwait: 1s":            "test.yaml, line 2, maxwait: unknown option; did you mean max-wait?",
 		"something: 1":                 "something: unknown option",
 		"n: 1\nN: 2":                   "line 2, N: duplicate option",
@@ -58,7 +58,7 @@ func TestWhatIsWrongInAFileIsNamed(t *testing.T) {
 		"n: 1\n\tlimit: 2":             "line 2",
 		strings.Repeat("#", maxFile+1): "larger than",
 	} {
-		require.ErrorContains(t, FillFile(newOptions().FlagSet, fileWith(t, text)), says, "%.40s", text)
+		require.ErrorContains(t, FillFile(newOptions().FlagSet, fileWith(t, text)), want, "%.40s", text)
 	}
 	for _, text := range []string{"", "# nothing\n", "---\n"} {
 		require.NoError(t, FillFile(newOptions().FlagSet, fileWith(t, text)), text)

@@ -6,7 +6,7 @@ import "time"
 // Interval is the time before the first report, and between two reports. Short work stays silent.
 const Interval = 5 * time.Second
 
-// Counter counts units of work. As an io.Writer it counts bytes. It belongs to one goroutine.
+// Counter counts units of work. As an io.Writer it counts bytes. It is not safe for concurrent use.
 type Counter struct {
 	report func(total uint64)
 	total  uint64

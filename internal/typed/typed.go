@@ -30,7 +30,7 @@ func Pair(text string) (name, value string, ok bool) {
 // Uint parses a non-negative integer.
 func Uint(text string) (uint64, error) { return strconv.ParseUint(Number(text), 0, 64) }
 
-// leadingZeros finds the zeros in front of a decimal number.
+// leadingZeros matches a decimal number with leading zeros.
 var leadingZeros = regexp.MustCompile(`^([+-]?)0[0_]*([0-9][0-9_]*)$`)
 
 // Number prepares an integer for strconv with base 0. It strips leading zeros, so that 010 is not

@@ -55,7 +55,7 @@ func TestAddresses(t *testing.T) {
 		require.NoError(t, err, text)
 		require.Equal(t, want, a)
 	}
-	for text, says := range map[string]string{
+	for text, want := range map[string]string{
 		"":                       "expected host:port",
 		"localhost":              "expected host:port",
 		"::1:4101":               "in brackets",
@@ -68,7 +68,7 @@ func TestAddresses(t *testing.T) {
 		"a:":                     "1 to 65535",
 	} {
 		_, err := Address(text)
-		require.ErrorContains(t, err, says, text)
+		require.ErrorContains(t, err, want, text)
 	}
 }
 

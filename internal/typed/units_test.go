@@ -70,8 +70,8 @@ func TestUnitsAreExactOrOverflow(t *testing.T) {
 	}
 }
 
-// No input panics, and what the plain parsers accept keeps its meaning.
-func TestRandomInputKeepsItsMeaning(t *testing.T) {
+// No input causes a panic, and input that time.ParseDuration or Uint accepts yields the same value.
+func TestRandomInputAgreesWithPlainParsers(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	parts := strings.Split("0|1|9|99999999999|.|,|_|-|+| |0x|e|d|h|m|M|s|µs|B|Gi|\xff", "|")
 	for range 10_000 {

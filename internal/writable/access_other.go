@@ -2,5 +2,6 @@
 
 package writable
 
-// mayCreateIn cannot tell without access(2); the first write reports a missing permission.
+// mayCreateIn always succeeds, because access(2) is not available. The first write reports a
+// missing permission.
 func mayCreateIn(string) error { return nil }

@@ -16,26 +16,27 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// lockWait is how long Open waits for another process to let go of the file, in case it is about to end.
+// lockWait is how long Open waits for another process to release the file lock, in case that
+// process is about to exit.
 const lockWait = 500 * time.Millisecond
 
-// format is the version of what the file holds.
+// format is the version of the journal's file format.
 const format = 1
 
 var (
-	// ErrLocked means that another process, or another client of this one, has the file open.
+	// ErrLocked means that another process, or another client in this process, has the file open.
 	ErrLocked = errors.New("journal is in use by another client")
-	// errFormat means that the file is a journal of a later version.
+	// errFormat means that the journal was written in a newer file format.
 	errFormat = errors.New("unsupported journal format; open it with the version that wrote it")
 )
 
-// The parts of the file.
+// BoltDB buckets, and the keys in clientBucket.
 var (
-	clientBucket   = []byte("client")   // who the client is, under the keys below
-	requestBucket  = []byte("requests") // unresolved requests: sequence and label -> write
-	commandBucket  = []byte("commands") // label -> the command that it stands for
-	answerBucket   = []byte("answers")  // label -> cluster time, and the answer if the command was decided
-	ageBucket      = []byte("ages")     // time and label of each answer, so that the oldest comes first
+	clientBucket   = []byte("client")   // the client's identity, under the keys below
+	requestBucket  = []byte("requests") // sequence number and label -> unresolved write
+	commandBucket  = []byte("commands") // label -> command
+	responseBucket = []byte("answers")  // label -> cluster time and response, if any
+	ageBucket      = []byte("ages")     // age index: cluster time and label, oldest first
 	formatKey      = []byte("format")
 	incarnationKey = []byte("incarnation")
 	secretKey      = []byte("secret")
@@ -44,17 +45,20 @@ var (
 	outdatedKey    = []byte("outdated")
 )
 
-// Journal is an open file. It is safe for use by many goroutines.
+// Journal is an open journal file. It is safe for concurrent use.
 type Journal struct {
 	db *bbolt.DB
 
-	// writing is held by whoever writes, the sync included, so that a write never overtakes one that it builds on.
+	// writing is held for the whole of a write, including its fsync, so that a write never
+	// overtakes an earlier one that it depends on.
 	writing sync.Mutex
-	// failed is the first error of a write. After a failed sync nobody knows what the disk has, so that no other follows.
+	// failed is the first write error. After a failed fsync the contents of the disk are unknown,
+	// so no further write is attempted.
 	failed error
 }
 
-// Open opens a journal and makes it if there is none. It fails with ErrLocked when somebody else has it open.
+// Open opens a journal, creating it if necessary. It returns ErrLocked if another client has the
+// file open.
 func Open(path string) (*Journal, error) {
 	db, err := openDatabase(path)
 	if errors.Is(err, bolterrors.ErrTimeout) {
@@ -80,22 +84,23 @@ func openDatabase(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
 }
 
-// prepare makes the parts of a new file and checks the format of an old one.
+// prepare creates any missing buckets and checks the file's format version.
 func prepare(tx *bbolt.Tx) error {
-	for _, name := range [][]byte{clientBucket, requestBucket, commandBucket, answerBucket, ageBucket} {
+	for _, name := range [][]byte{clientBucket, requestBucket, commandBucket, responseBucket, ageBucket} {
 		if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 			return err
 		}
 	}
 	b := tx.Bucket(clientBucket)
-	if f := b.Get(formatKey); f != nil && number(f) != format {
+	if f := b.Get(formatKey); f != nil && decodeUint64(f) != format {
 		return errFormat
 	}
-	return b.Put(formatKey, bytesOf(format))
+	return b.Put(formatKey, encodeUint64(format))
 }
 
-// Write returns when the changes that take hands out, and all that were taken before, are on disk. Those who write at
-// the same time share a sync: take is called when the file is free, and should hand out whatever has gathered.
+// Write applies the changes that take returns, and blocks until they and all earlier changes are on
+// disk. Concurrent writers share an fsync: take is called once no other write is in progress, and
+// should return all pending changes.
 func (j *Journal) Write(take func() []Change) error {
 	j.writing.Lock()
 	defer j.writing.Unlock()
@@ -120,7 +125,7 @@ func (j *Journal) Write(take func() []Change) error {
 // Close closes the file.
 func (j *Journal) Close() error { return j.db.Close() }
 
-func number(b []byte) uint64 {
+func decodeUint64(b []byte) uint64 {
 	if len(b) < 8 {
 		return 0
 	}

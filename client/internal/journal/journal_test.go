@@ -34,8 +34,9 @@ func write(seq uint64, key string) *kvoncev1.Write {
 	return &kvoncev1.Write{Sequence: seq, Salt: []byte("salt of " + key), Command: put(key)}
 }
 
-// What was written is there after the file was opened again: the client, its next sequence, and what is unresolved.
-func TestLoad(t *testing.T) {
+// The registration, the next sequence number and the unresolved requests survive reopening the
+// file.
+func TestLoadReturnsStateAfterReopening(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	j, err := Open(path)
 	require.NoError(t, err)
@@ -61,77 +62,78 @@ func TestLoad(t *testing.T) {
 	j.write(t, Resolved(1, "", nil, 0), Resolved(2, "label", nil, 0), Ended())
 	s, err = j.Load()
 	require.NoError(t, err)
-	require.Equal(t, &State{Incarnation: []byte("cluster"), Next: 1}, s, "the journal stays with its cluster")
+	require.Equal(t, &State{Incarnation: []byte("cluster"), Next: 1}, s, "the journal must remain bound to its cluster")
 }
 
-// A label is kept for Retention after its command was decided, and until it is forgotten.
-func TestRetention(t *testing.T) {
+// A label is kept until Retention has passed since its command was resolved, or until Forget
+// deletes it.
+func TestLabelExpiresAfterRetention(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))
-	answer := &kvoncev1.Response{Code: kvoncev1.Code_OK, Index: 5}
+	response := &kvoncev1.Response{Code: kvoncev1.Code_OK, Index: 5}
 	now := uint64(1000)
-	decide := func(seq uint64, label string) {
-		j.write(t, Sent(label, write(seq, label)), Resolved(seq, label, answer, now))
+	resolve := func(seq uint64, label string) {
+		j.write(t, Sent(label, write(seq, label)), Resolved(seq, label, response, now))
 	}
 	known := func(label string) bool {
 		e, err := j.Find(label)
 		require.NoError(t, err)
 		require.Equal(t, e.Command != nil, e.Answer != nil)
-		require.True(t, e.Answer == nil || proto.Equal(answer, e.Answer))
+		require.True(t, e.Answer == nil || proto.Equal(response, e.Answer))
 		return e.Command != nil
 	}
-	decide(1, "old")
-	decide(2, "again")
-	decide(3, "gone")
+	resolve(1, "old")
+	resolve(2, "again")
+	resolve(3, "gone")
 	j.write(t, Forget("gone"))
 	require.False(t, known("gone"))
 	now += uint64(Retention.Milliseconds()) - 1
-	decide(4, "again")
+	resolve(4, "again")
 	require.True(t, known("old"))
 	now++
-	decide(5, "new")
+	resolve(5, "new")
 	require.False(t, known("old"))
-	require.True(t, known("again"), "what counts is the last decision")
+	require.True(t, known("again"), "retention starts at the latest resolution")
 	require.True(t, known("new"))
 }
 
-// A label that was resolved more than once, as one that is sent under another registration, is forgotten by its last decision, and holds up no
-// other.
-func TestRetentionOfWhatWasResolvedTwice(t *testing.T) {
+// A label can be resolved more than once, as when it is resent under a new registration. Its
+// retention then starts at the latest resolution, and it does not block the expiry of other labels.
+func TestLabelResolvedTwiceExpiresAfterLastResolution(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))
 	week := uint64(Retention.Milliseconds())
-	answer := &kvoncev1.Response{Code: kvoncev1.Code_OK, Index: 5}
+	response := &kvoncev1.Response{Code: kvoncev1.Code_OK, Index: 5}
 	known := func(label string) bool {
 		e, err := j.Find(label)
 		require.NoError(t, err)
 		return e.Answer != nil
 	}
 	j.write(t, Sent("a", write(1, "a")), Resolved(1, "a", nil, 1000), Resolved(1, "a", nil, 2000))
-	j.write(t, Sent("a", write(2, "a")), Resolved(2, "a", answer, week))
-	j.write(t, Sent("b", write(3, "b")), Resolved(3, "b", answer, week+1000))
-	require.True(t, known("a"), "it was decided a second ago")
-	j.write(t, Sent("c", write(4, "c")), Resolved(4, "c", answer, 2*week+1000))
+	j.write(t, Sent("a", write(2, "a")), Resolved(2, "a", response, week))
+	j.write(t, Sent("b", write(3, "b")), Resolved(3, "b", response, week+1000))
+	require.True(t, known("a"), "the label was resolved only 1 s ago")
+	j.write(t, Sent("c", write(4, "c")), Resolved(4, "c", response, 2*week+1000))
 	require.False(t, known("a"))
 	require.False(t, known("b"))
 }
 
-// Changes that gather while a write is under way share the next one.
-func TestWritersShareASync(t *testing.T) {
+// Changes that accumulate during one write are batched into the next.
+func TestConcurrentWritersShareFsync(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))
 	const writers = 200
 	var mu sync.Mutex
-	var gathered []Change
+	var pending []Change
 	writes := 0
 	var running sync.WaitGroup
 	for range writers {
 		running.Go(func() {
 			mu.Lock()
-			gathered = append(gathered, Registering([]byte("secret")))
+			pending = append(pending, Registering([]byte("secret")))
 			mu.Unlock()
 			if err := j.Write(func() []Change {
 				mu.Lock()
 				defer mu.Unlock()
-				changes := gathered
-				if gathered = nil; len(changes) > 0 {
+				changes := pending
+				if pending = nil; len(changes) > 0 {
 					writes++
 				}
 				return changes
@@ -144,17 +146,17 @@ func TestWritersShareASync(t *testing.T) {
 	require.Less(t, writes, writers/2)
 }
 
-// After a write that failed no other is tried.
-func TestFailureStays(t *testing.T) {
+// After a write fails, all later writes fail without being attempted.
+func TestWriteErrorIsPermanent(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))
 	require.Error(t, j.Write(func() []Change { return []Change{Sent(string(make([]byte, 1<<16)), write(1, "a"))} }))
-	require.Error(t, j.Write(func() []Change { t.Error("changes are taken"); return nil }))
+	require.Error(t, j.Write(func() []Change { t.Error("take was called after a failed write"); return nil }))
 	s, err := j.Load()
 	require.NoError(t, err)
 	require.Empty(t, s.Requests)
 }
 
-func TestFilesThatAreNoJournal(t *testing.T) {
+func TestOpenRejectsInvalidFiles(t *testing.T) {
 	dir := t.TempDir()
 	text := filepath.Join(dir, "text")
 	require.NoError(t, os.WriteFile(text, make([]byte, 1<<16), 0o600))
@@ -165,7 +167,7 @@ func TestFilesThatAreNoJournal(t *testing.T) {
 
 	later := filepath.Join(dir, "later")
 	j := open(t, later)
-	j.write(t, func(tx *bbolt.Tx) error { return tx.Bucket(clientBucket).Put(formatKey, bytesOf(format+1)) })
+	j.write(t, func(tx *bbolt.Tx) error { return tx.Bucket(clientBucket).Put(formatKey, encodeUint64(format+1)) })
 	require.NoError(t, j.Close())
 	_, err = Open(later)
 	require.ErrorIs(t, err, errFormat)

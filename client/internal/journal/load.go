@@ -10,44 +10,46 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// State is what the last process knew.
+// State is the client state that the previous process left in the journal.
 type State struct {
-	// Incarnation is the cluster that the journal belongs to; nil before the first registration.
+	// Incarnation identifies the cluster that the journal belongs to. It is nil before the first
+	// registration.
 	Incarnation []byte
-	// Secret is that of the client, or of a registration whose answer never came; nil without either.
+	// Secret is the secret of the registered client, or of a registration request that got no
+	// response. It is nil if there is neither.
 	Secret []byte
-	// Registered is the client; nil without one.
+	// Registered is the client's registration, or nil if the client is not registered.
 	Registered *kvoncev1.Registered
-	// Next is the sequence after the highest that was used.
+	// Next is the highest sequence number used, plus 1.
 	Next uint64
-	// Outdated is the code that has shown that the file is an old copy; empty when none has.
+	// Outdated is the error code that revealed the journal to be a stale copy, or empty.
 	Outdated string
-	// Requests are those that aren't resolved, by sequence.
+	// Requests are the unresolved requests, ordered by sequence number.
 	Requests []Request
 }
 
 // Request is an unresolved request.
 type Request struct {
-	// Label is empty for a request without one.
+	// Label is empty for an unlabeled request.
 	Label string
 	Write *kvoncev1.Write
 }
 
-// Entry is what the journal knows of a label.
+// Entry is the command and response stored under a label.
 type Entry struct {
-	// Command is the one that the label stands for; nil for an unknown label.
+	// Command is the labeled command, or nil if the label is unknown.
 	Command *kvoncev1.Command
-	// Answer is nil when the command has not been decided.
+	// Answer is the command's response, or nil if there is none yet.
 	Answer *kvoncev1.Response
 }
 
-// Load returns what the last process knew.
+// Load returns the client state stored in the journal.
 func (j *Journal) Load() (*State, error) {
 	s := &State{}
 	return s, j.db.View(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(clientBucket)
 		s.Incarnation, s.Secret = slices.Clone(b.Get(incarnationKey)), slices.Clone(b.Get(secretKey))
-		s.Next, s.Outdated = max(number(b.Get(nextKey)), 1), string(b.Get(outdatedKey))
+		s.Next, s.Outdated = max(decodeUint64(b.Get(nextKey)), 1), string(b.Get(outdatedKey))
 		if r := b.Get(registeredKey); r != nil {
 			s.Registered = &kvoncev1.Registered{}
 			if err := proto.Unmarshal(r, s.Registered); err != nil {
@@ -55,20 +57,21 @@ func (j *Journal) Load() (*State, error) {
 			}
 		}
 		return tx.Bucket(requestBucket).ForEach(func(key, value []byte) error {
-			r, err := request(tx, key, value)
+			r, err := decodeRequest(tx, key, value)
 			s.Requests = append(s.Requests, r)
 			return err
 		})
 	})
 }
 
-// request reads an unresolved request; the command of one with a label is kept under that.
-func request(tx *bbolt.Tx, key, value []byte) (Request, error) {
+// decodeRequest decodes an unresolved request. The command of a labeled request is stored
+// separately, under its label.
+func decodeRequest(tx *bbolt.Tx, key, value []byte) (Request, error) {
 	r := Request{Label: string(key[8:]), Write: &kvoncev1.Write{}}
 	if err := proto.Unmarshal(value, r.Write); err != nil {
 		return r, fmt.Errorf("decode request: %w", err)
 	}
-	r.Write.Sequence = number(key)
+	r.Write.Sequence = decodeUint64(key)
 	if r.Label == "" {
 		return r, nil
 	}
@@ -77,7 +80,7 @@ func request(tx *bbolt.Tx, key, value []byte) (Request, error) {
 	return r, err
 }
 
-// Find returns what is known of a label.
+// Find returns the entry for a label.
 func (j *Journal) Find(label string) (e Entry, err error) {
 	err = j.db.View(func(tx *bbolt.Tx) error {
 		e, err = find(tx, label)
@@ -93,7 +96,7 @@ func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 			return e, fmt.Errorf("decode command for label %q: %w", label, err)
 		}
 	}
-	if b := tx.Bucket(answerBucket).Get([]byte(label)); len(b) > 8 {
+	if b := tx.Bucket(responseBucket).Get([]byte(label)); len(b) > 8 {
 		e.Answer = &kvoncev1.Response{}
 		if err := proto.Unmarshal(b[8:], e.Answer); err != nil {
 			return e, fmt.Errorf("decode response for label %q: %w", label, err)

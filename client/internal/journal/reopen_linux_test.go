@@ -43,7 +43,7 @@ func TestJournalIsDurableAfterReopening(t *testing.T) {
 	}
 	reopen()
 
-	// Leave the meta pages in the cache only.
+	// Put the file in a state where its meta pages are in the page cache but not on disk.
 	meta := content()[:2*os.Getpagesize()]
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	require.NoError(t, err)

@@ -19,18 +19,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// patience is how long a test waits for something that should take no time.
-const patience = 30 * time.Second
+// testTimeout is how long a test waits for something that should happen immediately.
+const testTimeout = 30 * time.Second
 
-// work is a request as the backend got it.
-type work struct {
+// backendCall is a request that the fake backend received.
+type backendCall struct {
 	caller  Caller
 	request *kvoncev1.Request
 	reply   func(*kvoncev1.Response)
 }
 
-// ok answers a request with a result of so many bytes, of the kind that a read has.
-func (w work) ok(size int) {
+// ok replies with a successful read result whose value has the given size.
+func (w backendCall) ok(size int) {
 	w.reply(&kvoncev1.Response{
 		Code:    kvoncev1.Code_OK,
 		Outcome: kvoncev1.Outcome_APPLIED,
@@ -41,41 +41,41 @@ func (w work) ok(size int) {
 	})
 }
 
-// scripted is a backend that hands each request to the test, and welcomes only its own cluster.
-type scripted struct {
+// fakeBackend passes each request to the test. It accepts only hellos for its own cluster.
+type fakeBackend struct {
 	incarnation []byte
-	do          func(work)
+	do          func(backendCall)
 
-	mu   sync.Mutex
-	work []work
+	mu    sync.Mutex
+	calls []backendCall
 }
 
-func newScripted() *scripted {
-	b := &scripted{incarnation: []byte("0123456789abcdef")}
-	b.do = b.keep
+func newFakeBackend() *fakeBackend {
+	b := &fakeBackend{incarnation: []byte("0123456789abcdef")}
+	b.do = b.record
 	return b
 }
 
-func (b *scripted) keep(w work) {
+func (b *fakeBackend) record(w backendCall) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.work = append(b.work, w)
+	b.calls = append(b.calls, w)
 }
 
-func (b *scripted) kept() []work {
+func (b *fakeBackend) recorded() []backendCall {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]work(nil), b.work...)
+	return append([]backendCall(nil), b.calls...)
 }
 
-// waitFor waits until the backend holds n requests.
-func (b *scripted) waitFor(t *testing.T, n int) []work {
+// waitFor waits until the backend has received n requests, and returns all that it has received.
+func (b *fakeBackend) waitFor(t *testing.T, n int) []backendCall {
 	t.Helper()
-	require.Eventually(t, func() bool { return len(b.kept()) >= n }, patience, time.Millisecond)
-	return b.kept()
+	require.Eventually(t, func() bool { return len(b.recorded()) >= n }, testTimeout, time.Millisecond)
+	return b.recorded()
 }
 
-func (b *scripted) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
+func (b *fakeBackend) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	w := &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: b.incarnation, NodeId: "n1"}
 	if len(h.GetIncarnation()) > 0 && string(h.GetIncarnation()) != string(b.incarnation) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
@@ -83,44 +83,45 @@ func (b *scripted) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	return w
 }
 
-func (b *scripted) Do(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
-	b.do(work{caller: c, request: r, reply: reply})
+func (b *fakeBackend) Do(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+	b.do(backendCall{caller: c, request: r, reply: reply})
 }
 
-func (b *scripted) Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
+func (b *fakeBackend) Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
 	return &kvoncev1.StatusResponse{NodeId: "n1"}, nil
 }
 
-func (b *scripted) ListClients(_ context.Context, r *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
+func (b *fakeBackend) ListClients(_ context.Context, r *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
 	return &kvoncev1.ListClientsResponse{Clients: []*kvoncev1.ClientInfo{{Id: r.GetAfterId() + 1}}}, nil
 }
 
-func (b *scripted) GetSettings(context.Context, *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
+func (b *fakeBackend) GetSettings(context.Context, *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
 	return &kvoncev1.GetSettingsResponse{Settings: []*kvoncev1.SettingInfo{{Name: "window"}}}, nil
 }
 
-func (b *scripted) TransferLeader(context.Context, *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
+func (b *fakeBackend) TransferLeader(context.Context, *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
 	return nil, status.Error(codes.FailedPrecondition, "not leader")
 }
 
-// service is a server under test and a connection to it.
-type service struct {
+// testServer is a server under test and a client connection to it.
+type testServer struct {
 	server *Server
 	conn   *grpc.ClientConn
 }
 
-// serveTest starts a server whose limits were changed by the test, and stops it in the end.
-func serveTest(t testing.TB, b Backend, change func(*limits)) *service {
+// serveTest starts a server, with limits adjusted by change, and stops it when the test ends.
+func serveTest(t testing.TB, b Backend, change func(*limits)) *testServer {
 	t.Helper()
-	s := NewServer(b, ServerOptions{Logger: quiet()})
+	s := NewServer(b, ServerOptions{Logger: discardLogger()})
 	if change != nil {
 		change(&s.limits)
 	}
 	lis := bufconn.Listen(1 << 16)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }
-	// gRPC would give a client that reads nothing more room as soon as it takes the connection for a fast one.
+	// Use a static window. Otherwise gRPC would enlarge it on a fast connection, even for a client
+	// that does not read.
 	window := grpc.WithStaticStreamWindowSize(64 << 10)
-	return &service{server: s, conn: startServer(t, s, lis, "passthrough:test", grpc.WithContextDialer(dial), window)}
+	return &testServer{server: s, conn: startServer(t, s, lis, "passthrough:test", grpc.WithContextDialer(dial), window)}
 }
 
 func startServer(t testing.TB, s *Server, lis net.Listener, target string, options ...grpc.DialOption) *grpc.ClientConn {
@@ -134,7 +135,7 @@ func startServer(t testing.TB, s *Server, lis net.Listener, target string, optio
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		require.NoError(t, conn.Close())
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		s.GracefulStop(ctx)
 		require.NoError(t, <-served)
@@ -144,9 +145,9 @@ func startServer(t testing.TB, s *Server, lis net.Listener, target string, optio
 }
 
 // open opens a stream, sends the first frame, and returns the welcome.
-func (s *service) open(t testing.TB, first *kvoncev1.SessionRequest) (kvoncev1.KV_SessionClient, *kvoncev1.Welcome) {
+func (s *testServer) open(t testing.TB, first *kvoncev1.SessionRequest) (kvoncev1.KV_SessionClient, *kvoncev1.Welcome) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*testTimeout)
 	t.Cleanup(cancel)
 	stream, err := kvoncev1.NewKVClient(s.conn).Session(ctx)
 	require.NoError(t, err)
@@ -159,8 +160,8 @@ func (s *service) open(t testing.TB, first *kvoncev1.SessionRequest) (kvoncev1.K
 	return stream, frame.GetWelcome()
 }
 
-// session opens a stream of a registered client.
-func (s *service) session(t testing.TB) kvoncev1.KV_SessionClient {
+// session opens a stream as a registered client.
+func (s *testServer) session(t testing.TB) kvoncev1.KV_SessionClient {
 	t.Helper()
 	stream, w := s.open(t, &kvoncev1.SessionRequest{Hello: registeredHello()})
 	require.Equal(t, kvoncev1.Code_OK, w.GetCode())
@@ -183,8 +184,8 @@ func writes(tags ...uint64) *kvoncev1.SessionRequest {
 	return frame
 }
 
-// answers receives frames until there are n responses.
-func answers(t testing.TB, stream kvoncev1.KV_SessionClient, n int) []*kvoncev1.Response {
+// recvResponses receives frames until it has at least n responses.
+func recvResponses(t testing.TB, stream kvoncev1.KV_SessionClient, n int) []*kvoncev1.Response {
 	t.Helper()
 	var all []*kvoncev1.Response
 	for len(all) < n {
@@ -206,16 +207,16 @@ func requireEnd(t testing.TB, stream kvoncev1.KV_SessionClient, want codes.Code)
 	require.Equal(t, want, status.Code(err), err.Error())
 }
 
-func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
+func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-func (b *scripted) AddMember(context.Context, *kvoncev1.AddMemberRequest) (*kvoncev1.AddMemberResponse, error) {
+func (b *fakeBackend) AddMember(context.Context, *kvoncev1.AddMemberRequest) (*kvoncev1.AddMemberResponse, error) {
 	return &kvoncev1.AddMemberResponse{}, nil
 }
 
-func (b *scripted) PromoteMember(context.Context, *kvoncev1.PromoteMemberRequest) (*kvoncev1.PromoteMemberResponse, error) {
+func (b *fakeBackend) PromoteMember(context.Context, *kvoncev1.PromoteMemberRequest) (*kvoncev1.PromoteMemberResponse, error) {
 	return &kvoncev1.PromoteMemberResponse{}, nil
 }
 
-func (b *scripted) RemoveMember(context.Context, *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
+func (b *fakeBackend) RemoveMember(context.Context, *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
 	return &kvoncev1.RemoveMemberResponse{}, nil
 }

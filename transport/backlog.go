@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	// fieldOverhead is more than the key and the length of one response in a frame take, in bytes.
+	// fieldOverhead is an upper bound, in bytes, on the protobuf key and length prefix of one
+	// response in a frame.
 	fieldOverhead = 16
-	// Answers of up to briefAnswer bytes, such as refusals and those to most writes, have briefBytes beyond what the others may hold.
-	briefAnswer = 256
-	briefBytes  = 8 << 20
+	// Responses of up to smallResponseBytes, such as rejections and most write responses, may
+	// exceed the backlog limit by smallResponseReserve bytes.
+	smallResponseBytes   = 256
+	smallResponseReserve = 8 << 20
 
 	backlogFull = "the connection's response buffer is full; read pending responses first"
 )
@@ -28,8 +30,9 @@ type sizedResponse struct {
 	size     int
 }
 
-// weigh gives a response its tag and its size, and replaces one that no message can hold.
-func (l *limits) weigh(tag uint64, r *kvoncev1.Response) sizedResponse {
+// sizeResponse sets a response's tag and computes its size. If the response is too large for a
+// message, it is replaced by one without the result.
+func (l *limits) sizeResponse(tag uint64, r *kvoncev1.Response) sizedResponse {
 	r.Tag = tag
 	size := r.SizeVT() + fieldOverhead
 	if size > l.responseBytes {
@@ -39,33 +42,35 @@ func (l *limits) weigh(tag uint64, r *kvoncev1.Response) sizedResponse {
 	return sizedResponse{response: r, size: size}
 }
 
-// charge is about what the response takes in memory, in bytes.
+// charge estimates the memory that the response uses, in bytes.
 func (r sizedResponse) charge() int {
 	read := r.response.GetRead()
 	parts := len(read.GetKvs()) + len(read.GetInbox().GetMessages()) + len(read.GetInbox().GetDeadLetters()) + len(read.GetInbox().GetConsumers())
 	for _, op := range r.response.GetCommand().GetOps() {
 		parts += 1 + len(op.GetKvs())
 	}
-	return r.size + responseOverhead + min(parts, MaxParts)*partBytes // the largest still has room by itself
+	return r.size + responseOverhead + min(parts, MaxParts)*partBytes // capped, so that any single response fits
 }
 
-// backlog counts the bytes of the answers that wait to be encoded, in all sessions and calls of a connection. How large an answer is nobody
-// knows before it is there, and whoever gives it can't wait.
+// backlog counts the bytes of responses that are waiting to be encoded, across all sessions and
+// calls of a connection. Memory for them cannot be reserved in advance: a response's size is
+// unknown until it is produced, and its producer must not block.
 type backlog struct{ bytes atomic.Int64 }
 
-// keep charges an answer. When there is no room, a read is refused instead, and any other answer is errOverflow.
-func (b *backlog) keep(a sizedResponse, l *limits) (sizedResponse, error) {
+// add charges a response to the backlog. If the backlog is full, it replaces a read response with a
+// BUSY rejection, and returns errOverflow for any other response.
+func (b *backlog) add(r sizedResponse, l *limits) (sizedResponse, error) {
 	limit := l.heldBytes
-	if a.size <= briefAnswer {
-		limit += briefBytes
+	if r.size <= smallResponseBytes {
+		limit += smallResponseReserve
 	}
 	switch {
-	case b.take(int64(a.charge()), int64(limit)):
-		return a, nil
-	case a.response.GetRead() == nil:
+	case b.take(int64(r.charge()), int64(limit)):
+		return r, nil
+	case r.response.GetRead() == nil:
 		return sizedResponse{}, errOverflow
 	}
-	return b.keep(l.weigh(a.response.GetTag(), reject(kvoncev1.Code_BUSY, backlogFull)), l)
+	return b.add(l.sizeResponse(r.response.GetTag(), reject(kvoncev1.Code_BUSY, backlogFull)), l)
 }
 
 func (b *backlog) take(charge, limit int64) bool {
@@ -77,10 +82,10 @@ func (b *backlog) take(charge, limit int64) bool {
 	return false
 }
 
-// release gives back what answers were charged.
+// release subtracts a charge from the backlog.
 func (b *backlog) release(charge int) { b.bytes.Add(-int64(charge)) }
 
-// releaseAfter does so when a call ends, which is right after its answer was encoded.
+// releaseAfter releases a charge when the call ends, which is right after its response is encoded.
 func (b *backlog) releaseAfter(call context.Context, charge int) {
 	context.AfterFunc(call, func() { b.release(charge) })
 }

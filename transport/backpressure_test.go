@@ -13,9 +13,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// blockSender has a session's sender wait for a client that reads nothing: the first answer is more than
-// flow control lets through, the second finds no room.
-func blockSender(t *testing.T, b *scripted, stream kvoncev1.KV_SessionClient) {
+// blockSender blocks a session's sender on a client that is not reading. The first response exceeds
+// the flow-control window, so sending the second one blocks.
+func blockSender(t *testing.T, b *fakeBackend, stream kvoncev1.KV_SessionClient) {
 	t.Helper()
 	require.NoError(t, stream.Send(writes(1, 2)))
 	for _, w := range b.waitFor(t, 2) {
@@ -23,10 +23,10 @@ func blockSender(t *testing.T, b *scripted, stream kvoncev1.KV_SessionClient) {
 	}
 }
 
-// What is answered while a frame is on its way leaves as one frame.
-func TestAnswersAreCoalesced(t *testing.T) {
+// Responses that are queued while a frame is being sent are batched into one frame.
+func TestResponsesAreCoalesced(t *testing.T) {
 	const n = 100
-	b := newScripted()
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.frameBytes = 64 << 10 })
 	stream := s.session(t)
 	blockSender(t, b, stream)
@@ -46,13 +46,13 @@ func TestAnswersAreCoalesced(t *testing.T) {
 		sizes = append(sizes, len(f.GetResponses()))
 	}
 	require.Equal(t, []int{1, 1}, sizes[:2], "responses in each frame")
-	require.LessOrEqual(t, len(sizes), 4, "some may have come before the second large one was on its way")
+	require.LessOrEqual(t, len(sizes), 4, "some responses may be queued before the second large one is sent")
 }
 
-func TestCutSplitsByBytes(t *testing.T) {
+func TestSplitFrameRespectsByteLimit(t *testing.T) {
 	tests := []struct {
 		sizes []int
-		want  []int // answers in each frame
+		want  []int // responses per frame
 	}{
 		{[]int{10}, []int{1}},
 		{[]int{50, 50, 1}, []int{2, 1}},
@@ -68,35 +68,36 @@ func TestCutSplitsByBytes(t *testing.T) {
 		var got []int
 		for len(batch) > 0 {
 			var frame []sizedResponse
-			frame, batch = cut(batch, 100)
+			frame, batch = splitFrame(batch, 100)
 			got = append(got, len(frame))
 		}
 		require.Equal(t, tt.want, got, "%v", tt.sizes)
 	}
 }
 
-// A frame that takes no more than its limit by our count is no larger when it is encoded.
-func TestAnswerSizeIsAnUpperBound(t *testing.T) {
+// The computed size of a response is an upper bound on its encoded size in a frame.
+func TestResponseSizeIsAnUpperBound(t *testing.T) {
 	l := defaultLimits()
 	for _, size := range []int{0, 100, 200, 1 << 14, 1 << 20, 4 << 20} {
 		r := &kvoncev1.Response{Message: string(make([]byte, size))}
-		a := l.weigh(1, r)
+		a := l.sizeResponse(1, r)
 		frame := &kvoncev1.SessionResponse{Responses: []*kvoncev1.Response{r, r}}
 		require.LessOrEqual(t, proto.Size(frame), 2*a.size)
 	}
 }
 
-// A client that takes nothing while its outbox is full loses the stream, and learns so when it reads again.
-func TestSlowReaderIsEnded(t *testing.T) {
-	b := newScripted()
+// If a client stops reading while its outbox is full, the server closes the stream. The client sees
+// the error when it reads again.
+func TestSlowReaderIsDisconnected(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) {
 		l.outboxBytes = 1 << 10
-		l.stallTimeout = time.Second // the first answer must be on its way by then
+		l.stallTimeout = time.Second // long enough to start sending the first response
 	})
 	stream := s.session(t)
 	blockSender(t, b, stream)
-	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, patience, time.Millisecond)
-	require.EqualValues(t, 1, answers(t, stream, 1)[0].GetTag())
+	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
+	require.EqualValues(t, 1, recvResponses(t, stream, 1)[0].GetTag())
 	frame, err := stream.Recv()
 	if err == nil { // the read above can unblock the second response before gRPC closes the stream
 		require.EqualValues(t, 2, frame.GetResponses()[0].GetTag())
@@ -105,9 +106,9 @@ func TestSlowReaderIsEnded(t *testing.T) {
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
 }
 
-// Beyond the size that an outbox may ever hold, a read is refused, which is true of it (G4), and any other
-// answer costs the stream.
-func TestOutboxNeverPassesItsLimit(t *testing.T) {
+// When the backlog is full, a read response is replaced by a rejection, which is accurate because a
+// read has no effect (G4). Any other response closes the stream.
+func TestOutboxNeverExceedsItsLimit(t *testing.T) {
 	l := defaultLimits()
 	l.heldBytes = 10_000
 	o := newOutbox(l, &backlog{})
@@ -137,8 +138,8 @@ func TestOutboxNeverPassesItsLimit(t *testing.T) {
 	require.Equal(t, kvoncev1.Code_OK, o.take(nil)[0].response.GetCode())
 }
 
-func TestOverflowEndsTheStream(t *testing.T) {
-	b := newScripted()
+func TestBacklogOverflowClosesStream(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.heldBytes = 1000 })
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1)))
@@ -146,14 +147,15 @@ func TestOverflowEndsTheStream(t *testing.T) {
 	requireEnd(t, stream, codes.ResourceExhausted)
 }
 
-// While its outbox is over the limit, a session takes no further request, and then all of them.
+// A session admits no requests while its outbox is over the limit, and resumes once the responses
+// are sent.
 func TestSessionStopsReadingWhileItsOutboxIsFull(t *testing.T) {
 	o := newOutbox(limits{inFlight: 10, outboxBytes: 1000, heldBytes: 1 << 20, responseBytes: 1 << 20}, &backlog{})
 	require.NoError(t, o.admit(1))
 	require.NoError(t, o.respond(1, &kvoncev1.Response{Message: string(make([]byte, 1000))}))
 	require.ErrorIs(t, o.admit(2), errOutboxFull)
 	batch := o.take(nil)
-	require.ErrorIs(t, o.admit(2), errOutboxFull, "taken is not sent")
+	require.ErrorIs(t, o.admit(2), errOutboxFull, "responses count until they are sent")
 	o.sent(batch)
 	require.Len(t, o.freed, 1)
 	require.NoError(t, o.admit(2))
@@ -162,28 +164,29 @@ func TestSessionStopsReadingWhileItsOutboxIsFull(t *testing.T) {
 	require.ErrorIs(t, o.admit(3), errOutboxClosed)
 }
 
-// An answer that no message can hold keeps its outcome (G4).
-func TestTooLargeAnswerKeepsItsOutcome(t *testing.T) {
-	b := newScripted()
+// A response that exceeds the maximum message size loses its result but keeps its outcome (G4).
+func TestOversizedResponseKeepsItsOutcome(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.responseBytes = 1000 })
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(4)))
 	b.waitFor(t, 1)[0].ok(2000)
-	r := answers(t, stream, 1)[0]
+	r := recvResponses(t, stream, 1)[0]
 	require.Equal(t, kvoncev1.Code_ANSWER_GONE, r.GetCode())
 	require.Equal(t, kvoncev1.Outcome_APPLIED, r.GetOutcome())
 	require.EqualValues(t, 4, r.GetIndex())
 	require.EqualValues(t, 1000, r.GetLimit())
 }
 
-// The largest answer there may be does fit a message, and a frame that is larger ends the stream.
-func TestMessageLimits(t *testing.T) {
-	b := newScripted()
+// The largest allowed response fits in one message. A request frame above the message limit closes
+// the stream.
+func TestMessageSizeLimits(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.heldBytes *= 2 })
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1)))
 	b.waitFor(t, 1)[0].ok(s.server.limits.responseBytes - 100)
-	require.Equal(t, kvoncev1.Code_OK, answers(t, stream, 1)[0].GetCode())
+	require.Equal(t, kvoncev1.Code_OK, recvResponses(t, stream, 1)[0].GetCode())
 
 	large := write(2)
 	large.GetWrite().Salt = make([]byte, MaxMessageBytes)
@@ -205,13 +208,13 @@ func TestStallWatch(t *testing.T) {
 		w.stop()
 		<-time.After(2 * limit)
 		synctest.Wait()
-		require.Empty(t, calls, "what was stopped in time is no stall")
+		require.Empty(t, calls, "stopping in time is not a stall")
 
 		begin = time.Now()
 		w.start()
 		<-time.After(10 * limit)
 		synctest.Wait()
-		require.Equal(t, []time.Duration{limit, 2 * limit}, calls, "it asks until it is told that it is one")
+		require.Equal(t, []time.Duration{limit, 2 * limit}, calls, "the callback repeats until it returns true")
 		w.stop()
 	})
 }

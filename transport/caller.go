@@ -19,7 +19,7 @@ type Caller struct {
 	// ClientID is the registered client, or 0 for a caller that only registers, reads or sends
 	// unregistered commands. It is unverified until the client registry checks Verifier.
 	ClientID uint64
-	// Verifier is the SHA-256 of the secret; zero when ClientID is 0.
+	// Verifier is the SHA-256 hash of the client's secret. It is zero if ClientID is 0.
 	Verifier [sha256.Size]byte
 	// Registrar is the host or IPv6 network whose registration rate limit an anonymous caller uses.
 	Registrar string
@@ -27,8 +27,8 @@ type Caller struct {
 	Claim access.Claim
 }
 
-// greet judges a hello, first its form and then, with the backend, whether this is the right cluster. The
-// caller counts only when the welcome is OK.
+// greet validates the format of a hello, and then has the backend check the cluster id. The
+// returned Caller is valid only if the welcome's code is OK.
 func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev1.Welcome) {
 	if err := checkHello(h); err != nil {
 		return Caller{}, rejectHello(err.Error())

@@ -10,9 +10,9 @@ import (
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
-// clientConns are the open connections of a Server, of which there may be so many. gRPC doesn't know a connection
-// before its HTTP/2 handshake, and its own stop, graceful or not, waits for each one until its time is up; so
-// they are closed from here.
+// clientConns tracks and limits the open connections of a Server. gRPC does not track a connection
+// until its HTTP/2 handshake completes, and both Stop and GracefulStop wait for pending handshakes
+// to time out. clientConns therefore closes the connections itself.
 type clientConns struct {
 	// slots holds a token for each connection.
 	slots chan struct{}
@@ -31,21 +31,22 @@ func newClientConns(limit int, log *slog.Logger) *clientConns {
 	}
 }
 
-// limit is lis, accepting only while there is room.
+// limit wraps lis so that it accepts connections only while the limit is not reached.
 func (p *clientConns) limit(lis net.Listener) net.Listener {
 	return &clientListener{Listener: lis, conns: p, closed: make(chan struct{})}
 }
 
-// add notes a connection. Once the server drains it closes it as well, since its client can only be silent.
+// add starts tracking a connection. If the server is draining, add closes it immediately, because
+// the client cannot have sent a request yet.
 func (p *clientConns) add(c net.Conn) *clientConn {
-	_ = BoundSilence(c, StallTimeout) // a client that is gone already is found soon enough
+	_ = BoundSilence(c, StallTimeout) // on failure, a dead client is still detected later
 	cc := &clientConn{Conn: c, conns: p, budget: newMemoryBudget()}
 	p.mu.Lock()
 	p.conns[cc] = struct{}{}
 	draining := p.draining
 	p.mu.Unlock()
 	if draining {
-		_ = cc.Close() // the client may be first
+		_ = cc.Close() // the client may have closed it already
 	}
 	return cc
 }
@@ -54,31 +55,31 @@ func (p *clientConns) remove(c *clientConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.conns, c)
-	<-p.slots // never waits: each connection has a token there
+	<-p.slots // never blocks: each connection holds a token
 }
 
-// drain closes the connections from which nothing has come yet, and all that come from now on.
+// drain closes the connections that have not sent any data, and all that are accepted later.
 func (p *clientConns) drain() { p.closeIf((*clientConn).silent) }
 
-// cut closes all connections.
-func (p *clientConns) cut() { p.closeIf(func(*clientConn) bool { return true }) }
+// closeAll closes all connections.
+func (p *clientConns) closeAll() { p.closeIf(func(*clientConn) bool { return true }) }
 
-func (p *clientConns) closeIf(which func(*clientConn) bool) {
+func (p *clientConns) closeIf(match func(*clientConn) bool) {
 	p.mu.Lock()
 	p.draining = true
 	var found []*clientConn
 	for c := range p.conns {
-		if which(c) {
+		if match(c) {
 			found = append(found, c)
 		}
 	}
 	p.mu.Unlock()
 	for _, c := range found {
-		_ = c.Close() // the client may be first
+		_ = c.Close() // the client may have closed it already
 	}
 }
 
-// clientListener takes a token for a connection before it accepts it.
+// clientListener acquires a connection slot before each accept.
 type clientListener struct {
 	net.Listener
 	conns    *clientConns
@@ -87,7 +88,7 @@ type clientListener struct {
 	throttle logthrottle.Throttle
 }
 
-// Accept waits for room and then for a connection.
+// Accept waits for a free slot and then for a connection.
 func (l *clientListener) Accept() (net.Conn, error) {
 	if limit := cap(l.conns.slots); len(l.conns.slots) == limit {
 		if ok, _ := l.throttle.Allow("", time.Now()); ok {
@@ -113,7 +114,7 @@ func (l *clientListener) Close() error {
 	return l.Listener.Close()
 }
 
-// clientConn is one connection.
+// clientConn is a client connection with its memory budget and traffic counters.
 type clientConn struct {
 	net.Conn
 	conns  *clientConns
@@ -124,7 +125,7 @@ type clientConn struct {
 	err            error
 }
 
-// clientAddr is the address of a client, by which its calls find their connection.
+// clientAddr is a client's address. It lets a gRPC handler find the connection of its call.
 type clientAddr struct {
 	net.Addr
 	conn *clientConn
@@ -147,7 +148,7 @@ func (c *clientConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection; all calls return what the first one did.
+// Close closes the connection. Repeated calls return the result of the first.
 func (c *clientConn) Close() error {
 	c.once.Do(func() {
 		c.conns.remove(c)
@@ -156,5 +157,5 @@ func (c *clientConn) Close() error {
 	return c.err
 }
 
-// silent reports whether nothing has come from the client yet.
+// silent reports whether the client has not sent any data yet.
 func (c *clientConn) silent() bool { return c.received.Load() == 0 }

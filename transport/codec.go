@@ -11,13 +11,14 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 )
 
-// outgoing is a message for a client. A large one isn't encoded before there is room on its connection.
+// outgoing is a message to a client. A large message is encoded only once it fits in the
+// connection's memory budget.
 type outgoing struct {
 	*streamReader
 	message any
 }
 
-// codec is the one of gRPC, but for what is outgoing or undecoded.
+// codec wraps gRPC's codec to handle the outgoing and undecoded types.
 type codec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.
@@ -39,30 +40,30 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		return nil, err
 	}
 	budget := out.conn.budget.large
-	back := func() { budget.Release(int64(size)) }
-	b, err := protocodec.Encode(m, size) // gRPC's pool would give 1 MiB for anything above 32 KiB
+	release := func() { budget.Release(int64(size)) }
+	b, err := protocodec.Encode(m, size) // gRPC's pool allocates 1 MiB for anything above 32 KiB
 	if err != nil {
-		back()
+		release()
 		return nil, err
 	}
-	return mem.BufferSlice{mem.NewBuffer(&b, newReleasePool(&b, back))}, nil
+	return mem.BufferSlice{mem.NewBuffer(&b, newReleasePool(&b, release))}, nil
 }
 
-// releasePool calls back when gRPC returns its single buffer. gRPC may drop the buffer of a
-// cancelled call; the garbage collector then triggers the callback.
+// releasePool calls release when gRPC returns the pool's single buffer. gRPC may drop the buffer of
+// a cancelled call; in that case release runs when the buffer is garbage collected.
 type releasePool struct {
 	mem.NopBufferPool
-	lost runtime.Cleanup
-	back func()
+	cleanup runtime.Cleanup
+	release func()
 }
 
-func newReleasePool(b *[]byte, back func()) *releasePool {
-	return &releasePool{lost: runtime.AddCleanup(b, func(back func()) { back() }, back), back: back}
+func newReleasePool(b *[]byte, release func()) *releasePool {
+	return &releasePool{cleanup: runtime.AddCleanup(b, func(back func()) { back() }, release), release: release}
 }
 
 // Put implements mem.BufferPool.
 func (r *releasePool) Put(b *[]byte) {
-	r.lost.Stop()
-	runtime.KeepAlive(b) // or the cleanup could run as well
-	r.back()
+	r.cleanup.Stop()
+	runtime.KeepAlive(b) // otherwise the cleanup could also run
+	r.release()
 }

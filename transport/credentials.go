@@ -24,8 +24,8 @@ func ClaimOf(ctx context.Context) access.Claim {
 		return c
 	}
 	var authorization, name, address string
-	if said := metadata.ValueFromIncomingContext(ctx, "authorization"); len(said) > 0 {
-		authorization = said[0]
+	if headers := metadata.ValueFromIncomingContext(ctx, "authorization"); len(headers) > 0 {
+		authorization = headers[0]
 	}
 	if p, ok := peer.FromContext(ctx); ok {
 		address = p.Addr.String()

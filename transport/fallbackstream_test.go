@@ -24,14 +24,14 @@ func withoutInternals(s *Server) {
 	}
 }
 
-func serveLogged(t *testing.T, change func(*Server)) (*service, *lockedbuffer.Buffer) {
+func serveLogged(t *testing.T, change func(*Server)) (*testServer, *lockedbuffer.Buffer) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	b, log := newScripted(), new(lockedbuffer.Buffer)
-	b.do = func(w work) { w.ok(1) }
+	b, log := newFakeBackend(), new(lockedbuffer.Buffer)
+	b.do = func(w backendCall) { w.ok(1) }
 	s := NewServer(b, ServerOptions{Logger: slog.New(slog.NewTextHandler(log, nil))})
 	change(s)
-	return &service{server: s, conn: startServer(t, s, lis, lis.Addr().String())}, log
+	return &testServer{server: s, conn: startServer(t, s, lis, lis.Addr().String())}, log
 }
 
 func TestServerWorksWithoutGRPCInternals(t *testing.T) {
@@ -45,17 +45,17 @@ func TestServerWorksWithoutGRPCInternals(t *testing.T) {
 	session := s.session(t)
 	for tag := uint64(1); tag <= 3; tag++ {
 		require.NoError(t, session.Send(writes(tag)))
-		require.Equal(t, tag, answers(t, session, 1)[0].GetTag())
+		require.Equal(t, tag, recvResponses(t, session, 1)[0].GetTag())
 	}
 	require.Equal(t, 1, strings.Count(log.String(), fallbackWarning))
 }
 
-func TestStalledCallEndsWithoutGRPCInternals(t *testing.T) {
+func TestStalledCallTimesOutWithoutGRPCInternals(t *testing.T) {
 	s, _ := serveLogged(t, func(s *Server) {
 		withoutInternals(s)
 		s.limits.frameTimeout = 50 * time.Millisecond
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	silent, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, kvoncev1.KV_Call_FullMethodName)
 	require.NoError(t, err)

@@ -9,7 +9,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Numbers of fields: two of a SessionRequest, one of a Request.
+// Protobuf field numbers. helloField and requestsField belong to SessionRequest, and tagField to
+// Request.
 const (
 	helloField    = 1
 	requestsField = 2
@@ -18,16 +19,17 @@ const (
 
 var requestShape = protocodec.ShapeOf(&kvoncev1.Request{})
 
-// frame is a SessionRequest whose requests are decoded when it is their turn: all at once could take fifty times its size.
+// frame is a SessionRequest whose requests are decoded one at a time. Decoding them all at once
+// could use 50 times the frame's size in memory.
 type frame struct {
 	hello   *kvoncev1.Hello
 	encoded []byte
 }
 
-// open checks that b consists of whole fields, and decodes the hello.
+// open checks that b consists of complete protobuf fields, and decodes the hello.
 func (f *frame) open(b []byte) (err error) {
 	*f = frame{encoded: b}
-	var hello []byte // protobuf merges a message that comes in pieces
+	var hello []byte // protobuf merges repeated occurrences of a field
 	for len(b) > 0 {
 		var field protocodec.Field
 		if field, b, err = protocodec.Next(b); err != nil {
@@ -46,7 +48,7 @@ func (f *frame) open(b []byte) (err error) {
 	return protocodec.Decode(hello, f.hello)
 }
 
-// requests returns the encoded requests in their order.
+// requests returns the encoded requests in order.
 func (f *frame) requests() iter.Seq[[]byte] {
 	return values(f.encoded, requestsField, protowire.BytesType)
 }
@@ -59,7 +61,8 @@ func tagOf(request []byte) (tag uint64) {
 	return tag
 }
 
-// values returns those of one field, as far as a message can be read.
+// values returns the values of one field in an encoded message. It stops at the first malformed
+// field.
 func values(message []byte, n protowire.Number, t protowire.Type) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for f, rest, err := protocodec.Next(message); err == nil; f, rest, err = protocodec.Next(rest) {

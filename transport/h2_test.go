@@ -13,25 +13,25 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// h2 is a client that speaks HTTP/2 by hand, and so can stop in the middle, or take nothing.
+// h2 is a raw HTTP/2 client, which can stop in the middle of a message or stop reading.
 type h2 struct {
-	t       *testing.T
-	conn    net.Conn
-	framer  *http2.Framer
-	headers bytes.Buffer
-	encoder *hpack.Encoder
-	next    uint32
-	whole   int            // what may be sent on the connection
-	windows map[uint32]int // and on each stream
-	sent    int            // in all messages
+	t          *testing.T
+	conn       net.Conn
+	framer     *http2.Framer
+	headers    bytes.Buffer
+	encoder    *hpack.Encoder
+	next       uint32
+	connWindow int            // send window of the connection
+	windows    map[uint32]int // send window of each stream
+	sent       int            // total data bytes sent
 }
 
 func dialH2(t *testing.T, address string) *h2 {
 	conn, err := net.Dial("tcp", address)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() }) // the server may have closed it before
-	require.NoError(t, conn.SetDeadline(time.Now().Add(patience)))
-	c := &h2{t: t, conn: conn, framer: http2.NewFramer(conn, conn), next: 1, whole: 65535, windows: map[uint32]int{}}
+	t.Cleanup(func() { _ = conn.Close() }) // the server may have closed it already
+	require.NoError(t, conn.SetDeadline(time.Now().Add(testTimeout)))
+	c := &h2{t: t, conn: conn, framer: http2.NewFramer(conn, conn), next: 1, connWindow: 65535, windows: map[uint32]int{}}
 	c.encoder = hpack.NewEncoder(&c.headers)
 	c.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	_, err = conn.Write([]byte(http2.ClientPreface))
@@ -40,7 +40,7 @@ func dialH2(t *testing.T, address string) *h2 {
 	return c
 }
 
-// call begins a call with so many bytes of headers on top, and returns its stream.
+// call starts a call with an additional header of extra bytes, and returns its stream id.
 func (c *h2) call(method string, extra int) uint32 {
 	c.headers.Reset()
 	for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", method}, {":authority", "test"}, {"content-type", "application/grpc"},
@@ -60,15 +60,15 @@ func (c *h2) call(method string, extra int) uint32 {
 	return id
 }
 
-// send sends a part of a stream, which must find room in its window.
+// send sends data on a stream. The data must fit in the stream's window.
 func (c *h2) send(id uint32, data []byte, end bool) {
 	require.NoError(c.t, c.framer.WriteData(id, end, data))
 	c.windows[id] -= len(data)
-	c.whole -= len(data)
+	c.connWindow -= len(data)
 	c.sent += len(data)
 }
 
-// message returns a message as it is on the wire.
+// message returns m in gRPC's wire format.
 func message(t *testing.T, m proto.Message) []byte {
 	b, err := proto.Marshal(m)
 	require.NoError(t, err)
@@ -77,13 +77,13 @@ func message(t *testing.T, m proto.Message) []byte {
 
 func prefix(size int) []byte { return binary.BigEndian.AppendUint32([]byte{0}, uint32(size)) }
 
-// read returns the next frame, and does what it says about windows.
+// read returns the next frame. It applies window updates and acknowledges pings and settings.
 func (c *h2) read() (http2.Frame, error) {
 	f, err := c.framer.ReadFrame()
 	switch f := f.(type) {
 	case *http2.WindowUpdateFrame:
 		if f.StreamID == 0 {
-			c.whole += int(f.Increment)
+			c.connWindow += int(f.Increment)
 		} else {
 			c.windows[f.StreamID] += int(f.Increment)
 		}
@@ -99,7 +99,7 @@ func (c *h2) read() (http2.Frame, error) {
 	return f, err
 }
 
-// status reads until a call has ended, and returns its status.
+// status reads until a call has finished, and returns its gRPC status code.
 func (c *h2) status(id uint32) string {
 	for {
 		f, err := c.read()

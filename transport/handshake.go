@@ -18,13 +18,14 @@ const HandshakeTimeout = 5 * time.Second
 // Hellos supplies the local node's identity and validates peers during handshakes. Its methods must
 // be safe for concurrent use and must not block on I/O.
 type Hellos interface {
-	// Local describes this node. The stream layer fills in protocol, purpose and refusal.
+	// Local returns this node's hello. The stream layer sets its protocol, purpose and refusal
+	// fields.
 	Local() *kvoncev1.PeerHello
 	// Check returns an error to reject a peer; both nodes may report its text. It is called at both
 	// ends of every connection except probes.
 	Check(remote *kvoncev1.PeerHello) error
-	// Learned reports a peer that passed Check. addr is the dialed Raft address or, on the accepting
-	// side, the remote address of the connection.
+	// Learned reports a peer that passed Check. addr is the dialed Raft address or, on the
+	// accepting side, the remote address of the connection.
 	Learned(remote *kvoncev1.PeerHello, addr string)
 }
 
@@ -46,7 +47,7 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("transport: the node at %s rejected this node: %s", e.Address, e.Reason)
 }
 
-// localHello is the hello of this node for one connection.
+// localHello returns this node's hello for a connection with the given purpose.
 func (l *StreamLayer) localHello(p kvoncev1.PeerHello_Purpose) *kvoncev1.PeerHello {
 	h := proto.CloneOf(l.hellos.Local())
 	h.Protocol = PeerProtocol
@@ -55,7 +56,7 @@ func (l *StreamLayer) localHello(p kvoncev1.PeerHello_Purpose) *kvoncev1.PeerHel
 	return h
 }
 
-// exchange is the handshake of the dialling side; the caller bounds its time.
+// exchange performs the dialing side of the handshake. The caller must enforce a deadline.
 func (l *StreamLayer) exchange(c net.Conn, addr string, p kvoncev1.PeerHello_Purpose) (*kvoncev1.PeerHello, error) {
 	if err := writeHello(c, l.localHello(p)); err != nil {
 		return nil, err
@@ -65,21 +66,21 @@ func (l *StreamLayer) exchange(c net.Conn, addr string, p kvoncev1.PeerHello_Pur
 		return nil, fmt.Errorf("transport: no valid handshake from %s; check that it is a node's Raft address: %w", addr, noEOF(err))
 	}
 	if reason := remote.GetRefusal(); reason != "" {
-		return nil, &RefusedError{Address: addr, Reason: trim(reason)}
+		return nil, &RefusedError{Address: addr, Reason: sanitizeReason(reason)}
 	}
 	return remote, nil
 }
 
-// answerHello is the handshake of the accepting side. It returns nil without an error after a probe.
-func (l *StreamLayer) answerHello(c net.Conn) (*kvoncev1.PeerHello, error) {
+// acceptHello performs the accepting side of the handshake. It returns nil, nil for a probe.
+func (l *StreamLayer) acceptHello(c net.Conn) (*kvoncev1.PeerHello, error) {
 	remote, err := readHello(c)
 	if err != nil {
 		return nil, err
 	}
 	local := l.localHello(remote.GetPurpose())
-	refused := l.judge(remote)
+	refused := l.checkInbound(remote)
 	if refused != nil {
-		local.Refusal = trim(refused.Error())
+		local.Refusal = sanitizeReason(refused.Error())
 	}
 	if err := writeHello(c, local); err != nil {
 		return nil, err
@@ -90,8 +91,9 @@ func (l *StreamLayer) answerHello(c net.Conn) (*kvoncev1.PeerHello, error) {
 	return remote, nil
 }
 
-// judge says why a hello that was received on an accepted connection is refused. A probe never is: it only asks.
-func (l *StreamLayer) judge(remote *kvoncev1.PeerHello) error {
+// checkInbound returns an error if the hello on an accepted connection must be rejected. Probes are
+// always allowed, because they only request this node's hello.
+func (l *StreamLayer) checkInbound(remote *kvoncev1.PeerHello) error {
 	switch remote.GetPurpose() {
 	case kvoncev1.PeerHello_PROBE:
 		return nil
@@ -110,7 +112,7 @@ func (l *StreamLayer) judge(remote *kvoncev1.PeerHello) error {
 
 var errNotStarted = errors.New("the node has not started yet")
 
-// check is asked on both sides of a connection, unless it is a probe.
+// check validates a peer's hello. Both sides call it for every connection except probes.
 func (l *StreamLayer) check(remote *kvoncev1.PeerHello) error {
 	if err := CheckPeerProtocol(remote); err != nil {
 		return err
@@ -127,8 +129,8 @@ func CheckPeerProtocol(remote *kvoncev1.PeerHello) error {
 	return nil
 }
 
-// trim makes a text fit for the wire and the log.
-func trim(s string) string {
+// sanitizeReason truncates s and removes invalid UTF-8, so that it can be sent and logged.
+func sanitizeReason(s string) string {
 	if len(s) > maxRefusalBytes {
 		s = s[:maxRefusalBytes]
 	}

@@ -17,7 +17,8 @@ type budgetedRegistrar struct {
 	server *Server
 }
 
-// RegisterService implements grpc.ServiceRegistrar. Streams are bounded by boundStream.
+// RegisterService implements grpc.ServiceRegistrar. It wraps only unary methods; boundStream
+// handles streams.
 func (b budgetedRegistrar) RegisterService(d *grpc.ServiceDesc, implementation any) {
 	service := *d
 	service.Methods = slices.Clone(d.Methods)
@@ -32,9 +33,9 @@ func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
 	return func(service any, ctx context.Context, receive func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
 		in := s.newStreamReader(ctx, receive)
 		defer in.close()
-		out, err := h(service, context.WithValue(ctx, readerKey{}, in), in.receiveOnly, i)
+		out, err := h(service, context.WithValue(ctx, readerKey{}, in), in.receiveUnary, i)
 		if err == nil {
-			err = in.keepLarge(out.(proto.Message))
+			err = in.chargeLarge(out.(proto.Message))
 		}
 		if err != nil {
 			return nil, err
@@ -43,12 +44,13 @@ func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
 	}
 }
 
-// keepLarge charges the connection with an answer that may have to wait for room, such as a page of clients.
-func (in *streamReader) keepLarge(answer proto.Message) error {
-	if _, charged := answer.(*kvoncev1.CallResponse); charged {
+// chargeLarge charges a large response, such as a page of clients, to the connection's backlog,
+// because it may have to wait for memory before it is encoded.
+func (in *streamReader) chargeLarge(response proto.Message) error {
+	if _, charged := response.(*kvoncev1.CallResponse); charged {
 		return nil
 	}
-	if size, b := protocodec.Size(answer), &in.conn.budget.backlog; size > windowBytes {
+	if size, b := protocodec.Size(response), &in.conn.budget.backlog; size > windowBytes {
 		if !b.take(int64(size), int64(in.limits.heldBytes)) {
 			return errOverflow
 		}
@@ -60,7 +62,7 @@ func (in *streamReader) keepLarge(answer proto.Message) error {
 func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
 	b := &boundedStream{ServerStream: stream, in: s.newStreamReader(stream.Context(), stream.RecvMsg)}
 	b.out.streamReader, b.ctx = b.in, context.WithValue(stream.Context(), readerKey{}, b.in)
-	if info.FullMethod != kvoncev1.KV_Session_FullMethodName { // whose receiver outlives this call by a moment
+	if info.FullMethod != kvoncev1.KV_Session_FullMethodName { // a session's receiver outlives this call and closes it
 		defer b.in.close()
 	}
 	return h(service, b)
@@ -70,7 +72,7 @@ type boundedStream struct {
 	grpc.ServerStream
 	ctx context.Context
 	in  *streamReader
-	out outgoing // one at a time
+	out outgoing // reused for each message
 }
 
 // readerKey is the context key of a stream's streamReader.

@@ -4,8 +4,8 @@ import "time"
 
 // Limits of the client service.
 const (
-	// MaxMessageBytes limits one gRPC message in either direction. A larger message closes the stream
-	// with ResourceExhausted and leaves its requests unresolved, so check before sending.
+	// MaxMessageBytes limits one gRPC message in either direction. A larger message closes the
+	// stream with ResourceExhausted and leaves its requests unresolved, so check before sending.
 	MaxMessageBytes = 32 << 20
 
 	// MaxInFlight limits a session's requests whose responses have not been passed to gRPC. At the
@@ -49,32 +49,34 @@ const (
 	// stream or call fails with DeadlineExceeded.
 	FrameTimeout = 30 * time.Second
 
-	// MaxParts limits the nested messages and strings in a request; a transaction operation has two.
-	// Beyond it, a session responds with REQUEST_TOO_LARGE and a call with ResourceExhausted.
+	// MaxParts limits the nested messages and strings in a request; a transaction operation has
+	// two. Beyond it, a session responds with REQUEST_TOO_LARGE and a call with ResourceExhausted.
 	MaxParts = 1 << 17
 
 	// MaxConnectionBytes is a connection's memory budget for pending requests and unread responses.
-	MaxConnectionBytes = smallBytes + largeBytes + MaxParts*partBytes + MaxHeldBytes + briefBytes
+	MaxConnectionBytes = smallBytes + largeBytes + MaxParts*partBytes + MaxHeldBytes + smallResponseReserve
 
-	// MaxStreamBytes is the additional memory per open stream or call: headers, a flow-control window,
-	// one decoded request, and gRPC's send buffer of 64 KiB plus one response.
+	// MaxStreamBytes is the additional memory per open stream or call: headers, a flow-control
+	// window, one decoded request, and gRPC's send buffer of 64 KiB plus one response.
 	MaxStreamBytes = MaxHeaderBytes + 3*windowBytes + fewParts*partBytes
 )
 
 const (
-	// windowBytes is how much of a stream may come before somebody reads it; gRPC takes no less. connectionWindow is for all streams, and
-	// bounds no memory, as gRPC opens it again at once.
+	// windowBytes is the flow-control window of a stream: how much data a client can send before
+	// the server reads it. It is gRPC's minimum. connectionWindow is shared by all streams. It does
+	// not limit memory, because gRPC replenishes it immediately.
 	windowBytes      = 64 << 10
 	connectionWindow = 16 << 20
-	// slowestClient is what FrameTimeout goes by, in bytes per second.
-	slowestClient = 64 << 10
+	// minClientRate is the slowest upload rate that FrameTimeout allows for, in bytes per second.
+	minClientRate = 64 << 10
 )
 
-// responseOverhead is what a waiting response is charged for beside its encoding, so that a great many small ones
-// can't hold much more memory than MaxOutboxBytes says.
+// responseOverhead is charged for each queued response in addition to its encoded size, so that
+// many small responses cannot use much more memory than MaxOutboxBytes.
 const responseOverhead = 256
 
-// limits are the constants above as a session uses them; tests make them smaller.
+// limits holds the limits that sessions enforce. They default to the constants above; tests lower
+// them.
 type limits struct {
 	inFlight      int
 	outboxBytes   int
@@ -93,7 +95,7 @@ func defaultLimits() limits {
 		outboxBytes:   MaxOutboxBytes,
 		heldBytes:     MaxHeldBytes,
 		frameBytes:    FrameBytes,
-		responseBytes: MaxMessageBytes - 64<<10, // Call sends a welcome beside it
+		responseBytes: MaxMessageBytes - 64<<10, // leaves space for the welcome that Call adds
 		helloTimeout:  HelloTimeout,
 		stallTimeout:  StallTimeout,
 		frameTimeout:  FrameTimeout,

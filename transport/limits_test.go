@@ -20,27 +20,29 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// serveTCP starts a server on a port, which answers each request with the same value of so many bytes.
-func serveTCP(t *testing.T, answer int, change func(*limits)) (*service, string) {
-	value := make([]byte, answer)
+// serveTCP starts a server on a TCP port. It responds to every request with the same value of
+// valueBytes bytes.
+func serveTCP(t *testing.T, valueBytes int, change func(*limits)) (*testServer, string) {
+	value := make([]byte, valueBytes)
 	return serveValues(t, func() []byte { return value }, change)
 }
 
-func serveValues(t *testing.T, value func() []byte, change func(*limits)) (*service, string) {
+func serveValues(t *testing.T, value func() []byte, change func(*limits)) (*testServer, string) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	b := newScripted()
-	b.do = func(w work) {
+	b := newFakeBackend()
+	b.do = func(w backendCall) {
 		w.reply(&kvoncev1.Response{Result: &kvoncev1.Response_Read{Read: &kvoncev1.ReadResult{Kvs: []*kvoncev1.KeyValue{{Value: value()}}}}})
 	}
-	s := NewServer(b, ServerOptions{Logger: quiet()})
+	s := NewServer(b, ServerOptions{Logger: discardLogger()})
 	if change != nil {
 		change(&s.limits)
 	}
-	return &service{server: s, conn: startServer(t, s, lis, lis.Addr().String())}, lis.Addr().String()
+	return &testServer{server: s, conn: startServer(t, s, lis, lis.Addr().String())}, lis.Addr().String()
 }
 
-// heap returns what lives, in bytes. A pool lets go of its buffers when they were of no use between two collections.
+// heap returns the live heap size in bytes. It runs several collections, because a sync.Pool frees
+// its unused buffers only after two.
 func heap() int {
 	var m runtime.MemStats
 	for range 3 {
@@ -50,12 +52,13 @@ func heap() int {
 	return int(m.HeapAlloc)
 }
 
-// A client that begins as many of the largest messages as it can, and ends none, costs what a connection may hold. Small calls go on beside them.
-func TestUnfinishedMessages(t *testing.T) {
+// A client that starts as many maximum-size messages as it can and finishes none uses at most the
+// connection's memory budget. Small calls still succeed.
+func TestUnfinishedMessagesStayWithinMemoryBudget(t *testing.T) {
 	_, address := serveTCP(t, 1, nil)
 	before := heap()
 	c := dialH2(t, address)
-	left := map[uint32]int{} // up to the last byte, which never comes
+	left := map[uint32]int{} // bytes to send; the last byte is never sent
 	for range MaxStreams - 1 {
 		id := c.call(kvoncev1.KV_Call_FullMethodName, 0)
 		c.send(id, prefix(MaxMessageBytes), false)
@@ -65,7 +68,7 @@ func TestUnfinishedMessages(t *testing.T) {
 	for full := false; !full; {
 		for id := range left {
 			for n := 1; n > 0; {
-				n = min(len(piece), left[id], c.windows[id], c.whole)
+				n = min(len(piece), left[id], c.windows[id], c.connWindow)
 				if n > 0 {
 					c.send(id, piece[:n], false)
 					left[id] -= n
@@ -87,8 +90,8 @@ func TestUnfinishedMessages(t *testing.T) {
 	t.Logf("%d MiB sent, %d MiB held", c.sent>>20, (heap()-before)>>20)
 }
 
-// Clients that share a connection may all send the largest messages at once.
-func TestLargeMessagesTakeTurns(t *testing.T) {
+// Clients that share a connection can all send maximum-size messages concurrently.
+func TestConcurrentLargeMessagesSucceed(t *testing.T) {
 	s, _ := serveTCP(t, 1, nil)
 	large := write(1)
 	large.GetWrite().Salt = make([]byte, MaxMessageBytes-100)
@@ -101,20 +104,20 @@ func TestLargeMessagesTakeTurns(t *testing.T) {
 		all.Go(func() {
 			stream := s.session(t)
 			require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Requests: []*kvoncev1.Request{large}}))
-			require.EqualValues(t, 1, answers(t, stream, 1)[0].GetTag())
+			require.EqualValues(t, 1, recvResponses(t, stream, 1)[0].GetTag())
 		})
 	}
 	all.Wait()
 }
 
-// What is begun has to be ended in time, and the answer says so.
-func TestMessagesThatDontEnd(t *testing.T) {
+// A message that is not completed in time fails with DeadlineExceeded.
+func TestIncompleteMessageTimesOut(t *testing.T) {
 	s, address := serveTCP(t, 1, func(l *limits) { l.frameTimeout = 50 * time.Millisecond })
 	silent, err := s.conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true}, kvoncev1.KV_Call_FullMethodName)
 	require.NoError(t, err)
-	require.Equal(t, codes.DeadlineExceeded, status.Code(silent.RecvMsg(&kvoncev1.CallResponse{})), "not even begun")
+	require.Equal(t, codes.DeadlineExceeded, status.Code(silent.RecvMsg(&kvoncev1.CallResponse{})), "the message was never started")
 
-	session := s.session(t) // may say nothing for as long as it likes
+	session := s.session(t) // an idle session has no timeout
 	c := dialH2(t, address)
 	for _, method := range []string{kvoncev1.KV_Call_FullMethodName, kvoncev1.KV_Session_FullMethodName} {
 		id := c.call(method, 0)
@@ -122,10 +125,10 @@ func TestMessagesThatDontEnd(t *testing.T) {
 		require.Equal(t, "4", c.status(id))
 	}
 	require.NoError(t, session.Send(writes(1)))
-	answers(t, session, 1)
+	recvResponses(t, session, 1)
 }
 
-func TestLongHeadersAreRefused(t *testing.T) {
+func TestLongHeadersAreRejected(t *testing.T) {
 	_, address := serveTCP(t, 1, nil)
 	c := dialH2(t, address)
 	fits := c.call(kvoncev1.KV_Call_FullMethodName, MaxHeaderBytes-1000)
@@ -135,15 +138,17 @@ func TestLongHeadersAreRefused(t *testing.T) {
 	for {
 		f, err := c.read()
 		require.NoError(t, err)
-		if reset, ok := f.(*http2.RSTStreamFrame); ok && reset.ErrCode != http2.ErrCodeNo { // gRPC may reset the finished call too
+		// gRPC may reset the finished call too.
+		if reset, ok := f.(*http2.RSTStreamFrame); ok && reset.ErrCode != http2.ErrCodeNo {
 			require.Equal(t, id, reset.StreamID)
 			return
 		}
 	}
 }
 
-// askMuch asks for more than a connection has room for, and takes nothing.
-func askMuch(t *testing.T, c *h2) (calls []uint32) {
+// requestOverBudget requests more response data than the connection's memory budget holds, and
+// reads none of it.
+func requestOverBudget(t *testing.T, c *h2) (calls []uint32) {
 	for range largeBytes>>20 + 10 {
 		id := c.call(kvoncev1.KV_Call_FullMethodName, 0)
 		c.send(id, message(t, &kvoncev1.CallRequest{Hello: registeredHello(), Request: write(1)}), true)
@@ -152,12 +157,13 @@ func askMuch(t *testing.T, c *h2) (calls []uint32) {
 	return calls
 }
 
-// Answers that nobody takes cost the client its connection, and the node no more than its room.
-func TestUnreadAnswers(t *testing.T) {
+// If a client does not read its responses, the server closes the connection and stays within the
+// memory budget.
+func TestUnreadResponsesCloseConnection(t *testing.T) {
 	_, address := serveTCP(t, 1<<20, func(l *limits) { l.stallTimeout = time.Second })
 	c := dialH2(t, address)
 	before := heap()
-	askMuch(t, c)
+	requestOverBudget(t, c)
 	for {
 		if _, err := c.read(); err != nil {
 			require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
@@ -167,11 +173,11 @@ func TestUnreadAnswers(t *testing.T) {
 	require.Less(t, heap()-before, MaxConnectionBytes)
 }
 
-// A client that takes its time gets every answer.
-func TestLateReaderGetsItsAnswers(t *testing.T) {
+// A client that starts reading late still gets every response.
+func TestLateReaderGetsAllResponses(t *testing.T) {
 	_, address := serveTCP(t, 1<<20, nil)
 	c := dialH2(t, address)
-	calls := askMuch(t, c)
+	calls := requestOverBudget(t, c)
 	require.NoError(t, c.framer.WriteWindowUpdate(0, 1<<30))
 	for _, id := range calls {
 		require.NoError(t, c.framer.WriteWindowUpdate(id, 2<<20))
@@ -185,8 +191,9 @@ func TestLateReaderGetsItsAnswers(t *testing.T) {
 	}
 }
 
-// Room comes back when gRPC is done with an answer, or loses it, as it does with some of a call that is cancelled.
-func TestRoomOfAnAnswer(t *testing.T) {
+// A response's memory is released when gRPC frees its buffer, and also when gRPC drops the buffer,
+// which can happen for a cancelled call.
+func TestResponseMemoryIsReleased(t *testing.T) {
 	budget := newMemoryBudget()
 	in := &streamReader{ctx: t.Context(), conn: &clientConn{budget: budget}, limits: &limits{}}
 	encode := func() mem.BufferSlice {
@@ -205,11 +212,11 @@ func TestRoomOfAnAnswer(t *testing.T) {
 	encode().Free()
 	require.True(t, free())
 	encode()
-	require.Eventually(t, func() bool { runtime.GC(); return free() }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { runtime.GC(); return free() }, testTimeout, time.Millisecond)
 }
 
-// Room comes back when calls are cancelled at any moment.
-func TestCancelledAnswersLeaveNoTrace(t *testing.T) {
+// The memory budget is fully released no matter when calls are cancelled.
+func TestCancelledCallsReleaseMemory(t *testing.T) {
 	s, _ := serveTCP(t, windowBytes, nil)
 	for i := range 30 {
 		var all sync.WaitGroup
@@ -217,25 +224,26 @@ func TestCancelledAnswersLeaveNoTrace(t *testing.T) {
 			all.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i*j%97)*20*time.Microsecond)
 				defer cancel()
-				_, _ = kvoncev1.NewKVClient(s.conn).Call(ctx, &kvoncev1.CallRequest{Hello: registeredHello(), Request: write(1)}) // in time or not
+				// May or may not time out.
+				_, _ = kvoncev1.NewKVClient(s.conn).Call(ctx, &kvoncev1.CallRequest{Hello: registeredHello(), Request: write(1)})
 			})
 		}
 		all.Wait()
 	}
-	budget := s.onlyRoom(t)
+	budget := s.connBudget(t)
 	for all, size := range map[*semaphore.Weighted]int64{budget.large: largeBytes, budget.uploads: MaxMessageBytes, budget.small: smallBytes} {
 		require.Eventually(t, func() bool {
 			runtime.GC()
 			return all.TryAcquire(size)
-		}, patience, time.Millisecond)
+		}, testTimeout, time.Millisecond)
 	}
-	require.Eventually(t, func() bool { return budget.backlog.bytes.Load() == 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return budget.backlog.bytes.Load() == 0 }, testTimeout, time.Millisecond)
 }
 
-// Programs may share one connection for all of their sessions.
+// An application can run all its sessions over one connection.
 func TestAThousandSessionsOnOneConnection(t *testing.T) {
 	s, _ := serveTCP(t, 1, nil)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for tag := range uint64(1000) {
 		stream, err := kvoncev1.NewKVClient(s.conn).Session(ctx)
@@ -243,6 +251,6 @@ func TestAThousandSessionsOnOneConnection(t *testing.T) {
 		require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: registeredHello(), Requests: writes(tag).GetRequests()}))
 		_, err = stream.Recv()
 		require.NoError(t, err)
-		require.Equal(t, tag, answers(t, stream, 1)[0].GetTag())
+		require.Equal(t, tag, recvResponses(t, stream, 1)[0].GetTag())
 	}
 }

@@ -6,5 +6,5 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Every test stops what it starts: a goroutine that outlives the package's tests fails them.
+// TestMain fails the tests if any of them leaks a goroutine.
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -12,17 +12,18 @@ import (
 // to one flow-control window have a separate share, so they never wait for large ones.
 type memoryBudget struct {
 	small *semaphore.Weighted
-	large *semaphore.Weighted // requests from when their length is known until they are answered, and answers until the client has taken them
-	// uploads bounds the large requests alone, so that answers find room beside them.
+	large *semaphore.Weighted // large requests until they complete, and large responses until they are sent
+	// uploads limits the share of large that requests can use, so that responses always have space.
 	uploads *semaphore.Weighted
-	parts   *semaphore.Weighted // of the requests that have many, from before they are decoded until they are answered
+	parts   *semaphore.Weighted // decoded parts of requests with more than fewParts
 	backlog backlog
 }
 
 const (
 	smallBytes = 4 << 20
 	largeBytes = MaxMessageBytes + MaxOutboxBytes
-	// partBytes is about what a part of a message takes once it is decoded. Each stream has room for fewParts of its own.
+	// partBytes estimates the memory of one decoded part (a nested message or string). Each stream
+	// can decode up to fewParts parts without using the connection's budget.
 	partBytes = 128
 	fewParts  = 32
 )
@@ -60,10 +61,10 @@ func (c *clientConn) reserveLarge(ctx context.Context, size int64, limit time.Du
 		now := c.received.Load() + c.sent.Load()
 		moved := now - before
 		before = now
-		if moved >= windowBytes { // less is pings and their like
+		if moved >= windowBytes { // less than this is only pings and other control frames
 			return false
 		}
-		_ = c.Close() // the client may be first
+		_ = c.Close() // the client may have closed it already
 		return true
 	})
 	watch.start()

@@ -17,20 +17,20 @@ var (
 	errDuplicateTag = status.Error(codes.InvalidArgument, "two requests in flight have the same tag")
 )
 
-// outbox holds what a session owes its client: the tags that wait for a response and the responses that wait for
-// the sender. Nobody who responds ever blocks on it.
+// outbox tracks a session's outstanding work: the tags of requests that await a response, and the
+// responses that await the sender goroutine. Adding a response never blocks.
 type outbox struct {
 	limits  limits
-	backlog *backlog // of the connection
-	// ready holds a token when the sender should look.
+	backlog *backlog // shared by the whole connection
+	// ready wakes the sender.
 	ready chan struct{}
-	// freed holds a token when the receiver, having found no room, should look again.
+	// freed wakes the receiver when it is waiting for capacity.
 	freed chan struct{}
 
 	mu      sync.Mutex
 	pending map[uint64]struct{}
 	waiting []sizedResponse
-	// held counts the responses that were given and not yet sent, and bytes what they are charged.
+	// held is the number of responses that have not been sent yet, and bytes is their total charge.
 	held, bytes int
 	closed      bool
 }
@@ -45,8 +45,9 @@ func newOutbox(l limits, b *backlog) *outbox {
 	}
 }
 
-// admit notes a request that is about to be started. It returns errOutboxFull when the caller has to wait,
-// errDuplicateTag when the tag is still unanswered, and errOutboxClosed after close.
+// admit registers a request that is about to start. It returns errOutboxFull if the caller must
+// wait, errDuplicateTag if a request with the same tag is still pending, and errOutboxClosed after
+// close.
 func (o *outbox) admit(tag uint64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -67,33 +68,34 @@ func (o *outbox) fullLocked() bool {
 	return len(o.pending)+o.held >= o.limits.inFlight || o.bytes >= o.limits.outboxBytes
 }
 
-// full reports whether the session has stopped reading for want of room.
+// full reports whether the outbox is at its limit, in which case the session stops reading.
 func (o *outbox) full() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.fullLocked()
 }
 
-// idle reports whether nothing is owed.
+// idle reports whether there are no pending requests and no unsent responses.
 func (o *outbox) idle() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.pending) == 0 && o.held == 0
 }
 
-// respond files the response to the request with this tag, and drops it when the session has ended or the tag
-// has been answered. It returns errOverflow when the response can't be kept.
+// respond queues the response to the request with the given tag. It drops the response if the
+// session has ended or the request already has one. It returns errOverflow if the response does not
+// fit in the backlog.
 func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
-	a := o.limits.weigh(tag, r)
+	a := o.limits.sizeResponse(tag, r)
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if _, ok := o.pending[tag]; !ok || o.closed {
 		return nil
 	}
-	a, err := o.backlog.keep(a, &o.limits)
+	a, err := o.backlog.add(a, &o.limits)
 	if err != nil {
-		return err // the tag stays owed, so that the session can't end as if all were well
+		return err // the tag stays pending, so the session cannot end with OK
 	}
 	delete(o.pending, tag)
 	o.waiting = append(o.waiting, a)
@@ -103,7 +105,7 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	return nil
 }
 
-// take gives the sender all responses that wait, and keeps spare for the next ones.
+// take returns all queued responses, and reuses spare as the buffer for the next ones.
 func (o *outbox) take(spare []sizedResponse) []sizedResponse {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -112,7 +114,7 @@ func (o *outbox) take(spare []sizedResponse) []sizedResponse {
 	return batch
 }
 
-// sent gives back the room of responses that have left.
+// sent releases the capacity used by responses that have been sent.
 func (o *outbox) sent(responses []sizedResponse) {
 	charged := 0
 	for _, a := range responses {
@@ -129,7 +131,7 @@ func (o *outbox) sent(responses []sizedResponse) {
 	signal(o.freed)
 }
 
-// close drops what waits and everything that is answered from now on.
+// close drops all queued responses and any that arrive later.
 func (o *outbox) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -139,7 +141,7 @@ func (o *outbox) close() {
 	o.pending = nil
 }
 
-// signal leaves a token in a channel with room for one.
+// signal does a non-blocking send on a channel with a buffer of one.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -147,8 +149,9 @@ func signal(c chan struct{}) {
 	}
 }
 
-// cut splits off the responses of the next frame: as many as stay below limit, and at least one.
-func cut(batch []sizedResponse, limit int) (frame, rest []sizedResponse) {
+// splitFrame splits off the responses for the next frame: as many as fit in limit bytes, but at
+// least one.
+func splitFrame(batch []sizedResponse, limit int) (frame, rest []sizedResponse) {
 	size := 0
 	for i, a := range batch {
 		size += a.size

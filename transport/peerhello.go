@@ -18,17 +18,17 @@ const (
 	// MaxPeerHelloBytes limits the encoded size of a PeerHello.
 	MaxPeerHelloBytes = 64 << 10
 
-	// helloMagic opens both directions of a raft connection, so that anything else that finds the port is
-	// recognised by its first bytes.
+	// helloMagic is the first data in each direction of a Raft connection, so that other protocols
+	// are detected from their first bytes.
 	helloMagic = "KVR1"
 
-	// maxRefusalBytes bounds the text of a refusal; a longer one is cut.
+	// maxRefusalBytes limits the length of a rejection reason. Longer ones are truncated.
 	maxRefusalBytes = 1 << 10
 )
 
 var errNotPeer = errors.New("transport: not a raft connection")
 
-// writeHello writes magic, length in four bytes, big endian, and hello.
+// writeHello writes helloMagic, the length of the hello as 4 big-endian bytes, and the hello.
 func writeHello(w io.Writer, h *kvoncev1.PeerHello) error {
 	header := append([]byte(helloMagic), 0, 0, 0, 0)
 	b, err := proto.MarshalOptions{}.MarshalAppend(header, h)
@@ -44,11 +44,12 @@ func writeHello(w io.Writer, h *kvoncev1.PeerHello) error {
 	return err
 }
 
-// readHello reads what writeHello wrote and not a byte more. It returns io.EOF when there is nothing at all,
-// and an error that wraps errNotPeer when there is something else.
+// readHello reads one hello written by writeHello, and nothing beyond it. It returns io.EOF if the
+// input is empty, and an error that wraps errNotPeer if the input is not a hello.
 func readHello(r io.Reader) (*kvoncev1.PeerHello, error) {
 	header := make([]byte, len(helloMagic)+4)
-	// The magic first: a short line of something else must not be waited on until it has eight bytes.
+	// Read the magic separately, so that a short message in another protocol is rejected without
+	// waiting for all 8 header bytes.
 	if _, err := io.ReadFull(r, header[:len(helloMagic)]); err != nil {
 		return nil, err
 	}
@@ -73,7 +74,7 @@ func readHello(r io.Reader) (*kvoncev1.PeerHello, error) {
 	return h, nil
 }
 
-// noEOF is for reads that begin in the middle of a hello.
+// noEOF converts io.EOF to io.ErrUnexpectedEOF, for reads in the middle of a hello.
 func noEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -60,7 +60,7 @@ func TestHelloTooLargeToSend(t *testing.T) {
 	require.Zero(t, b.Len())
 }
 
-// Whatever comes in, reading it ends in a hello or an error.
+// For any input, readHello returns either a hello or an error.
 func FuzzReadHello(f *testing.F) {
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Add([]byte(framed("KVR1", 2, "\x08\x01")))

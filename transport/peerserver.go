@@ -40,7 +40,7 @@ func (in *peerListener) Close() error {
 	return nil
 }
 
-// Addr is the advertised address of the raft port.
+// Addr returns the advertised address of the Raft port.
 func (in *peerListener) Addr() net.Addr { return in.addr }
 
 // Calls returns the listener for DialCalls connections, which are validated like Raft connections.
@@ -48,7 +48,7 @@ func (l *StreamLayer) Calls() net.Listener { return l.calls }
 
 // DialCalls connects to the Peer service on a node's Raft port. It returns the same errors as Dial.
 func (l *StreamLayer) DialCalls(ctx context.Context, addr string) (net.Conn, error) {
-	ctx, cancel := l.bounded(ctx)
+	ctx, cancel := l.handshakeContext(ctx)
 	defer cancel()
 	c, err := l.dial(ctx, addr, kvoncev1.PeerHello_CALLS)
 	if err != nil {

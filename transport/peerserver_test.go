@@ -14,9 +14,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Connections for calls have a listener of their own, and may be silent for as long as they like.
-func TestCallsBesideRaft(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, StreamOptions{ReadTimeout: time.Nanosecond})
+// Peer service connections have their own listener and, unlike Raft connections, no read timeout.
+func TestPeerCallsUseSeparateListenerWithoutReadTimeout(t *testing.T) {
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{ReadTimeout: time.Nanosecond})
 	b.Open()
 	dialled, err := a.DialCalls(t.Context(), b.port)
 	require.NoError(t, err)
@@ -31,27 +31,28 @@ func TestCallsBesideRaft(t *testing.T) {
 	require.NoError(t, err)
 	_, err = accepted.Read(make([]byte, 1))
 	var timeout net.Error
-	require.ErrorAs(t, err, &timeout, "raft's own aren't")
+	require.ErrorAs(t, err, &timeout, "Raft connections have a read timeout")
 }
 
-// clocks is a Peer service whose calls last until they are cut off.
-type clocks struct {
+// blockingPeer is a Peer service whose Clock calls block until they are cancelled.
+type blockingPeer struct {
 	kvoncev1.UnimplementedPeerServer
-	asked, ended chan struct{}
+	started, ended chan struct{}
 }
 
-func (c *clocks) Clock(ctx context.Context, _ *kvoncev1.ClockRequest) (*kvoncev1.ClockResponse, error) {
-	c.asked <- struct{}{}
+func (c *blockingPeer) Clock(ctx context.Context, _ *kvoncev1.ClockRequest) (*kvoncev1.ClockResponse, error) {
+	c.started <- struct{}{}
 	<-ctx.Done()
 	close(c.ended)
 	return nil, ctx.Err()
 }
 
-// Close ends calls under way, and connections that have not come as far as gRPC's handshake, which would hold up its stop.
-func TestCloseEndsCalls(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, StreamOptions{})
+// Close aborts calls in flight. It also closes connections that have not started gRPC's handshake,
+// which would otherwise delay stopping the gRPC server.
+func TestCloseAbortsPeerCalls(t *testing.T) {
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
-	service := &clocks{asked: make(chan struct{}), ended: make(chan struct{})}
+	service := &blockingPeer{started: make(chan struct{}), ended: make(chan struct{})}
 	server, served := NewPeerServer(service), make(chan error, 1)
 	go func() { served <- server.Serve(b.Calls()) }()
 	silent, err := a.DialCalls(t.Context(), b.port)
@@ -59,17 +60,17 @@ func TestCloseEndsCalls(t *testing.T) {
 	conn, err := grpc.NewClient("passthrough:///"+b.port, grpc.WithContextDialer(a.DialCalls), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, conn.Close()) }()
-	answered := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() {
 		_, err := kvoncev1.NewPeerClient(conn).Clock(context.Background(), &kvoncev1.ClockRequest{})
-		answered <- err
+		result <- err
 	}()
-	<-service.asked
+	<-service.started
 
 	began := time.Now()
 	require.NoError(t, b.Close())
 	require.ErrorIs(t, <-served, net.ErrClosed)
-	require.Error(t, <-answered)
+	require.Error(t, <-result)
 	_, err = io.Copy(io.Discard, silent)
 	require.NoError(t, err, "the other end closed it")
 	server.Stop()
@@ -77,9 +78,10 @@ func TestCloseEndsCalls(t *testing.T) {
 	require.Less(t, time.Since(began), ConnectionTimeout)
 }
 
-// A gRPC server that stops closes its listener, and waits until that accepts no more.
-func TestCallsCanBeClosedAlone(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, StreamOptions{})
+// A stopping gRPC server closes its listener and waits for Accept to return. That must not affect
+// Raft connections.
+func TestClosingCallsListenerKeepsRaftRunning(t *testing.T) {
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
 	ended := make(chan error, 1)
 	go func() { _, err := b.Calls().Accept(); ended <- err }()
@@ -88,5 +90,5 @@ func TestCallsCanBeClosedAlone(t *testing.T) {
 	_, err := a.dial(b)
 	require.NoError(t, err)
 	_, err = b.Accept()
-	require.NoError(t, err, "raft goes on")
+	require.NoError(t, err, "Raft connections are still accepted")
 }

@@ -6,12 +6,14 @@ import (
 	"sync"
 )
 
-// MaxPendingHandshakes bounds the accepted raft connections that have not finished their handshake.
+// MaxPendingHandshakes limits the number of accepted Raft connections that have not finished their
+// handshake.
 const MaxPendingHandshakes = 256
 
-// pendingConns are the connections in the handshake, oldest first. At the limit the oldest one makes room: a real
-// handshake takes milliseconds, so the oldest is the one that has nothing to say, and closing the newest instead
-// would let a few silent connections lock everybody out until their time is up.
+// pendingConns holds the connections that are in their handshake, oldest first. At the limit, the
+// oldest is closed. A real handshake takes milliseconds, so the oldest connection is most likely
+// idle. Closing the newest instead would let a few idle connections lock out all peers until they
+// time out.
 type pendingConns struct {
 	limit int
 
@@ -19,12 +21,12 @@ type pendingConns struct {
 	conns list.List // of net.Conn
 }
 
-// add notes a connection, and closes the oldest one when there are too many. The caller calls the returned
-// function when the handshake is over.
+// add starts tracking a connection, and closes the oldest one if the limit is exceeded. The caller
+// must call remove when the handshake is finished.
 func (p *pendingConns) add(c net.Conn) (remove func()) {
 	e, surplus := p.push(c)
 	if surplus != nil {
-		_ = surplus.Close() // its own goroutine sees the error
+		_ = surplus.Close() // its handshake goroutine reports the error
 	}
 	return func() {
 		p.mu.Lock()

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// userTimeout finds a vanished host on a raft connection with data under way.
+	// userTimeout is the TCP user timeout of Raft connections. It detects a dead host while data is
+	// in flight.
 	userTimeout = 15 * time.Second
 
 	// CallSilence is how long the data of a call between nodes may remain unacknowledged. It is
@@ -18,46 +19,51 @@ const (
 	CallSilence = 5 * time.Second
 )
 
-// raftConn is a connection that its stream layer can close.
+// raftConn is a connection that its stream layer tracks and can close.
 type raftConn struct {
 	net.Conn
 	layer  *StreamLayer
-	remote *kvoncev1.PeerHello // guarded by the layer; nil until the hellos were exchanged
-	// incoming tells, guarded likewise, that the other node has opened the connection, for raft.
+	remote *kvoncev1.PeerHello // guarded by layer.mu; nil until the handshake is done
+	// incoming reports whether this is an inbound connection for Raft traffic. It is guarded by
+	// layer.mu.
 	incoming bool
 	once     sync.Once
 	err      error
 }
 
-// Close closes the connection; all calls return what the first one did.
+// Close closes the connection. Repeated calls return the result of the first.
 func (c *raftConn) Close() error {
 	c.once.Do(func() {
-		c.layer.forget(c)
+		c.layer.untrack(c)
 		c.err = c.Conn.Close()
 	})
 	return c.err
 }
 
-// acceptedConn puts a deadline on every read in the middle of an RPC, and none on the wait for the next RPC.
+// acceptedConn sets a deadline on every read in the middle of an RPC, but not on the wait for the
+// next RPC.
 //
-// Raft sets no read deadline on this side, so a sender that freezes half-way through a snapshot would hold the
-// receiver's main loop, and with it every vote and shutdown, for as long as it likes. One idle deadline for all
-// reads is no good either: peers keep a pool of connections and reuse them after any time (a deposed leader next
-// uses its own in its next election), and each one that was closed for idleness fails the RPC that finds out.
-// So the two are told apart. Raft's connections carry one RPC at a time (pipelining is off), and it reads
-// nothing between the last byte of an RPC and its response: a read that follows a write waits for the next RPC,
-// any other read is in the middle of one. The first read is as well, since peers connect only when they have
-// something to send. A peer whose host has vanished between two RPCs is found by TCP keepalive; one that is
-// only suspended costs its few pooled connections.
+// Raft sets no read deadline on the accepting side. A sender that hangs in the middle of a snapshot
+// would block the receiver's main loop indefinitely, and with it all votes and shutdown. A single
+// idle deadline for all reads does not work either: peers pool their connections and may reuse them
+// much later (a deposed leader reuses its connections in its next election), and each connection
+// that was closed as idle fails the next RPC on it.
 //
-// Writes have the same deadline: a response is small, so that it waits only for a peer that is gone.
+// The two cases can be distinguished because a Raft connection carries one RPC at a time
+// (pipelining is off), and Raft does not read between the end of a request and its response. A read
+// that follows a write is therefore waiting for the next RPC, and any other read is in the middle
+// of one. That includes the first read, since peers connect only when they have something to send.
+// TCP keepalive detects a host that dies between RPCs. A peer that is only suspended ties up just
+// its few pooled connections.
+//
+// Writes have the same deadline. Responses are small, so a write blocks only if the peer is gone.
 type acceptedConn struct {
 	*raftConn
 	timeout time.Duration
-	between atomic.Bool // the last thing on the connection was a write
+	between atomic.Bool // the last operation was a write, so no RPC is in progress
 }
 
-// Read reads from the connection, within the timeout when an RPC is under way.
+// Read reads from the connection. The timeout applies only while an RPC is in progress.
 func (c *acceptedConn) Read(b []byte) (int, error) {
 	var deadline time.Time
 	if !c.between.Load() {

@@ -10,15 +10,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pipe is an accepted connection and its other end.
+// pipe returns an accepted connection and its remote end.
 func pipe(timeout time.Duration) (*acceptedConn, net.Conn) {
 	near, far := net.Pipe()
-	l := NewStreamLayer(nil, "", nil, StreamOptions{Logger: quiet()})
+	l := NewStreamLayer(nil, "", nil, StreamOptions{Logger: discardLogger()})
 	return &acceptedConn{raftConn: &raftConn{Conn: near, layer: l}, timeout: timeout}, far
 }
 
-// A peer that stops in the middle of an RPC is given up; one that has nothing to say between two RPCs is not,
-// since closing a pooled connection would fail the next RPC on it.
+// A peer that stalls in the middle of an RPC times out. A peer that is idle between RPCs does not,
+// because closing a pooled connection would fail the next RPC on it.
 func TestReadDeadlineIsForTheMiddleOfAnRPC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 15 * time.Second
@@ -26,7 +26,7 @@ func TestReadDeadlineIsForTheMiddleOfAnRPC(t *testing.T) {
 		defer func() { require.NoError(t, c.Close()) }()
 		buf := make([]byte, 16)
 		go func() {
-			_, _ = far.Write([]byte("request")) // the reads below tell
+			_, _ = far.Write([]byte("request")) // errors show up in the reads below
 			_, _ = far.Read(make([]byte, 16))
 			<-time.After(time.Hour)
 			_, _ = far.Write([]byte("next"))
@@ -37,7 +37,7 @@ func TestReadDeadlineIsForTheMiddleOfAnRPC(t *testing.T) {
 		require.NoError(t, err)
 
 		n, err := c.Read(buf)
-		require.NoError(t, err, "an hour between two RPCs is nothing")
+		require.NoError(t, err, "there is no timeout between RPCs")
 		require.Equal(t, "next", string(buf[:n]))
 
 		begin := time.Now()

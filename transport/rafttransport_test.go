@@ -11,14 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// rafts is raft's own transport on two stream layers: the dialling and the accepting one.
-func rafts(t *testing.T, o StreamOptions) (near, far *raft.NetworkTransport, to raft.ServerAddress) {
+// raftTransports returns Raft network transports on two stream layers. near dials, and far accepts.
+func raftTransports(t *testing.T, o StreamOptions) (near, far *raft.NetworkTransport, to raft.ServerAddress) {
 	t.Helper()
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, o)
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, o)
 	b.Open()
 	network := func(l layer) *raft.NetworkTransport {
 		n := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: l.StreamLayer, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: patience, Logger: hclog.NewNullLogger(),
+			Stream: l.StreamLayer, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: testTimeout, Logger: hclog.NewNullLogger(),
 		})
 		t.Cleanup(func() { require.NoError(t, n.Close()) })
 		return n
@@ -26,8 +26,8 @@ func rafts(t *testing.T, o StreamOptions) (near, far *raft.NetworkTransport, to 
 	return network(a), network(b), raft.ServerAddress(b.port)
 }
 
-func TestRaftTransportOnTop(t *testing.T) {
-	near, far, to := rafts(t, StreamOptions{})
+func TestRaftTransportWorksOverStreamLayer(t *testing.T) {
+	near, far, to := raftTransports(t, StreamOptions{})
 	go func() {
 		for range 10 {
 			rpc := <-far.Consumer()
@@ -42,9 +42,10 @@ func TestRaftTransportOnTop(t *testing.T) {
 	}
 }
 
-// A sender that freezes half-way through a snapshot releases the receiver's main loop after the read timeout.
-func TestFrozenSnapshotSenderIsGivenUp(t *testing.T) {
-	near, far, to := rafts(t, StreamOptions{ReadTimeout: time.Second})
+// If a sender hangs in the middle of a snapshot, the read timeout unblocks the receiver's main
+// loop.
+func TestStalledSnapshotSenderTimesOut(t *testing.T) {
+	near, far, to := raftTransports(t, StreamOptions{ReadTimeout: time.Second})
 	frozen, unfreeze := io.Pipe()
 	sent := make(chan error, 1)
 	go func() {
@@ -61,9 +62,10 @@ func TestFrozenSnapshotSenderIsGivenUp(t *testing.T) {
 	require.Error(t, <-sent)
 }
 
-// Closing the transport releases a receiver at once: nothing else would let raft shut down.
-func TestCloseReleasesASnapshotReceiver(t *testing.T) {
-	near, far, to := rafts(t, StreamOptions{ReadTimeout: time.Hour})
+// Closing the transport immediately unblocks a snapshot receiver. Otherwise Raft could not shut
+// down.
+func TestCloseUnblocksSnapshotReceiver(t *testing.T) {
+	near, far, to := raftTransports(t, StreamOptions{ReadTimeout: time.Hour})
 	frozen, unfreeze := io.Pipe()
 	sent := make(chan error, 1)
 	go func() {

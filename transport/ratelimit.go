@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// RegistrationBurst and RegistrationsPerSecond limit each caller's client registrations. The burst
-	// allows a whole site to restart. Beyond the limit, registration fails with BUSY.
+	// RegistrationBurst and RegistrationsPerSecond limit each caller's client registrations. The
+	// burst allows a whole site to restart. Beyond the limit, registration fails with BUSY.
 	RegistrationBurst      = 10_000
 	RegistrationsPerSecond = 1000
 
-	// registrationPause is when a caller who was refused should ask again.
-	registrationPause = time.Second
-	// maxRegistrars bounds the callers that are remembered. When more than that register at the same time, the rest share one allowance.
+	// registrationRetryAfter is how long a rate-limited caller should wait before retrying.
+	registrationRetryAfter = time.Second
+	// maxRegistrars limits the number of callers that have their own token bucket. Further callers
+	// share one bucket.
 	maxRegistrars = 10_000
 )
 
@@ -35,17 +36,17 @@ type UserNamer interface {
 // limitRegistration applies the rate limit and returns a rejection or nil. Each user has a separate
 // limit, so that anonymous callers behind the same proxy cannot exhaust it.
 func (s *Server) limitRegistration(c Caller) *kvoncev1.Response {
-	who := c.Registrar
+	key := c.Registrar
 	if users, ok := s.backend.(UserNamer); ok {
 		if name := users.UserOf(c); name != "" {
-			who = "user " + name
+			key = "user " + name
 		}
 	}
-	if s.registrations.allow(who, time.Now()) {
+	if s.registrations.allow(key, time.Now()) {
 		return nil
 	}
-	out := reject(kvoncev1.Code_BUSY, "client registration rate limit exceeded for "+who+"; reuse clients or retry later")
-	out.RetryAfterMs = uint64(registrationPause.Milliseconds())
+	out := reject(kvoncev1.Code_BUSY, "client registration rate limit exceeded for "+key+"; reuse clients or retry later")
+	out.RetryAfterMs = uint64(registrationRetryAfter.Milliseconds())
 	return out
 }
 
@@ -53,10 +54,10 @@ func (s *Server) limitRegistration(c Caller) *kvoncev1.Response {
 type registrationLimiter struct {
 	mu      sync.Mutex
 	callers map[string]*rate.Limiter
-	swept   time.Time // when those were forgotten who had their whole allowance
+	swept   time.Time // when full buckets were last evicted
 }
 
-// allow takes one registration from a caller's allowance.
+// allow takes one token from a caller's bucket, and reports whether one was available.
 func (r *registrationLimiter) allow(caller string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -78,8 +79,8 @@ func (r *registrationLimiter) allow(caller string, now time.Time) bool {
 	return l.AllowN(now, 1)
 }
 
-// registrar names a caller who is no user: the machine that it comes from, or the network in IPv6, where one machine
-// has many addresses.
+// registrar returns the rate limit key of an anonymous caller: its IP address or, for IPv6, its /64
+// network, because one IPv6 host can have many addresses.
 func registrar(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -87,7 +88,7 @@ func registrar(ctx context.Context) string {
 	}
 	host := hostOf(p.Addr)
 	if a, err := netip.ParseAddr(host); err == nil && a.Is6() {
-		network, _ := a.WithZone("").Prefix(64) // 64 is no more than there are
+		network, _ := a.WithZone("").Prefix(64) // cannot fail: 64 is a valid IPv6 prefix length
 		return network.String()
 	}
 	return host

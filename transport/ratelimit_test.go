@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestEachCallerRegistersSoMany(t *testing.T) {
+func TestRegistrationIsRateLimitedPerCaller(t *testing.T) {
 	var r registrationLimiter
 	now := time.Now()
 	for range RegistrationBurst {
@@ -32,12 +32,12 @@ func TestEachCallerRegistersSoMany(t *testing.T) {
 		r.allow(strconv.Itoa(i), now)
 	}
 	require.LessOrEqual(t, len(r.callers), maxRegistrars+1)
-	now = now.Add(time.Minute) // who has his whole allowance again is forgotten
+	now = now.Add(time.Minute) // callers with a full bucket are evicted
 	require.True(t, r.allow("c", now))
 	require.Len(t, r.callers, 1)
 }
 
-func TestRegistrar(t *testing.T) {
+func TestRegistrarIsIPAddressOrIPv6Network(t *testing.T) {
 	for address, want := range map[string]string{
 		"10.0.0.1:4711": "10.0.0.1", "[::ffff:10.0.0.1]:1": "10.0.0.1", "[2001:db8::1]:1": "2001:db8::/64", "[fe80::1%eth0]:1": "fe80::/64"} {
 		a, err := net.ResolveTCPAddr("tcp", address)
@@ -47,9 +47,9 @@ func TestRegistrar(t *testing.T) {
 	require.Empty(t, registrar(context.Background()))
 }
 
-func TestRegistrationsBeyondTheAllowanceAreRefused(t *testing.T) {
-	b := newScripted()
-	b.do = func(w work) { w.ok(1) }
+func TestRegistrationsOverRateLimitAreRejected(t *testing.T) {
+	b := newFakeBackend()
+	b.do = func(w backendCall) { w.ok(1) }
 	s := serveTest(t, b, nil)
 	register := func() *kvoncev1.Response {
 		out, err := kvoncev1.NewKVClient(s.conn).Call(t.Context(), &kvoncev1.CallRequest{Request: &kvoncev1.Request{Kind: &kvoncev1.Request_Register{Register: &kvoncev1.Register{}}}})
@@ -57,22 +57,22 @@ func TestRegistrationsBeyondTheAllowanceAreRefused(t *testing.T) {
 		return out.GetResponse()
 	}
 	require.Equal(t, kvoncev1.Code_OK, register().GetCode())
-	later := time.Now().Add(time.Hour) // what is taken then is missing now
+	later := time.Now().Add(time.Hour) // use up future tokens too, so the bucket stays empty
 	for s.server.registrations.allow("bufconn", later) {
 	}
 	out := register()
 	require.Equal(t, kvoncev1.Code_BUSY, out.GetCode())
 	require.Equal(t, kvoncev1.Outcome_REFUSED, out.GetOutcome())
-	require.EqualValues(t, registrationPause.Milliseconds(), out.GetRetryAfterMs())
+	require.EqualValues(t, registrationRetryAfter.Milliseconds(), out.GetRetryAfterMs())
 }
 
-// certified takes the names in certificates for users.
-type certified struct{ Backend }
+// certUserBackend uses the name in a client certificate as the user name.
+type certUserBackend struct{ Backend }
 
-func (certified) UserOf(c Caller) string { return c.Claim.Name }
+func (certUserBackend) UserOf(c Caller) string { return c.Claim.Name }
 
-func TestUsersHaveTheirOwnAllowance(t *testing.T) {
-	s := &Server{backend: certified{}}
+func TestUsersHaveSeparateRateLimits(t *testing.T) {
+	s := &Server{backend: certUserBackend{}}
 	refused := func(user, address string) bool {
 		return s.limitRegistration(Caller{Registrar: address, Claim: access.Claim{Name: user}}) != nil
 	}

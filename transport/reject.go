@@ -25,8 +25,8 @@ func reject(c kvoncev1.Code, message string) *kvoncev1.Response {
 	return &kvoncev1.Response{Code: c, Outcome: kvoncev1.Outcome_REFUSED, Message: message}
 }
 
-// withoutResult is r without what made it too large to send. Nothing is cut in silence: the code says that the
-// answer is gone and the outcome stays.
+// withoutResult returns a replacement for a response that is too large to send. The result is not
+// dropped silently: the code is ANSWER_GONE, and the outcome is preserved.
 func withoutResult(r *kvoncev1.Response, limit int) *kvoncev1.Response {
 	return &kvoncev1.Response{
 		Tag:           r.GetTag(),

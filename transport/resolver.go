@@ -40,12 +40,12 @@ func tryAddresses[T any](ctx context.Context, places Places, id string, try func
 }
 
 // splitDeadline returns a context for one of several attempts that share a deadline.
-func splitDeadline(ctx context.Context, of int) (context.Context, context.CancelFunc) {
+func splitDeadline(ctx context.Context, attempts int) (context.Context, context.CancelFunc) {
 	end, bounded := ctx.Deadline()
-	if !bounded || of == 1 {
+	if !bounded || attempts == 1 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeout(ctx, time.Until(end)/time.Duration(of))
+	return context.WithTimeout(ctx, time.Until(end)/time.Duration(attempts))
 }
 
 // checkNodeID rejects a peer with an unexpected ID. An empty id matches any node.
@@ -58,7 +58,7 @@ func checkNodeID(id string, remote *kvoncev1.PeerHello) error {
 
 // ProbeNode is like Probe, but resolves a node ID with StreamOptions.Places, which must be set.
 func (l *StreamLayer) ProbeNode(ctx context.Context, id string) (*kvoncev1.PeerHello, error) {
-	ctx, cancel := l.bounded(ctx)
+	ctx, cancel := l.handshakeContext(ctx)
 	defer cancel()
 	return tryAddresses(ctx, l.options.Places, id, func(ctx context.Context, addr string) (*kvoncev1.PeerHello, error) {
 		h, err := l.Probe(ctx, addr)

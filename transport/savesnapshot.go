@@ -14,14 +14,15 @@ import (
 
 // SnapshotSaver is an optional Backend interface that provides backups.
 type SnapshotSaver interface {
-	// SaveSnapshot writes a backup and returns promptly when the context is cancelled. An error before
-	// the first byte should be a gRPC status.
+	// SaveSnapshot writes a backup and returns promptly when the context is cancelled. An error
+	// before the first byte should be a gRPC status.
 	SaveSnapshot(context.Context, *kvoncev1.SaveSnapshotRequest, io.Writer) error
 }
 
 var errStalledSave = status.Error(codes.ResourceExhausted, "backup aborted: the client stopped reading")
 
-// SaveSnapshot implements the Cluster service. A server stream can be ended only by returning from its handler, so that another goroutine writes.
+// SaveSnapshot implements the Cluster service. Only the handler's return can interrupt a blocked
+// send, so another goroutine writes the backup.
 func (c clusterService) SaveSnapshot(r *kvoncev1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
 	saver, ok := c.backend.(SnapshotSaver)
 	if !ok {

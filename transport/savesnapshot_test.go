@@ -14,24 +14,24 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// saving is a backend whose backups a test writes.
-type saving struct {
-	*scripted
+// backupBackend is a backend whose backups are written by a test function.
+type backupBackend struct {
+	*fakeBackend
 	save func(context.Context, io.Writer) error
 }
 
-func (b saving) SaveSnapshot(ctx context.Context, _ *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
+func (b backupBackend) SaveSnapshot(ctx context.Context, _ *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
 	return b.save(ctx, w)
 }
 
-func (s *service) save(t *testing.T) kvoncev1.Cluster_SaveSnapshotClient {
+func (s *testServer) save(t *testing.T) kvoncev1.Cluster_SaveSnapshotClient {
 	t.Helper()
 	stream, err := kvoncev1.NewClusterClient(s.conn).SaveSnapshot(t.Context(), &kvoncev1.SaveSnapshotRequest{})
 	require.NoError(t, err)
 	return stream
 }
 
-// collect returns what came of a backup, and how it ended.
+// collect returns the data received from a backup stream and its error, if any.
 func collect(stream kvoncev1.Cluster_SaveSnapshotClient) (data []byte, err error) {
 	for {
 		piece, err := stream.Recv()
@@ -44,9 +44,9 @@ func collect(stream kvoncev1.Cluster_SaveSnapshotClient) (data []byte, err error
 	}
 }
 
-func TestBackupComesInPieces(t *testing.T) {
-	s := serveTest(t, saving{newScripted(), func(_ context.Context, w io.Writer) error {
-		piece := []byte("one ") // which its writer uses again
+func TestBackupIsStreamedInChunks(t *testing.T) {
+	s := serveTest(t, backupBackend{newFakeBackend(), func(_ context.Context, w io.Writer) error {
+		piece := []byte("one ") // the writer reuses this buffer
 		_, err := w.Write(piece)
 		copy(piece, "two ")
 		_, again := w.Write(piece)
@@ -56,14 +56,15 @@ func TestBackupComesInPieces(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "one two ", string(data))
 
-	_, err = collect(serveTest(t, newScripted(), nil).save(t))
+	_, err = collect(serveTest(t, newFakeBackend(), nil).save(t))
 	require.Equal(t, codes.Unimplemented, status.Code(err))
 }
 
-// endless is a backend whose backups never end by themselves. It tells why its writer ended.
-func endless() (b Backend, ended chan error) {
+// endlessBackup returns a backend that writes a backup until a write fails, and a channel that
+// receives that error.
+func endlessBackup() (b Backend, ended chan error) {
 	ended = make(chan error, 1)
-	return saving{newScripted(), func(_ context.Context, w io.Writer) (err error) {
+	return backupBackend{newFakeBackend(), func(_ context.Context, w io.Writer) (err error) {
 		for err == nil {
 			_, err = w.Write(make([]byte, 1<<16))
 		}
@@ -72,8 +73,8 @@ func endless() (b Backend, ended chan error) {
 	}}, ended
 }
 
-func TestCallerWhoTakesNothingEndsItsBackup(t *testing.T) {
-	b, ended := endless()
+func TestBackupIsAbortedWhenClientStopsReading(t *testing.T) {
+	b, ended := endlessBackup()
 	s := serveTest(t, b, func(l *limits) { l.saveTimeout = time.Second })
 	stream := s.save(t)
 	require.Error(t, <-ended)
@@ -81,9 +82,9 @@ func TestCallerWhoTakesNothingEndsItsBackup(t *testing.T) {
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), "%v", err)
 }
 
-// A backup ends with the server, and so does its writer.
-func TestStopEndsABackup(t *testing.T) {
-	b, ended := endless()
+// Stopping the server aborts a backup and stops its writer.
+func TestGracefulStopAbortsBackup(t *testing.T) {
+	b, ended := endlessBackup()
 	s := serveTest(t, b, nil)
 	stream := s.save(t)
 	_, err := stream.Recv()

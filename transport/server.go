@@ -23,17 +23,18 @@ import (
 
 // Backend handles the requests that a Server receives. It must be safe for concurrent use.
 type Backend interface {
-	// Welcome checks the cluster ID of a well-formed Hello and describes the node, without blocking.
+	// Welcome checks the cluster ID of a well-formed Hello and describes the node, without
+	// blocking.
 	Welcome(*kvoncev1.Hello) *kvoncev1.Welcome
 
-	// Do starts a request without blocking. It must call reply exactly once and in bounded time, even
-	// if the caller has disconnected. reply never blocks, and may be called from any goroutine,
-	// including before Do returns. The transport then owns the response and sets its tag. Strings in
-	// the response must be valid UTF-8.
+	// Do starts a request without blocking. It must call reply exactly once and in bounded time,
+	// even if the caller has disconnected. reply never blocks, and may be called from any
+	// goroutine, including before Do returns. The transport then owns the response and sets its
+	// tag. Strings in the response must be valid UTF-8.
 	Do(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response))
 
-	// The remaining methods implement [kvoncev1.ClusterServer]. They must return when the context is
-	// cancelled, and their errors should be gRPC statuses.
+	// The remaining methods implement [kvoncev1.ClusterServer]. They must return when the context
+	// is cancelled, and their errors should be gRPC statuses.
 	Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error)
 	ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error)
 	GetSettings(context.Context, *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error)
@@ -45,8 +46,8 @@ type Backend interface {
 
 // ServerOptions configures a Server. The zero value selects the defaults.
 type ServerOptions struct {
-	// MaxConnections limits concurrent client connections; further ones wait in the listen backlog. 0
-	// means DefaultMaxConnections.
+	// MaxConnections limits concurrent client connections; further ones wait in the listen backlog.
+	// 0 means DefaultMaxConnections.
 	MaxConnections int
 	// Credentials secures connections; nil means plaintext.
 	Credentials credentials.TransportCredentials
@@ -70,9 +71,10 @@ type Server struct {
 	warnFallback sync.Once
 
 	sessions atomic.Int64
-	// streams are the receivers and senders of sessions, which outlive their handlers by a moment.
+	// streams tracks the receiver and sender goroutines of sessions, which briefly outlive their
+	// handlers.
 	streams sync.WaitGroup
-	// draining ends when a graceful stop begins.
+	// draining is cancelled when a graceful stop begins.
 	draining context.Context
 	drain    context.CancelFunc
 }
@@ -97,7 +99,8 @@ func NewServer(b Backend, o ServerOptions) *Server {
 	s.draining, s.drain = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(append(grpcOptions(o.Credentials), grpc.UnaryInterceptor(tlsPolicyUnary),
 		grpc.ChainStreamInterceptor(s.boundStream, tlsPolicyStream, s.endOnDrain), grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(proto.Name)}),
-		// Windows that grow with the speed of a connection would leave no bound.
+		// Static windows bound memory use. By default, gRPC grows them with the connection's
+		// throughput.
 		grpc.StaticStreamWindowSize(windowBytes), grpc.StaticConnWindowSize(connectionWindow), grpc.MaxHeaderListSize(MaxHeaderBytes))...)
 	s.SetServing(false)
 	services := budgetedRegistrar{s.grpc, s}
@@ -116,7 +119,7 @@ func grpcOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
 		grpc.ConnectionTimeout(ConnectionTimeout),
 		grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			// Half of what the most eager sensible client does, a ping every 10 s.
+			// Half of the shortest reasonable client ping interval, which is 10 s.
 			MinTime:             5 * time.Second,
 			PermitWithoutStream: true,
 		}),
@@ -132,7 +135,8 @@ func grpcOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
 	return options
 }
 
-// Serve accepts connections on lis until the server is stopped, and then returns nil. It closes lis.
+// Serve accepts connections on lis until the server is stopped, and then returns nil. It closes
+// lis.
 func (s *Server) Serve(lis net.Listener) error {
 	err := s.grpc.Serve(s.conns.limit(lis))
 	if errors.Is(err, grpc.ErrServerStopped) {
@@ -158,7 +162,7 @@ func (s *Server) isDraining() bool {
 	return s.draining.Err() != nil
 }
 
-// drainedStream is a stream whose context ends when its server begins to drain.
+// drainedStream is a stream whose context is cancelled when the server starts draining.
 type drainedStream struct {
 	grpc.ServerStream
 	ctx context.Context
@@ -166,8 +170,8 @@ type drainedStream struct {
 
 func (d drainedStream) Context() context.Context { return d.ctx }
 
-// endOnDrain keeps streams that last for ever, a health watch for one, from holding up a graceful stop. Sessions
-// see to that themselves.
+// endOnDrain cancels long-lived streams, such as health watches, so that they do not delay a
+// graceful stop. Sessions handle draining themselves.
 func (s *Server) endOnDrain(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
 	if info.FullMethod == kvoncev1.KV_Session_FullMethodName {
 		return h(srv, stream)
@@ -194,7 +198,7 @@ func (s *Server) GracefulStop(ctx context.Context) {
 	case <-stopped:
 	case <-ctx.Done():
 		s.log.Warn("graceful shutdown timed out; closing client connections", "sessions", s.Sessions())
-		s.conns.cut()
+		s.conns.closeAll()
 		s.grpc.Stop()
 		<-stopped
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 func TestCall(t *testing.T) {
-	b := newScripted()
-	b.do = func(w work) { w.ok(1) }
+	b := newFakeBackend()
+	b.do = func(w backendCall) { w.ok(1) }
 	s := serveTest(t, b, nil)
 	kv := kvoncev1.NewKVClient(s.conn)
 
@@ -29,7 +29,7 @@ func TestCall(t *testing.T) {
 		code    kvoncev1.Code
 	}{
 		{"write", &kvoncev1.CallRequest{Hello: registeredHello(), Request: write(3)}, kvoncev1.Code_OK, kvoncev1.Code_OK},
-		{"write of nobody", &kvoncev1.CallRequest{Request: write(3)}, kvoncev1.Code_OK, kvoncev1.Code_INVALID_ARGUMENT},
+		{"write without client ID", &kvoncev1.CallRequest{Request: write(3)}, kvoncev1.Code_OK, kvoncev1.Code_INVALID_ARGUMENT},
 		{"no hello", &kvoncev1.CallRequest{Request: &kvoncev1.Request{Tag: 3, Kind: &kvoncev1.Request_Read{}}}, kvoncev1.Code_OK, kvoncev1.Code_OK},
 		{"no request", &kvoncev1.CallRequest{}, kvoncev1.Code_OK, kvoncev1.Code_INVALID_ARGUMENT},
 		{"bad hello", &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{ClientId: 1}, Request: write(3)}, kvoncev1.Code_INVALID_ARGUMENT, 0},
@@ -47,9 +47,10 @@ func TestCall(t *testing.T) {
 	}
 }
 
-// A call whose context ends first returns the status of the context, and its late answer goes nowhere.
-func TestCallEndsWithItsContext(t *testing.T) {
-	b := newScripted()
+// If a call's context is cancelled first, the call returns the context's status and the late
+// response is dropped.
+func TestCallReturnsWhenContextIsCancelled(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	failed := make(chan error, 1)
@@ -64,8 +65,8 @@ func TestCallEndsWithItsContext(t *testing.T) {
 	w.ok(1)
 }
 
-func TestClusterGoesStraightThrough(t *testing.T) {
-	s := serveTest(t, newScripted(), nil)
+func TestClusterServiceDelegatesToBackend(t *testing.T) {
+	s := serveTest(t, newFakeBackend(), nil)
 	c := kvoncev1.NewClusterClient(s.conn)
 	st, err := c.Status(t.Context(), &kvoncev1.StatusRequest{})
 	require.NoError(t, err)
@@ -80,8 +81,8 @@ func TestClusterGoesStraightThrough(t *testing.T) {
 	require.Equal(t, codes.FailedPrecondition, status.Code(err))
 }
 
-func TestHealthSaysWhatTheNodeSays(t *testing.T) {
-	s := serveTest(t, newScripted(), nil)
+func TestHealthServiceFollowsSetServing(t *testing.T) {
+	s := serveTest(t, newFakeBackend(), nil)
 	h := healthv1.NewHealthClient(s.conn)
 	for _, serving := range []bool{false, true, false} {
 		s.server.SetServing(serving)
@@ -97,8 +98,8 @@ func TestHealthSaysWhatTheNodeSays(t *testing.T) {
 	}
 }
 
-func TestReflectionIsOn(t *testing.T) {
-	s := serveTest(t, newScripted(), nil)
+func TestReflectionIsEnabled(t *testing.T) {
+	s := serveTest(t, newFakeBackend(), nil)
 	stream, err := reflectionv1.NewServerReflectionClient(s.conn).ServerReflectionInfo(t.Context())
 	require.NoError(t, err)
 	require.NoError(t, stream.Send(&reflectionv1.ServerReflectionRequest{
@@ -115,9 +116,10 @@ func TestReflectionIsOn(t *testing.T) {
 	require.NoError(t, stream.CloseSend())
 }
 
-// A graceful stop refuses what is new, waits for what is under way, and isn't held up by a health watch.
+// A graceful stop rejects new requests, waits for requests in flight, and is not delayed by a
+// health watch.
 func TestGracefulStopDrains(t *testing.T) {
-	b := newScripted()
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	watch, err := healthv1.NewHealthClient(s.conn).Watch(t.Context(), &healthv1.HealthCheckRequest{})
 	require.NoError(t, err)
@@ -129,22 +131,22 @@ func TestGracefulStopDrains(t *testing.T) {
 
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); s.server.GracefulStop(t.Context()) }()
-	require.Eventually(t, s.server.isDraining, patience, time.Millisecond)
+	require.Eventually(t, s.server.isDraining, testTimeout, time.Millisecond)
 	require.NoError(t, stream.Send(writes(2)))
-	r := answers(t, stream, 1)[0]
+	r := recvResponses(t, stream, 1)[0]
 	require.EqualValues(t, 2, r.GetTag())
 	require.Equal(t, kvoncev1.Code_SHUTTING_DOWN, r.GetCode())
 	require.Equal(t, kvoncev1.Outcome_REFUSED, r.GetOutcome())
 
 	w.ok(1)
-	require.EqualValues(t, 1, answers(t, stream, 1)[0].GetTag())
+	require.EqualValues(t, 1, recvResponses(t, stream, 1)[0].GetTag())
 	requireEnd(t, stream, codes.OK)
 	<-stopped
 }
 
-// An answer that never comes holds a stop up only for as long as its context lasts.
+// A request that never gets a response delays GracefulStop only until its context expires.
 func TestGracefulStopIsBounded(t *testing.T) {
-	b := newScripted()
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1)))
@@ -156,31 +158,31 @@ func TestGracefulStopIsBounded(t *testing.T) {
 	requireEnd(t, stream, codes.Unavailable)
 }
 
-// Connections that say nothing cost nobody else anything.
-func TestSilentClientConnections(t *testing.T) {
+// Connections that never send data do not affect other clients.
+func TestIdleConnectionsDoNotBlockOtherClients(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	b := newScripted()
-	b.do = func(w work) { w.ok(1) }
-	server := NewServer(b, ServerOptions{Logger: quiet()})
+	b := newFakeBackend()
+	b.do = func(w backendCall) { w.ok(1) }
+	server := NewServer(b, ServerOptions{Logger: discardLogger()})
 	for range 300 {
 		c, err := net.Dial("tcp", lis.Addr().String())
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = c.Close() })
 	}
-	s := &service{server: server, conn: startServer(t, server, lis, lis.Addr().String())}
+	s := &testServer{server: server, conn: startServer(t, server, lis, lis.Addr().String())}
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1)))
-	answers(t, stream, 1)
+	recvResponses(t, stream, 1)
 	require.NoError(t, stream.CloseSend())
 	requireEnd(t, stream, codes.OK)
 }
 
-// A connection that never got as far as HTTP/2 doesn't hold up a stop.
-func TestStopWithASilentConnection(t *testing.T) {
+// A connection that never started its HTTP/2 handshake does not delay a graceful stop.
+func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := NewServer(newScripted(), ServerOptions{Logger: quiet()})
+	server := NewServer(newFakeBackend(), ServerOptions{Logger: discardLogger()})
 	startServer(t, server, lis, lis.Addr().String())
 	c, err := net.Dial("tcp", lis.Addr().String())
 	require.NoError(t, err)
@@ -190,20 +192,20 @@ func TestStopWithASilentConnection(t *testing.T) {
 		defer server.conns.mu.Unlock()
 		return len(server.conns.conns) == 1
 	}
-	require.Eventually(t, accepted, patience, time.Millisecond)
+	require.Eventually(t, accepted, testTimeout, time.Millisecond)
 	begin := time.Now()
 	server.GracefulStop(t.Context())
 	require.Less(t, time.Since(begin), ConnectionTimeout)
 	require.False(t, accepted())
 }
 
-// At the limit of connections the next one waits for another to go.
+// At the connection limit, a new connection waits until another one closes.
 func TestConnectionLimit(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	silent, err := net.Dial("tcp", lis.Addr().String())
 	require.NoError(t, err)
-	server := NewServer(newScripted(), ServerOptions{Logger: quiet(), MaxConnections: 1})
+	server := NewServer(newFakeBackend(), ServerOptions{Logger: discardLogger(), MaxConnections: 1})
 	conn := startServer(t, server, lis, lis.Addr().String())
 
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -212,26 +214,27 @@ func TestConnectionLimit(t *testing.T) {
 	require.Equal(t, codes.DeadlineExceeded, status.Code(err))
 
 	require.NoError(t, silent.Close())
-	ctx, cancel = context.WithTimeout(t.Context(), patience)
+	ctx, cancel = context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	require.Eventually(t, func() bool {
 		_, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
 		return err == nil
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 }
 
-// BenchmarkSession measures the echo of small requests through one session whose client sends frames of so many.
+// BenchmarkSession measures the throughput of small requests on one session, with different numbers
+// of requests per frame.
 func BenchmarkSession(b *testing.B) {
 	for _, size := range []int{1, 16, 256} {
 		b.Run(fmt.Sprintf("frame=%d", size), func(b *testing.B) {
-			backend := newScripted()
-			backend.do = func(w work) { w.ok(16) }
+			backend := newFakeBackend()
+			backend.do = func(w backendCall) { w.ok(16) }
 			s := serveTest(b, backend, nil)
 			stream := s.session(b)
 			b.ReportAllocs()
 			b.ResetTimer()
 			go sendFrames(b, stream, b.N, size)
-			answers(b, stream, b.N)
+			recvResponses(b, stream, b.N)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "requests/s")
 			b.StopTimer()
 			requireEnd(b, stream, codes.OK)

@@ -9,55 +9,56 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// kvService is the KV service in front of the backend of a server.
+// kvService implements the KV gRPC service on top of a server's backend.
 type kvService struct {
 	kvoncev1.UnimplementedKVServer
 	server *Server
 }
 
-// Session runs one stream.
+// Session serves one client stream.
 func (k kvService) Session(stream kvoncev1.KV_SessionServer) error {
 	k.server.sessions.Add(1)
 	defer k.server.sessions.Add(-1)
 	return newSession(k.server, stream).run()
 }
 
-// Call runs one request. A missing hello counts as an empty one: a caller without a client, who takes any
-// cluster. When ctx ends first, the answer is dropped and the request unresolved.
+// Call executes one request. A missing hello is treated as an empty one: the caller is unregistered
+// and accepts any cluster. If ctx is cancelled first, the response is dropped and the request's
+// outcome is unknown.
 func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
 	caller, w := k.server.greet(ctx, c.GetHello())
 	if w.GetCode() != kvoncev1.Code_OK {
 		return &kvoncev1.CallResponse{Welcome: w}, nil
 	}
 	var (
-		once   sync.Once
-		answer *kvoncev1.Response
-		err    error
+		once     sync.Once
+		response *kvoncev1.Response
+		err      error
 	)
-	reserved, answered := readerOf(ctx).takeReservation(), make(chan struct{})
+	reserved, done := readerOf(ctx).takeReservation(), make(chan struct{})
 	k.server.start(caller, c.GetRequest(), func(r *kvoncev1.Response) {
 		once.Do(func() {
 			reserved.release()
-			answer, err = k.server.keepAnswer(ctx, c.GetRequest(), r)
-			close(answered)
+			response, err = k.server.chargeResponse(ctx, c.GetRequest(), r)
+			close(done)
 		})
 	})
 	select {
-	case <-answered:
-		return &kvoncev1.CallResponse{Welcome: w, Response: answer}, err
+	case <-done:
+		return &kvoncev1.CallResponse{Welcome: w, Response: response}, err
 	case <-ctx.Done():
 		return nil, status.FromContextError(ctx.Err()).Err()
 	}
 }
 
-// keepAnswer charges the connection with the answer to a call, until that ends.
-func (s *Server) keepAnswer(ctx context.Context, q *kvoncev1.Request, r *kvoncev1.Response) (*kvoncev1.Response, error) {
+// chargeResponse charges a call's response to the connection's backlog until the call ends.
+func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvoncev1.Response) (*kvoncev1.Response, error) {
 	b := &connOf(ctx).budget.backlog
-	a, err := b.keep(s.limits.weigh(q.GetTag(), r), &s.limits)
+	a, err := b.add(s.limits.sizeResponse(q.GetTag(), r), &s.limits)
 	switch {
 	case err == nil:
 		b.releaseAfter(ctx, a.charge())
-	case q.GetUnregistered() != nil: // nobody can ask for its outcome again
+	case q.GetUnregistered() != nil: // a retry cannot recover its outcome, so report it now
 		r = withoutResult(r, s.limits.heldBytes)
 		r.Message = backlogFull
 		return r, nil
@@ -65,7 +66,7 @@ func (s *Server) keepAnswer(ctx context.Context, q *kvoncev1.Request, r *kvoncev
 	return a.response, err
 }
 
-// start refuses a request or gives it to the backend.
+// start rejects a request or passes it to the backend.
 func (s *Server) start(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	if refused := s.precheck(c, r); refused != nil {
 		reply(refused)
@@ -74,7 +75,7 @@ func (s *Server) start(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Respo
 	s.backend.Do(c, r, reply)
 }
 
-// clusterService is the Cluster service of a backend.
+// clusterService implements the Cluster gRPC service on top of a backend.
 type clusterService struct {
 	kvoncev1.UnimplementedClusterServer
 	backend Backend

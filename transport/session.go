@@ -19,18 +19,19 @@ var (
 	errSlowReader  = status.Error(codes.ResourceExhausted, "session closed: the client stopped reading responses")
 )
 
-// session is one stream of one client. Three goroutines run it: the receiver reads frames and starts requests,
-// the sender sends what the outbox holds, and gRPC's own waits for the end. The last one is apart because a
-// server stream can be ended only by returning from its handler, and reading and sending can both block for as
-// long as the client likes.
+// session serves one client stream with three goroutines. The receiver reads frames and starts
+// requests, the sender sends the responses in the outbox, and gRPC's handler goroutine waits for
+// the session to end. The handler does neither job itself, because a server stream can be closed
+// only by returning from the handler, and a client can block both reads and sends indefinitely.
 type session struct {
 	server *Server
 	stream kvoncev1.KV_SessionServer
 	in     *streamReader
 	out    *outbox
-	// greeting carries the welcome from the receiver to the handler, once.
+	// greeting passes the welcome from the receiver to the handler.
 	greeting chan *kvoncev1.Welcome
-	// finishing is set when no new request counts; the session ends as soon as nothing is owed.
+	// finishing is set when no more requests will be executed. The session ends once all responses
+	// are sent.
 	finishing atomic.Bool
 
 	once sync.Once
@@ -60,7 +61,7 @@ func (ss *session) run() error {
 	return ss.wait()
 }
 
-// welcome sends the welcome and reports whether the session goes on.
+// welcome sends the welcome and reports whether the session should continue.
 func (ss *session) welcome() (bool, error) {
 	limit := ss.server.limits.helloTimeout
 	timer := time.NewTimer(limit)
@@ -81,7 +82,7 @@ func (ss *session) welcome() (bool, error) {
 	return w.GetCode() == kvoncev1.Code_OK, nil
 }
 
-// wait returns the status of the stream when it has one.
+// wait blocks until the session ends, and returns the stream's status.
 func (ss *session) wait() error {
 	draining := ss.server.draining.Done()
 	for {
@@ -97,7 +98,7 @@ func (ss *session) wait() error {
 	}
 }
 
-// end gives the stream its status; the first one counts.
+// end ends the session with the given status. Only the first call has an effect.
 func (ss *session) end(err error) {
 	ss.once.Do(func() {
 		ss.err = err
@@ -106,19 +107,19 @@ func (ss *session) end(err error) {
 	})
 }
 
-// finish ends the session once everything it owes has been sent.
+// finish ends the session once all outstanding responses have been sent.
 func (ss *session) finish() {
 	ss.finishing.Store(true)
 	signal(ss.out.ready)
 }
 
-// receive reads frames until the client has sent its last, or the session ends.
+// receive reads frames until the client closes its side of the stream or the session ends.
 func (ss *session) receive() {
 	defer ss.in.close()
 	first := &frame{}
 	err := ss.stream.RecvMsg(first)
 	if errors.Is(err, io.EOF) {
-		ss.end(nil) // a stream without a hello
+		ss.end(nil) // the client closed the stream without a hello
 		return
 	}
 	if err != nil {
@@ -144,7 +145,7 @@ func (ss *session) greetFirst(f *frame) (Caller, *kvoncev1.Welcome) {
 	return ss.server.greet(ss.stream.Context(), f.hello)
 }
 
-// serve starts the requests of a frame and of those that follow.
+// serve starts the requests in f and in all following frames.
 func (ss *session) serve(caller Caller, f *frame) error {
 	for {
 		for r := range f.requests() {
@@ -152,7 +153,7 @@ func (ss *session) serve(caller Caller, f *frame) error {
 				return err
 			}
 		}
-		*f = frame{} // its room is given back, and the next one may never come
+		*f = frame{} // free the buffer before blocking on the next frame
 		if err := ss.stream.RecvMsg(f); err != nil {
 			return err
 		}
@@ -176,7 +177,7 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 			ss.end(err)
 		}
 	}
-	switch status.Code(err) { // were the stream to end, the client would send the same on the next one
+	switch status.Code(err) { // reject in the stream: if it closed, the client would resend the request
 	case codes.OK:
 		ss.server.start(caller, r, reply)
 	case codes.ResourceExhausted:
@@ -190,7 +191,8 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 	return nil
 }
 
-// admit waits until there is room for one more request. Not reading meanwhile is what holds the client back.
+// admit blocks until the outbox has capacity for another request. The session does not read in the
+// meantime, which applies backpressure to the client.
 func (ss *session) admit(tag uint64) error {
 	for {
 		err := ss.out.admit(tag)
@@ -205,7 +207,8 @@ func (ss *session) admit(tag uint64) error {
 	}
 }
 
-// send sends what the outbox holds, in as few frames as the limits allow, until the session ends.
+// send sends the responses in the outbox, in as few frames as the limits allow, until the session
+// ends.
 func (ss *session) send() {
 	watch := newStallWatch(ss.server.limits.stallTimeout, ss.stalled)
 	defer watch.stop()
@@ -230,10 +233,10 @@ func (ss *session) send() {
 
 func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 	for len(batch) > 0 {
-		var now []sizedResponse
-		now, batch = cut(batch, ss.server.limits.frameBytes)
-		frame := &kvoncev1.SessionResponse{Responses: make([]*kvoncev1.Response, len(now))}
-		for i, a := range now {
+		var responses []sizedResponse
+		responses, batch = splitFrame(batch, ss.server.limits.frameBytes)
+		frame := &kvoncev1.SessionResponse{Responses: make([]*kvoncev1.Response, len(responses))}
+		for i, a := range responses {
 			frame.Responses[i] = a.response
 		}
 		watch.start()
@@ -242,15 +245,15 @@ func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 		if err != nil {
 			return err
 		}
-		ss.out.sent(now)
-		clear(now)
+		ss.out.sent(responses)
+		clear(responses)
 	}
 	return nil
 }
 
-// stalled ends the session when the frame that takes so long is what keeps its client from sending more, and
-// reports whether it did. A client that is slow with room to spare is none of our business; one that vanished
-// is found by keepalive.
+// stalled is called when sending a frame has taken too long. It ends the session if the outbox is
+// full, so that the client cannot send more requests, and reports whether it did. A slow client
+// whose outbox has capacity is tolerated; keepalive detects a dead one.
 func (ss *session) stalled() bool {
 	if !ss.out.full() {
 		return false

@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A bad hello is answered in the stream, never by its status (G4, G8: nothing is guessed about a caller).
-func TestHelloIsJudged(t *testing.T) {
+// An invalid hello is rejected in the welcome message, never with a stream status (G4, G8: the
+// server makes no assumptions about a caller).
+func TestHelloIsValidated(t *testing.T) {
 	tests := []struct {
 		name  string
 		first *kvoncev1.SessionRequest
@@ -25,13 +26,13 @@ func TestHelloIsJudged(t *testing.T) {
 		{"missing", writes(1), kvoncev1.Code_INVALID_ARGUMENT},
 		{"no secret", &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{ClientId: 7}}, kvoncev1.Code_INVALID_ARGUMENT},
 		{"long secret", &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{ClientId: 7, Secret: make([]byte, 17)}}, kvoncev1.Code_INVALID_ARGUMENT},
-		{"secret of nobody", &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{Secret: make([]byte, 16)}}, kvoncev1.Code_INVALID_ARGUMENT},
+		{"secret without client ID", &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{Secret: make([]byte, 16)}}, kvoncev1.Code_INVALID_ARGUMENT},
 		{"short incarnation", &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{Incarnation: []byte("x")}}, kvoncev1.Code_INVALID_ARGUMENT},
 		{"other cluster", &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{Incarnation: make([]byte, 16)}}, kvoncev1.Code_WRONG_CLUSTER},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newScripted()
+			b := newFakeBackend()
 			s := serveTest(t, b, nil)
 			stream, w := s.open(t, tt.first)
 			require.Equal(t, tt.want, w.GetCode(), w.GetMessage())
@@ -39,39 +40,40 @@ func TestHelloIsJudged(t *testing.T) {
 				require.NoError(t, stream.CloseSend())
 			}
 			requireEnd(t, stream, codes.OK)
-			require.Empty(t, b.kept())
+			require.Empty(t, b.recorded())
 		})
 	}
 }
 
 func TestHelloHasADeadline(t *testing.T) {
-	s := serveTest(t, newScripted(), func(l *limits) { l.helloTimeout = 10 * time.Millisecond })
+	s := serveTest(t, newFakeBackend(), func(l *limits) { l.helloTimeout = 10 * time.Millisecond })
 	stream, w := s.open(t, nil)
 	require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, w.GetCode())
 	requireEnd(t, stream, codes.OK)
 }
 
-func TestSecondHelloEndsTheStream(t *testing.T) {
-	s := serveTest(t, newScripted(), nil)
+func TestSecondHelloClosesStream(t *testing.T) {
+	s := serveTest(t, newFakeBackend(), nil)
 	stream := s.session(t)
 	require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: registeredHello()}))
 	requireEnd(t, stream, codes.InvalidArgument)
 }
 
-// Requests may ride in the first frame, and each knows whose it is: the hash of the secret, never the secret.
+// The first frame may already contain requests. The backend gets each request's caller, with the
+// hash of the secret but never the secret itself.
 func TestCallerComesFromTheHello(t *testing.T) {
-	b := newScripted()
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream, _ := s.open(t, &kvoncev1.SessionRequest{Hello: registeredHello(), Requests: writes(5).GetRequests()})
 	w := b.waitFor(t, 1)[0]
 	require.Equal(t, Caller{ClientID: 7, Verifier: sha256.Sum256([]byte("sixteen byte key")), Registrar: "bufconn", Claim: access.Claim{Address: "bufconn"}}, w.caller)
 	w.ok(1)
-	require.EqualValues(t, 5, answers(t, stream, 1)[0].GetTag())
+	require.EqualValues(t, 5, recvResponses(t, stream, 1)[0].GetTag())
 }
 
-// What is wrong with a request is a response with the outcome refused (G4); the stream goes on.
-func TestBadRequestsAreRefusedInTheStream(t *testing.T) {
-	b := newScripted()
+// An invalid request gets a response with the outcome refused (G4), and the stream stays open.
+func TestInvalidRequestsAreRejectedWithoutClosingStream(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream, _ := s.open(t, &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{}, Requests: []*kvoncev1.Request{
 		{Tag: 1},
@@ -81,7 +83,7 @@ func TestBadRequestsAreRefusedInTheStream(t *testing.T) {
 		{Tag: 5, Kind: &kvoncev1.Request_Close{}},
 		{Tag: 6, Kind: &kvoncev1.Request_Read{}},
 	}})
-	for _, r := range answers(t, stream, 5) {
+	for _, r := range recvResponses(t, stream, 5) {
 		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, r.GetCode())
 		require.Equal(t, kvoncev1.Outcome_REFUSED, r.GetOutcome())
 		require.NotEmpty(t, r.GetMessage())
@@ -89,12 +91,12 @@ func TestBadRequestsAreRefusedInTheStream(t *testing.T) {
 	kept := b.waitFor(t, 1)
 	require.Len(t, kept, 1)
 	kept[0].ok(1)
-	require.EqualValues(t, 6, answers(t, stream, 1)[0].GetTag())
+	require.EqualValues(t, 6, recvResponses(t, stream, 1)[0].GetTag())
 }
 
-// Answers come in the order in which they are given, not in that of the requests.
-func TestAnswersInAnyOrder(t *testing.T) {
-	b := newScripted()
+// Responses are sent in the order in which the backend produces them, not in request order.
+func TestResponsesAreSentInCompletionOrder(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1, 2, 3, 4)))
@@ -103,38 +105,39 @@ func TestAnswersInAnyOrder(t *testing.T) {
 		kept[i].ok(1)
 	}
 	var tags []uint64
-	for _, r := range answers(t, stream, 4) {
-		require.Equal(t, r.GetTag(), r.GetIndex(), "the answer belongs to its request")
+	for _, r := range recvResponses(t, stream, 4) {
+		require.Equal(t, r.GetTag(), r.GetIndex(), "the response matches its request")
 		tags = append(tags, r.GetTag())
 	}
 	require.Equal(t, []uint64{3, 1, 4, 2}, tags)
 }
 
-// A refusal with the tag of another request would be taken for an answer to it, and its outcome for final; so
-// the stream ends and leaves both unresolved (G4).
-func TestDuplicateTagEndsTheStream(t *testing.T) {
-	b := newScripted()
+// The client would mistake a rejection with a duplicate tag for the final outcome of the first
+// request with that tag. The server therefore closes the stream and leaves both requests unresolved
+// (G4).
+func TestDuplicateTagClosesStream(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1, 2, 1)))
 	requireEnd(t, stream, codes.InvalidArgument)
-	require.Len(t, b.kept(), 2)
+	require.Len(t, b.recorded(), 2)
 }
 
-func TestTagIsFreeOnceAnswered(t *testing.T) {
-	b := newScripted()
+func TestTagCanBeReusedAfterResponse(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
 	for i := range 3 {
 		require.NoError(t, stream.Send(writes(1)))
 		b.waitFor(t, i+1)[i].ok(1)
-		require.EqualValues(t, 1, answers(t, stream, 1)[0].GetTag())
+		require.EqualValues(t, 1, recvResponses(t, stream, 1)[0].GetTag())
 	}
 }
 
-// A second answer to the same request goes nowhere.
-func TestSecondAnswerIsDropped(t *testing.T) {
-	b := newScripted()
+// A second response to the same request is dropped.
+func TestSecondResponseIsDropped(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1, 2)))
@@ -143,15 +146,15 @@ func TestSecondAnswerIsDropped(t *testing.T) {
 	kept[0].ok(1)
 	kept[1].ok(1)
 	require.NoError(t, stream.CloseSend())
-	got := answers(t, stream, 2)
+	got := recvResponses(t, stream, 2)
 	require.EqualValues(t, 1, got[0].GetTag())
 	require.EqualValues(t, 2, got[1].GetTag())
 	requireEnd(t, stream, codes.OK)
 }
 
-// A client that has sent its last request still gets every answer.
-func TestHalfClosedStreamGetsItsAnswers(t *testing.T) {
-	b := newScripted()
+// A client that has closed its side of the stream still gets every response.
+func TestHalfClosedStreamGetsAllResponses(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
 	require.NoError(t, stream.Send(writes(1, 2)))
@@ -159,14 +162,14 @@ func TestHalfClosedStreamGetsItsAnswers(t *testing.T) {
 	for _, w := range b.waitFor(t, 2) {
 		w.ok(1)
 	}
-	require.Len(t, answers(t, stream, 2), 2)
+	require.Len(t, recvResponses(t, stream, 2), 2)
 	requireEnd(t, stream, codes.OK)
 }
 
-// At the limit of unanswered requests the session stops reading, and goes on with each answer.
-func TestSessionStopsReadingAtItsLimit(t *testing.T) {
+// At the in-flight limit the session stops reading. Each response lets it read one more request.
+func TestSessionStopsReadingAtInFlightLimit(t *testing.T) {
 	const limit = 8
-	b := newScripted()
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.inFlight = limit })
 	stream := s.session(t)
 	for tag := uint64(1); tag <= 4*limit; tag++ {
@@ -174,41 +177,42 @@ func TestSessionStopsReadingAtItsLimit(t *testing.T) {
 	}
 	for n := limit; n <= 4*limit; n++ {
 		kept := b.waitFor(t, n)
-		require.Len(t, kept, n, "one answer makes room for one request")
+		require.Len(t, kept, n, "each response admits one more request")
 		kept[n-limit].ok(1)
-		answers(t, stream, 1)
+		recvResponses(t, stream, 1)
 	}
 }
 
-// When a client goes away, late answers go nowhere and nobody who gives one waits.
-func TestLateAnswersOfADroppedStream(t *testing.T) {
-	b := newScripted()
+// After a client disconnects, late responses are dropped without blocking the backend.
+func TestResponsesAfterDisconnectAreDropped(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, nil)
-	leave := s.sessionToLeave(t, 1, 2, 3)
+	leave := s.cancellableSession(t, 1, 2, 3)
 	kept := b.waitFor(t, 3)
 	leave()
-	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
 	for _, w := range kept {
 		w.ok(1 << 20)
 	}
 	require.NoError(t, s.session(t).CloseSend())
 }
 
-// A client that goes away while its session waits for room leaves nothing behind: the stop of the server, which
-// waits for all goroutines of sessions, returns.
-func TestDroppedStreamAtItsLimit(t *testing.T) {
-	b := newScripted()
+// A client that disconnects while its session is at the in-flight limit leaks no goroutines.
+// GracefulStop waits for all session goroutines, so it would hang otherwise.
+func TestDisconnectAtInFlightLimitLeaksNoGoroutines(t *testing.T) {
+	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.inFlight = 1 })
-	leave := s.sessionToLeave(t, 1, 2)
+	leave := s.cancellableSession(t, 1, 2)
 	b.waitFor(t, 1)
 	leave()
-	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
 	s.server.GracefulStop(t.Context())
-	require.Len(t, b.kept(), 1)
+	require.Len(t, b.recorded(), 1)
 }
 
-// sessionToLeave opens a stream with these writes, which the returned function drops.
-func (s *service) sessionToLeave(t *testing.T, tags ...uint64) (leave func()) {
+// cancellableSession opens a stream and sends writes with the given tags. The returned function
+// cancels the stream.
+func (s *testServer) cancellableSession(t *testing.T, tags ...uint64) (leave func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// silenceOf returns after how long the kernel gives a connection up.
-func silenceOf(t *testing.T, c net.Conn) time.Duration {
+// userTimeoutOf returns the TCP user timeout of a connection.
+func userTimeoutOf(t *testing.T, c net.Conn) time.Duration {
 	raw, err := c.(*raftConn).Conn.(*net.TCPConn).SyscallConn()
 	require.NoError(t, err)
 	var ms int
@@ -19,13 +19,14 @@ func silenceOf(t *testing.T, c net.Conn) time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-// Who calls another node hears within seconds that it is cut off; raft's own connections outlast a node that restores a snapshot.
-func TestCutOffConnectionsAreGivenUp(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, StreamOptions{})
+// Peer calls detect a partition within seconds. Raft connections have a longer timeout, so that
+// they survive while the receiver restores a snapshot.
+func TestPeerConnectionsHaveTCPUserTimeout(t *testing.T) {
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
 	calls, err := a.DialCalls(t.Context(), b.port)
 	require.NoError(t, err)
 	raft, err := a.dial(b)
 	require.NoError(t, err)
-	require.Equal(t, []time.Duration{CallSilence, userTimeout}, []time.Duration{silenceOf(t, calls), silenceOf(t, raft)})
+	require.Equal(t, []time.Duration{CallSilence, userTimeout}, []time.Duration{userTimeoutOf(t, calls), userTimeoutOf(t, raft)})
 }

@@ -7,5 +7,6 @@ import (
 	"time"
 )
 
-// setUserTimeout does nothing where the option doesn't exist; deadlines and keepalive remain.
+// setUserTimeout does nothing on systems without TCP_USER_TIMEOUT. Deadlines and keepalive still
+// apply.
 func setUserTimeout(*net.TCPConn, time.Duration) error { return nil }

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// stallWatch calls a function when something that was started is not stopped in time, and again after as much
-// time until it returns true.
+// stallWatch calls stalled if stop is not called within limit after start. It repeats the call at
+// the same interval until stalled returns true.
 type stallWatch struct {
 	limit   time.Duration
 	stalled func() bool
 
 	mu    sync.Mutex
 	timer *time.Timer
-	since time.Time // zero while nothing is watched
+	since time.Time // time of the last start; zero while stopped
 }
 
 func newStallWatch(limit time.Duration, stalled func() bool) *stallWatch {
@@ -27,8 +27,8 @@ func (w *stallWatch) start() {
 	w.rearm(w.limit)
 }
 
-// rearm is called with the lock held. The timer is made on first use, so that a watch that is never started
-// costs nothing.
+// rearm sets the timer. The caller must hold w.mu. The timer is created on first use, so that an
+// unused watch costs nothing.
 func (w *stallWatch) rearm(d time.Duration) {
 	if w.timer == nil {
 		w.timer = time.AfterFunc(d, w.check)
@@ -53,15 +53,16 @@ func (w *stallWatch) check() {
 	if since.IsZero() {
 		return
 	}
-	// A timer that fired just as the watch moved on to another start is early.
+	// The timer may have fired for a previous start, so check the elapsed time.
 	if left := w.limit - time.Since(since); left <= 0 && w.stalled() {
 		return
 	}
-	w.again(since)
+	w.reschedule(since)
 }
 
-// again waits for more of the start that check saw, unless that one is over.
-func (w *stallWatch) again(since time.Time) {
+// reschedule arms the timer for the next check, unless the watch was stopped or restarted after the
+// given start time.
+func (w *stallWatch) reschedule(since time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.since.Equal(since) {

@@ -24,8 +24,8 @@ import (
 const DefaultReadTimeout = 15 * time.Second
 
 const (
-	// minAcceptDelay and maxAcceptDelay bound the pause after an accept that failed, for want of descriptors
-	// for example.
+	// minAcceptDelay and maxAcceptDelay bound the backoff after a failed accept, for example when
+	// the process is out of file descriptors.
 	minAcceptDelay = 5 * time.Millisecond
 	maxAcceptDelay = time.Second
 )
@@ -37,8 +37,8 @@ type StreamOptions struct {
 	ReadTimeout time.Duration
 	// DialMap, if set, maps a Raft address to the address to dial, for NAT or fault injection.
 	DialMap func(addr string) string
-	// Places, if set, resolves node IDs. Dial and DialCalls then take a node ID instead of an address,
-	// and reject a peer with a different ID.
+	// Places, if set, resolves node IDs. Dial and DialCalls then take a node ID instead of an
+	// address, and reject a peer with a different ID.
 	Places Places
 	// Accept and Connect, if set, encrypt connections. Accept receives an unread connection with a
 	// deadline. Connect opens a connection to addr with dial, which it may call more than once.
@@ -63,13 +63,13 @@ type StreamLayer struct {
 	log      *slog.Logger
 	throttle logthrottle.Throttle
 	pending  pendingConns
-	// handshake is HandshakeTimeout, but for tests.
-	handshake time.Duration
+	// handshakeTimeout is HandshakeTimeout, except in tests.
+	handshakeTimeout time.Duration
 
 	open atomic.Bool
-	// rafts and calls are where connections go after their handshake.
+	// rafts and calls deliver Raft and Peer service connections after their handshake.
 	rafts, calls *peerListener
-	// done ends when the layer is closed.
+	// done is cancelled when the layer is closed.
 	done    context.Context
 	finish  context.CancelFunc
 	workers sync.WaitGroup
@@ -80,7 +80,7 @@ type StreamLayer struct {
 
 var _ raft.StreamLayer = (*StreamLayer)(nil)
 
-// advertised is an address as peers dial it; names are left for them to resolve.
+// advertised is the address that peers dial. Host names are not resolved locally.
 type advertised string
 
 func (advertised) Network() string  { return "tcp" }
@@ -110,14 +110,14 @@ func NewStreamLayer(lis net.Listener, advertise string, h Hellos, o StreamOption
 		o.Logger = slog.Default()
 	}
 	l := &StreamLayer{
-		listener:  lis,
-		addr:      advertised(advertise),
-		hellos:    h,
-		options:   o,
-		log:       o.Logger,
-		pending:   pendingConns{limit: MaxPendingHandshakes},
-		handshake: HandshakeTimeout,
-		conns:     make(map[*raftConn]struct{}),
+		listener:         lis,
+		addr:             advertised(advertise),
+		hellos:           h,
+		options:          o,
+		log:              o.Logger,
+		pending:          pendingConns{limit: MaxPendingHandshakes},
+		handshakeTimeout: HandshakeTimeout,
+		conns:            make(map[*raftConn]struct{}),
 	}
 	l.done, l.finish = context.WithCancel(context.Background())
 	l.rafts, l.calls = newPeerListener(l.done, l.addr), newPeerListener(l.done, l.addr)
@@ -133,16 +133,16 @@ func (l *StreamLayer) Open() { l.open.Store(true) }
 // Run accepts connections until ctx is done or Close is called. It then closes the layer and waits
 // for pending handshakes.
 func (l *StreamLayer) Run(ctx context.Context) error {
-	defer context.AfterFunc(ctx, l.shut)()
+	defer context.AfterFunc(ctx, l.shutdown)()
 	defer l.workers.Wait()
-	defer l.shut()
+	defer l.shutdown()
 	delay := minAcceptDelay
 	for {
 		c, err := l.listener.Accept()
 		switch {
 		case l.done.Err() != nil:
 			if err == nil {
-				_ = c.Close() // came in just as the layer closed
+				_ = c.Close() // accepted just as the layer closed
 			}
 			return nil
 		case errors.Is(err, net.ErrClosed):
@@ -173,11 +173,11 @@ func (l *StreamLayer) Accept() (net.Conn, error) { return l.rafts.Accept() }
 // Close closes the listener and all connections, unblocking pending operations. Call it before
 // waiting for Raft to shut down, because Raft may be blocked in a stalled snapshot transfer.
 func (l *StreamLayer) Close() error {
-	l.shut()
+	l.shutdown()
 	return nil
 }
 
-func (l *StreamLayer) shut() {
+func (l *StreamLayer) shutdown() {
 	l.finish()
 	if err := l.listener.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 		l.log.Warn("cannot close the Raft listener", "err", err)
@@ -187,12 +187,13 @@ func (l *StreamLayer) shut() {
 	l.conns = nil
 	l.mu.Unlock()
 	for c := range open {
-		_ = c.Close() // the other end may be first
+		_ = c.Close() // the peer may have closed it already
 	}
 }
 
-// track sets up a connection of either direction before its first byte, so that vanished hosts are noticed and
-// Close finds it. It closes the connection when the layer is closed already.
+// track sets the TCP timeouts of an inbound or outbound connection, so that dead hosts are
+// detected, and registers it so that Close can close it. If the layer is already closed, track
+// closes the connection.
 func (l *StreamLayer) track(c net.Conn) (*raftConn, error) {
 	l.setTCPTimeout(c, userTimeout)
 	rc := &raftConn{Conn: c, layer: l}
@@ -209,8 +210,9 @@ func (l *StreamLayer) track(c net.Conn) (*raftConn, error) {
 // errTLSRequired means that the cluster started requiring TLS after a connection was opened.
 var errTLSRequired = errors.New("the connection is not encrypted, but the cluster requires TLS")
 
-// settle takes down who is at the other end, for Recheck, and only then judges it: one of the two sees every change of mind.
-func (l *StreamLayer) settle(c *raftConn, remote *kvoncev1.PeerHello) error {
+// registerPeer records the peer's hello for Recheck and then validates the connection. In this
+// order, a concurrent policy change is caught either here or by Recheck.
+func (l *StreamLayer) registerPeer(c *raftConn, remote *kvoncev1.PeerHello) error {
 	l.mu.Lock()
 	c.remote = remote
 	l.mu.Unlock()
@@ -227,16 +229,16 @@ func (l *StreamLayer) Recheck() {
 	open = slices.DeleteFunc(open, func(c *raftConn) bool { return c.remote == nil || l.options.Good(c.Conn) && l.check(c.remote) == nil })
 	l.mu.Unlock()
 	for _, c := range open {
-		_ = c.Close() // the other end may be first
+		_ = c.Close() // the peer may have closed it already
 	}
 }
 
-func (l *StreamLayer) forget(c *raftConn) {
+func (l *StreamLayer) untrack(c *raftConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, open := l.conns[c]
 	delete(l.conns, c)
-	if id := c.remote.GetNodeId(); open && c.incoming && l.options.Lost != nil && !l.connected(id) {
+	if id := c.remote.GetNodeId(); open && c.incoming && l.options.Lost != nil && !l.connectedLocked(id) {
 		go l.options.Lost(id)
 	}
 }
@@ -245,11 +247,11 @@ func (l *StreamLayer) forget(c *raftConn) {
 func (l *StreamLayer) Connected(nodeID string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.connected(nodeID)
+	return l.connectedLocked(nodeID)
 }
 
-// connected is Connected for callers that hold the lock.
-func (l *StreamLayer) connected(nodeID string) bool {
+// connectedLocked is like Connected, but the caller must hold l.mu.
+func (l *StreamLayer) connectedLocked(nodeID string) bool {
 	for c := range l.conns {
 		if c.incoming && c.remote.GetNodeId() == nodeID {
 			return true
@@ -258,7 +260,8 @@ func (l *StreamLayer) connected(nodeID string) bool {
 	return false
 }
 
-// admit sees an accepted connection through its handshake and hands it on.
+// admit performs the handshake on an accepted connection and passes it to the listener for its
+// purpose.
 func (l *StreamLayer) admit(raw net.Conn) {
 	encrypted, err := l.encrypt(raw)
 	if err != nil {
@@ -270,9 +273,9 @@ func (l *StreamLayer) admit(raw net.Conn) {
 	if err != nil {
 		return
 	}
-	remote, err := l.answerInTime(c)
+	remote, err := l.acceptHelloWithDeadline(c)
 	if err == nil && remote != nil {
-		err = l.settle(c, remote)
+		err = l.registerPeer(c, remote)
 	}
 	if err != nil || remote == nil {
 		_ = c.Close()
@@ -281,39 +284,40 @@ func (l *StreamLayer) admit(raw net.Conn) {
 	}
 	l.hellos.Learned(remote, raw.RemoteAddr().String())
 	if remote.GetPurpose() == kvoncev1.PeerHello_CALLS {
-		l.hand(c, l.calls) // gRPC looks after silent connections itself
+		l.deliver(c, l.calls) // gRPC handles idle connections itself
 		return
 	}
 	l.mu.Lock()
 	c.incoming = true
 	l.mu.Unlock()
-	l.hand(&acceptedConn{raftConn: c, timeout: l.options.ReadTimeout}, l.rafts)
+	l.deliver(&acceptedConn{raftConn: c, timeout: l.options.ReadTimeout}, l.rafts)
 }
 
-// encrypt gives an accepted connection the time of a handshake to say whether it is in TLS, and to be so.
+// encrypt runs StreamOptions.Accept, which detects TLS and performs its handshake, within the
+// handshake timeout.
 func (l *StreamLayer) encrypt(raw net.Conn) (net.Conn, error) {
 	defer l.pending.add(raw)()
 	defer context.AfterFunc(l.done, func() { _ = raw.Close() })()
-	if err := raw.SetDeadline(time.Now().Add(l.handshake)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(l.handshakeTimeout)); err != nil {
 		return nil, err
 	}
 	return l.options.Accept(raw)
 }
 
-func (l *StreamLayer) answerInTime(c *raftConn) (*kvoncev1.PeerHello, error) {
+func (l *StreamLayer) acceptHelloWithDeadline(c *raftConn) (*kvoncev1.PeerHello, error) {
 	defer l.pending.add(c)()
-	if err := c.SetDeadline(time.Now().Add(l.handshake)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(l.handshakeTimeout)); err != nil {
 		return nil, err
 	}
-	return l.answerHello(c)
+	return l.acceptHello(c)
 }
 
-// hand gives an accepted connection to those who wait for it, and closes it when nobody takes it in time.
-func (l *StreamLayer) hand(c net.Conn, to *peerListener) {
-	timer := time.NewTimer(l.handshake)
+// deliver passes a connection to a listener, and closes it if Accept is not called in time.
+func (l *StreamLayer) deliver(c net.Conn, to *peerListener) {
+	timer := time.NewTimer(l.handshakeTimeout)
 	defer timer.Stop()
 	if err := c.SetDeadline(time.Time{}); err != nil {
-		_ = c.Close() // closed by the other end
+		_ = c.Close() // the peer has closed it
 		return
 	}
 	select {
@@ -325,7 +329,7 @@ func (l *StreamLayer) hand(c net.Conn, to *peerListener) {
 	}
 }
 
-// logRejection logs why an accepted connection was closed, unless it was a probe or said nothing.
+// logRejection logs why an accepted connection was closed, unless it was a probe or sent no data.
 func (l *StreamLayer) logRejection(addr net.Addr, err error) {
 	if err == nil || errors.Is(err, io.EOF) || l.done.Err() != nil {
 		return
@@ -346,7 +350,8 @@ func (l *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return l.dial(ctx, string(address), kvoncev1.PeerHello_RAFT)
 }
 
-// dial connects for a purpose for which both nodes must accept each other, to an address or to a node, see StreamOptions.Places.
+// dial opens a connection that both nodes must validate. The target is a node id if
+// StreamOptions.Places is set, and an address otherwise.
 func (l *StreamLayer) dial(ctx context.Context, target string, p kvoncev1.PeerHello_Purpose) (net.Conn, error) {
 	if l.options.Places == nil {
 		return l.dialAt(ctx, "", target, p)
@@ -354,18 +359,18 @@ func (l *StreamLayer) dial(ctx context.Context, target string, p kvoncev1.PeerHe
 	return tryAddresses(ctx, l.options.Places, target, func(ctx context.Context, addr string) (net.Conn, error) { return l.dialAt(ctx, target, addr, p) })
 }
 
-// dialAt connects to an address. Whoever has another id than is wanted there is refused.
+// dialAt connects to an address. If id is not empty, it rejects a node with a different id.
 func (l *StreamLayer) dialAt(ctx context.Context, id, addr string, p kvoncev1.PeerHello_Purpose) (net.Conn, error) {
 	c, remote, err := l.connect(ctx, addr, p)
 	if err != nil {
 		return nil, err
 	}
 	if err = checkNodeID(id, remote); err == nil {
-		err = l.settle(c, remote)
+		err = l.registerPeer(c, remote)
 	}
 	if err != nil {
 		_ = c.Close()
-		return nil, &RefusedError{Address: addr, Reason: trim(err.Error()), Local: true}
+		return nil, &RefusedError{Address: addr, Reason: sanitizeReason(err.Error()), Local: true}
 	}
 	l.hellos.Learned(remote, addr)
 	return c, nil
@@ -374,7 +379,7 @@ func (l *StreamLayer) dialAt(ctx context.Context, id, addr string, p kvoncev1.Pe
 // Probe returns the identity of the node at a Raft address, even if that node has not started.
 // Neither node validates the other's hello.
 func (l *StreamLayer) Probe(ctx context.Context, addr string) (*kvoncev1.PeerHello, error) {
-	ctx, cancel := l.bounded(ctx)
+	ctx, cancel := l.handshakeContext(ctx)
 	defer cancel()
 	c, remote, err := l.connect(ctx, addr, kvoncev1.PeerHello_PROBE)
 	if err != nil {
@@ -383,14 +388,16 @@ func (l *StreamLayer) Probe(ctx context.Context, addr string) (*kvoncev1.PeerHel
 	return remote, c.Close()
 }
 
-// bounded returns a context for one handshake, which ends with the layer too.
-func (l *StreamLayer) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, l.handshake)
+// handshakeContext returns a context that is cancelled after the handshake timeout or when the
+// layer closes.
+func (l *StreamLayer) handshakeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, l.handshakeTimeout)
 	stop := context.AfterFunc(l.done, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
-// connect dials and exchanges hellos before ctx ends. The connection has no deadline then.
+// connect dials and exchanges hellos, and fails if ctx is cancelled first. The returned connection
+// has no deadline.
 func (l *StreamLayer) connect(ctx context.Context, addr string, p kvoncev1.PeerHello_Purpose) (*raftConn, *kvoncev1.PeerHello, error) {
 	raw, err := l.options.Connect(ctx, addr, func(ctx context.Context) (net.Conn, error) {
 		var d net.Dialer
@@ -406,7 +413,8 @@ func (l *StreamLayer) connect(ctx context.Context, addr string, p kvoncev1.PeerH
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	remote, err := l.exchange(c, addr, p)
 	if !stop() {
-		// The deadline in the past may be set at any moment from now on: the connection is of no use.
+		// The AfterFunc has started and may expire the deadline at any moment, so the connection is
+		// unusable.
 		err = fmt.Errorf("transport: handshake with %s: %w", addr, ctx.Err())
 	}
 	if err != nil {

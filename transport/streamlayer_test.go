@@ -20,33 +20,33 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// node is the Hellos of a test: it refuses the nodes that it is told to.
-type node struct {
+// fakeHellos implements Hellos. It rejects the nodes that the test specifies.
+type fakeHellos struct {
 	id string
 
 	mu      sync.Mutex
-	refuses map[string]string // id to reason
+	rejects map[string]string // id to reason
 	learned map[string]string // id to address
 }
 
-func (n *node) Local() *kvoncev1.PeerHello { return &kvoncev1.PeerHello{NodeId: n.id} }
+func (n *fakeHellos) Local() *kvoncev1.PeerHello { return &kvoncev1.PeerHello{NodeId: n.id} }
 
-func (n *node) Check(remote *kvoncev1.PeerHello) error {
+func (n *fakeHellos) Check(remote *kvoncev1.PeerHello) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if reason := n.refuses[remote.GetNodeId()]; reason != "" {
+	if reason := n.rejects[remote.GetNodeId()]; reason != "" {
 		return errors.New(reason)
 	}
 	return nil
 }
 
-func (n *node) reject(id, reason string) {
+func (n *fakeHellos) reject(id, reason string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.refuses = map[string]string{id: reason}
+	n.rejects = map[string]string{id: reason}
 }
 
-func (n *node) Learned(remote *kvoncev1.PeerHello, addr string) {
+func (n *fakeHellos) Learned(remote *kvoncev1.PeerHello, addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.learned == nil {
@@ -55,7 +55,7 @@ func (n *node) Learned(remote *kvoncev1.PeerHello, addr string) {
 	n.learned[remote.GetNodeId()] = addr
 }
 
-func (n *node) knows(id string) string {
+func (n *fakeHellos) knows(id string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.learned[id]
@@ -64,28 +64,28 @@ func (n *node) knows(id string) string {
 // layer is a running stream layer.
 type layer struct {
 	*StreamLayer
-	node *node
+	node *fakeHellos
 	port string
 	log  *lockedbuffer.Buffer
 }
 
-// lines counts the lines of the log with a text.
+// lines counts the occurrences of a text in the layer's log.
 func (l layer) lines(with string) int { return strings.Count(l.log.String(), with) }
 
 // runLayer runs a stream layer until the end of the test.
-func runLayer(t *testing.T, n *node, o StreamOptions) layer {
+func runLayer(t *testing.T, n *fakeHellos, o StreamOptions) layer {
 	t.Helper()
 	return runLayerWithin(t, n, o, HandshakeTimeout)
 }
 
-func runLayerWithin(t *testing.T, n *node, o StreamOptions, handshake time.Duration) layer {
+func runLayerWithin(t *testing.T, n *fakeHellos, o StreamOptions, handshake time.Duration) layer {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	log := new(lockedbuffer.Buffer)
 	o.Logger = slog.New(slog.NewTextHandler(log, nil))
 	l := NewStreamLayer(lis, "advertised:4200", n, o)
-	l.handshake = handshake
+	l.handshakeTimeout = handshake
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx) }()
@@ -100,11 +100,11 @@ func runLayerWithin(t *testing.T, n *node, o StreamOptions, handshake time.Durat
 }
 
 func (l layer) dial(to layer) (net.Conn, error) {
-	return l.Dial(raft.ServerAddress(to.port), patience)
+	return l.Dial(raft.ServerAddress(to.port), testTimeout)
 }
 
-// silence connects n times and says nothing.
-func silence(t *testing.T, port string, n int) []net.Conn {
+// dialIdle opens n connections and sends nothing on them.
+func dialIdle(t *testing.T, port string, n int) []net.Conn {
 	t.Helper()
 	conns := make([]net.Conn, n)
 	for i := range conns {
@@ -131,7 +131,7 @@ func echo(t *testing.T, dialled, accepted net.Conn) {
 }
 
 func TestDialAndAccept(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, StreamOptions{})
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
 	require.Equal(t, "advertised:4200", b.Addr().String())
 	dialled, err := a.dial(b)
@@ -148,8 +148,8 @@ func TestDialAndAccept(t *testing.T) {
 	require.NoError(t, accepted.Close())
 }
 
-// The dialling side learns who refused and why, whichever side it was.
-func TestRefusals(t *testing.T) {
+// The dialing side learns which node rejected the connection and why.
+func TestDialReportsHandshakeRejection(t *testing.T) {
 	tests := []struct {
 		name   string
 		a, b   map[string]string
@@ -165,8 +165,8 @@ func TestRefusals(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			a := runLayer(t, &node{id: "a", refuses: tt.a}, StreamOptions{})
-			b := runLayer(t, &node{id: "b", refuses: tt.b}, StreamOptions{})
+			a := runLayer(t, &fakeHellos{id: "a", rejects: tt.a}, StreamOptions{})
+			b := runLayer(t, &fakeHellos{id: "b", rejects: tt.b}, StreamOptions{})
 			if !tt.closed {
 				b.Open()
 			}
@@ -184,9 +184,9 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Who isn't welcome any more loses the connections that stand, whichever side dialled.
-func TestRecheck(t *testing.T) {
-	here, there, other := runLayer(t, &node{id: "here"}, StreamOptions{}), runLayer(t, &node{id: "there"}, StreamOptions{}), runLayer(t, &node{id: "other"}, StreamOptions{})
+// Recheck closes both inbound and outbound connections to a peer that is no longer accepted.
+func TestRecheckClosesConnectionsOfRejectedPeer(t *testing.T) {
+	here, there, other := runLayer(t, &fakeHellos{id: "here"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "there"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "other"}, StreamOptions{})
 	here.Open()
 	there.Open()
 	other.Open()
@@ -214,10 +214,11 @@ func TestRecheck(t *testing.T) {
 	require.ErrorContains(t, err, "too old")
 }
 
-// Plain text may be refused while two nodes exchange their hellos: Recheck passes over such a connection.
-func TestConnectionThatIsNoGoodAnyMore(t *testing.T) {
+// TLS may become required during a handshake. Recheck skips connections that are still in their
+// handshake, so the handshake itself must reject them.
+func TestHandshakeRejectsPlaintextOnceTLSIsRequired(t *testing.T) {
 	refusing := StreamOptions{Good: func(net.Conn) bool { return false }}
-	here, there := runLayer(t, &node{id: "here"}, refusing), runLayer(t, &node{id: "there"}, StreamOptions{})
+	here, there := runLayer(t, &fakeHellos{id: "here"}, refusing), runLayer(t, &fakeHellos{id: "there"}, StreamOptions{})
 	here.Open()
 	there.Open()
 	_, err := here.dial(there)
@@ -228,14 +229,14 @@ func TestConnectionThatIsNoGoodAnyMore(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 }
 
-func TestOtherProtocolIsRefused(t *testing.T) {
-	b := runLayer(t, &node{id: "b"}, StreamOptions{})
+func TestUnknownProtocolOrPurposeIsRejected(t *testing.T) {
+	b := runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
 	for name, hello := range map[string]*kvoncev1.PeerHello{
 		`node "" uses handshake protocol 9, want 1`: {Protocol: 9, Purpose: kvoncev1.PeerHello_RAFT},
 		"unknown purpose 0":                         {Protocol: PeerProtocol},
 	} {
-		c := silence(t, b.port, 1)[0]
+		c := dialIdle(t, b.port, 1)[0]
 		require.NoError(t, writeHello(c, hello))
 		got, err := readHello(c)
 		require.NoError(t, err)
@@ -245,10 +246,10 @@ func TestOtherProtocolIsRefused(t *testing.T) {
 	}
 }
 
-// A probe is answered before the start, and by a node that would refuse raft connections.
+// A node responds to probes before Open, and even to a peer whose Raft connections it would reject.
 func TestProbe(t *testing.T) {
-	a := runLayer(t, &node{id: "a"}, StreamOptions{})
-	b := runLayer(t, &node{id: "b", refuses: map[string]string{"a": "no"}}, StreamOptions{})
+	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{})
+	b := runLayer(t, &fakeHellos{id: "b", rejects: map[string]string{"a": "no"}}, StreamOptions{})
 	got, err := a.Probe(t.Context(), b.port)
 	require.NoError(t, err)
 	require.Equal(t, "b", got.GetNodeId())
@@ -259,76 +260,77 @@ func TestProbe(t *testing.T) {
 }
 
 func TestDialMap(t *testing.T) {
-	b := runLayer(t, &node{id: "b"}, StreamOptions{})
+	b := runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
-	a := runLayer(t, &node{id: "a"}, StreamOptions{DialMap: func(addr string) string {
+	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{DialMap: func(addr string) string {
 		require.Equal(t, "b.example:4200", addr)
 		return b.port
 	}})
-	_, err := a.Dial("b.example:4200", patience)
+	_, err := a.Dial("b.example:4200", testTimeout)
 	require.NoError(t, err)
 	_, err = b.Accept()
 	require.NoError(t, err)
 	require.Equal(t, "b.example:4200", a.node.knows("b"))
 }
 
-// More silent connections than may be pending keep nobody out, whether they came first or not.
-func TestSilentRaftConnections(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayerWithin(t, &node{id: "b"}, StreamOptions{}, time.Hour)
+// Idle connections do not lock out real peers, even when they exceed MaxPendingHandshakes.
+func TestIdleRaftConnectionsDoNotBlockPeers(t *testing.T) {
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayerWithin(t, &fakeHellos{id: "b"}, StreamOptions{}, time.Hour)
 	b.Open()
-	silent := silence(t, b.port, 300)
+	silent := dialIdle(t, b.port, 300)
 	dialled, err := a.dial(b)
 	require.NoError(t, err)
 	accepted, err := b.Accept()
 	require.NoError(t, err)
 	echo(t, dialled, accepted)
 
-	require.NoError(t, silent[0].SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, silent[0].SetReadDeadline(time.Now().Add(testTimeout)))
 	_, err = silent[0].Read(make([]byte, 1))
-	require.ErrorIs(t, err, io.EOF, "the oldest one made room")
-	require.Eventually(t, func() bool { return b.lines("raft connection rejected") == 1 }, patience, time.Millisecond)
+	require.ErrorIs(t, err, io.EOF, "the oldest connection was evicted")
+	require.Eventually(t, func() bool { return b.lines("raft connection rejected") == 1 }, testTimeout, time.Millisecond)
 }
 
-func TestSilentConnectionIsClosedInTime(t *testing.T) {
-	b := runLayerWithin(t, &node{id: "b"}, StreamOptions{}, 20*time.Millisecond)
-	c := silence(t, b.port, 1)[0]
-	require.NoError(t, c.SetReadDeadline(time.Now().Add(patience)))
+func TestIdleConnectionIsClosedAfterHandshakeTimeout(t *testing.T) {
+	b := runLayerWithin(t, &fakeHellos{id: "b"}, StreamOptions{}, 20*time.Millisecond)
+	c := dialIdle(t, b.port, 1)[0]
+	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
 	_, err := c.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF)
 }
 
-// A connection that raft doesn't take in time is closed: its dialling side must not wait for ever.
-func TestConnectionThatNobodyAcceptsIsClosed(t *testing.T) {
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayerWithin(t, &node{id: "b"}, StreamOptions{}, 20*time.Millisecond)
+// A connection that Raft does not accept in time is closed, so that the dialer does not wait
+// forever.
+func TestUnacceptedConnectionIsClosed(t *testing.T) {
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayerWithin(t, &fakeHellos{id: "b"}, StreamOptions{}, 20*time.Millisecond)
 	b.Open()
 	c, err := a.dial(b)
 	require.NoError(t, err)
-	require.NoError(t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
 	_, err = c.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF)
 	require.NoError(t, c.Close())
 }
 
-// What isn't raft is closed at once and logged once.
-func TestGarbageIsClosed(t *testing.T) {
-	b := runLayer(t, &node{id: "b"}, StreamOptions{})
+// Connections that use another protocol are closed immediately, and only the first is logged.
+func TestNonRaftConnectionIsClosed(t *testing.T) {
+	b := runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	for _, garbage := range []string{"GET / HTTP/1.1\r\nHost: b\r\n\r\n", "\x16\x03\x01\x02\x00\x01", "KVR1\xff\xff\xff\xff", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"} {
-		c := silence(t, b.port, 1)[0]
+		c := dialIdle(t, b.port, 1)[0]
 		_, err := io.WriteString(c, garbage)
 		require.NoError(t, err)
-		require.NoError(t, c.SetReadDeadline(time.Now().Add(patience)))
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
 		_, err = c.Read(make([]byte, 1))
 		require.Error(t, err)
 		require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
 	}
-	require.Eventually(t, func() bool { return b.lines("rejected") == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return b.lines("rejected") == 1 }, testTimeout, time.Millisecond)
 }
 
-func TestDialIsBounded(t *testing.T) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0") // accepts, by the kernel, and says nothing
+func TestDialAndProbeTimeOut(t *testing.T) {
+	lis, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, but nothing responds
 	require.NoError(t, err)
 	defer func() { require.NoError(t, lis.Close()) }()
-	a := runLayer(t, &node{id: "a"}, StreamOptions{})
+	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{})
 	_, err = a.Dial(raft.ServerAddress(lis.Addr().String()), 20*time.Millisecond)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 
@@ -338,18 +340,19 @@ func TestDialIsBounded(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-func TestDialFindsNobody(t *testing.T) {
-	a := runLayer(t, &node{id: "a"}, StreamOptions{})
-	_, err := a.Dial(raft.ServerAddress(freeport.Address(freeport.Block(t)+1)), patience)
+func TestDialFailsWithoutListener(t *testing.T) {
+	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{})
+	_, err := a.Dial(raft.ServerAddress(freeport.Address(freeport.Block(t)+1)), testTimeout)
 	require.Error(t, err)
 }
 
-// Close ends whatever waits: Accept, a dial in its handshake, and reads on connections of both directions.
+// Close unblocks Accept, a Dial that is in its handshake, and reads on inbound and outbound
+// connections.
 func TestCloseUnblocksEverything(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, lis.Close()) }()
-	a, b := runLayer(t, &node{id: "a"}, StreamOptions{}), runLayer(t, &node{id: "b"}, StreamOptions{})
+	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	a.Open()
 	b.Open()
 	dialled, err := a.dial(b)
@@ -366,7 +369,7 @@ func TestCloseUnblocksEverything(t *testing.T) {
 	go func() { _, err := a.Dial(raft.ServerAddress(lis.Addr().String()), time.Hour); ended <- err }()
 	go func() { _, err := dialled.Read(make([]byte, 1)); ended <- err }()
 	go func() { _, err := accepted.Read(make([]byte, 1)); ended <- err }()
-	c, err := lis.Accept() // the dial has begun
+	c, err := lis.Accept() // the dial has started
 	require.NoError(t, err)
 	require.NoError(t, a.Close())
 	for range cap(ended) {
@@ -378,11 +381,11 @@ func TestCloseUnblocksEverything(t *testing.T) {
 	require.NoError(t, a.Close())
 }
 
-// Whoever leads has several connections open. Only when the last one has ended it may be gone.
-func TestLostWithTheLastConnection(t *testing.T) {
+// A leader has several connections open, so it is reported as lost only when the last one closes.
+func TestLostIsCalledWhenLastConnectionCloses(t *testing.T) {
 	lost := make(chan string, 9)
-	a := runLayer(t, &node{id: "n1"}, StreamOptions{})
-	b := runLayer(t, &node{id: "n2"}, StreamOptions{Lost: func(id string) { lost <- id }})
+	a := runLayer(t, &fakeHellos{id: "n1"}, StreamOptions{})
+	b := runLayer(t, &fakeHellos{id: "n2"}, StreamOptions{Lost: func(id string) { lost <- id }})
 	b.Open()
 	var accepted []net.Conn
 	for range 2 {

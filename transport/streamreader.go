@@ -32,10 +32,10 @@ type streamReader struct {
 	stream rawStream
 	conn   *clientConn
 	limits *limits
-	header [5]byte             // whether a message is compressed, and its length
-	last   *messageReservation // of the message that was received last
-	parts  int64               // the room of what was decoded last
-	timer  *time.Timer         // ends the stream; nil before its first use
+	header [5]byte             // compression flag and message length
+	last   *messageReservation // memory of the last message received
+	parts  int64               // parts reserved for the last decoded request
+	timer  *time.Timer         // closes the stream on timeout; nil until first used
 }
 
 func (s *Server) newStreamReader(ctx context.Context, receive func(any) error) *streamReader {
@@ -49,14 +49,15 @@ func connOf(ctx context.Context) *clientConn {
 
 func readerOf(ctx context.Context) *streamReader { return ctx.Value(readerKey{}).(*streamReader) }
 
-// close gives back the room of the last message, once its requests are answered.
+// close releases the reader's reference to the last message. The memory is freed once all its
+// requests have completed.
 func (in *streamReader) close() {
 	reservation{in.last, in.parts}.release()
 	in.last, in.parts = nil, 0
 }
 
-// receiveOnly receives the message of a call that has one.
-func (in *streamReader) receiveOnly(m any) error {
+// receiveUnary receives the single request message of a unary call.
+func (in *streamReader) receiveUnary(m any) error {
 	in.setTimeout(in.limits.frameTimeout)
 	defer in.clearTimeout()
 	err := in.receive(m)
@@ -66,7 +67,8 @@ func (in *streamReader) receiveOnly(m any) error {
 	return err
 }
 
-// receive receives the next message, or returns io.EOF after the last one. The message before counts as handed on.
+// receive receives the next message, or returns io.EOF after the last one. It first releases the
+// reader's reference to the previous message.
 func (in *streamReader) receive(m any) error {
 	in.close()
 	header := in.header[:]
@@ -86,7 +88,7 @@ func (in *streamReader) receive(m any) error {
 		return status.FromContextError(err).Err()
 	}
 	in.last = h
-	in.setTimeout(in.limits.frameTimeout + time.Duration(size)*time.Second/slowestClient)
+	in.setTimeout(in.limits.frameTimeout + time.Duration(size)*time.Second/minClientRate)
 	data, err := in.stream.Read(int(size))
 	in.clearTimeout()
 	if err != nil {
@@ -97,7 +99,7 @@ func (in *streamReader) receive(m any) error {
 	if f, ok := m.(*frame); ok {
 		return decodeError(f.open(b))
 	}
-	message := m.(proto.Message) // as those of all services are
+	message := m.(proto.Message) // all services use protobuf messages
 	return in.decode(b, protocodec.ShapeOf(message), message)
 }
 
@@ -147,7 +149,8 @@ func (in *streamReader) setTimeout(d time.Duration) {
 		return
 	}
 	in.timer = time.AfterFunc(d, func() {
-		_ = in.stream.WriteStatus(status.New(codes.DeadlineExceeded, "timed out waiting for the rest of the message")) // fails when the client is gone
+		// Fails if the client has disconnected.
+		_ = in.stream.WriteStatus(status.New(codes.DeadlineExceeded, "timed out waiting for the rest of the message"))
 	})
 }
 

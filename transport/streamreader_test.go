@@ -15,15 +15,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// recorded is a stream that a client has ended after some bytes.
-type recorded struct{ rest *bytes.Reader }
+// replayStream is a stream that the client closed after sending a fixed input.
+type replayStream struct{ rest *bytes.Reader }
 
-func (r recorded) ReadMessageHeader(b []byte) error {
+func (r replayStream) ReadMessageHeader(b []byte) error {
 	_, err := io.ReadFull(r.rest, b)
 	return err
 }
 
-func (r recorded) Read(n int) (mem.BufferSlice, error) {
+func (r replayStream) Read(n int) (mem.BufferSlice, error) {
 	if n > r.rest.Len() {
 		return nil, io.ErrUnexpectedEOF
 	}
@@ -32,9 +32,10 @@ func (r recorded) Read(n int) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.SliceBuffer(b)}, err
 }
 
-func (recorded) WriteStatus(*status.Status) error { return nil }
+func (replayStream) WriteStatus(*status.Status) error { return nil }
 
-// Whatever comes on a stream, it is read to its end or refused, and leaves the connection all its room.
+// Any input on a stream is either read to the end or rejected, and the connection's memory budget
+// is fully released afterwards.
 func FuzzIntake(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(prefix(MaxMessageBytes + 1))
@@ -45,7 +46,7 @@ func FuzzIntake(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		rest, budget := bytes.NewReader(in), newMemoryBudget()
 		limits := defaultLimits()
-		stream := &streamReader{ctx: t.Context(), stream: recorded{rest}, conn: &clientConn{budget: budget}, limits: &limits}
+		stream := &streamReader{ctx: t.Context(), stream: replayStream{rest}, conn: &clientConn{budget: budget}, limits: &limits}
 		var err error
 		for err == nil {
 			var f frame

@@ -14,8 +14,8 @@ import (
 // WatchServer is an optional Backend interface that serves watches.
 type WatchServer interface {
 	// Watch passes frames to send until the watch ends, and returns promptly when the context is
-	// cancelled. It reports its own failures in a last frame, and returns only the error of send or of
-	// the context. send must not retain a frame.
+	// cancelled. It reports its own failures in a last frame, and returns only the error of send or
+	// of the context. send must not retain a frame.
 	Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error
 }
 

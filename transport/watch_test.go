@@ -12,14 +12,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// watching is a backend whose watches send frames of some size forever, or none if it is 0.
-type watching struct {
-	*scripted
+// watchBackend is a backend whose watches send frames of frameBytes bytes forever, or no frames if
+// frameBytes is 0.
+type watchBackend struct {
+	*fakeBackend
 	frameBytes int
 	ended      chan error
 }
 
-func (b watching) Watch(ctx context.Context, _ *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) (err error) {
+func (b watchBackend) Watch(ctx context.Context, _ *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) (err error) {
 	for err == nil && b.frameBytes > 0 {
 		err = send(&kvoncev1.WatchResponse{Incarnation: make([]byte, b.frameBytes)})
 	}
@@ -31,7 +32,7 @@ func (b watching) Watch(ctx context.Context, _ *kvoncev1.WatchRequest, send func
 	return err
 }
 
-func (s *service) watch(t *testing.T) kvoncev1.KV_WatchClient {
+func (s *testServer) watch(t *testing.T) kvoncev1.KV_WatchClient {
 	stream, err := kvoncev1.NewKVClient(s.conn).Watch(t.Context(), &kvoncev1.WatchRequest{})
 	require.NoError(t, err)
 	first, err := stream.Recv()
@@ -49,14 +50,14 @@ func endOf(stream kvoncev1.KV_WatchClient) codes.Code {
 }
 
 func TestWatcherThatStopsReadingIsDropped(t *testing.T) {
-	b := watching{newScripted(), 1 << 16, make(chan error, 1)}
+	b := watchBackend{newFakeBackend(), 1 << 16, make(chan error, 1)}
 	stream := serveTest(t, b, func(l *limits) { l.stallTimeout = 200 * time.Millisecond }).watch(t)
 	require.Error(t, <-b.ended)
 	require.Contains(t, []codes.Code{codes.ResourceExhausted, codes.Unavailable}, endOf(stream))
 }
 
-func TestStopEndsAnIdleWatch(t *testing.T) {
-	b := watching{newScripted(), 0, make(chan error, 1)}
+func TestGracefulStopClosesIdleWatch(t *testing.T) {
+	b := watchBackend{newFakeBackend(), 0, make(chan error, 1)}
 	s := serveTest(t, b, nil)
 	stream := s.watch(t)
 	s.server.GracefulStop(t.Context())

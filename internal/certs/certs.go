@@ -23,7 +23,7 @@ import (
 
 const authorityName = "ca"
 
-// Names of the files of an authority in its folder.
+// File names of the CA's certificate and private key within the CA directory.
 const (
 	AuthorityCertificate = authorityName + ".crt"
 	AuthorityKey         = authorityName + ".key"
@@ -32,28 +32,30 @@ const (
 const (
 	authorityYears   = 20
 	certificateYears = 2
-	// early is how long before now a certificate holds, for machines whose clocks are behind.
-	early = time.Hour
+	// backdate is how far in the past a certificate's validity starts, to allow for machines whose
+	// clocks are behind.
+	backdate = time.Hour
 )
 
-// Kind says what a certificate is for.
+// Kind is the purpose of a certificate.
 type Kind int
 
-// The kinds of certificates. Other nodes let in nobody who hasn't got that of a node.
+// Certificate kinds. Nodes accept a peer only if it presents a Node certificate.
 const (
 	Node Kind = iota
 	Client
 )
 
-// ErrExists says that a file would be replaced. Who has a certificate of the old authority would be shut out.
+// ErrExists reports that a certificate or key file would be overwritten. Replacing the CA would
+// lock out every holder of a certificate that it issued.
 var ErrExists = errors.New("already exists")
 
-// Init makes an authority in a folder, which is made if there is none.
+// Init creates a CA in dir. It creates the directory if necessary.
 func Init(dir, cluster string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := vacant(dir, authorityName); err != nil {
+	if err := checkAbsent(dir, authorityName); err != nil {
 		return err
 	}
 	template := template(fmt.Sprintf("kvonce authority of %s", cluster), authorityYears)
@@ -62,19 +64,19 @@ func Init(dir, cluster string) error {
 	return issue(dir, authorityName, template, nil, nil)
 }
 
-// Issue makes a certificate with the authority in a folder, and puts it and its key there as NAME.crt and NAME.key. Hosts are the names and
-// addresses at which others reach a node.
+// Issue creates a certificate signed by the CA in dir, and writes it and its key there as NAME.crt
+// and NAME.key. hosts lists the DNS names and IP addresses at which a node is reached.
 func Issue(dir, name string, kind Kind, hosts []string) error {
-	if err := vacant(dir, name); err != nil {
+	if err := checkAbsent(dir, name); err != nil {
 		return err
 	}
 	return Renew(dir, name, kind, hosts)
 }
 
-// vacant says which file of a certificate is there already.
-func vacant(dir, name string) error {
-	for _, ending := range []string{".crt", ".key"} {
-		file := filepath.Join(dir, name+ending)
+// checkAbsent returns an error that wraps ErrExists if the certificate or key file already exists.
+func checkAbsent(dir, name string) error {
+	for _, ext := range []string{".crt", ".key"} {
+		file := filepath.Join(dir, name+ext)
 		if _, err := os.Lstat(file); err == nil {
 			return fmt.Errorf("%s %w", file, ErrExists)
 		}
@@ -82,13 +84,13 @@ func vacant(dir, name string) error {
 	return nil
 }
 
-// Renew is Issue for a certificate that may be there, and is replaced then. That of the authority isn't: without its key nothing could be signed
-// any more.
+// Renew is like Issue, but replaces an existing certificate. It never replaces the CA's files,
+// because no certificate could be signed without the CA key.
 func Renew(dir, name string, kind Kind, hosts []string) error {
 	switch {
 	case strings.Trim(name, ".") == "" || filepath.Base(name) != name:
 		return fmt.Errorf("certificate name %q is not a valid file name", name)
-	case strings.EqualFold(name, authorityName): // some systems take both for one file
+	case strings.EqualFold(name, authorityName): // file names may be case-insensitive
 		return fmt.Errorf("the name %s is reserved for the CA; choose another name", name)
 	}
 	authority, key, err := load(dir)
@@ -113,10 +115,11 @@ func Renew(dir, name string, kind Kind, hosts []string) error {
 
 func template(name string, years int) *x509.Certificate {
 	now := time.Now()
-	return &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-early), NotAfter: now.AddDate(years, 0, 0)}
+	return &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-backdate), NotAfter: now.AddDate(years, 0, 0)}
 }
 
-// issue signs a certificate, with its own key if there is no authority, and writes both.
+// issue generates a key, signs a certificate for it and writes both. The certificate is self-signed
+// if authority is nil.
 func issue(dir, name string, template, authority *x509.Certificate, signer *ecdsa.PrivateKey) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -132,12 +135,12 @@ func issue(dir, name string, template, authority *x509.Certificate, signer *ecds
 	if err != nil {
 		return err
 	}
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return err
 	}
 	path := filepath.Join(dir, name)
-	if err := write(path+".key", "PRIVATE KEY", secret); err != nil {
+	if err := write(path+".key", "PRIVATE KEY", keyDER); err != nil {
 		return err
 	}
 	return write(path+".crt", "CERTIFICATE", der)
@@ -147,13 +150,13 @@ func write(path, kind string, der []byte) error {
 	return durable.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// load reads the authority in a folder.
+// load reads the CA certificate and key from dir.
 func load(dir string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certificate, err := read(filepath.Join(dir, AuthorityCertificate))
 	if err != nil {
 		return nil, nil, err
 	}
-	secret, err := read(filepath.Join(dir, AuthorityKey))
+	keyDER, err := read(filepath.Join(dir, AuthorityKey))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -161,7 +164,7 @@ func load(dir string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", filepath.Join(dir, AuthorityCertificate), err)
 	}
-	parsed, err := x509.ParsePKCS8PrivateKey(secret)
+	parsed, err := x509.ParsePKCS8PrivateKey(keyDER)
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if err != nil || !ok {
 		return nil, nil, fmt.Errorf("%s is not a CA key created by 'kvnode certs init'", filepath.Join(dir, AuthorityKey))

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhatIsInTheWayStays(t *testing.T) {
+func TestExistingCAIsNotOverwritten(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, Init(dir, "test"))
 	before, err := os.ReadFile(filepath.Join(dir, AuthorityKey))
@@ -23,27 +23,27 @@ func TestWhatIsInTheWayStays(t *testing.T) {
 	require.Equal(t, before, after)
 }
 
-func TestAuthorityThatCantBeUsed(t *testing.T) {
-	for want, damage := range map[string]func(dir string) error{
+func TestIssueFailsWithMissingOrCorruptCA(t *testing.T) {
+	for want, corrupt := range map[string]func(dir string) error{
 		"is missing":      func(dir string) error { return os.Remove(filepath.Join(dir, AuthorityKey)) },
 		"contains no PEM": func(dir string) error { return os.WriteFile(filepath.Join(dir, AuthorityCertificate), nil, 0o600) },
 		"is not a CA key": func(dir string) error { return write(filepath.Join(dir, AuthorityKey), "PRIVATE KEY", []byte("x")) },
 	} {
 		dir := t.TempDir()
 		require.NoError(t, Init(dir, "test"))
-		require.NoError(t, damage(dir))
+		require.NoError(t, corrupt(dir))
 		require.ErrorContains(t, Issue(dir, "n1", Node, []string{"host"}), want)
 	}
 }
 
-func TestCertificatesStayInTheirFolder(t *testing.T) {
+func TestCertificateNameCannotEscapeDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	require.NoError(t, Init(dir, "test"))
 	for _, name := range []string{"", ".", "..", "../n1"} {
 		require.ErrorContains(t, Issue(dir, name, Client, nil), "not a valid file name")
 		require.ErrorContains(t, Renew(dir, name, Client, nil), "not a valid file name")
 	}
-	around, err := os.ReadDir(filepath.Dir(dir))
+	entries, err := os.ReadDir(filepath.Dir(dir))
 	require.NoError(t, err)
-	require.Len(t, around, 1)
+	require.Len(t, entries, 1)
 }

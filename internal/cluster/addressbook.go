@@ -32,7 +32,8 @@ func newAddressBook(self, address string, listed []datadir.Peer, members func() 
 // Of implements transport.Places.
 func (b *addressBook) Of(id string) (list []string) {
 	add := func(address string) {
-		if address != "" && !strings.HasSuffix(address, ":0") && !slices.Contains(list, address) { // nobody is at port 0
+		// Port 0 cannot be dialed.
+		if address != "" && !strings.HasSuffix(address, ":0") && !slices.Contains(list, address) {
 			list = append(list, address)
 		}
 	}
@@ -69,7 +70,8 @@ func (b *addressBook) Missed(id string) {
 	delete(b.found, id)
 }
 
-// learn records the addresses in a hello. A node that has moved is not sought at its old address.
+// learn records the addresses in a peer's hello. If the peer advertises a new address, the address
+// at which it last responded is dropped.
 func (b *addressBook) learn(h *kvoncev1.PeerHello) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -106,7 +108,7 @@ func ownAddress(h *kvoncev1.PeerHello) string {
 	return ""
 }
 
-// byID has raft's transport dial nodes by their ids, which the stream layer then finds.
+// byID makes the Raft transport dial nodes by id. The stream layer resolves the id to an address.
 type byID struct{}
 
 // ServerAddr implements raft.ServerAddressProvider.

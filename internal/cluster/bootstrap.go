@@ -17,8 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// probeEvery is how often a node that waits for its cluster asks the others.
-const probeEvery = 250 * time.Millisecond
+// probeInterval is how often a node probes the other founders while it waits to bootstrap.
+const probeInterval = 250 * time.Millisecond
 
 // Bootstrap returns once the data directory may run Raft. On the first start, and after a restore,
 // it waits for the other founders. A node that joins gets empty stores instead.
@@ -26,13 +26,13 @@ func (p *Peers) Bootstrap(ctx context.Context) (err error) {
 	c, own := p.config, p.dir.Identity()
 	switch {
 	case len(own.AwaitedFounders) > 0:
-		err = p.meetRestored(ctx, own)
+		err = p.bootstrapRestored(ctx, own)
 	case own.Bootstrapped:
 	case c.Join:
 		c.Log.Info("waiting to be added to the cluster", "command", "kvclient member add "+c.ID+"="+c.AdvertiseRaft)
 		err = p.dir.PrepareJoin()
 	default:
-		err = p.meetEmpty(ctx, own)
+		err = p.bootstrapNew(ctx, own)
 	}
 	if err != nil {
 		return err
@@ -40,8 +40,9 @@ func (p *Peers) Bootstrap(ctx context.Context) (err error) {
 	return p.loadFounders(p.dir)
 }
 
-// meetEmpty agrees on the founders of a new cluster and writes its initial configuration.
-func (p *Peers) meetEmpty(ctx context.Context, own datadir.Identity) error {
+// bootstrapNew agrees with the other nodes on the founders (initial members) of a new cluster, and
+// writes its initial configuration.
+func (p *Peers) bootstrapNew(ctx context.Context, own datadir.Identity) error {
 	b := &bootstrapper{own: own, founders: p.config.InitialCluster, probe: p.Layer.Probe, log: p.config.Log}
 	m, err := b.agree(ctx, b.decide)
 	if err != nil {
@@ -54,9 +55,9 @@ func (p *Peers) meetEmpty(ctx context.Context, own datadir.Identity) error {
 	return nil
 }
 
-// meetRestored stores the directory ids of all restored members. Without them, a member that was
-// wiped and restored again could not be told from the original.
-func (p *Peers) meetRestored(ctx context.Context, own datadir.Identity) error {
+// bootstrapRestored stores the directory ids of all restored members. Without them, a member that
+// was wiped and restored again would be indistinguishable from the original.
+func (p *Peers) bootstrapRestored(ctx context.Context, own datadir.Identity) error {
 	founders := own.AwaitedFounders
 	probe := func(ctx context.Context, address string) (*kvoncev1.PeerHello, error) {
 		i := slices.IndexFunc(founders, func(f datadir.Peer) bool { return f.RaftAddress == address })
@@ -87,7 +88,7 @@ type bootstrapper struct {
 
 // agree probes the other founders until decide returns their directory ids or an error.
 func (b *bootstrapper) agree(ctx context.Context, decide func(map[string]*kvoncev1.PeerHello) (datadir.Members, error)) (datadir.Members, error) {
-	tick := time.NewTicker(probeEvery)
+	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
 	for {
 		if m, err := decide(b.probeAll(ctx)); m != nil || err != nil {
@@ -124,7 +125,8 @@ func (b *bootstrapper) probeAll(ctx context.Context) map[string]*kvoncev1.PeerHe
 	return hellos
 }
 
-// decide returns the map to start with, nil to wait, or an error when this node must never start.
+// decide returns the founders' directory ids once this node can start. It returns nil if the node
+// must keep waiting, and an error if it must never start.
 func (b *bootstrapper) decide(hellos map[string]*kvoncev1.PeerHello) (datadir.Members, error) {
 	m := datadir.Members{b.own.ID: b.own.Directory}
 	decider := b.founders[0].ID == b.own.ID
@@ -192,9 +194,10 @@ func (b *bootstrapper) decideRestored(hellos map[string]*kvoncev1.PeerHello) (da
 func (b *bootstrapper) unreachable() (text string) {
 	for _, p := range b.founders {
 		err := b.failed[p.ID]
-		if refused := new(tls.CertificateVerificationError); errors.As(err, &refused) {
-			why, _, _ := strings.Cut(refused.Err.Error(), ": current time") // with the time it would be news again and again
-			text += fmt.Sprintf("; the certificate of %s at %s was rejected: %s", p.ID, p.RaftAddress, why)
+		if certErr := new(tls.CertificateVerificationError); errors.As(err, &certErr) {
+			// The timestamp would defeat log deduplication.
+			reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
+			text += fmt.Sprintf("; the certificate of %s at %s was rejected: %s", p.ID, p.RaftAddress, reason)
 		} else if err != nil {
 			text += fmt.Sprintf("; %s does not respond at %s", p.ID, p.RaftAddress)
 		}
@@ -202,7 +205,8 @@ func (b *bootstrapper) unreachable() (text string) {
 	return text
 }
 
-// join starts with the map of a node that has started. It returns nil to wait.
+// join adopts the founders' directory ids from a peer that has already bootstrapped. It returns nil
+// if this node must keep waiting.
 func (b *bootstrapper) join(p datadir.Peer, h *kvoncev1.PeerHello, decider bool) (datadir.Members, error) {
 	if len(h.GetFolders()) == 0 && len(h.GetClusterIncarnation()) == 0 {
 		b.report(slog.LevelWarn, fmt.Sprintf("waiting: %s was started with --join and has not joined a cluster; if it is an "+
@@ -245,7 +249,7 @@ func samePeer(a *kvoncev1.PeerAddress, p datadir.Peer) bool {
 	return a.GetNodeId() == p.ID && a.GetRaftAddress() == p.RaftAddress
 }
 
-// report logs what the node waits for, once.
+// report logs what the node is waiting for, unless it is the same as the previous message.
 func (b *bootstrapper) report(level slog.Level, text string) {
 	if text != b.reported {
 		b.reported = text

@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestFirstStartSaysWhoseCertificateIsWrong(t *testing.T) {
+func TestBootstrapLogsRejectedPeerCertificateOnce(t *testing.T) {
 	var logs bytes.Buffer
 	b := &bootstrapper{own: datadir.Identity{ID: "n1"}, founders: []datadir.Peer{{ID: "n1", RaftAddress: "a:1"}, {ID: "n2", RaftAddress: "b:2"}},
 		log: slog.New(slog.NewTextHandler(&logs, nil))}
@@ -30,9 +30,9 @@ func TestFirstStartSaysWhoseCertificateIsWrong(t *testing.T) {
 	require.Equal(t, 1, strings.Count(logs.String(), "the certificate of n2 at b:2 was rejected: x509: certificate has expired or is not yet valid"), logs.String())
 }
 
-func TestFirstStartNamesWhoIsMissing(t *testing.T) {
+func TestBootstrapLogsUnreachableMembers(t *testing.T) {
 	peers := []datadir.Peer{{ID: "n1", RaftAddress: "a:1"}, {ID: "n2", RaftAddress: "b:2"}, {ID: "n3", RaftAddress: "c:3"}}
-	for id, says := range map[string]string{
+	for id, want := range map[string]string{
 		"n1": "waiting for all 3 initial members to respond; n3 does not respond at c:3",
 		"n2": "waiting for n1 to start the cluster; n3 does not respond at c:3",
 	} {
@@ -52,6 +52,6 @@ func TestFirstStartNamesWhoIsMissing(t *testing.T) {
 		m, err := b.decide(b.probeAll(t.Context()))
 		require.NoError(t, err)
 		require.Nil(t, m)
-		require.Contains(t, logs.String(), says)
+		require.Contains(t, logs.String(), want)
 	}
 }

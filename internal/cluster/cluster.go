@@ -89,7 +89,7 @@ func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Re
 		return nil, err
 	}
 	members := k.Members()
-	p.compareCluster(members.Servers)
+	p.checkInitialCluster(members.Servers)
 	p.started(p.dir.Identity, k)
 	p.yieldToSuccessor(ctx, k, p.probeVoters(ctx, members))
 	p.Layer.Open()
@@ -97,9 +97,9 @@ func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Re
 	return k, nil
 }
 
-// compareCluster warns if --initial-cluster differs from the membership. After bootstrap, the list
-// only helps to find members that have moved.
-func (p *Peers) compareCluster(members []raft.Server) {
+// checkInitialCluster warns if --initial-cluster differs from the membership. After bootstrap, the
+// list is used only to find members whose address has changed.
+func (p *Peers) checkInitialCluster(members []raft.Server) {
 	var listed, stored []string
 	for _, peer := range p.config.InitialCluster {
 		listed = append(listed, peer.ID)
@@ -113,8 +113,9 @@ func (p *Peers) compareCluster(members []raft.Server) {
 	}
 }
 
-// prepareLevel locks versions that lack a feature level out of the directory and the Raft port.
-// Raft stores an entry before sending it, so they never receive the one that raises the level.
+// prepareLevel prevents versions that do not support a feature level from opening the data
+// directory or connecting to the Raft port. Raft stores an entry before sending it, so those
+// versions never receive the entry that raises the level.
 func (p *Peers) prepareLevel(level uint64) error {
 	switch {
 	case level > fsm.FeatureLevel:

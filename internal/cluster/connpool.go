@@ -26,14 +26,15 @@ const (
 	idleTimeout    = time.Minute      // so that a removed node is not dialled forever
 )
 
-// reconnectSoon keeps the wait for a node that is back shorter than an election, so that it is reached when it leads. gRPC's own
-// grows to two minutes.
-var reconnectSoon = grpc.WithConnectParams(grpc.ConnectParams{
+// reconnectParams keeps the reconnect backoff shorter than an election, so that a restarted node is
+// reachable by the time it becomes the leader. gRPC's default backoff grows to 2 minutes.
+var reconnectParams = grpc.WithConnectParams(grpc.ConnectParams{
 	Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
 	MinConnectTimeout: time.Second,
 })
 
-// dialer connects to a port of a node: to the raft port by the id of the node, and to the client port at the address that the node advertises.
+// dialer connects to another node. The target is a node id for the Raft port, or an advertised
+// address for the client port.
 type dialer func(ctx context.Context, target string) (net.Conn, error)
 
 // dialClientPort connects to the client port of a node at the address that it advertises.
@@ -47,9 +48,10 @@ func (c *Config) dialClientPort(ctx context.Context, address string) (net.Conn, 
 // connPool holds one gRPC connection per target.
 type connPool struct {
 	dial dialer
-	// silence is how long what was sent on a connection may stay without an acknowledgement.
+	// silence is how long sent data may remain unacknowledged before the connection is dropped.
 	silence time.Duration
-	// untilNextLeader ends the wait for a connection to a leader that has been replaced.
+	// untilNextLeader returns a context that is cancelled when the leader changes, which stops the
+	// wait for a connection to the old leader.
 	untilNextLeader func(context.Context) (context.Context, context.CancelFunc)
 
 	mu   sync.Mutex
@@ -67,8 +69,9 @@ func newConnPool(dial dialer) *connPool {
 		untilNextLeader: context.WithCancel}
 }
 
-// connect dials, and has the kernel give up the connection when a partition has cut it off, so that the next call has a new one as soon as there is
-// a way again. By itself the kernel would go on sending on the old one, with pauses that grow to two minutes.
+// connect dials the target and sets a TCP timeout, so that the kernel drops the connection during a
+// network partition and the next call reconnects as soon as the partition heals. Otherwise the
+// kernel would keep retransmitting on the old connection, with a backoff that grows to 2 minutes.
 func (c *connPool) connect(ctx context.Context, target string) (net.Conn, error) {
 	conn, err := c.dial(ctx, target)
 	if err != nil {
@@ -80,8 +83,8 @@ func (c *connPool) connect(ctx context.Context, target string) (net.Conn, error)
 	return conn, nil
 }
 
-// to returns a connection to a target.
-func (c *connPool) to(target string) (*pooledConn, error) {
+// get returns the pooled connection to a target, creating it if necessary.
+func (c *connPool) get(target string) (*pooledConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if conn, ok := c.open[target]; ok {
@@ -89,7 +92,7 @@ func (c *connPool) to(target string) (*pooledConn, error) {
 	}
 	pings := keepalive.ClientParameters{Time: pingAfter, Timeout: c.silence} // detect a partition behind a proxy
 	conn, err := grpc.NewClient("passthrough:///"+target, grpc.WithContextDialer(c.connect), grpc.WithIdleTimeout(idleTimeout),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), reconnectSoon, grpc.WithKeepaliveParams(pings))
+		grpc.WithTransportCredentials(insecure.NewCredentials()), reconnectParams, grpc.WithKeepaliveParams(pings))
 	if err != nil {
 		return nil, err
 	}
@@ -98,16 +101,17 @@ func (c *connPool) to(target string) (*pooledConn, error) {
 	return c.open[target], nil
 }
 
-// ready returns an established connection to the leader. Its error is a rejection: nothing was sent.
+// ready returns an established connection to the leader. An error means that nothing was sent, so
+// it counts as a rejection.
 func (c *connPool) ready(ctx context.Context, target string) (*pooledConn, error) {
-	conn, err := c.to(target)
+	conn, err := c.get(target)
 	if err == nil && conn.GetState() == connectivity.Ready {
 		return conn, nil
 	}
 	waiting, cancel := c.untilNextLeader(ctx)
 	defer cancel()
 	switch {
-	case err == nil && connected(waiting, conn.ClientConn):
+	case err == nil && waitConnected(waiting, conn.ClientConn):
 		return conn, nil
 	case waiting.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return nil, fmt.Errorf("%w: the leader changed", replica.ErrNotReady)
@@ -115,8 +119,8 @@ func (c *connPool) ready(ctx context.Context, target string) (*pooledConn, error
 	return nil, fmt.Errorf("%w: no connection to the leader (%s); check that its advertised address is reachable", replica.ErrNotReady, target)
 }
 
-// connected waits for a connection.
-func connected(ctx context.Context, conn *grpc.ClientConn) bool {
+// waitConnected reports whether conn becomes ready within connectTimeout.
+func waitConnected(ctx context.Context, conn *grpc.ClientConn) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	for {

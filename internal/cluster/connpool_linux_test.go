@@ -22,15 +22,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// deafenable is a listener whose connections can be cut off as by a partition: the kernel drops what comes for them, and
-// acknowledges nothing.
-type deafenable struct {
+// partitionListener is a listener that can simulate a network partition: the kernel drops all
+// packets for its connections without acknowledging them.
+type partitionListener struct {
 	net.Listener
 	mu    sync.Mutex
 	conns []*net.TCPConn
 }
 
-func (l *deafenable) Accept() (net.Conn, error) {
+func (l *partitionListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -41,15 +41,15 @@ func (l *deafenable) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func (l *deafenable) deafen(t *testing.T) {
+func (l *partitionListener) partition(t *testing.T) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	nothing := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
+	dropAll := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
 	for _, c := range l.conns {
 		raw, err := c.SyscallConn()
 		require.NoError(t, err)
 		require.NoError(t, raw.Control(func(fd uintptr) {
-			err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &nothing})
+			err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &dropAll})
 		}))
 		if errors.Is(err, unix.EPERM) && os.Geteuid() != 0 {
 			t.Skip("this system lets only root attach a filter to a TCP socket")
@@ -58,16 +58,16 @@ func (l *deafenable) deafen(t *testing.T) {
 	}
 }
 
-// ready answers every call.
-type ready struct{ kvoncev1.UnimplementedKVServer }
+// okServer responds to every call with OK.
+type okServer struct{ kvoncev1.UnimplementedKVServer }
 
-func (ready) Call(context.Context, *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
+func (okServer) Call(context.Context, *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
 	return &kvoncev1.CallResponse{Welcome: &kvoncev1.Welcome{Code: kvoncev1.Code_OK}, Response: &kvoncev1.Response{Code: kvoncev1.Code_OK}}, nil
 }
 
-// After a partition the kernel waits longer and longer before it sends again on a connection from before, for minutes in the end. A new one
-// works at once.
-func TestConnectionFromBeforeAPartitionIsGivenUp(t *testing.T) {
+// After a partition, the kernel's retransmission backoff on an existing connection grows to
+// minutes, whereas a new connection works immediately.
+func TestPartitionedConnectionIsReplaced(t *testing.T) {
 	encrypted := testKeys(t)
 	none, err := secure.Load(secure.Files{}, func() bool { return false }, nil)
 	require.NoError(t, err)
@@ -75,12 +75,12 @@ func TestConnectionFromBeforeAPartitionIsGivenUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			require.NoError(t, err)
-			port, server := &deafenable{Listener: l}, grpc.NewServer(grpc.Creds(keys.Credentials()))
-			kvoncev1.RegisterKVServer(server, ready{})
+			port, server := &partitionListener{Listener: l}, grpc.NewServer(grpc.Creds(keys.Credentials()))
+			kvoncev1.RegisterKVServer(server, okServer{})
 			go func() { _ = server.Serve(port) }()
 			defer server.Stop()
-			here := &Config{DialMap: func(a string) string { return a }, Keys: keys}
-			r := newRemotes(nil, here.dialClientPort)
+			config := &Config{DialMap: func(a string) string { return a }, Keys: keys}
+			r := newRemotes(nil, config.dialClientPort)
 			defer func() { require.NoError(t, r.Close()) }()
 			require.Less(t, r.client.silence, pingAfter)
 			r.client.silence = 100 * time.Millisecond
@@ -92,16 +92,16 @@ func TestConnectionFromBeforeAPartitionIsGivenUp(t *testing.T) {
 			}
 			works := func() bool { return call() == nil }
 			require.Eventually(t, works, time.Minute, time.Millisecond)
-			port.deafen(t)
+			port.partition(t)
 			err = call()
-			require.Error(t, err, "the one there is was cut off")
-			require.NotErrorIs(t, err, replica.ErrTimeout, "pings begin later than that")
-			require.Eventually(t, works, time.Minute, time.Millisecond, "the kernel alone takes longer, about 15 minutes")
+			require.Error(t, err, "the only connection is partitioned")
+			require.NotErrorIs(t, err, replica.ErrTimeout, "the TCP timeout must fire before keepalive pings start")
+			require.Eventually(t, works, time.Minute, time.Millisecond, "without the TCP timeout this takes about 15 minutes")
 		})
 	}
 }
 
-// testKeys are those of a node on this machine.
+// testKeys returns the TLS keys of a node at 127.0.0.1.
 func testKeys(t *testing.T) *secure.Keys {
 	dir := t.TempDir()
 	require.NoError(t, certs.Init(dir, "test"))

@@ -17,7 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// handshake builds this node's hello and verifies those of its peers. It implements transport.Hellos.
+// handshake builds this node's hello and verifies those of its peers. It implements
+// transport.Hellos.
 type handshake struct {
 	config       *Config
 	addresses    *addressBook
@@ -27,11 +28,11 @@ type handshake struct {
 
 	mu       sync.Mutex
 	identity datadir.Identity    // its feature level is the minimum for peers
-	members  datadir.Members     // fixed at bootstrap; nil before it
-	replica  *replica.Replica    // nil before it has started
+	members  datadir.Members     // set at bootstrap; nil until then
+	replica  *replica.Replica    // nil until the replica has started
 	known    map[string]fsm.Node // what peers reported about themselves
-	secured  map[string]bool     // which of them have a certificate
-	exitErr  error               // why this node no longer takes part
+	secured  map[string]bool     // whether each peer has a certificate
+	exitErr  error               // why this node left the cluster
 }
 
 func newHandshake(c *Config, id datadir.Identity) *handshake {
@@ -52,7 +53,7 @@ func loadHandshake(c *Config, dir *datadir.Dir) (hs *handshake, err error) {
 	return hs, err
 }
 
-// loadFounders pins the directories of the first members, and shows them in hellos from now on.
+// loadFounders pins the directory ids of the initial members and includes them in all later hellos.
 func (hs *handshake) loadFounders(dir *datadir.Dir) error {
 	m, err := dir.Founders()
 	if err != nil {
@@ -67,37 +68,38 @@ func (hs *handshake) loadFounders(dir *datadir.Dir) error {
 	return nil
 }
 
-// membership returns the members in the log, none before it was read.
+// membership returns the members in the Raft log, or nil if the log has not been read yet.
 func (hs *handshake) membership() []raft.Server {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	return hs.memberList()
+	return hs.membershipLocked()
 }
 
-// memberList is membership for callers that hold the lock.
-func (hs *handshake) memberList() []raft.Server {
+// membershipLocked is like membership, but the caller must hold hs.mu.
+func (hs *handshake) membershipLocked() []raft.Server {
 	if hs.replica == nil {
 		return nil
 	}
 	return hs.replica.Members().Servers
 }
 
-// started provides the running replica.
-func (hs *handshake) started(now func() datadir.Identity, k *replica.Replica) {
+// started stores the running replica and refreshes the identity.
+func (hs *handshake) started(identity func() datadir.Identity, k *replica.Replica) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	hs.identity, hs.replica = now(), k // raft runs already, and may have raised the feature level
+	hs.identity, hs.replica = identity(), k // Raft may have raised the feature level
 }
 
-// identityChanged tells where to find the incarnation of the cluster, or the feature level that others must know from now on. One may
-// change while the other is taken over, and what is read last must stay.
-func (hs *handshake) identityChanged(now func() datadir.Identity) {
+// identityChanged refreshes the cached identity after the cluster id or the required feature level
+// has changed. The two can change concurrently, so the identity is read under the lock to ensure
+// that the latest value wins.
+func (hs *handshake) identityChanged(identity func() datadir.Identity) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	hs.identity = now()
+	hs.identity = identity()
 }
 
-// Cluster returns the incarnation of the cluster, zero while it isn't known.
+// Cluster returns the cluster id, or zero if it is not known yet.
 func (hs *handshake) Cluster() fsm.Incarnation {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -108,7 +110,7 @@ func (hs *handshake) Cluster() fsm.Incarnation {
 func (hs *handshake) Local() *kvoncev1.PeerHello {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	members := hs.memberList()
+	members := hs.membershipLocked()
 	h := &kvoncev1.PeerHello{
 		Protocol:          transport.PeerProtocol,
 		ClusterName:       hs.config.ClusterName,
@@ -137,7 +139,7 @@ func (hs *handshake) Local() *kvoncev1.PeerHello {
 	return h
 }
 
-// Check implements transport.Hellos: it returns why a peer is rejected.
+// Check implements transport.Hellos. It returns an error if the peer must be rejected.
 func (hs *handshake) Check(h *kvoncev1.PeerHello) error {
 	if err := transport.CheckPeerProtocol(h); err != nil {
 		return err
@@ -166,8 +168,8 @@ func (hs *handshake) Check(h *kvoncev1.PeerHello) error {
 	return hs.compare(h.GetConfirmed())
 }
 
-// isOwn reports whether this node sent the hello. The address distinguishes it from a node that runs
-// on a copy of its data directory.
+// isOwn reports whether this node sent the hello. The address distinguishes it from a node that
+// runs on a copy of its data directory.
 func (hs *handshake) isOwn(h *kvoncev1.PeerHello) bool {
 	return h.GetNodeId() == hs.config.ID && idOf(h.GetFolderIncarnation()) == hs.identity.Directory &&
 		ownAddress(h) == hs.config.AdvertiseRaft
@@ -180,7 +182,7 @@ func (hs *handshake) checkDirectory(h *kvoncev1.PeerHello) error {
 	wiped := pinned && datadir.ID(want) != idOf(h.GetFolderIncarnation())
 	if !pinned && len(h.GetClusterIncarnation()) == 0 && len(h.GetFolders()) == 0 {
 		// Directories written by 0.1.0 and 0.2.0 can lack a founder's pin. A voter is never empty.
-		wiped = slices.ContainsFunc(hs.memberList(), func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
+		wiped = slices.ContainsFunc(hs.membershipLocked(), func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 	}
 	if wiped {
 		return fmt.Errorf("node %s no longer has its original data directory, so it must not vote; %s", id, replica.Replace)
@@ -188,8 +190,8 @@ func (hs *handshake) checkDirectory(h *kvoncev1.PeerHello) error {
 	return nil
 }
 
-// checkOwnDirectory stops an empty node that has a voter's id. Its peers reject it anyway; this
-// tells the operator why.
+// checkOwnDirectory stops this node if it has a voter's id but an empty data directory. Its peers
+// reject it anyway; exiting with an error shows the operator the reason.
 func (hs *handshake) checkOwnDirectory(h *kvoncev1.PeerHello) {
 	if hs.replica == nil || hs.exitErr != nil || hs.identity.Cluster != (datadir.ID{}) || len(hs.members) > 0 {
 		return
@@ -220,7 +222,7 @@ func (hs *handshake) replaced(h *kvoncev1.PeerHello) string {
 	return ", which was restored or recovered from it (see docs/operations/recovery.md)"
 }
 
-// retire rejects every peer from now on, and makes the node exit.
+// retire makes the node reject all peers and exit.
 func (hs *handshake) retire(reason error) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -235,8 +237,9 @@ func (hs *handshake) Retired() error {
 	return hs.exitErr
 }
 
-// compare ends this node when another one knows that it had confirmed more than its log holds: it has forgotten votes and entries
-// that others count on. From then on nobody is let near its raft.
+// compare stops this node if a peer reports that it acknowledged entries that are not in its log.
+// Such a node has lost votes and entries that other nodes rely on, so it rejects all further Raft
+// connections.
 func (hs *handshake) compare(list []*kvoncev1.PeerConfirmed) error {
 	for _, c := range list {
 		if c.GetNodeId() != hs.config.ID || hs.replica == nil || hs.exitErr != nil {
@@ -264,7 +267,7 @@ func (hs *handshake) Learned(h *kvoncev1.PeerHello, _ string) {
 	hs.known[n.ID], hs.secured[n.ID] = n, h.GetHasCertificate()
 }
 
-// uncertified returns those of the members that didn't say that they have a certificate when they last connected.
+// uncertified returns the members that did not report a TLS certificate when they last connected.
 func (hs *handshake) uncertified(members []string) (list []string) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -276,7 +279,8 @@ func (hs *handshake) uncertified(members []string) (list []string) {
 	return list
 }
 
-// Records returns the node records that the state should have, this node's included, in order of id.
+// Records returns the node records that the replicated state should contain, including this node's,
+// sorted by id.
 func (hs *handshake) Records() []fsm.Node {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()

@@ -14,16 +14,17 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A node that starts again names the folders of the first members before it has read its log. Without them, a node whose folder is
-// empty would take itself for a stranger and stay out.
-func TestFirstHelloNamesTheFolders(t *testing.T) {
+// A restarted node must list the founders' directory ids in its hello before it has read its log.
+// Otherwise a founder whose directory is still empty would conclude that it is not a member, and
+// would never join.
+func TestFirstHelloListsFounderDirectories(t *testing.T) {
 	c := &Config{ID: "n1", ClusterName: "c", InitialCluster: []datadir.Peer{{ID: "n1", RaftAddress: "a"}, {ID: "n2", RaftAddress: "b"}}}
 	path := t.TempDir()
 	dir, err := datadir.Open(path, c.ID, c.ClusterName)
 	require.NoError(t, err)
 	p, err := loadHandshake(c, dir)
 	require.NoError(t, err)
-	require.Empty(t, p.Local().Folders, "it hasn't begun")
+	require.Empty(t, p.Local().Folders, "not bootstrapped yet")
 	require.NoError(t, dir.Bootstrap(datadir.Members{"n1": dir.Identity().Directory, "n2": {2}}, c.InitialCluster))
 	require.NoError(t, dir.Close())
 
@@ -36,7 +37,7 @@ func TestFirstHelloNamesTheFolders(t *testing.T) {
 	require.NoError(t, dir.Close())
 }
 
-func TestPeersThatAreTooOldAreRefused(t *testing.T) {
+func TestPeerBelowFeatureLevelIsRejected(t *testing.T) {
 	p := newHandshake(&Config{ID: "n1", ClusterName: "c"}, datadir.Identity{})
 	h := &kvoncev1.PeerHello{Protocol: transport.PeerProtocol, ClusterName: "c", NodeId: "n2", Version: "v1", FeatureLevel: 1}
 	require.NoError(t, p.Check(h))
@@ -54,7 +55,7 @@ func soleVoter(t *testing.T) *replica.Replica {
 }
 
 // Version 0.2.0 restored a directory without the directory ids of the other members.
-func TestEmptyNodeIsNotAVoterEvenWithoutAPin(t *testing.T) {
+func TestEmptyNodeWithVoterIDIsRejectedWithoutPinnedDirectory(t *testing.T) {
 	t.Parallel()
 	p := newHandshake(&Config{ID: "n2", ClusterName: "test"}, datadir.Identity{Cluster: datadir.ID{1}})
 	p.replica = soleVoter(t)
@@ -66,8 +67,9 @@ func TestEmptyNodeIsNotAVoterEvenWithoutAPin(t *testing.T) {
 	require.NoError(t, p.Check(hello("n4", datadir.ID{})), "a new member starts empty")
 }
 
-// Each replaced node leaves its id behind. What nodes say to each other first has a limit, beyond which they couldn't connect any more.
-func TestHelloForgetsWhoWasRemoved(t *testing.T) {
+// Every replaced node leaves its id behind. The hello must omit those ids, because nodes cannot
+// connect once it exceeds its size limit.
+func TestHelloOmitsRemovedMembers(t *testing.T) {
 	t.Parallel()
 	p := newHandshake(&Config{ID: "n1", ClusterName: "test"}, datadir.Identity{})
 	p.replica = soleVoter(t)

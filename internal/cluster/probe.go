@@ -77,7 +77,7 @@ func (p *Peers) NewAddress(ctx context.Context, s raft.Server) string {
 	if p.Verify(ctx, id, likely[0]) != nil {
 		return ""
 	}
-	if p.Verify(ctx, id, listed) == nil { // last: the machine that had this address may be gone without a word, which takes all the time there is
+	if p.Verify(ctx, id, listed) == nil { // checked last: a dead host can use up the whole timeout
 		p.addresses.Found(id, listed)
 		return ""
 	}
@@ -90,12 +90,12 @@ func (p *Peers) NewAddress(ctx context.Context, s raft.Server) string {
 func (p *Peers) Exited(ctx context.Context, id string) (exited, responds bool) {
 	ctx, cancel := context.WithTimeout(ctx, exitTime)
 	defer cancel()
-	at := p.addresses.Of(id) // the first is where it was
-	for ; ctx.Err() == nil && len(at) > 0; time.Sleep(time.Millisecond) {
+	addresses := p.addresses.Of(id) // the first is the last known address
+	for ; ctx.Err() == nil && len(addresses) > 0; time.Sleep(time.Millisecond) {
 		if p.Layer.Connected(id) {
 			continue
 		}
-		_, err := p.Layer.Probe(ctx, at[0])
+		_, err := p.Layer.Probe(ctx, addresses[0])
 		if exited, responds = errors.Is(err, syscall.ECONNREFUSED), err == nil; exited || responds {
 			return exited, responds
 		}
@@ -111,8 +111,9 @@ func (p *Peers) disconnected(id string) {
 }
 
 // probeVoters probes every known address of the other voters, checks whichever node responds, and
-// returns the hellos that it accepts. At startup this reveals an outdated data directory or a
-// successor before any peer counts on this node; peers that miss it are checked when they connect.
+// returns the hellos that it accepts. At startup this detects an outdated data directory or a
+// successor cluster before any peer relies on this node. Peers that do not respond are checked when
+// they connect.
 func (p *Peers) probeVoters(ctx context.Context, members raft.Configuration) (accepted []*kvoncev1.PeerHello) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -174,12 +175,13 @@ func oldNodeAt(ctx context.Context, address, name string, successor fsm.Incarnat
 	return ""
 }
 
-// leaderlessCheck is how often a node looks whether it still has no leader. An election takes less.
-const leaderlessCheck = 5 * time.Second
+// leaderCheckInterval is how often a node checks whether it has a leader. It is longer than an
+// election.
+const leaderCheckInterval = 5 * time.Second
 
 // WatchLeader periodically logs and reports why this node has no leader, or "" if it has one.
 func (p *Peers) WatchLeader(ctx context.Context, k *replica.Replica, report func(why string)) {
-	tick := time.NewTicker(leaderlessCheck)
+	tick := time.NewTicker(leaderCheckInterval)
 	defer tick.Stop()
 	for logged := ""; ; {
 		select {
@@ -199,7 +201,7 @@ func (p *Peers) WatchLeader(ctx context.Context, k *replica.Replica, report func
 	}
 }
 
-// whyLeaderless asks the other members what they see.
+// whyLeaderless probes the other members and describes why this node has no leader.
 func (p *Peers) whyLeaderless(ctx context.Context, k *replica.Replica) string {
 	var list []string
 	members := k.Members().Servers
@@ -228,8 +230,8 @@ func (p *Peers) diagnose(id string, h *kvoncev1.PeerHello, err error) string {
 	if err := p.Check(h); err != nil {
 		return err.Error()
 	}
-	finds := func(a *kvoncev1.PeerAddress) bool { return a.GetNodeId() == p.config.ID }
-	if len(h.GetAddresses()) > 0 && !slices.ContainsFunc(h.GetAddresses(), finds) {
+	isSelf := func(a *kvoncev1.PeerAddress) bool { return a.GetNodeId() == p.config.ID }
+	if len(h.GetAddresses()) > 0 && !slices.ContainsFunc(h.GetAddresses(), isSelf) {
 		return fmt.Sprintf("%s cannot reach this node at its advertised address %s", id, p.config.AdvertiseRaft)
 	}
 	return ""

@@ -27,7 +27,7 @@ type Remotes struct {
 // callPeer calls a method of a node's Peer service.
 func callPeer[In, Out any](ctx context.Context, r *Remotes, id string,
 	method func(kvoncev1.PeerClient, context.Context, In, ...grpc.CallOption) (*Out, error), in In) (*Out, error) {
-	conn, err := r.raft.to(id)
+	conn, err := r.raft.get(id)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (r *Remotes) Succession(ctx context.Context, id, leader string, term uint64
 
 // Status implements replica.Remotes.
 func (r *Remotes) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
-	conn, err := r.client.to(address)
+	conn, err := r.client.get(address)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,8 @@ func (r *Remotes) Process(ctx context.Context, id string, m *kvoncev1.ProcessKey
 	return out, forwardError(err)
 }
 
-// Call forwards a request to a client address, once. It reports a rejection only if nothing ran.
+// Call forwards a request to a node's client address and never retries it. It returns a rejection
+// only if the request was not executed.
 func (r *Remotes) Call(ctx context.Context, address string, m *kvoncev1.Request) (*kvoncev1.Response, error) {
 	conn, err := r.client.ready(ctx, address)
 	if err != nil {

@@ -26,29 +26,29 @@ func newRemotes(raft, client dialer) *Remotes {
 	return &Remotes{raft: newConnPool(raft), client: newConnPool(client), clusterID: func() []byte { return nil }}
 }
 
-// mute is a leader that takes requests and never answers.
-type mute struct {
+// hangingServer is a leader that receives requests and never responds.
+type hangingServer struct {
 	kvoncev1.UnimplementedKVServer
-	calls atomic.Int32
-	taken chan struct{}
+	calls    atomic.Int32
+	received chan struct{}
 }
 
-func (m *mute) Call(ctx context.Context, _ *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
+func (m *hangingServer) Call(ctx context.Context, _ *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
 	m.calls.Add(1)
-	m.taken <- struct{}{}
+	m.received <- struct{}{}
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-// overdue is a context whose deadline has passed once the channel is closed.
-type overdue struct {
+// manualDeadline is a context whose deadline expires when its channel is closed.
+type manualDeadline struct {
 	context.Context
 	passed chan struct{}
 }
 
-func (o overdue) Done() <-chan struct{} { return o.passed }
+func (o manualDeadline) Done() <-chan struct{} { return o.passed }
 
-func (o overdue) Err() error {
+func (o manualDeadline) Err() error {
 	select {
 	case <-o.passed:
 		return context.DeadlineExceeded
@@ -57,11 +57,12 @@ func (o overdue) Err() error {
 	}
 }
 
-// G4: a request that was sent and not answered is unknown and isn't sent again; one that wasn't sent is refused.
-func TestG4PassedOnOnce(t *testing.T) {
+// G4: a forwarded request that gets no response has an unknown outcome and is not resent. A request
+// that was never sent is refused.
+func TestG4RequestIsForwardedAtMostOnce(t *testing.T) {
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	leader, server := &mute{taken: make(chan struct{}, 2)}, grpc.NewServer()
+	leader, server := &hangingServer{received: make(chan struct{}, 2)}, grpc.NewServer()
 	kvoncev1.RegisterKVServer(server, leader)
 	go func() { _ = server.Serve(port) }()
 	r := newRemotes(nil, (&Config{DialMap: func(a string) string { return a }, Keys: &secure.Keys{}}).dialClientPort)
@@ -72,37 +73,40 @@ func TestG4PassedOnOnce(t *testing.T) {
 		return err
 	}
 
-	late := overdue{t.Context(), make(chan struct{})}
-	go func() { <-leader.taken; close(late.passed) }()
+	late := manualDeadline{t.Context(), make(chan struct{})}
+	go func() { <-leader.received; close(late.passed) }()
 	require.ErrorIs(t, send(late), replica.ErrTimeout, "unknown")
 
-	go func() { <-leader.taken; server.Stop() }()
-	require.NotErrorIs(t, send(t.Context()), replica.ErrNotReady, "what isn't a refusal is unknown")
+	go func() { <-leader.received; server.Stop() }()
+	require.NotErrorIs(t, send(t.Context()), replica.ErrNotReady, "the outcome is unknown, not refused")
 	require.EqualValues(t, 2, leader.calls.Load(), "each was sent once")
 
-	conn, err := r.client.to(port.Addr().String())
+	conn, err := r.client.get(port.Addr().String())
 	require.NoError(t, err)
 	require.True(t, conn.WaitForStateChange(t.Context(), connectivity.Ready))
-	require.ErrorIs(t, send(t.Context()), replica.ErrNotReady, "refused: nobody listens")
+	require.ErrorIs(t, send(t.Context()), replica.ErrNotReady, "refused: the server is down")
 }
 
-// older is a node of the first release, if it takes nothing for others; otherwise one that doesn't know the cluster of the caller.
-type older struct {
+// rejectingPeer fails CallFor with a fixed code. Unimplemented simulates a node of the first
+// release, which lacks that method. FailedPrecondition simulates a node that does not recognize the
+// caller's cluster id.
+type rejectingPeer struct {
 	kvoncev1.UnimplementedPeerServer
 	code codes.Code
 }
 
-func (o older) CallFor(context.Context, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+func (o rejectingPeer) CallFor(context.Context, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
 	return nil, status.Error(o.code, "")
 }
 
-// G4: what a node has refused before it looked at the request isn't unknown.
-func TestG4PassedOnToWhoCantTakeIt(t *testing.T) {
+// G4: if a peer rejects a forwarded request before processing it, the outcome is refused, not
+// unknown.
+func TestG4ForwardedRequestRejectedByPeerIsRefused(t *testing.T) {
 	for code, want := range map[codes.Code]error{codes.Unimplemented: service.ErrFirstRelease, codes.FailedPrecondition: replica.ErrNotReady} {
 		port, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
 		server := grpc.NewServer()
-		kvoncev1.RegisterPeerServer(server, older{code: code})
+		kvoncev1.RegisterPeerServer(server, rejectingPeer{code: code})
 		go func() { _ = server.Serve(port) }()
 		r := newRemotes(func(ctx context.Context, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", port.Addr().String())
@@ -114,8 +118,8 @@ func TestG4PassedOnToWhoCantTakeIt(t *testing.T) {
 	}
 }
 
-// Whoever advertises an address that others can't reach finds it in what they say.
-func TestAdvertisedAddressThatNobodyReaches(t *testing.T) {
+// If the leader's advertised address is unreachable, the error includes that address.
+func TestErrorNamesUnreachableAdvertisedAddress(t *testing.T) {
 	closed := freeport.Address(freeport.Block(t) + 1)
 	c := newConnPool((&Config{DialMap: func(string) string { return closed }, Keys: &secure.Keys{}}).dialClientPort)
 	_, err := c.ready(t.Context(), "kv1.example.org:4101")
@@ -124,7 +128,7 @@ func TestAdvertisedAddressThatNobodyReaches(t *testing.T) {
 	require.NoError(t, c.Close())
 }
 
-func TestWaitForAConnectionEndsWithTheNextLeader(t *testing.T) {
+func TestLeaderChangeCancelsWaitForConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const election = connectTimeout / 10
 		c := newConnPool(func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed })

@@ -15,17 +15,18 @@ import (
 )
 
 const (
-	// rivalCheck is how often a node looks for another cluster at the addresses of its members.
-	splitCheck = 5 * time.Second
-	// rivalMemory is how long a contact with another cluster counts.
-	contactRetention = 3 * splitCheck
+	// splitCheckInterval is how often a node checks for another cluster at the addresses of its
+	// members.
+	splitCheckInterval = 5 * time.Second
+	// contactRetention is how long a contact with a node of another cluster is retained.
+	contactRetention = 3 * splitCheckInterval
 	// committedSuccessorLevel is the first feature level whose nodes report their leader in the
 	// hello, and claim to replace a cluster only after they have committed an entry.
 	committedSuccessorLevel = 3
 )
 
-// foreignNodes tracks nodes of other clusters that have this cluster's name: its successor or
-// predecessor, or one that was started by mistake.
+// foreignNodes tracks nodes of other clusters that have the same name as this one. Such a cluster
+// is its successor (restored or recovered from it), its predecessor, or was started by mistake.
 type foreignNodes struct {
 	wake chan struct{} // a successor was seen for the first time
 
@@ -69,7 +70,7 @@ func (f *foreignNodes) recent() (hellos []*kvoncev1.PeerHello) {
 // WatchSplit stops this node if its cluster is superseded. After each check it reports the text of
 // the split-cluster alarm, which is empty if there is none.
 func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(alarm string)) {
-	tick := time.NewTicker(splitCheck)
+	tick := time.NewTicker(splitCheckInterval)
 	defer tick.Stop()
 	for alarm := ""; ; {
 		select {
@@ -84,8 +85,8 @@ func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(
 	}
 }
 
-// yieldToSuccessor stops this node permanently if a successor has committed an entry and this
-// cluster shows no sign of life. peers has fresh hellos of the members that are reachable.
+// yieldToSuccessor stops this node permanently if a successor cluster has committed an entry and
+// this cluster has no leader or quorum. peers holds fresh hellos from the reachable members.
 func (p *Peers) yieldToSuccessor(ctx context.Context, k *replica.Replica, peers []*kvoncev1.PeerHello) {
 	for _, h := range p.foreignNodes.recent() {
 		successor := idOf(h.GetClusterIncarnation())
@@ -136,7 +137,7 @@ func (p *Peers) hasLeader(ctx context.Context, h *kvoncev1.PeerHello) bool {
 	return s.GetLeader() != nil && bytes.Equal(s.GetIncarnation(), h.GetClusterIncarnation())
 }
 
-// hasQuorum proves with a linearizable read that this cluster works now.
+// hasQuorum uses a linearizable read to check that this cluster currently has a quorum.
 func (p *Peers) hasQuorum(ctx context.Context) bool {
 	k := p.serving.Load()
 	if k == nil || k.Leader() == nil {
@@ -146,7 +147,7 @@ func (p *Peers) hasQuorum(ctx context.Context) bool {
 	return err == nil
 }
 
-// relation tells the operator which side of a split the other node is on.
+// relation describes, for the alarm text, which side of a split the other node is on.
 func (p *Peers) relation(h *kvoncev1.PeerHello) string {
 	switch own := p.dir.Identity(); {
 	case containsID(h.GetReplaced(), own.Cluster):

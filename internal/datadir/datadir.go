@@ -27,7 +27,7 @@ const (
 	lockFile       = "lock"
 	identityFile   = "node.json"
 	raftDir        = "raft"
-	raftNew        = "raft.new" // while it is made; renamed into place when complete
+	raftNew        = "raft.new" // renamed to raftDir when complete
 	membersFile    = "members.json"
 	protectionFile = "protection"
 	boltFile       = "raft.db"
@@ -40,7 +40,7 @@ type Dir struct {
 	lock   *flock.Flock
 	stores []io.Closer // in the order in which they were opened
 
-	mu sync.Mutex // guards id once raft runs
+	mu sync.Mutex // guards id once Raft is running
 	id Identity
 }
 
@@ -84,7 +84,8 @@ func Check(path, id, clusterName string) error {
 	return (&Dir{path: path}).parseIdentity(text, id, clusterName)
 }
 
-// HasData reports whether a directory holds Raft data, including that of an interrupted recovery.
+// HasData reports whether a directory holds Raft data, including data staged by an interrupted
+// recovery.
 func HasData(path string) bool {
 	return slices.ContainsFunc([]string{raftDir, filepath.Join(recoveredDir, raftDir)}, func(name string) bool {
 		_, err := os.Stat(filepath.Join(path, name))
@@ -104,12 +105,12 @@ func (d *Dir) raft() string { return RaftPath(d.path) }
 func (d *Dir) takeLock() error {
 	name := filepath.Join(d.path, lockFile)
 	d.lock = flock.New(name)
-	got, err := d.lock.TryLock()
+	locked, err := d.lock.TryLock()
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
-	if !got {
-		owner, _ := os.ReadFile(name) // only for the message
+	if !locked {
+		owner, _ := os.ReadFile(name) // used only in the error message
 		return fmt.Errorf("data directory %s is in use by another process (pid %s)", d.path, strings.TrimSpace(string(owner)))
 	}
 	return os.WriteFile(name, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o600)
@@ -122,7 +123,7 @@ func (d *Dir) checkRaftDir() error {
 	}
 	_, err := os.Stat(d.raft())
 	switch {
-	case err == nil && !d.id.Bootstrapped: // a crash came between the rename and this mark
+	case err == nil && !d.id.Bootstrapped: // crashed after the rename, before saving the flag
 		d.id.Bootstrapped = true
 		return d.save()
 	case errors.Is(err, os.ErrNotExist) && d.id.Bootstrapped:
@@ -137,7 +138,7 @@ func (d *Dir) checkRaftDir() error {
 // Bootstrap creates the Raft stores of a founder, with the initial configuration in the log.
 func (d *Dir) Bootstrap(founders Members, peers []Peer) error {
 	return d.createRaftDir(founders, func(logs raft.LogStore, stable raft.StableStore) error {
-		_, inmem := raft.NewInmemTransport("") // only encodes addresses
+		_, inmem := raft.NewInmemTransport("") // used only to encode addresses
 		conf, votes := raft.DefaultConfig(), raftguard.NewVoteStore(stable)
 		conf.LocalID = raft.ServerID(d.id.ID)
 		return raft.BootstrapCluster(conf, logs, votes, raft.NewInmemSnapshotStore(), inmem, configurationOf(peers))
@@ -171,7 +172,7 @@ func (d *Dir) createRaftDir(m Members, fill func(raft.LogStore, raft.StableStore
 	return errors.Join(durable.SyncDir(d.path), d.save())
 }
 
-// configurationOf makes all nodes of a list voters.
+// configurationOf returns a Raft configuration in which all peers are voters.
 func configurationOf(peers []Peer) (c raft.Configuration) {
 	for _, p := range peers {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.RaftAddress)})

@@ -57,16 +57,18 @@ type Identity struct {
 	ClusterName  string `json:"cluster_name"`
 	// Directory is the directory id: 128 random bits, generated before the node serves anything.
 	Directory ID `json:"folder"`
-	// Cluster is the incarnation of the cluster, once it is applied.
+	// Cluster is the cluster id. It is zero until the node has applied it from the log.
 	Cluster ID `json:"cluster,omitzero"`
-	// Bootstrapped records that the Raft directory was created. If it is missing, votes were lost.
+	// Bootstrapped records that the Raft directory was created. If that directory is missing later,
+	// the node has lost its votes.
 	Bootstrapped bool `json:"bootstrapped"`
-	// AwaitedFounders lists the members of a restored cluster until this node has met them all.
+	// AwaitedFounders lists the members of a restored cluster until this node has learned all their
+	// directory ids.
 	AwaitedFounders []Peer `json:"awaited_founders,omitempty"`
 	// Supersedes lists the clusters that this one replaces, once it has committed an entry.
 	Supersedes []ID `json:"supersedes,omitempty"`
-	// Contested lists the successors next to which this cluster was proven to have a quorum. Both
-	// may have acknowledged writes, so only an operator can choose between them.
+	// Contested lists the successor clusters that were running while this cluster still had a
+	// quorum. Both may have acknowledged writes, so only an operator can choose between them.
 	Contested []ID `json:"contested,omitempty"`
 }
 
@@ -166,8 +168,9 @@ func (d *Dir) Founders() (Members, error) {
 	return m, nil
 }
 
-// SetFounders stores the directory ids of a restored cluster's members. They take effect once
-// node.json no longer awaits them, so a crash in between repeats the exchange.
+// SetFounders stores the directory ids of a restored cluster's members. They take effect only once
+// AwaitedFounders is cleared in node.json, so after a crash between the two writes the members
+// exchange their ids again.
 func (d *Dir) SetFounders(m Members) error {
 	if err := writeJSON(filepath.Join(d.raft(), membersFile), m); err != nil {
 		return err
@@ -232,7 +235,7 @@ type supersededMark struct {
 	SeenAt    string `json:"seen_at_node"`
 }
 
-// Supersede stores the mark and returns the error with which the node must exit.
+// Supersede marks the directory as superseded and returns the error with which the node must exit.
 func (d *Dir) Supersede(successor ID, seenAt string) error {
 	mark := supersededMark{d.Identity().Cluster, successor, seenAt}
 	text, err := json.Marshal(mark)

@@ -35,7 +35,7 @@ func TestFailedIdentityChangeIsSavedByTheRetry(t *testing.T) {
 	}
 }
 
-func TestFolderOfANewerVersionIsRefused(t *testing.T) {
+func TestDirectoryFromNewerVersionIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"format": 4, "id": "n1", "cluster_name": "c"}`:                     "start the newer version that wrote it",
 		`{"format": 2, "feature_level": 9, "id": "n1", "cluster_name": "c"}`: "the cluster is at feature level 9",

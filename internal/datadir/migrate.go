@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	walNew            = "wal.new" // while it is filled; renamed into place when complete
-	migrateBatchBytes = 4 << 20   // of entries in one append
+	walNew            = "wal.new" // renamed to walDir when complete
+	migrateBatchBytes = 4 << 20   // maximum size of one append
 )
 
 // migrateLog moves the log to the given store. The directory's format selects the valid copy, so a
@@ -39,12 +39,13 @@ func (d *Dir) migrateLog(store string, log *slog.Logger) error {
 		}
 	}
 	if d.id.inWAL() {
-		return nil // openBolt sees what is left
+		return nil // openBolt removes any leftover BoltDB log
 	}
 	return errors.Join(os.RemoveAll(filepath.Join(dir, walDir)), os.RemoveAll(filepath.Join(dir, walNew)))
 }
 
-// openBolt opens the store of votes. A log that has moved away from it gives its space back first.
+// openBolt opens the BoltDB vote store. If the log has moved to the WAL, it first drops any log
+// entries left in the file, to free their space.
 func openBolt(path string, moved bool) (*raftboltdb.BoltStore, error) {
 	bolt, err := raftguard.OpenBolt(path)
 	if err != nil || !moved {
@@ -84,7 +85,7 @@ func logToWAL(dir string) error {
 func logToBolt(dir string) error {
 	return withBolt(filepath.Join(dir, boltFile), func(bolt *raftboltdb.BoltStore) error {
 		first, last, err := raftguard.Bounds(bolt)
-		if err == nil && first > 0 { // what a crash left of moving it before
+		if err == nil && first > 0 { // left over from an interrupted migration
 			err = bolt.DeleteRange(first, last)
 		}
 		if err != nil {
@@ -98,7 +99,7 @@ func logToBolt(dir string) error {
 	})
 }
 
-// withBolt opens a bolt store for as long as use takes.
+// withBolt opens a BoltDB store, calls use, and closes the store.
 func withBolt(path string, use func(*raftboltdb.BoltStore) error) error {
 	bolt, err := raftguard.OpenBolt(path)
 	if err != nil {
@@ -107,7 +108,7 @@ func withBolt(path string, use func(*raftboltdb.BoltStore) error) error {
 	return errors.Join(use(bolt), bolt.Close())
 }
 
-// copyLog copies entries as they are, with their checksums.
+// copyLog copies all entries unchanged, including their checksums.
 func copyLog(to, from raft.LogStore) error {
 	if first, _, err := raftguard.Bounds(from); err != nil || first == 0 {
 		return err

@@ -59,8 +59,9 @@ func writeAndReplay(t *testing.T, path, store string, n int) {
 	}
 }
 
-// A move is made of steps, each of which ends on disk. A crash leaves what was done, here put together by hand.
-func TestLogMoveOutlastsACrash(t *testing.T) {
+// A log migration consists of steps that each end with an fsync. This test builds by hand the
+// directory that a crash between those steps would leave.
+func TestLogMigrationSurvivesCrash(t *testing.T) {
 	t.Parallel()
 	for _, from := range []string{LogInBolt, LogInWAL} {
 		t.Run("from "+from, func(t *testing.T) {
@@ -71,8 +72,8 @@ func TestLogMoveOutlastsACrash(t *testing.T) {
 			if from == LogInWAL {
 				move, to = logToBolt, LogInBolt
 			}
-			require.NoError(t, os.MkdirAll(filepath.Join(dir, walNew), 0o700), "the copy was begun")
-			require.NoError(t, move(dir), "it was complete")
+			require.NoError(t, os.MkdirAll(filepath.Join(dir, walNew), 0o700), "simulate a partial copy")
+			require.NoError(t, move(dir), "simulate a finished copy")
 			writeAndReplay(t, path, "", 1)
 			require.NoError(t, move(dir))
 			writeAndReplay(t, path, to, 2)
@@ -81,8 +82,9 @@ func TestLogMoveOutlastsACrash(t *testing.T) {
 	}
 }
 
-// The folder that a crash leaves right after it was marked has both logs.
-func TestMovedLogGivesItsSpaceBack(t *testing.T) {
+// A crash right after the new format is recorded leaves the log in both stores. The next start must
+// drop the BoltDB copy.
+func TestMigratedLogIsRemovedFromBoltDB(t *testing.T) {
 	t.Parallel()
 	path := founderDir(t, LogInBolt)
 	writeAndReplay(t, path, LogInBolt, 0)

@@ -30,7 +30,7 @@ type Survivor struct {
 	ID         string
 	Successor  fsm.Incarnation // the cluster that Recover created, or zero
 	Alone      bool            // the node is the only voter, so there is nothing to recover
-	Superseded bool            // another cluster has already replaced that of the node
+	Superseded bool            // another cluster has replaced this node's cluster
 
 	messages *archive.Store
 }
@@ -102,9 +102,9 @@ func (l countedLog) GetLog(index uint64, entry *raft.Log) error {
 
 // survivor reads the whole directory. Call CloseStores even after an error.
 func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
-	nothing := fmt.Errorf("data directory %s contains no cluster state to recover", d.path)
-	if !d.id.Bootstrapped { // to open stores would make them
-		return nil, nothing
+	errNoState := fmt.Errorf("data directory %s contains no cluster state to recover", d.path)
+	if !d.id.Bootstrapped { // opening the stores would create them
+		return nil, errNoState
 	}
 	stores, err := d.OpenStores("", slog.New(slog.DiscardHandler), func(error) {}) // reads return the error too
 	if err == nil {
@@ -119,7 +119,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 		return nil, err
 	}
 	if !stored.State.Born() {
-		return nil, nothing
+		return nil, errNoState
 	}
 	if err := o.verifyArchive(stores.Archive, stored.State); err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 }
 
 // verifyArchive reads every archived message. The successor has no other copy, so corruption must
-// show while the operator can still choose another survivor.
+// be detected while the operator can still choose another survivor.
 func (o *RecoverOptions) verifyArchive(store *archive.Store, s *fsm.State) error {
 	extent := s.Inbox().Extent()
 	checked := progress.NewCounter(func(n uint64) { o.report("verifying the message archive: %d of %d records", n, extent.Len()) })
@@ -219,7 +219,8 @@ func (d *Dir) setAside(name string) error {
 	if err := durable.WriteFile(filepath.Join(aside, identityFile), text); err != nil {
 		return err
 	}
-	if err := os.Rename(d.raft(), filepath.Join(aside, raftDir)); err != nil && !errors.Is(err, fs.ErrNotExist) { // moved before a crash
+	// Already moved before a crash.
+	if err := os.Rename(d.raft(), filepath.Join(aside, raftDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return errors.Join(durable.SyncDir(aside), durable.SyncDir(d.path))

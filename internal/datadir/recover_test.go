@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Wherever a crash comes, the folder is that of one of the two clusters at the next start, and the data of before are whole.
+// After a crash at any step of a recovery, the directory belongs to either the old or the new
+// cluster at the next start, and the old cluster's data is intact.
 func TestRecoveryIsCompletedAfterACrash(t *testing.T) {
 	t.Parallel()
 	source := founderDir(t, "")
@@ -49,7 +50,7 @@ func TestRecoveryIsCompletedAfterACrash(t *testing.T) {
 
 			s, err := Recover(dir, "n1", true)
 			require.NoError(t, err)
-			require.Equal(t, done > 0, s.Alone, "the first attempt counts")
+			require.Equal(t, done > 0, s.Alone, "the interrupted recovery is completed")
 			s, err = Recover(dir, "n1", true)
 			require.NoError(t, err)
 			require.True(t, s.Alone)

@@ -86,12 +86,15 @@ func knownAddresses(s *fsm.State, peers []Peer) []string {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// restoredCluster derives an incarnation from the state of a backup and what the nodes of the new cluster are told, so that they needn't ask each
-// other. The peers are in order. Versions that restore to different states derive different ids.
+// restoredCluster derives the new cluster id from the backup's state and the restore parameters, so
+// that all members compute the same id without communicating. The peers must be sorted. Versions
+// that restore to different states derive different ids.
 func restoredCluster(s *fsm.State, name string, peers []Peer, o RestoreOptions) (id fsm.Incarnation) {
 	h := sha256.New()
-	_, _ = fmt.Fprintf(h, "kvonce restore %d %x %d %d %016x %q %q", fsm.FeatureLevel, s.Incarnation(), s.Index(), s.Term(), s.Digest(), name, o.Token) // a hash never fails
-	if o.PauseConsumers {                                                                                                                              // members that differ in this have different states
+	// Writing to a hash never fails.
+	_, _ = fmt.Fprintf(h, "kvonce restore %d %x %d %d %016x %q %q", fsm.FeatureLevel, s.Incarnation(), s.Index(), s.Term(), s.Digest(), name, o.Token)
+	// This option changes the state.
+	if o.PauseConsumers {
 		_, _ = fmt.Fprint(h, " paused")
 	}
 	for _, p := range peers {
@@ -114,21 +117,21 @@ func requireNew(path string) error {
 	return nil
 }
 
-// stateLoader returns a cluster's first state, and puts its archive into the unfinished Raft directory
-// of the data directory with the given ID.
+// stateLoader returns a cluster's first state, and puts its archive into the unfinished Raft
+// directory of the data directory with the given ID.
 type stateLoader func(raftDir string, directory ID) (*fsm.State, error)
 
 // create writes a data directory whose log begins after a state. A failure leaves no data behind.
 func (t Target) create(load stateLoader) (err error) {
 	d := &Dir{path: t.Path}
-	_, missing := os.Stat(d.path)
+	_, statErr := os.Stat(d.path)
 	if err := durable.MkdirAll(d.path); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	if err := d.takeLock(); err != nil {
 		return err
 	}
-	if err := requireNew(d.path); err != nil { // another process was faster
+	if err := requireNew(d.path); err != nil { // another process got here first
 		return errors.Join(err, d.Close())
 	}
 	if err = t.fill(d, load); err == nil {
@@ -138,7 +141,7 @@ func (t Target) create(load stateLoader) (err error) {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(d.path, name)))
 	}
 	err = errors.Join(err, d.Close())
-	if missing != nil {
+	if statErr != nil {
 		err = errors.Join(err, os.Remove(filepath.Join(d.path, lockFile)), os.Remove(d.path))
 	}
 	return err
@@ -174,7 +177,8 @@ func (t Target) fill(d *Dir, load stateLoader) error {
 	})
 }
 
-// writeSnapshot puts a state into a raft directory, as the first snapshot of a cluster with these members.
+// writeSnapshot puts a state into a raft directory, as the first snapshot of a cluster with these
+// members.
 func writeSnapshot(dir string, s *fsm.State, members raft.Configuration) error {
 	if err := raftguard.PrepareSnapshotDir(dir); err != nil {
 		return err
@@ -183,7 +187,7 @@ func writeSnapshot(dir string, s *fsm.State, members raft.Configuration) error {
 	if err != nil {
 		return err
 	}
-	_, inmem := raft.NewInmemTransport("") // only encodes addresses
+	_, inmem := raft.NewInmemTransport("") // used only to encode addresses
 	sink, err := raftguard.NewCheckedSnapshots(store, dir).Create(raft.SnapshotVersionMax, s.Index(), s.Term(), members, 1, inmem)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ const (
 	LogInBolt = "boltdb" // the BoltDB file of the votes, as in 0.1.0: two fsyncs per append
 )
 
-// keptSnapshots is how many snapshots stay on disk.
+// keptSnapshots is the number of snapshots retained on disk.
 const keptSnapshots = 2
 
 // InitLogStore selects the log store, by default LogInWAL, unless the directory already has a log.
@@ -143,8 +143,8 @@ func ExplainCorruption(err error) error {
 	if _, explained := errors.AsType[*replica.UnrecoverableError](err); explained {
 		return err
 	}
-	var damaged *raftguard.DamagedError
-	if errors.As(err, &damaged) || errors.Is(err, inbox.ErrArchiveCorrupt) {
+	var corrupt *raftguard.DamagedError
+	if errors.As(err, &corrupt) || errors.Is(err, inbox.ErrArchiveCorrupt) {
 		return replica.Unrecoverable("%w; %s", err, replica.CorruptionAdvice)
 	}
 	return err

@@ -55,7 +55,7 @@ func MkdirAll(dir string) error {
 		return err
 	}
 	if err := SyncDir(parent); err != nil {
-		return errors.Join(err, os.Remove(dir)) // or a retry would take it for durable
+		return errors.Join(err, os.Remove(dir)) // otherwise a retry would assume it is durable
 	}
 	return nil
 }

@@ -4,7 +4,8 @@ package durable
 
 import "errors"
 
-// WriteFile replaces the file name, readable by its owner alone, and returns when that is on disk.
+// WriteFile atomically replaces the named file and returns once it is on disk. Only the owner can
+// read the file.
 func WriteFile(name string, content []byte) error {
 	f, err := Create(name)
 	if err != nil {

@@ -23,19 +23,19 @@ func TestWriteFileReplaces(t *testing.T) {
 	require.Equal(t, []string{name}, left)
 	info, err := os.Stat(name)
 	require.NoError(t, err)
-	if runtime.GOOS != "windows" { // which has no permission bits
+	if runtime.GOOS != "windows" { // Windows has no permission bits
 		require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	}
 	require.Error(t, WriteFile(filepath.Join(name, "below a file"), nil))
 }
 
-// What isn't complete changes nothing, and leaves nothing.
-func TestDiscardedFile(t *testing.T) {
+// Discarding a file leaves the target unchanged and removes the temporary file.
+func TestDiscardLeavesTargetUnchanged(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, WriteFile(name, []byte("first")))
 	f, err := Create(name)
 	require.NoError(t, err)
-	_, err = f.Write(make([]byte, syncEvery+1))
+	_, err = f.Write(make([]byte, syncBytes+1))
 	require.NoError(t, err)
 	require.NoError(t, f.Discard())
 	got, err := os.ReadFile(name)

@@ -6,18 +6,20 @@ import (
 	"path/filepath"
 )
 
-// syncEvery is how many bytes of a file are written before they are synced. All at once, in the end, would keep the syncs of others waiting.
-const syncEvery = 4 << 20
+// syncBytes is the number of bytes written between fsyncs. One large fsync at the end would delay
+// the fsyncs of other files.
+const syncBytes = 4 << 20
 
-// File takes the place of the file of its name when it is complete; until then that stays as it was.
+// File is a temporary file that atomically replaces its target on Commit. The target is unchanged
+// until then.
 type File struct {
 	file     *os.File
 	name     string
 	unsynced int
 }
 
-// Create begins a file, readable by its owner alone. One of Commit and Discard must follow.
-// Of concurrent writers to one name, the last to commit wins.
+// Create starts writing a file that only its owner can read. The caller must call Commit or
+// Discard. If several writers use the same name concurrently, the last to commit wins.
 func Create(name string) (*File, error) {
 	removeAbandoned(name)
 	f, err := os.OpenFile(temporaryName(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -30,15 +32,15 @@ func Create(name string) (*File, error) {
 // Write implements io.Writer.
 func (f *File) Write(b []byte) (int, error) {
 	n, err := f.file.Write(b)
-	if f.unsynced += n; err != nil || f.unsynced < syncEvery {
+	if f.unsynced += n; err != nil || f.unsynced < syncBytes {
 		return n, err
 	}
 	f.unsynced = 0
 	return n, f.file.Sync()
 }
 
-// Commit returns when the file is in its place and on disk. After an error the name has its old
-// content or, if only the directory sync failed, the new content.
+// Commit renames the file to its target and returns once it is on disk. After an error the target
+// has its old content or, if only the directory sync failed, the new content.
 func (f *File) Commit() error {
 	if err := f.file.Sync(); err != nil {
 		return errors.Join(err, f.Discard())
@@ -52,5 +54,5 @@ func (f *File) Commit() error {
 	return SyncDir(filepath.Dir(f.name))
 }
 
-// Discard removes what was written.
+// Discard closes and removes the temporary file.
 func (f *File) Discard() error { return errors.Join(f.file.Close(), os.Remove(f.file.Name())) }

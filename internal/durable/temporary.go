@@ -26,8 +26,8 @@ func Target(name string) string {
 	return ""
 }
 
-// removeAbandoned removes what crashed writers of target left. It only frees space, so its errors
-// must not fail a write.
+// removeAbandoned removes temporary files of target that crashed writers left behind. It only frees
+// space, so its errors must not fail a write.
 func removeAbandoned(target string) {
 	dir, base := filepath.Dir(target), filepath.Base(target)
 	entries, _ := os.ReadDir(dir)

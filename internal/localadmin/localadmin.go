@@ -15,22 +15,23 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Socket is the name of the socket within a data folder.
+// Socket is the name of the socket within a data directory.
 const Socket = "admin.sock"
 
-// longest is how many bytes the path of a socket may have on every system (sockaddr_un; 104 with the final zero on BSD).
-const longest = 103
+// maxPathBytes is the longest socket path that all systems support. On BSD, sockaddr_un holds 104
+// bytes including the terminating zero.
+const maxPathBytes = 103
 
-// descriptors is where Linux exposes open files. Tests change it to simulate other systems.
-var descriptors = "/proc/self/fd"
+// procFDDir is where Linux exposes open files. Tests change it to simulate other systems.
+var procFDDir = "/proc/self/fd"
 
-// Listen listens on the socket of a data folder, which the caller must have locked: a socket that is there already
-// was left by a process that is gone.
+// Listen listens on the socket in a data directory. The caller must hold the directory's lock,
+// because Listen removes any existing socket as stale.
 func Listen(dir string) (net.Listener, error) {
 	if err := os.Remove(filepath.Join(dir, Socket)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("admin socket: %w", err)
 	}
-	path, done, err := reachable(dir)
+	path, done, err := shortPath(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -39,16 +40,17 @@ func Listen(dir string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("admin socket: %w", err)
 	}
-	// A path through a descriptor or link can't be used for the removal: the next Listen removes it.
+	// A path through a file descriptor or symbolic link is no longer valid at Close. In that case
+	// the next Listen removes the socket.
 	l.(*net.UnixListener).SetUnlinkOnClose(path == filepath.Join(dir, Socket))
 	return l, nil
 }
 
-// Dial connects to the node that runs on a data folder. The caller closes the connection.
+// Dial connects to the node that is running in a data directory. The caller closes the connection.
 func Dial(dir string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///localhost", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			path, done, err := reachable(dir)
+			path, done, err := shortPath(dir)
 			if err != nil {
 				return nil, err
 			}
@@ -57,27 +59,29 @@ func Dial(dir string) (*grpc.ClientConn, error) {
 		}))
 }
 
-// reachable returns a path of the socket that is short enough. A data folder with a long name is reached through an
-// open descriptor, where the system has these as files, or else a link; done releases either.
-func reachable(dir string) (path string, done func(), err error) {
+// shortPath returns a path to the socket that fits in maxPathBytes. If the directory's path is too
+// long, it goes through an open file descriptor on systems that expose those as files, and through
+// a symbolic link elsewhere. done releases the descriptor or link.
+func shortPath(dir string) (path string, done func(), err error) {
 	path = filepath.Join(dir, Socket)
-	if len(path) <= longest {
+	if len(path) <= maxPathBytes {
 		return path, func() {}, nil
 	}
 	d, err := os.Open(dir)
 	if err != nil {
 		return "", nil, fmt.Errorf("admin socket: %w", err)
 	}
-	short := filepath.Join(descriptors, strconv.Itoa(int(d.Fd())))
+	short := filepath.Join(procFDDir, strconv.Itoa(int(d.Fd())))
 	if _, err := os.Stat(short); err != nil {
 		_ = d.Close()
-		return linked(dir)
+		return symlinkPath(dir)
 	}
 	return filepath.Join(short, Socket), func() { _ = d.Close() }, nil
 }
 
-// linked returns a path to the socket through a symbolic link in a private temporary directory.
-func linked(dir string) (path string, done func(), err error) {
+// symlinkPath returns a path to the socket through a symbolic link in a private temporary
+// directory.
+func symlinkPath(dir string) (path string, done func(), err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return "", nil, fmt.Errorf("admin socket: %w", err)
 	}
@@ -87,8 +91,8 @@ func linked(dir string) (path string, done func(), err error) {
 	}
 	done = func() { _ = os.RemoveAll(temp) } // does not follow the link
 	link := filepath.Join(temp, "d")
-	if path = filepath.Join(link, Socket); len(path) > longest {
-		err = fmt.Errorf("its path exceeds %d bytes; use a shorter data directory or TMPDIR", longest)
+	if path = filepath.Join(link, Socket); len(path) > maxPathBytes {
+		err = fmt.Errorf("its path exceeds %d bytes; use a shorter data directory or TMPDIR", maxPathBytes)
 	} else {
 		err = os.Symlink(dir, link)
 	}

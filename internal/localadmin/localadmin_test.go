@@ -12,12 +12,12 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 )
 
-func TestSocketIsReachedInEveryFolder(t *testing.T) {
+func TestSocketWorksWithShortAndLongPaths(t *testing.T) {
 	for _, name := range []string{"short", strings.Repeat("long", 50)} {
 		t.Run(name[:4], func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), name)
 			require.NoError(t, os.Mkdir(dir, 0o700))
-			for range 2 { // the second time there is a socket already
+			for range 2 { // the second run may find a stale socket
 				l, err := Listen(dir)
 				require.NoError(t, err)
 				s := grpc.NewServer()
@@ -37,7 +37,7 @@ func TestSocketIsReachedInEveryFolder(t *testing.T) {
 	}
 }
 
-func TestNobodyListens(t *testing.T) {
+func TestCallFailsWithoutListener(t *testing.T) {
 	conn, err := Dial(t.TempDir())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, conn.Close()) }()
@@ -45,9 +45,9 @@ func TestNobodyListens(t *testing.T) {
 	require.ErrorContains(t, err, Socket)
 }
 
-func TestSocketIsReachedWithoutProc(t *testing.T) {
-	original := descriptors
-	t.Cleanup(func() { descriptors = original })
-	descriptors = filepath.Join(t.TempDir(), "missing")
-	TestSocketIsReachedInEveryFolder(t)
+func TestSocketWorksWithoutProcFS(t *testing.T) {
+	original := procFDDir
+	t.Cleanup(func() { procFDDir = original })
+	procFDDir = filepath.Join(t.TempDir(), "missing")
+	TestSocketWorksWithShortAndLongPaths(t)
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// reopenInterval limits how often a server that does not support the stream is asked for one.
+// reopenInterval limits how often Conn tries to open the stream on a server that does not support
+// it.
 const reopenInterval = time.Second
 
 // Conn is a client connection whose unary calls share a stream. Until the server has accepted the

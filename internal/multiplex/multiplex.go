@@ -1,10 +1,10 @@
-// Package multiplex carries concurrent unary gRPC calls over one stream. A unary call costs a stream
-// with headers and trailers, which is more than a small write costs the leader; here concurrent
-// calls share a message.
+// Package multiplex carries concurrent unary gRPC calls over one stream. A unary call needs its own
+// stream with headers and trailers, which costs the leader more than a small write does. This
+// package batches concurrent calls into shared messages.
 //
-// As with gRPC's own calls, each one is sent at most once, and completes independently of the others.
-// Deadlines, cancellation and metadata do not reach the server, so a handler must finish in bounded
-// time by itself.
+// As with ordinary gRPC calls, each call is sent at most once and completes independently of the
+// others. Deadlines, cancellation and metadata do not reach the server, so a handler must bound its
+// own running time.
 package multiplex
 
 import (
@@ -16,7 +16,8 @@ import (
 const (
 	// frameBytes bounds a frame of several calls.
 	frameBytes = 1 << 20
-	// maxRequestBytes keeps large requests, which gain nothing, from delaying small ones.
+	// maxRequestBytes is the largest request that uses the stream. Larger ones gain nothing from
+	// batching and would delay small ones.
 	maxRequestBytes = 64 << 10
 	// maxRunning bounds the calls of one stream that the server handles at once.
 	maxRunning = 1024

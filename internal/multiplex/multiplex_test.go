@@ -119,7 +119,7 @@ func TestEachCallGetsItsOwnResponse(t *testing.T) {
 	})
 }
 
-func TestSlowCallDelaysNoOther(t *testing.T) {
+func TestSlowCallDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, true, hang)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

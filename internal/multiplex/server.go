@@ -30,7 +30,7 @@ func Register(s grpc.ServiceRegistrar, service *grpc.ServiceDesc, implementation
 	kvoncev1.RegisterMultiplexServer(s, &server{implementation: implementation, handlers: handlers})
 }
 
-// Calls implements the Multiplex service. It returns only when all its handlers have.
+// Calls implements the Multiplex service. It returns only after all its handlers have returned.
 func (s *server) Calls(stream kvoncev1.Multiplex_CallsServer) error {
 	if err := stream.Send(&kvoncev1.CallFrame{}); err != nil {
 		return err
@@ -66,7 +66,7 @@ func (s *server) respond(ctx context.Context, call *kvoncev1.MultiplexedCall) *k
 	if err != nil {
 		failure := status.Convert(err)
 		return &kvoncev1.MultiplexedCall{Tag: call.GetTag(), Code: uint32(failure.Code()),
-			Error: strings.ToValidUTF8(failure.Message(), "?")} // or the whole frame could not be encoded
+			Error: strings.ToValidUTF8(failure.Message(), "?")} // invalid UTF-8 would fail the whole frame
 	}
 	return &kvoncev1.MultiplexedCall{Tag: call.GetTag(), Message: message}
 }

@@ -83,8 +83,8 @@ func (s *stream) receive(rpc kvoncev1.Multiplex_CallsClient) error {
 	}
 }
 
-// fail ends all calls. The stream's own status code is hidden, because a caller could take it for
-// the server's rejection of a call that in fact ran.
+// fail fails all pending calls. It hides the stream's own status code, because a caller could
+// mistake it for the server's rejection of a call that was in fact executed.
 func (s *stream) fail(cause error) {
 	s.err = status.Errorf(codes.Unavailable, "the stream was closed: %s", status.Convert(cause).Message())
 	close(s.done)

@@ -16,7 +16,8 @@ type workers struct {
 	started int
 }
 
-// start waits if all workers are busy. Only one goroutine may call it.
+// start passes a call to a worker, and blocks while all workers are busy. Only one goroutine may
+// call it.
 func (w *workers) start(call *kvoncev1.MultiplexedCall) {
 	select {
 	case w.idle <- call:

@@ -1,7 +1,9 @@
 //go:build !race
 
-// When the address of a member changes, hashicorp/raft reads its id without the lock under which it writes both (updateLastAppended in
-// replication.go, 1.7.3). That does no harm, as the id is the same, but the race detector ends what it sees it in.
+// These tests do not run with the race detector. When a member's address changes, hashicorp/raft
+// reads the member's id without holding the lock under which it writes both fields
+// (updateLastAppended in replication.go, 1.7.3). The race is harmless because the id does not
+// change, but the detector would fail the test.
 
 package node
 
@@ -24,8 +26,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// addressed waits until the log of every node says of all where they are.
-func (c *netCluster) addressed() {
+// waitForAddresses waits until every node's log has the current Raft address of every member.
+func (c *netCluster) waitForAddresses() {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		for _, m := range c.nodes {
@@ -34,18 +36,19 @@ func (c *netCluster) addressed() {
 			}
 		}
 		return true
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 }
 
-// Nodes that are all started at new addresses find each other, with their data, and the log says from then on where they are.
-func TestAllNodesMove(t *testing.T) {
+// When all nodes restart at new addresses, they find each other, keep their data and record the new
+// addresses in the log.
+func TestAllNodesCanChangeAddress(t *testing.T) {
 	t.Parallel()
 	for name, to := range map[string]func(c *netCluster, old []string) []string{
-		"elsewhere": func(c *netCluster, _ []string) []string { return []string{c.address(), c.address(), c.address()} },
-		// Each old address leads to another node.
-		"to each other's": func(_ *netCluster, old []string) []string { return append(old[1:], old[0]) },
+		"new addresses": func(c *netCluster, _ []string) []string { return []string{c.address(), c.address(), c.address()} },
+		// Each old address now belongs to a different node.
+		"swapped addresses": func(_ *netCluster, old []string) []string { return append(old[1:], old[0]) },
 	} {
-		for _, told := range []int{3, 1} { // how many have the new list; the others one of years ago
+		for _, updated := range []int{3, 1} { // how many nodes get the new --initial-cluster
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				c := newNetCluster(t, 3)
@@ -62,20 +65,20 @@ func TestAllNodesMove(t *testing.T) {
 					c.nodes[i].config.ListenRaft = address
 					list = append(list, Peer{ID: c.nodes[i].config.ID, RaftAddress: address})
 				}
-				for _, m := range c.nodes[:told] {
+				for _, m := range c.nodes[:updated] {
 					m.config.InitialCluster = list
 				}
 				c.start(c.nodes...)
 				c.ready(c.nodes...)
 				require.Equal(t, "v", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 				require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "w")).Code)
-				c.addressed()
+				c.waitForAddresses()
 			})
 		}
 	}
 }
 
-// raftAddress returns where a member is, by what a node has in its log.
+// raftAddress returns a member's Raft address according to this node's log.
 func (m *netNode) raftAddress(id string) string {
 	for _, s := range m.node.replica.Load().Members().Servers {
 		if string(s.ID) == id {
@@ -85,75 +88,78 @@ func (m *netNode) raftAddress(id string) string {
 	return ""
 }
 
-// A machine that takes the place of a broken one may have its address.
-func TestReplacementHasTheOldAddress(t *testing.T) {
+// A node that replaces a failed one can reuse its address.
+func TestReplacementCanReuseOldAddress(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	broken, k := c.nodes[2], c.open()
-	require.ErrorIs(t, k.AddMember(soon(t), "n4", broken.config.ListenRaft), client.ErrRefused, "n3 answers there")
+	require.ErrorIs(t, k.AddMember(testContext(t), "n4", broken.config.ListenRaft), client.ErrRefused, "n3 still responds at that address")
 	require.NoError(t, c.halt(broken))
 	n4 := c.replacement("n4")
 	n4.config.ListenRaft = broken.config.ListenRaft
 	c.start(n4)
-	require.Eventually(t, func() bool { return k.AddMember(soon(t), "n4", n4.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n4", n4.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	leader := c.leaderNode()
-	require.Empty(t, leader.raftAddress("n3"), "nobody knows it")
+	require.Empty(t, leader.raftAddress("n3"), "n3 no longer has an address")
 	c.ready(n4)
-	require.NoError(t, k.PromoteMember(soon(t), "n4"))
-	require.NoError(t, k.RemoveMember(soon(t), "n3"))
+	require.NoError(t, k.PromoteMember(testContext(t), "n4"))
+	require.NoError(t, k.RemoveMember(testContext(t), "n3"))
 	require.NoError(t, c.halt(leader))
-	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code, "the new one counts")
+	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code, "n4 is part of the quorum")
 }
 
-// An operator may say where a member is, by a name for one. That stays as long as the member answers there.
-func TestMemberIsUpdated(t *testing.T) {
+// An operator can set a member's address, for example to a host name. That address is kept as long
+// as the member responds there.
+func TestUpdateMemberSetsAddress(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	k := c.open()
-	require.ErrorContains(t, k.UpdateMember(soon(t), "n2", c.nodes[2].config.ListenRaft), "is node n3, not n2")
-	require.ErrorIs(t, k.UpdateMember(soon(t), "n2", c.address()), client.ErrRefused)
+	require.ErrorContains(t, k.UpdateMember(testContext(t), "n2", c.nodes[2].config.ListenRaft), "is node n3, not n2")
+	require.ErrorIs(t, k.UpdateMember(testContext(t), "n2", c.address()), client.ErrRefused)
 	_, port, err := net.SplitHostPort(c.nodes[1].config.ListenRaft)
 	require.NoError(t, err)
 	name := "localhost:" + port
-	require.NoError(t, k.UpdateMember(soon(t), "n2", name))
-	require.NoError(t, k.UpdateMember(soon(t), "n2", name), "again")
+	require.NoError(t, k.UpdateMember(testContext(t), "n2", name))
+	require.NoError(t, k.UpdateMember(testContext(t), "n2", name), "again")
 	leader := c.leaderNode()
-	leader.node.replica.Load().CorrectAddresses(soon(t))
+	leader.node.replica.Load().CorrectAddresses(testContext(t))
 	require.Equal(t, name, leader.raftAddress("n2"))
 }
 
-// A node that advertises an address at which nobody finds it says so, until an operator tells where it is.
-func TestNodeThatNobodyFinds(t *testing.T) {
+// A node whose advertised address is unreachable reports this in its status, until an operator sets
+// the correct address.
+func TestNodeReportsUnreachableAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	m := c.nodes[2]
 	require.NoError(t, c.halt(m))
-	m.config.ListenRaft, m.config.AdvertiseRaft = c.address(), c.address() // nothing listens at the second
+	m.config.ListenRaft, m.config.AdvertiseRaft = c.address(), c.address() // nothing listens at the advertised address
 	c.start(m)
-	says := func(texts ...string) func() bool {
+	reports := func(texts ...string) func() bool {
 		return func() bool {
-			s, err := m.status(soon(t))
+			s, err := m.status(testContext(t))
 			return err == nil && !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(s.GetLeaderless(), text) })
 		}
 	}
-	require.Eventually(t, says("n1 cannot reach this node at its advertised address "+m.config.AdvertiseRaft, "n2 cannot reach"), patience, 100*time.Millisecond)
-	require.NoError(t, c.open().UpdateMember(soon(t), "n3", m.config.ListenRaft))
+	require.Eventually(t, reports("n1 cannot reach this node at its advertised address "+m.config.AdvertiseRaft, "n2 cannot reach"), testTimeout, 100*time.Millisecond)
+	require.NoError(t, c.open().UpdateMember(testContext(t), "n3", m.config.ListenRaft))
 	c.ready(m)
 
 	for _, o := range c.others(m) {
 		require.NoError(t, c.halt(o))
 	}
-	require.Eventually(t, says("n1 does not respond", "n2 does not respond"), patience, 100*time.Millisecond)
+	require.Eventually(t, reports("n1 does not respond", "n2 does not respond"), testTimeout, 100*time.Millisecond)
 }
 
-// Callers go on while all nodes move, first one by one and then all at once: each increment that was acknowledged counts, and no other.
-func TestNodesMoveUnderLoad(t *testing.T) {
+// Clients keep writing while the nodes change address, first one by one and then all at once. The
+// final sum equals the number of acknowledged increments.
+func TestNodesChangeAddressUnderLoad(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -187,7 +193,7 @@ func TestNodesMoveUnderLoad(t *testing.T) {
 		}
 		c.start(all...)
 		c.ready(c.nodes...)
-		c.addressed()
+		c.waitForAddresses()
 	}
 	moving.Store(false)
 	require.NoError(t, work.Wait())
@@ -196,8 +202,8 @@ func TestNodesMoveUnderLoad(t *testing.T) {
 	require.Equal(t, strconv.FormatInt(sum.Load(), 10), string(got.Value))
 }
 
-// The old address of a node may lead to a machine that says nothing.
-func TestNodeMovesAwayFromSilence(t *testing.T) {
+// A node can change address even if its old address accepts connections but never responds.
+func TestAddressChangeWithUnresponsiveOldAddress(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -210,5 +216,5 @@ func TestNodeMovesAwayFromSilence(t *testing.T) {
 	m.config.ListenRaft = c.address()
 	c.start(m)
 	c.ready(m)
-	c.addressed()
+	c.waitForAddresses()
 }

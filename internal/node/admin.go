@@ -15,7 +15,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// serveAdmin serves the local socket until ctx ends. A node without it works as well, so a failure is only logged.
+// serveAdmin serves the local admin socket until ctx is cancelled. The node works without the
+// socket, so failures are only logged.
 func (n *Node) serveAdmin(ctx context.Context) {
 	l, err := localadmin.Listen(n.config.DataDir)
 	if err != nil {
@@ -31,14 +32,15 @@ func (n *Node) serveAdmin(ctx context.Context) {
 	}
 }
 
-// readiness serves the result of /readyz on the admin socket, where a container's health check needs
-// no address or certificate.
+// readiness serves the result of /readyz on the admin socket, where a container's health check
+// needs no address or certificate.
 type readiness struct {
 	healthpb.UnimplementedHealthServer
 	service *service.Service
 }
 
-// Check implements healthpb.HealthServer. It returns an error because NOT_SERVING carries no reason.
+// Check implements healthpb.HealthServer. It returns an error because NOT_SERVING carries no
+// reason.
 func (r readiness) Check(context.Context, *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
 	for _, c := range r.service.Checks() {
 		if !c.OK {

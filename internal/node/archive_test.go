@@ -17,7 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// archivingCluster has nodes that archive at once, each with another threshold, and keep no log.
+// archivingCluster returns a cluster whose nodes archive messages almost immediately, each with a
+// different threshold, and retain no log entries after a snapshot.
 func archivingCluster(t *testing.T, nodes int) *netCluster {
 	c := newNetCluster(t, nodes)
 	for i, m := range c.nodes {
@@ -28,7 +29,8 @@ func archivingCluster(t *testing.T, nodes int) *netCluster {
 
 func (m *netNode) view() *fsm.State { return m.node.replica.Load().View() }
 
-// finish processes the messages in [from, to) for the first time, and waits until they are archived.
+// finish processes the messages in [from, to) for the first time, and waits until they are
+// archived.
 func (c *netCluster) finish(k *client.Client, from, to int, nodes ...*netNode) {
 	for i := from; i < to; i++ {
 		key := strconv.Itoa(i)
@@ -39,11 +41,12 @@ func (c *netCluster) finish(k *client.Client, from, to int, nodes ...*netNode) {
 	for _, m := range nodes {
 		require.Eventually(c.t, func() bool {
 			return m.view().Inbox().Extent().Len()+m.config.Tuning.ArchiveRecords > uint64(to)
-		}, patience, poll)
+		}, testTimeout, poll)
 	}
 }
 
-// requireFinished redelivers the messages before n, and lists them.
+// requireFinished checks that the first n messages are duplicates when redelivered, and are listed
+// as completed.
 func (c *netCluster) requireFinished(k *client.Client, n int) {
 	for i := range n {
 		key := strconv.Itoa(i)
@@ -62,18 +65,19 @@ func (c *netCluster) requireFinished(k *client.Client, n int) {
 
 func (c *netCluster) snapshot(nodes ...*netNode) {
 	for _, m := range nodes {
-		require.Eventually(c.t, func() bool { return m.node.replica.Load().Snapshot(c.t.Context()) == nil }, patience, poll)
+		require.Eventually(c.t, func() bool { return m.node.replica.Load().Snapshot(c.t.Context()) == nil }, testTimeout, poll)
 	}
 }
 
-// requireInstalled waits until a node has the messages before n through a snapshot from the leader.
+// requireInstalled waits until a node has received the first n messages in a snapshot from the
+// leader.
 func (c *netCluster) requireInstalled(m *netNode, restores, n uint64) {
 	c.ready(m)
-	require.Eventually(c.t, func() bool { return m.view().Inbox().Stats().Completed >= n }, patience, poll)
+	require.Eventually(c.t, func() bool { return m.view().Inbox().Stats().Completed >= n }, testTimeout, poll)
 	require.GreaterOrEqual(c.t, m.node.replica.Load().Stats().Restores, restores)
 }
 
-func TestArchiveThroughCatchUpJoinAndRecovery(t *testing.T) {
+func TestArchiveSurvivesCatchUpJoinAndRecovery(t *testing.T) {
 	t.Parallel()
 	c := archivingCluster(t, 3)
 	c.start(c.nodes...)
@@ -92,7 +96,7 @@ func TestArchiveThroughCatchUpJoinAndRecovery(t *testing.T) {
 	c.snapshot(c.nodes...)
 	joining := c.replacement("n4")
 	c.start(joining)
-	require.Eventually(t, func() bool { return k.AddMember(t.Context(), "n4", joining.config.ListenRaft) == nil }, patience, poll)
+	require.Eventually(t, func() bool { return k.AddMember(t.Context(), "n4", joining.config.ListenRaft) == nil }, testTimeout, poll)
 	c.requireInstalled(joining, 1, 40)
 	require.Equal(t, contentsOf(t, lagging.backup(t)).DataDigest, contentsOf(t, joining.backup(t)).DataDigest)
 
@@ -106,13 +110,13 @@ func TestArchiveThroughCatchUpJoinAndRecovery(t *testing.T) {
 	c.requireFinished(c.open(), 40)
 }
 
-func TestArchiveThroughRestartAndRestore(t *testing.T) {
+func TestArchiveSurvivesRestartAndRestore(t *testing.T) {
 	t.Parallel()
 	old := archivingCluster(t, 1)
 	m := old.nodes[0]
 	old.start(m)
 	old.ready(m)
-	require.Equal(t, kvoncev1.InboxResult_PROCESSED, m.node.Service().Process(soon(t), keyedIncrement("k")).GetCommand().GetInbox().GetStatus())
+	require.Equal(t, kvoncev1.InboxResult_PROCESSED, m.node.Service().Process(testContext(t), keyedIncrement("k")).GetCommand().GetInbox().GetStatus())
 	old.finish(old.open(), 0, 20, m)
 	old.snapshot(m)
 	require.NoError(t, old.halt(m))
@@ -127,7 +131,7 @@ func TestArchiveThroughRestartAndRestore(t *testing.T) {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	c.requireFinished(c.open(), 20)
-	again := c.nodes[0].node.Service().Process(soon(t), keyedIncrement("k"))
+	again := c.nodes[0].node.Service().Process(testContext(t), keyedIncrement("k"))
 	require.Equal(t, kvoncev1.InboxResult_DUPLICATE, again.GetCommand().GetInbox().GetStatus())
 	require.Equal(t, contentsOf(t, file).DataDigest, contentsOf(t, c.nodes[0].backup(t)).DataDigest)
 }
@@ -164,12 +168,13 @@ func TestNewQuotasCanBeSetAtBootstrap(t *testing.T) {
 	m.config.Settings[fsm.InboxConsumerRecords] = 7
 	c.start(m)
 	c.ready(m)
-	require.Eventually(t, func() bool { return m.view().Level() == fsm.FeatureLevel }, patience, poll)
+	require.Eventually(t, func() bool { return m.view().Level() == fsm.FeatureLevel }, testTimeout, poll)
 	require.Equal(t, m.config.Settings, m.view().Settings())
 	require.Greater(t, m.view().Settings()[fsm.InboxRecords], uint64(100_000_000))
 }
 
-// The recovered node has the only copy, so corruption must show while other survivors still exist.
+// The recovered node has the only copy, so corruption must be detected while other survivors still
+// exist.
 func TestRecoverRejectsACorruptArchive(t *testing.T) {
 	t.Parallel()
 	c := archivingCluster(t, 1)
@@ -180,7 +185,7 @@ func TestRecoverRejectsACorruptArchive(t *testing.T) {
 	const result = "a result that is stored uncompressed"
 	_, err := k.Consumer("c").Process(t.Context(), client.Message{Key: "m"}, nil, client.RecordResult([]byte(result)))
 	require.NoError(t, errors.Join(err, k.Close(t.Context())))
-	require.Eventually(t, func() bool { return m.view().Inbox().Extent().Len() == 1 }, patience, poll)
+	require.Eventually(t, func() bool { return m.view().Inbox().Extent().Len() == 1 }, testTimeout, poll)
 	c.snapshot(m)
 	require.NoError(t, c.halt(m))
 

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What a caller did is in the file at the latest when the node has ended.
+// A client's write is in the audit log by the time the node has stopped.
 func TestAuditLogNamesTheCaller(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// backupCheck is how often a node looks whether a backup is due, backupPause the wait after the first that failed; it doubles.
-	backupCheck = time.Second
-	backupPause = 10 * time.Second
+	// backupCheckInterval is how often a node checks whether a backup is due. backupRetryDelay is
+	// the delay after the first failed backup; it doubles with each further failure.
+	backupCheckInterval = time.Second
+	backupRetryDelay    = 10 * time.Second
 )
 
 // Backups configures the scheduled backups that a node takes while it is the leader.
@@ -39,7 +40,7 @@ func (b *Backups) validate() error {
 	return nil
 }
 
-// interval is the time between two, 0 when none are made.
+// interval returns the time between backups, or 0 if backups are disabled.
 func (b *Backups) interval() time.Duration {
 	if b.Dir == "" {
 		return 0
@@ -62,11 +63,11 @@ func (n *Node) trimBackups(cluster fsm.Incarnation) {
 
 // scheduleBackups takes a backup whenever this node is the leader and the newest one is too old.
 func (n *Node) scheduleBackups(ctx context.Context) {
-	c, pause, rest := n.config.Backups, backupPause, time.Time{}
+	c, delay, retryAt := n.config.Backups, backupRetryDelay, time.Time{}
 	if c.Dir == "" {
 		return
 	}
-	for tick := time.Tick(backupCheck); nextTick(ctx, tick); {
+	for tick := time.Tick(backupCheckInterval); nextTick(ctx, tick); {
 		k, now := n.replica.Load(), time.Now()
 		if !k.View().Born() {
 			continue
@@ -74,19 +75,19 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 		store := &backup.Store{Dir: c.Dir, Cluster: k.View().Incarnation(), Keep: c.Keep}
 		newest, err := store.Newest(now)
 		n.service.BackedUp(newest)
-		if k.Leads() != nil || now.Before(rest) || err == nil && now.Sub(newest) < c.Every {
+		if k.Leads() != nil || now.Before(retryAt) || err == nil && now.Sub(newest) < c.Every {
 			continue
 		}
 		if err = n.backUp(ctx, store, now); err == nil {
-			pause = backupPause
+			delay = backupRetryDelay
 		} else if ctx.Err() == nil {
-			n.log.Error("scheduled backup failed; will retry", "folder", c.Dir, "pause", pause, "error", err)
-			rest, pause = now.Add(pause), min(2*pause, max(c.Every, backupPause))
+			n.log.Error("scheduled backup failed; will retry", "folder", c.Dir, "pause", delay, "error", err)
+			retryAt, delay = now.Add(delay), min(2*delay, max(c.Every, backupRetryDelay))
 		}
 	}
 }
 
-// backUp makes one backup, unless ctx ends.
+// backUp writes one backup. It stops early if ctx is cancelled.
 func (n *Node) backUp(ctx context.Context, store *backup.Store, now time.Time) error {
 	written := progress.NewCounter(func(bytes uint64) { n.log.Info("writing a backup", "MiB", bytes>>20) })
 	err := store.Add(now, func(w io.Writer) error {
@@ -100,7 +101,7 @@ func (n *Node) backUp(ctx context.Context, store *backup.Store, now time.Time) e
 	return err
 }
 
-// contextWriter is a writer that fails when a context has ended.
+// contextWriter is a writer that fails once its context is cancelled.
 type contextWriter struct {
 	ctx context.Context
 	io.Writer

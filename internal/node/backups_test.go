@@ -14,8 +14,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Nodes that share a folder make one backup after the other, whoever leads, and whatever rights others need for that.
-func TestRegularBackups(t *testing.T) {
+// The current leader writes scheduled backups to a shared directory, even after a leader change and
+// with authentication enabled.
+func TestLeaderTakesScheduledBackups(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	dir := filepath.Join(t.TempDir(), "backups")
@@ -25,21 +26,22 @@ func TestRegularBackups(t *testing.T) {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
-	require.Eventually(t, func() bool { return c.call(onlyRoot()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond) // once all know users
+	// Succeeds once the feature level supports users.
+	require.Eventually(t, func() bool { return c.call(enableAuthWithRoot()).Code == kvoncev1.Code_OK }, testTimeout, 20*time.Millisecond)
 	began := time.Now()
 	require.Positive(t, c.leaderNode().node.Service().Stats().BackupEvery)
 	newest := func() time.Time { return c.leaderNode().node.Service().Stats().BackedUp }
-	require.Eventually(t, func() bool { return newest().After(began) }, patience, 20*time.Millisecond)
-	moved := c.leaderNode()
-	require.NoError(t, c.halt(moved))
+	require.Eventually(t, func() bool { return newest().After(began) }, testTimeout, 20*time.Millisecond)
+	oldLeader := c.leaderNode()
+	require.NoError(t, c.halt(oldLeader))
 	began = time.Now()
-	require.Eventually(t, func() bool { return newest().After(began) }, patience, 20*time.Millisecond, "whoever leads makes them")
-	for _, m := range c.others(moved) {
+	require.Eventually(t, func() bool { return newest().After(began) }, testTimeout, 20*time.Millisecond, "the new leader takes backups")
+	for _, m := range c.others(oldLeader) {
 		require.NoError(t, c.halt(m))
 	}
 	files, err := os.ReadDir(dir)
 	require.NoError(t, err)
-	require.Len(t, files, 2, "no other is left, and no part of one")
+	require.Len(t, files, 2, "older and partial backups are removed")
 	for _, f := range files {
 		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
 		require.NoError(t, err)
@@ -47,8 +49,9 @@ func TestRegularBackups(t *testing.T) {
 	}
 }
 
-// onlyRoot makes a user who may do everything, and has nobody else do anything.
-func onlyRoot() *kvoncev1.Request {
+// enableAuthWithRoot returns a request that creates an administrator named root and enables
+// authentication.
+func enableAuthWithRoot() *kvoncev1.Request {
 	changes := []*kvoncev1.AccessChange{
 		{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "all", Grants: []*kvoncev1.Grant{{Right: kvoncev1.Grant_ADMINISTER}}}}},
 		{Kind: &kvoncev1.AccessChange_SetUser{SetUser: &kvoncev1.User{Name: "root", Roles: []string{"all"}}}},

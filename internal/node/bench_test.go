@@ -10,8 +10,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// BenchmarkWrites puts values of 100 bytes through one client's stream, 256 in flight, on three nodes with disks and
-// ports in one process. It measures the server: the client side is as thin as it can be.
+// BenchmarkWrites puts 100-byte values over one client stream, with 256 in flight, to three
+// in-process nodes that use real disks and ports. The client is minimal, so that the benchmark
+// measures the server.
 func BenchmarkWrites(b *testing.B) {
 	c := newNetCluster(b, 3)
 	c.start(c.nodes...)
@@ -43,14 +44,14 @@ type streamWriter struct {
 func (w *streamWriter) run(b *testing.B, total, inFlight int) {
 	w.next, w.first, w.done = 1, 1, map[uint64]bool{}
 	require.NoError(b, w.send(min(total, inFlight)))
-	for answered := 0; answered < total; {
+	for completed := 0; completed < total; {
 		frame, err := w.stream.Recv()
 		require.NoError(b, err)
 		for _, r := range frame.Responses {
 			require.Equal(b, kvoncev1.Code_OK, r.Code)
 			w.done[r.Tag] = true
 		}
-		answered += len(frame.Responses)
+		completed += len(frame.Responses)
 		for w.done[w.first] {
 			delete(w.done, w.first)
 			w.first++

@@ -20,7 +20,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// These tests replay reports about other systems, see jepsen/BUGS.md, on nodes with folders and ports.
+// The tests in this file reproduce bugs reported in other systems (see jepsen/BUGS.md) on nodes
+// with real data directories and ports.
+//
+// A non-voter's voting status was reset on one of the paths by which a node rejoins (rqlite #1545).
 
 // Suffrage was decided anew in one of the ways a node comes back (rqlite #1545).
 func TestBugM8NonVoterStaysOne(t *testing.T) {
@@ -32,7 +35,7 @@ func TestBugM8NonVoterStaysOne(t *testing.T) {
 	k := c.open()
 	n4 := c.replacement("n4")
 	c.start(n4)
-	require.Eventually(t, func() bool { return k.AddMember(soon(t), "n4", n4.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n4", n4.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	c.ready(n4)
 	require.NoError(t, c.halt(n4))
 	c.start(n4)
@@ -40,13 +43,13 @@ func TestBugM8NonVoterStaysOne(t *testing.T) {
 	leader := c.leaderNode()
 	require.NoError(t, c.halt(leader))
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
-	s, err := n4.status(soon(t))
+	s, err := n4.status(testContext(t))
 	require.NoError(t, err)
 	require.Len(t, s.Members, 4)
 	require.Equal(t, []any{"n4", false}, []any{s.Members[3].Id, s.Members[3].Voter})
 }
 
-// A leader that was removed while reads waited ran into an assertion (canonical/raft #231).
+// A leader hit an assertion when it was removed while reads were pending (canonical/raft #231).
 func TestBugM12LeaderIsRemovedWhileReadsWait(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -55,7 +58,7 @@ func TestBugM12LeaderIsRemovedWhileReadsWait(t *testing.T) {
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
 	leader := c.leaderNode()
-	var answered, refused atomic.Int64
+	var succeeded, refused atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{}, 16)
 	for range cap(ended) {
@@ -67,17 +70,17 @@ func TestBugM12LeaderIsRemovedWhileReadsWait(t *testing.T) {
 					refused.Add(1)
 					continue
 				}
-				answered.Add(1)
+				succeeded.Add(1)
 				if kvs := out.Response.GetRead().Kvs; len(kvs) != 1 || string(kvs[0].Value) != "v" {
-					t.Error("a wrong read")
+					t.Error("a read returned the wrong value")
 				}
 			}
 		}()
 	}
-	require.Eventually(t, func() bool { return answered.Load() > 100 }, patience, time.Millisecond)
-	require.NoError(t, c.open().RemoveMember(soon(t), leader.config.ID))
-	leader.endsRemoved(t)
-	require.Eventually(t, func() bool { return refused.Load() > 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return succeeded.Load() > 100 }, testTimeout, time.Millisecond)
+	require.NoError(t, c.open().RemoveMember(testContext(t), leader.config.ID))
+	leader.requireExitAfterRemoval(t)
+	require.Eventually(t, func() bool { return refused.Load() > 0 }, testTimeout, time.Millisecond)
 	cancel()
 	for range cap(ended) {
 		<-ended
@@ -85,8 +88,9 @@ func TestBugM12LeaderIsRemovedWhileReadsWait(t *testing.T) {
 	require.Equal(t, "v", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 }
 
-// A repeat of "add member" failed because the first had worked (oxia #571), and one that had been removed couldn't come
-// again (vault #8854). An address with two ids left a voter that nobody was (rqlite #2778, hashicorp/raft #162).
+// Retrying "add member" failed because the first attempt had succeeded (oxia #571). A removed
+// member could not rejoin (vault #8854). Two ids at the same address left a phantom voter (rqlite
+// #2778, hashicorp/raft #162).
 func TestBugM6M14M16JoiningAgain(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -98,20 +102,20 @@ func TestBugM6M14M16JoiningAgain(t *testing.T) {
 	again := c.replacement("n4")
 	again.config.ListenRaft = gone.config.ListenRaft
 	c.start(again)
-	join := func() error { return k.AddMember(soon(t), "n4", again.config.ListenRaft) }
-	require.Eventually(t, func() bool { return join() == nil }, patience, 50*time.Millisecond, "n4 answers at the address, and n3 doesn't")
+	join := func() error { return k.AddMember(testContext(t), "n4", again.config.ListenRaft) }
+	require.Eventually(t, func() bool { return join() == nil }, testTimeout, 50*time.Millisecond, "n4 responds at the address, and n3 does not")
 	require.NoError(t, join())
-	require.NoError(t, k.RemoveMember(soon(t), "n3"))
+	require.NoError(t, k.RemoveMember(testContext(t), "n3"))
 	c.ready(again)
-	require.NoError(t, k.PromoteMember(soon(t), "n4"))
-	s, err := again.status(soon(t))
+	require.NoError(t, k.PromoteMember(testContext(t), "n4"))
+	s, err := again.status(testContext(t))
 	require.NoError(t, err)
 	require.Len(t, s.Members, 3)
 	require.NoError(t, c.halt(c.nodes[1]))
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code, "two of three are a majority")
 }
 
-// Shutting down while a snapshot was taken ended in a deadlock (hashicorp/raft #268, #277, #390).
+// Shutting down during a snapshot caused a deadlock (hashicorp/raft #268, #277, #390).
 func TestBugS9StopWhileASnapshotIsTaken(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -125,13 +129,13 @@ func TestBugS9StopWhileASnapshotIsTaken(t *testing.T) {
 	}
 	for round := range 5 {
 		require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", fmt.Sprint(round))).Code)
-		core, asked := m.node.replica.Load(), make(chan error, 1)
-		go func() { asked <- core.Snapshot(context.Background()) }()
+		core, result := m.node.replica.Load(), make(chan error, 1)
+		go func() { result <- core.Snapshot(context.Background()) }()
 		c.haltInTime(m, "taking a snapshot")
 		select {
-		case <-asked: // taken or not
+		case <-result: // the snapshot may succeed or fail
 		case <-time.After(stopWithin):
-			t.Fatal("who asked for the snapshot waits for ever")
+			t.Fatal("the Snapshot call never returned")
 		}
 		c.start(m)
 		c.ready(m)
@@ -139,17 +143,18 @@ func TestBugS9StopWhileASnapshotIsTaken(t *testing.T) {
 	}
 }
 
-// snapshots lists the folders of a node's snapshots, whole or not, the newest last. Their names end with the time.
+// snapshots lists a node's snapshot directories, including incomplete ones, oldest first. Their
+// names end with a timestamp.
 func (m *netNode) snapshots(t *testing.T) []string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(m.config.DataDir, raftDir, "snapshots", "*"))
 	require.NoError(t, err)
-	made := func(dir string) string { return dir[strings.LastIndex(dir, "-")+1:] }
-	slices.SortFunc(list, func(a, b string) int { return strings.Compare(made(a), made(b)) })
+	timestamp := func(dir string) string { return dir[strings.LastIndex(dir, "-")+1:] }
+	slices.SortFunc(list, func(a, b string) int { return strings.Compare(timestamp(a), timestamp(b)) })
 	return list
 }
 
-// A leader that couldn't read its own snapshot left the cluster stuck (hashicorp/raft #522).
+// A leader that could not read its own snapshot left the cluster stuck (hashicorp/raft #522).
 func TestBugS11LeaderWithoutItsSnapshot(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -166,22 +171,23 @@ func TestBugS11LeaderWithoutItsSnapshot(t *testing.T) {
 	for i := range 20 {
 		require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", fmt.Sprint(i))).Code)
 	}
-	require.NoError(t, leader.node.replica.Load().Snapshot(soon(t)))
+	require.NoError(t, leader.node.replica.Load().Snapshot(testContext(t)))
 	for _, dir := range leader.snapshots(t) {
 		require.NoError(t, os.RemoveAll(dir))
 	}
 	c.start(lagging)
-	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "on")).Code, "writes go on")
-	_, err := c.open().TransferLeader(soon(t), others[1].config.ID)
+	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "on")).Code, "writes still succeed")
+	_, err := c.open().TransferLeader(testContext(t), others[1].config.ID)
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return c.leaderIs(others[1]) }, patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return c.leaderIs(others[1]) }, testTimeout, 20*time.Millisecond)
 	c.ready(lagging)
 	require.Equal(t, "on", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 }
 
-// A small broken snapshot beside a good one kept a node from starting (hiqlite #250). One whose description was never
-// written is passed over, since the log still holds what it would have; one whose state was lost, when the log before it
-// may be gone, is refused, with the way out.
+// A small corrupt snapshot next to a valid one prevented a node from starting (hiqlite #250). Here,
+// a snapshot with an empty metadata file is skipped, because the log still holds its entries. A
+// snapshot with an empty state file stops the node, because the log before it may be gone. The
+// error explains how to recover.
 func TestBugK13EmptySnapshotBesideAGoodOne(t *testing.T) {
 	t.Parallel()
 	for name, starts := range map[string]bool{"meta.json": true, "state.bin": false} {
@@ -191,9 +197,9 @@ func TestBugK13EmptySnapshotBesideAGoodOne(t *testing.T) {
 			c.start(m)
 			c.ready(m)
 			require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
-			require.NoError(t, m.node.replica.Load().Snapshot(soon(t)))
+			require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))
 			require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "w")).Code)
-			require.NoError(t, m.node.replica.Load().Snapshot(soon(t)))
+			require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))
 			require.NoError(t, c.halt(m))
 			list := m.snapshots(t)
 			require.Len(t, list, 2)
@@ -212,12 +218,12 @@ func TestBugK13EmptySnapshotBesideAGoodOne(t *testing.T) {
 	}
 }
 
-// One peer that took bytes and gave none held up what was sent to the others, until the leader stepped down
-// (redpanda-operator #1489). Links that were lost weren't dialled again (partisan #49).
+// A peer that accepted data but never responded blocked messages to the other peers until the
+// leader stepped down (redpanda-operator #1489). Lost connections were not redialed (partisan #49).
 func TestBugN1N2SilentPeer(t *testing.T) {
 	slow.Test(t)
 	c := newNetCluster(t, 3)
-	silent, proxy := c.nodes[2], newClogged(t, math.MaxInt64)
+	silent, proxy := c.nodes[2], newStallingProxy(t, math.MaxInt64)
 	go proxy.run(silent.config.ListenRaft)
 	silent.config.AdvertiseRaft = proxy.Addr().String()
 	for _, m := range c.nodes {
@@ -227,31 +233,31 @@ func TestBugN1N2SilentPeer(t *testing.T) {
 	c.ready(c.nodes...)
 	k := c.open()
 	require.Eventually(t, func() bool {
-		_, err := k.TransferLeader(soon(t), "n1")
+		_, err := k.TransferLeader(testContext(t), "n1")
 		return err == nil && c.leaderIs(c.nodes[0])
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	leader := c.nodes[0]
 	before := leader.term()
 	proxy.left.Store(0)
 	slowest := slowestPut(t, k, 5*time.Second)
-	require.Less(t, slowest, leader.config.Tuning.LeaderLeaseTimeout, "nobody waits until the leader steps down")
+	require.Less(t, slowest, leader.config.Tuning.LeaderLeaseTimeout, "no write waits for the leader to step down")
 	require.Equal(t, before, leader.term(), "no election was needed")
 
 	proxy.left.Store(math.MaxInt64)
-	_, err := k.Put(soon(t), "k", []byte("last"))
+	_, err := k.Put(testContext(t), "k", []byte("last"))
 	require.NoError(t, err)
 	want := c.leaderNode().node.replica.Load().View().Index()
-	require.Eventually(t, func() bool { return silent.node.replica.Load().View().Index() >= want }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return silent.node.replica.Load().View().Index() >= want }, testTimeout, 10*time.Millisecond)
 }
 
 func (m *netNode) term() uint64 { return m.node.replica.Load().Stats().Term }
 
-// slowestPut writes for a while, and returns how long the slowest write took.
+// slowestPut writes repeatedly for d and returns the highest latency.
 func slowestPut(t *testing.T, k *client.Client, d time.Duration) (slowest time.Duration) {
 	t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		began := time.Now()
-		_, err := k.Put(soon(t), "k", []byte("v"))
+		_, err := k.Put(testContext(t), "k", []byte("v"))
 		require.NoError(t, err)
 		slowest = max(slowest, time.Since(began))
 	}

@@ -51,17 +51,19 @@ func TestBugW2SlowWatcherGetsAResetInsteadOfAGap(t *testing.T) {
 	require.Equal(t, last, b.Events[0].ModRevision)
 }
 
-// A delete at the compacted revision was dropped, while the put after it was delivered (etcd #18089).
+// A delete at the compacted revision was dropped, while the put after it was delivered (etcd
+// #18089).
 func TestBugW3DeleteAtTheStartOfTheHistory(t *testing.T) {
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)
 	k := c.open()
 	before := putSized(t, k, "a", 1)
-	_, err := k.Delete(soon(t), "a")
+	_, err := k.Delete(testContext(t), "a")
 	require.NoError(t, err)
 	putSized(t, k, "a", 1)
 	history := c.nodes[0].node.replica.Load().Watches()
-	// The fillers shrink as the history fills, so that its start approaches the delete in small steps.
+	// The fillers shrink as the history fills, so that its start approaches the delete in small
+	// steps.
 	for history.Stats().OldestRevision <= before {
 		w := pullWatch(t, k, "a", client.WatchAfter(before), client.WatchWithoutReset())
 		b, err, _ := w.pull()
@@ -84,10 +86,10 @@ func TestBugW4DeletesAroundASnapshotAndARestart(t *testing.T) {
 	for i := range 4 {
 		before = putSized(t, k, fmt.Sprint("a", i), 1)
 	}
-	first, err := k.DeleteRange(soon(t), "a0", "a2")
+	first, err := k.DeleteRange(testContext(t), "a0", "a2")
 	require.NoError(t, err)
-	require.NoError(t, m.node.replica.Load().Snapshot(soon(t)))
-	_, err = k.DeleteRange(soon(t), "a2", "a4")
+	require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))
+	_, err = k.DeleteRange(testContext(t), "a2", "a4")
 	require.NoError(t, err)
 	require.NoError(t, c.halt(m))
 	c.start(m)

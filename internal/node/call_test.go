@@ -9,10 +9,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestCallIsAnsweredByAnyNode(t *testing.T) {
+func TestAnyNodeServesCalls(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
-	require.Equal(t, kvoncev1.Code_NOT_READY, startless(t).Service().Call(t.Context(), memcluster.Get("k")).Code)
+	require.Equal(t, kvoncev1.Code_NOT_READY, unstartedNode(t).Service().Call(t.Context(), memcluster.Get("k")).Code)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	for _, m := range c.nodes {
@@ -21,7 +21,7 @@ func TestCallIsAnsweredByAnyNode(t *testing.T) {
 		for _, o := range c.nodes {
 			require.Equal(t, "v", string(o.node.Service().Call(t.Context(), memcluster.Get(m.config.ID)).GetRead().Kvs[0].Value))
 		}
-		if m.node.Service().Describe().Role != "leader" { // what comes through the client port isn't passed on, so nothing goes in circles
+		if m.node.Service().Describe().Role != "leader" { // the client port does not forward, which prevents loops
 			out, err := kvoncev1.NewKVClient(m.conn).Call(t.Context(), &kvoncev1.CallRequest{Request: memcluster.Put("k", "v")})
 			require.NoError(t, err)
 			require.Equal(t, kvoncev1.Code_NOT_LEADER, out.Response.Code)
@@ -33,8 +33,8 @@ func TestCallIsAnsweredByAnyNode(t *testing.T) {
 	require.Equal(t, []any{kvoncev1.Code_SHUTTING_DOWN, kvoncev1.Outcome_REFUSED}, []any{out.Code, out.Outcome})
 }
 
-// startless returns a node that was never started.
-func startless(t *testing.T) *Node {
+// unstartedNode returns a node that has not been started.
+func unstartedNode(t *testing.T) *Node {
 	n, err := New(newNetCluster(t, 1).nodes[0].config)
 	require.NoError(t, err)
 	return n

@@ -103,7 +103,8 @@ func (c *Config) Validate() error {
 }
 
 // validateLevel rejects the access settings of feature level 2, which would not protect a new
-// cluster until its level rises. Those of later levels take effect with the rise.
+// cluster until its feature level rises. Settings of later levels are allowed, and take effect when
+// the level rises.
 func (c *Config) validateLevel() error {
 	if c.Settings[fsm.RequireTLS] != 0 {
 		return errors.New("--setting require_tls is not supported; use --require-tls")
@@ -157,13 +158,13 @@ func checkAddresses(name, listen string, advertise *string) error {
 	return nil
 }
 
-// isLoopback tells whether an address leads to the machine of whoever dials it.
+// isLoopback reports whether the host of an address is a loopback address or localhost.
 func isLoopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address) // it was checked
+	host, _, _ := net.SplitHostPort(address) // already validated
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// isWildcard tells whether a host stands for all addresses of a machine.
+// isWildcard reports whether a host is empty or an unspecified address, such as 0.0.0.0.
 func isWildcard(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "" || ip != nil && ip.IsUnspecified()
@@ -171,7 +172,7 @@ func isWildcard(host string) bool {
 
 func (c *Config) validateCluster() error {
 	slices.SortFunc(c.InitialCluster, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-	found, at := false, map[string]string{}
+	found, idByAddress := false, map[string]string{}
 	for i, p := range c.InitialCluster {
 		if i > 0 && c.InitialCluster[i-1].ID == p.ID {
 			return fmt.Errorf("--initial-cluster lists %s twice", p.ID)
@@ -179,13 +180,14 @@ func (c *Config) validateCluster() error {
 		if _, _, err := net.SplitHostPort(p.RaftAddress); err != nil || strings.Contains(p.RaftAddress, "://") {
 			return fmt.Errorf("--initial-cluster: address of %s is %q, must be host:port", p.ID, p.RaftAddress)
 		}
-		if other := at[p.RaftAddress]; other != "" && !c.Join && !datadir.HasData(c.DataDir) {
+		if other := idByAddress[p.RaftAddress]; other != "" && !c.Join && !datadir.HasData(c.DataDir) {
 			return fmt.Errorf("--initial-cluster: %s and %s are both at %s; each node needs its own address", other, p.ID, p.RaftAddress)
 		}
-		at[p.RaftAddress] = p.ID
+		idByAddress[p.RaftAddress] = p.ID
 		if p.ID == c.ID {
 			found = true
-			if p.RaftAddress != c.AdvertiseRaft && !datadir.HasData(c.DataDir) { // later the list may be as old as it likes
+			// After bootstrap the list may be outdated.
+			if p.RaftAddress != c.AdvertiseRaft && !datadir.HasData(c.DataDir) {
 				return fmt.Errorf("--initial-cluster lists %s at %s, but the node advertises %s; set --listen-raft or --advertise-raft",
 					p.ID, p.RaftAddress, c.AdvertiseRaft)
 			}

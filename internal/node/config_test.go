@@ -11,13 +11,13 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-func addressed(raft, clients string) Config {
+func configWithAddresses(raft, clients string) Config {
 	return Config{ID: "n1", DataDir: "data", ClusterName: "kvonce", ListenRaft: raft, ListenClient: clients, ListenHTTP: "127.0.0.1:4301",
 		InitialCluster: []Peer{{ID: "n1", RaftAddress: raft}}, Tuning: replica.DefaultTuning(), Settings: fsm.DefaultSettings()}
 }
 
-func TestWhatIsMissingIsNamed(t *testing.T) {
-	for says, spoil := range map[string]func(*Config){
+func TestValidateErrorsNameTheFlag(t *testing.T) {
+	for want, invalidate := range map[string]func(*Config){
 		"--id is missing":                      func(c *Config) { c.ID = "" },
 		"--initial-cluster is missing":         func(c *Config) { c.InitialCluster = nil },
 		"set --listen-raft":                    func(c *Config) { c.ListenRaft = "127.0.0.1:4201" },
@@ -28,16 +28,17 @@ func TestWhatIsMissingIsNamed(t *testing.T) {
 			c.InitialCluster = append(c.InitialCluster, Peer{ID: "n2", RaftAddress: c.ListenRaft})
 		},
 	} {
-		c := addressed("10.0.0.1:4201", "10.0.0.1:4101")
+		c := configWithAddresses("10.0.0.1:4201", "10.0.0.1:4101")
 		require.NoError(t, c.Validate())
-		c = addressed("10.0.0.1:4201", "10.0.0.1:4101")
-		spoil(&c)
-		require.ErrorContains(t, c.Validate(), says)
+		c = configWithAddresses("10.0.0.1:4201", "10.0.0.1:4101")
+		invalidate(&c)
+		require.ErrorContains(t, c.Validate(), want)
 	}
 }
 
-// Nodes on several machines whose addresses for clients lead to the caller's own form a cluster in which only the leader's serves.
-func TestClientAddressThatOthersCantReach(t *testing.T) {
+// If nodes on different machines advertise loopback client addresses, only the leader can serve
+// requests, so New logs a warning.
+func TestLoopbackClientAddressLogsWarning(t *testing.T) {
 	for _, c := range []struct {
 		raft, clients string
 		warns         bool
@@ -46,7 +47,7 @@ func TestClientAddressThatOthersCantReach(t *testing.T) {
 		{"10.0.0.1:4201", "10.0.0.1:4101", false}, {"127.0.0.1:4201", "127.0.0.1:4101", false}, {"localhost:4201", "127.0.0.1:4101", false},
 	} {
 		var log bytes.Buffer
-		conf := addressed(c.raft, c.clients)
+		conf := configWithAddresses(c.raft, c.clients)
 		conf.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		_, err := New(conf)
 		require.NoError(t, err)

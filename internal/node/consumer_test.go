@@ -16,20 +16,20 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// queue notes how a delivery was answered.
-type queue struct {
+// fakeDelivery records whether a message was acknowledged, retried or dead-lettered.
+type fakeDelivery struct {
 	acks  int
 	delay time.Duration
 	dead  error
 }
 
-func (q *queue) Ack() error                      { q.acks++; return nil }
-func (q *queue) Retry(after time.Duration) error { q.delay = after; return nil }
-func (q *queue) DeadLetter(reason error) error   { q.dead = reason; return nil }
+func (q *fakeDelivery) Ack() error                      { q.acks++; return nil }
+func (q *fakeDelivery) Retry(after time.Duration) error { q.delay = after; return nil }
+func (q *fakeDelivery) DeadLetter(reason error) error   { q.dead = reason; return nil }
 
-func delivered(key, body string) client.Message { return client.Message{Key: key, Body: []byte(body)} }
+func newMessage(key, body string) client.Message { return client.Message{Key: key, Body: []byte(body)} }
 
-func text(t *testing.T, k *client.Client, key string) string {
+func getString(t *testing.T, k *client.Client, key string) string {
 	t.Helper()
 	got, err := k.Get(t.Context(), key)
 	if !errors.Is(err, client.ErrNotFound) {
@@ -44,31 +44,33 @@ func (c *netCluster) deadLetters(consumer string) []*kvoncev1.DeadLetter {
 		GetRead().GetInbox().GetDeadLetters()
 }
 
-// debit is the handler of a payment: 100 from the account, a line in the book, and the number of the receipt.
+// debit is a payment handler. It subtracts 100 from the account, appends a ledger entry and returns
+// a receipt.
 func debit(_ context.Context, w *client.Work) ([]byte, error) {
 	w.Txn.Then(client.OpIncrement("account", -100), client.OpAppend("book", []byte(w.Message.Key+";")))
 	return []byte("receipt of " + w.Message.Key), nil
 }
 
-// The payment of USD 100 that a queue delivers again and again is debited once and recorded once, although all nodes
-// are restarted in between. The same key with other content goes to the dead letters and leaves the payment alone.
+// A USD 100 payment that is redelivered many times is debited and recorded once, even though all
+// nodes restart between deliveries. A message with the same key but different content is
+// dead-lettered and does not affect the payment.
 func TestPaymentIsDebitedOnce(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	payment := delivered("order-9527/payment", "USD 100")
+	payment := newMessage("order-9527/payment", "USD 100")
 	for round := range 3 {
-		k := c.open() // each time another process
+		k := c.open() // a new client simulates a new process
 		for delivery := range 10 {
-			q := &queue{}
+			q := &fakeDelivery{}
 			payment.Delivery = q
 			r, err := k.Consumer("payments").Handle(t.Context(), payment, debit)
 			require.NoError(t, err)
 			require.Equal(t, round+delivery > 0, r.Duplicate)
 			require.Equal(t, "receipt of order-9527/payment", string(r.Result))
-			require.EqualValues(t, -100, r.Txn.Ops[0].Number, "the recorded answer")
+			require.EqualValues(t, -100, r.Txn.Ops[0].Number, "the stored result")
 			require.Equal(t, 1, q.acks)
 		}
 		for _, m := range c.nodes {
@@ -78,15 +80,15 @@ func TestPaymentIsDebitedOnce(t *testing.T) {
 		c.ready(c.nodes...)
 	}
 	k := c.open()
-	q := &queue{}
-	other := delivered(payment.Key, "USD 999")
+	q := &fakeDelivery{}
+	other := newMessage(payment.Key, "USD 999")
 	other.Delivery = q
 	_, err := k.Consumer("payments").Handle(t.Context(), other, debit)
 	require.ErrorIs(t, err, client.ErrConflict)
 	require.Equal(t, client.NotApplied, client.OutcomeOf(err))
 	require.ErrorIs(t, q.dead, client.ErrConflict)
-	require.Equal(t, "-100", text(t, k, "account"))
-	require.Equal(t, "order-9527/payment;", text(t, k, "book"))
+	require.Equal(t, "-100", getString(t, k, "account"))
+	require.Equal(t, "order-9527/payment;", getString(t, k, "book"))
 	letters := c.deadLetters("payments")
 	require.Len(t, letters, 1)
 	require.Equal(t, "USD 999", string(letters[0].Payload))
@@ -99,26 +101,26 @@ func TestConsumer(t *testing.T) {
 	c.ready(c.nodes...)
 	k := c.open()
 	for name, test := range map[string]func(*testing.T, *client.Client){
-		"everything twice":               testEverythingTwice,
-		"in progress is never acked":     testInProgress,
-		"a lease that is over":           testTakeover,
-		"a lease that is prolonged":      testExtension,
-		"a handler that fails":           testFailure,
-		"a handler that gives up":        testGiveUp,
-		"outside, outcome unknown":       testUncertain,
-		"outside, nothing sent":          testNotSent,
-		"outside, without keys":          testWithoutKeys,
-		"a comparison that doesn't hold": testCompare,
-		"a stale message":                testStale,
-		"what became of another message": testErrorOfAnother,
-		"what another handler said":      testIntentionOfAnother,
-		"an invalid lease":               testLeaseTooLong,
+		"duplicate deliveries":                      testDuplicateDeliveries,
+		"in progress is never acked":                testInProgress,
+		"expired lease":                             testTakeover,
+		"extended lease":                            testExtension,
+		"handler fails":                             testFailure,
+		"handler rejects permanently":               testGiveUp,
+		"external side effect with unknown outcome": testUncertain,
+		"external request not sent":                 testNotSent,
+		"external system without idempotency keys":  testWithoutKeys,
+		"failed comparison":                         testCompare,
+		"a stale message":                           testStale,
+		"error from another message":                testErrorFromOtherMessage,
+		"NotSent or GiveUp from a nested handler":   testNestedHandlerError,
+		"an invalid lease":                          testLeaseTooLong,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, k) })
 	}
 }
 
-func testEverythingTwice(t *testing.T, k *client.Client) {
+func testDuplicateDeliveries(t *testing.T, k *client.Client) {
 	for name, options := range map[string][]client.ConsumerOption{
 		"twice/plain":    nil,
 		"twice/lease":    {client.WithLease(time.Minute)},
@@ -131,25 +133,25 @@ func testEverythingTwice(t *testing.T, k *client.Client) {
 				return w.Message.Body, nil
 			})
 		}
-		receipts := clienttest.Twice(t, handle, delivered("a", "A"), delivered("b", "B"))
+		receipts := clienttest.Twice(t, handle, newMessage("a", "A"), newMessage("b", "B"))
 		require.Equal(t, "B", string(receipts[1].Result))
-		require.Equal(t, "2", text(t, k, name))
+		require.Equal(t, "2", getString(t, k, name))
 	}
 }
 
 func testInProgress(t *testing.T, k *client.Client) {
 	c := k.Consumer("in progress")
-	g, _, err := c.Begin(t.Context(), delivered("m", ""))
+	g, _, err := c.Begin(t.Context(), newMessage("m", ""))
 	require.NoError(t, err)
-	q := &queue{}
-	again := delivered("m", "")
+	q := &fakeDelivery{}
+	again := newMessage("m", "")
 	again.Delivery = q
 	_, err = c.Handle(t.Context(), again, debit)
 	require.ErrorIs(t, err, client.ErrInProgress)
-	var decided *client.MessageError
-	require.ErrorAs(t, err, &decided)
-	require.WithinDuration(t, time.Now().Add(time.Minute), decided.Until, 20*time.Second)
-	require.Equal(t, g.Fence(), decided.Fence)
+	var msgErr *client.MessageError
+	require.ErrorAs(t, err, &msgErr)
+	require.WithinDuration(t, time.Now().Add(time.Minute), msgErr.Until, 20*time.Second)
+	require.Equal(t, g.Fence(), msgErr.Fence)
 	require.Zero(t, q.acks)
 	require.Greater(t, q.delay, 30*time.Second)
 	r, err := g.Complete(t.Context(), nil, client.RecordResult([]byte("done")))
@@ -161,17 +163,17 @@ func testInProgress(t *testing.T, k *client.Client) {
 	require.Equal(t, "done", string(done.Result))
 }
 
-// A worker that is taken for dead can't finish a message that another one has taken over.
+// A worker whose lease has expired cannot complete a message that another worker has taken over.
 func testTakeover(t *testing.T, k *client.Client) {
 	slow.Test(t)
 	c := k.Consumer("takeover", client.WithLease(time.Second))
-	slow, _, err := c.Begin(t.Context(), delivered("m", ""))
+	slow, _, err := c.Begin(t.Context(), newMessage("m", ""))
 	require.NoError(t, err)
 	var next *client.Grant
 	require.Eventually(t, func() bool {
-		next, _, err = c.Begin(t.Context(), delivered("m", ""))
+		next, _, err = c.Begin(t.Context(), newMessage("m", ""))
 		return err == nil
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	require.Greater(t, next.Fence(), slow.Fence())
 	require.EqualValues(t, 2, next.Attempt())
 	_, err = slow.Complete(t.Context(), k.Txn().Then(client.OpPut("takeover", nil)))
@@ -179,7 +181,7 @@ func testTakeover(t *testing.T, k *client.Client) {
 	require.Equal(t, client.NotApplied, client.OutcomeOf(err))
 	<-next.Context().Done()
 	_, err = next.Complete(t.Context(), nil)
-	require.NoError(t, err, "after its lease too")
+	require.NoError(t, err, "completing works even after the lease expires")
 	_, err = k.Get(t.Context(), "takeover")
 	require.ErrorIs(t, err, client.ErrNotFound)
 }
@@ -188,9 +190,9 @@ func testExtension(t *testing.T, k *client.Client) {
 	slow.Test(t)
 	const lease = 3 * time.Second
 	c := k.Consumer("extension", client.WithLease(lease), client.WithExtension())
-	_, err := c.Handle(t.Context(), delivered("m", ""), func(ctx context.Context, _ *client.Work) ([]byte, error) {
+	_, err := c.Handle(t.Context(), newMessage("m", ""), func(ctx context.Context, _ *client.Work) ([]byte, error) {
 		select {
-		case <-time.After(lease * 3 / 2): // the work takes that long
+		case <-time.After(lease * 3 / 2): // the work outlasts the lease
 			return nil, nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -203,8 +205,8 @@ func testFailure(t *testing.T, k *client.Client) {
 	broken := errors.New("it broke")
 	for name, options := range map[string][]client.ConsumerOption{"failure/plain": nil, "failure/lease": {client.WithLease(0)}} {
 		c := k.Consumer(name, options...)
-		q := &queue{}
-		m := delivered("m", "")
+		q := &fakeDelivery{}
+		m := newMessage("m", "")
 		m.Delivery = q
 		_, err := c.Handle(t.Context(), m, func(context.Context, *client.Work) ([]byte, error) { return nil, broken })
 		require.ErrorIs(t, err, broken)
@@ -215,9 +217,9 @@ func testFailure(t *testing.T, k *client.Client) {
 		require.GreaterOrEqual(t, q.delay, time.Second, "the second failure")
 		r, err := c.Handle(t.Context(), m, debit)
 		require.NoError(t, err)
-		require.False(t, r.Duplicate, "it was free to be run again")
+		require.False(t, r.Duplicate, "a failed message can be processed again")
 		r, err = c.Handle(t.Context(), m, func(context.Context, *client.Work) ([]byte, error) { return nil, broken })
-		require.NoError(t, err, "it is done, whatever a handler says now")
+		require.NoError(t, err, "a completed message ignores the handler's error")
 		require.True(t, r.Duplicate)
 		require.Equal(t, 2, q.acks)
 	}
@@ -225,8 +227,8 @@ func testFailure(t *testing.T, k *client.Client) {
 
 func testGiveUp(t *testing.T, k *client.Client) {
 	c := k.Consumer("give up")
-	q := &queue{}
-	m := delivered("m", "what is this?")
+	q := &fakeDelivery{}
+	m := newMessage("m", "what is this?")
 	m.Delivery = q
 	_, err := c.Handle(t.Context(), m, func(context.Context, *client.Work) ([]byte, error) {
 		return nil, client.GiveUp(errors.New("not a payment"))
@@ -238,13 +240,13 @@ func testGiveUp(t *testing.T, k *client.Client) {
 	require.Zero(t, q.acks)
 }
 
-// Work whose effect outside is unknown is never run again by itself.
+// A handler whose external side effect has an unknown outcome is never rerun automatically.
 func testUncertain(t *testing.T, k *client.Client) {
 	c := k.Consumer("uncertain", client.WithExternal(24*time.Hour))
 	var runs atomic.Int32
 	for range 3 {
-		q := &queue{}
-		m := delivered("m", "")
+		q := &fakeDelivery{}
+		m := newMessage("m", "")
 		m.Delivery = q
 		_, err := c.Handle(t.Context(), m, func(context.Context, *client.Work) ([]byte, error) {
 			runs.Add(1)
@@ -262,7 +264,7 @@ func testNotSent(t *testing.T, k *client.Client) {
 	c := k.Consumer("not sent", client.WithExternal(24*time.Hour))
 	var keys []string
 	for range 2 {
-		_, err := c.Handle(t.Context(), delivered("m", ""), func(_ context.Context, w *client.Work) ([]byte, error) {
+		_, err := c.Handle(t.Context(), newMessage("m", ""), func(_ context.Context, w *client.Work) ([]byte, error) {
 			keys = append(keys, w.Grant.IdempotencyKey())
 			return nil, client.NotSent(errors.New("no connection"))
 		})
@@ -270,25 +272,26 @@ func testNotSent(t *testing.T, k *client.Client) {
 	}
 	require.Len(t, keys, 2)
 	require.NotEmpty(t, keys[0])
-	require.Equal(t, keys[0], keys[1], "every attempt has the same")
+	require.Equal(t, keys[0], keys[1], "every attempt has the same idempotency key")
 }
 
-// Whoever takes no idempotency keys is sent nothing a second time.
+// If the downstream system does not support idempotency keys, the work is never repeated
+// automatically.
 func testWithoutKeys(t *testing.T, k *client.Client) {
 	c := k.Consumer("without keys", client.WithLease(time.Second), client.WithExternal(0))
-	_, _, err := c.Begin(t.Context(), delivered("m", "")) // and the worker dies
+	_, _, err := c.Begin(t.Context(), newMessage("m", "")) // the worker then crashes
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
-		g, _, err := c.Begin(t.Context(), delivered("m", ""))
+		g, _, err := c.Begin(t.Context(), newMessage("m", ""))
 		require.Nil(t, g)
 		return errors.Is(err, client.ErrUncertain)
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 }
 
 func testCompare(t *testing.T, k *client.Client) {
 	c := k.Consumer("compare")
 	reserve := func(record bool) (client.Receipt, error) {
-		return c.Handle(t.Context(), delivered("m", ""), func(_ context.Context, w *client.Work) ([]byte, error) {
+		return c.Handle(t.Context(), newMessage("m", ""), func(_ context.Context, w *client.Work) ([]byte, error) {
 			w.Txn.If(client.Exists("stock")).Then(client.OpIncrement("stock", -1)).Else(client.OpPut("sold out", nil))
 			w.RecordFailed = record
 			return nil, nil
@@ -297,7 +300,7 @@ func testCompare(t *testing.T, k *client.Client) {
 	_, err := reserve(false)
 	require.ErrorIs(t, err, client.ErrCompareFailed)
 	_, err = k.Get(t.Context(), "sold out")
-	require.ErrorIs(t, err, client.ErrNotFound, "nothing happens")
+	require.ErrorIs(t, err, client.ErrNotFound, "the else branch is not applied")
 	r, err := reserve(true)
 	require.NoError(t, err)
 	require.False(t, r.Txn.Succeeded)
@@ -307,10 +310,10 @@ func testCompare(t *testing.T, k *client.Client) {
 
 func testStale(t *testing.T, k *client.Client) {
 	c := k.Consumer("stale")
-	newer, older := delivered("price 2", "20"), delivered("price 1", "10")
+	newer, older := newMessage("price 2", "20"), newMessage("price 1", "10")
 	newer.Entity, newer.Sequence, older.Entity, older.Sequence = "pear", 2, "pear", 1
 	for _, m := range []client.Message{newer, older} {
-		q := &queue{}
+		q := &fakeDelivery{}
 		m.Delivery = q
 		_, err := c.Handle(t.Context(), m, func(_ context.Context, w *client.Work) ([]byte, error) {
 			w.Txn.Then(client.OpPut("price", w.Message.Body))
@@ -319,46 +322,48 @@ func testStale(t *testing.T, k *client.Client) {
 		require.Equal(t, m.Sequence == 1, errors.Is(err, client.ErrStale))
 		require.Equal(t, 1, q.acks)
 	}
-	require.Equal(t, "20", text(t, k, "price"))
+	require.Equal(t, "20", getString(t, k, "price"))
 }
 
-// A handler may pass on what became of another message. That says nothing of its own message, which must come again.
-func testErrorOfAnother(t *testing.T, k *client.Client) {
+// A handler may return an error that concerns another message. That error does not apply to its own
+// message, which must be redelivered.
+func testErrorFromOtherMessage(t *testing.T, k *client.Client) {
 	for name, options := range map[string][]client.ConsumerOption{"another/plain": nil, "another/lease": {client.WithLease(0)}} {
 		for _, other := range []error{client.ErrStale, client.ErrConflict, client.ErrDead, client.ErrInvalid} {
-			q := &queue{}
-			m := delivered("m", "")
+			q := &fakeDelivery{}
+			m := newMessage("m", "")
 			m.Delivery = q
 			_, err := k.Consumer(name, options...).Handle(t.Context(), m, func(context.Context, *client.Work) ([]byte, error) {
 				return nil, fmt.Errorf("another message: %w", other)
 			})
 			require.ErrorIs(t, err, other)
 			require.Positive(t, q.delay)
-			require.Equal(t, queue{delay: q.delay}, *q)
+			require.Equal(t, fakeDelivery{delay: q.delay}, *q)
 		}
 	}
 }
 
-// A consumer that is set up wrongly loses no messages.
+// A misconfigured consumer does not lose messages.
 func testLeaseTooLong(t *testing.T, k *client.Client) {
-	q := &queue{}
-	m := delivered("m", "")
+	q := &fakeDelivery{}
+	m := newMessage("m", "")
 	m.Delivery = q
 	_, err := k.Consumer("too long", client.WithLease(24*time.Hour)).Handle(t.Context(), m, debit)
 	require.ErrorIs(t, err, client.ErrInvalid)
-	require.Equal(t, queue{delay: time.Second}, *q)
+	require.Equal(t, fakeDelivery{delay: time.Second}, *q)
 }
 
-// That nothing was sent for another message says nothing of what was sent for this one.
-func testIntentionOfAnother(t *testing.T, k *client.Client) {
+// NotSent or GiveUp from a nested handler does not apply to the outer message, whose side effect
+// may already have happened.
+func testNestedHandlerError(t *testing.T, k *client.Client) {
 	payments, mails := k.Consumer("outer", client.WithExternal(24*time.Hour)), k.Consumer("inner")
-	for _, intention := range []func(error) error{client.NotSent, client.GiveUp} {
+	for _, wrap := range []func(error) error{client.NotSent, client.GiveUp} {
 		paid := 0
 		for range 2 {
-			_, err := payments.Handle(t.Context(), delivered(fmt.Sprintf("%p", intention), ""), func(ctx context.Context, _ *client.Work) ([]byte, error) {
+			_, err := payments.Handle(t.Context(), newMessage(fmt.Sprintf("%p", wrap), ""), func(ctx context.Context, _ *client.Work) ([]byte, error) {
 				paid++
-				_, err := mails.Handle(ctx, delivered("mail", ""), func(context.Context, *client.Work) ([]byte, error) {
-					return nil, intention(errors.New("no such address"))
+				_, err := mails.Handle(ctx, newMessage("mail", ""), func(context.Context, *client.Work) ([]byte, error) {
+					return nil, wrap(errors.New("no such address"))
 				})
 				return nil, fmt.Errorf("paid, but not told: %w", err)
 			})

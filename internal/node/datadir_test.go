@@ -26,9 +26,9 @@ const (
 	walFormat    = 3
 )
 
-// A machine is restored from a copy that is a little old: the node has forgotten votes and entries that others count on. The others
-// know it, also the one that follows.
-func TestG2OlderCopyIsRefused(t *testing.T) {
+// A node that is restored from a slightly outdated copy of its data directory has lost votes and
+// entries that other nodes rely on. Its peers detect this, even if only a follower is running.
+func TestG2OutdatedDataDirectoryIsRejected(t *testing.T) {
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
@@ -44,12 +44,12 @@ func TestG2OlderCopyIsRefused(t *testing.T) {
 		require.Eventually(t, func() bool {
 			_, known := other.node.replica.Load().Clock()
 			return slices.ContainsFunc(known, func(p *kvoncev1.PeerConfirmed) bool { return p.NodeId == "n3" && p.Index >= wrote })
-		}, patience, 20*time.Millisecond)
+		}, testTimeout, 20*time.Millisecond)
 	}
 	require.NoError(t, c.halt(m))
 	require.NoError(t, os.RemoveAll(data))
 	require.NoError(t, os.CopyFS(data, os.DirFS(copied)))
-	require.NoError(t, c.halt(c.leaderNode()), "the one that knows it best is gone")
+	require.NoError(t, c.halt(c.leaderNode()), "stop the leader, so that only a follower can detect it")
 	c.start(m)
 	err := <-m.ended
 	m.stop = nil
@@ -57,7 +57,7 @@ func TestG2OlderCopyIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "older copy")
 }
 
-func TestG2LostRaftFolderIsRefused(t *testing.T) {
+func TestG2NodeWithoutRaftDirectoryDoesNotStart(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
@@ -71,7 +71,7 @@ func TestG2LostRaftFolderIsRefused(t *testing.T) {
 	require.Equal(t, ExitDoNotRestart, ExitCode(err), "%v", err)
 }
 
-func TestSecondProcessOnADataFolder(t *testing.T) {
+func TestSecondProcessCannotOpenDataDirectory(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
@@ -84,9 +84,9 @@ func TestSecondProcessOnADataFolder(t *testing.T) {
 	require.ErrorContains(t, n.Run(context.Background()), fmt.Sprintf("in use by another process (pid %d)", os.Getpid()))
 }
 
-// What the log doesn't have any more is gone with the newest snapshot, whichever of its files is damaged. An older one is no
-// way out.
-func TestDamagedSnapshotIsRefused(t *testing.T) {
+// Entries that were compacted out of the log exist only in the newest snapshot. If either of its
+// files is corrupt, the node cannot fall back to an older snapshot.
+func TestNodeWithCorruptSnapshotDoesNotStart(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"state.bin", "meta.json"} {
 		t.Run(name, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 			c.ready(m)
 			for _, value := range []string{"v", "w"} {
 				require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", value)).Code)
-				require.NoError(t, m.node.replica.Load().Snapshot(soon(t)))
+				require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))
 			}
 			require.NoError(t, c.halt(m))
 			list := m.snapshots(t)
@@ -116,8 +116,9 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-// With the log compacted there is nothing left then. Raft would begin anew, and nobody else could know of a cluster of one.
-func TestLostSnapshotsAreRefused(t *testing.T) {
+// If the log is compacted and the snapshots are lost, no data remains. Raft would start from
+// scratch, and a single-node cluster has no peer that could detect it.
+func TestNodeWithLostSnapshotsDoesNotStart(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
@@ -125,10 +126,10 @@ func TestLostSnapshotsAreRefused(t *testing.T) {
 	c.start(m)
 	c.ready(m)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
-	require.NoError(t, m.node.replica.Load().Snapshot(soon(t)))
+	require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))
 	require.NoError(t, c.halt(m))
-	for _, folder := range m.snapshots(t) {
-		require.NoError(t, os.RemoveAll(folder))
+	for _, dir := range m.snapshots(t) {
+		require.NoError(t, os.RemoveAll(dir))
 	}
 	c.start(m)
 	err := <-m.ended
@@ -137,14 +138,14 @@ func TestLostSnapshotsAreRefused(t *testing.T) {
 	require.ErrorContains(t, err, "under a new id", "whether or not an entry came after the snapshot")
 }
 
-func TestDamagedLogIsRefused(t *testing.T) {
+func TestNodeWithCorruptLogDoesNotStart(t *testing.T) {
 	t.Parallel()
 	for store, file := range map[string]string{datadir.LogInBolt: boltFile, datadir.LogInWAL: "wal/00000000000000000001-0000000000000000.wal"} {
-		t.Run(store, func(t *testing.T) { damagedLogIsRefused(t, store, file) })
+		t.Run(store, func(t *testing.T) { testCorruptLog(t, store, file) })
 	}
 }
 
-func damagedLogIsRefused(t *testing.T, store, file string) {
+func testCorruptLog(t *testing.T, store, file string) {
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	m.config.LogStore = store
@@ -158,12 +159,12 @@ func damagedLogIsRefused(t *testing.T, store, file string) {
 	at := bytes.LastIndex(b, []byte("a value to be found"))
 	require.Positive(t, at)
 	flipped := slices.Clone(b)
-	for i := 0; i < len(b); i++ { // in every page that holds it, used or not
+	for i := 0; i < len(b); i++ { // corrupt every copy, including those in free pages
 		if bytes.HasPrefix(b[i:], []byte("a value to be found")) {
 			flipped[i] ^= 4
 		}
 	}
-	for name, content := range map[string][]byte{"a flipped bit": flipped, "its start alone": b[:at], "nothing": {}} {
+	for name, content := range map[string][]byte{"a flipped bit": flipped, "truncated": b[:at], "empty": {}} {
 		require.NoError(t, os.WriteFile(path, content, 0o600))
 		c.start(m)
 		err = <-m.ended
@@ -175,5 +176,5 @@ func damagedLogIsRefused(t *testing.T, store, file string) {
 	require.NoError(t, os.WriteFile(path, b, 0o600))
 	c.start(m)
 	c.ready(m)
-	require.Equal(t, "a value to be found on disk", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value), "the way out: it was restored")
+	require.Equal(t, "a value to be found on disk", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value), "restoring the file fixes the node")
 }

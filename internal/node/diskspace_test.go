@@ -16,7 +16,7 @@ func TestStatusReportsDiskSpace(t *testing.T) {
 	require.Eventually(t, func() bool {
 		s := c.nodes[0].node.Service().Describe().GetStorage()
 		return s.GetDiskFreeBytes() > 0 && s.GetDiskFreeBytes() <= s.GetDiskTotalBytes()
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 }
 
 func TestUnreadableDiskSpaceIsUnknown(t *testing.T) {

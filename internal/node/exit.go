@@ -26,7 +26,7 @@ func (e *FatalError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *FatalError) Unwrap() error { return e.Err }
 
-// ExitCode returns the exit code for what Run returned.
+// ExitCode returns the process exit code for an error returned by Run.
 func ExitCode(err error) int {
 	var fatal *FatalError
 	var unrecoverable *replica.UnrecoverableError

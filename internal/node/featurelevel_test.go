@@ -12,8 +12,9 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// A cluster of nodes that all know a level comes to it by itself, and no older version can use its data any more.
-func TestANewClusterRises(t *testing.T) {
+// When all nodes support a feature level, the cluster rises to it automatically, and older versions
+// can no longer open its data directories.
+func TestNewClusterReachesCurrentFeatureLevel(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -22,7 +23,7 @@ func TestANewClusterRises(t *testing.T) {
 		require.Eventually(t, func() bool {
 			s, err := m.status(t.Context())
 			return err == nil && s.GetFeatureLevel() == fsm.FeatureLevel
-		}, patience, 20*time.Millisecond)
+		}, testTimeout, 20*time.Millisecond)
 		b, err := os.ReadFile(filepath.Join(m.config.DataDir, identityFile))
 		require.NoError(t, err)
 		require.Contains(t, string(b), fmt.Sprintf(`"feature_level": %d`, fsm.FeatureLevel))

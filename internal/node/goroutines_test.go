@@ -16,12 +16,14 @@ import (
 var (
 	codeSpan = regexp.MustCompile("`([A-Za-z.]+)`")
 	ourFrame = regexp.MustCompile(`(?m)^github\.com/kvonce/kvonce/(?:internal/node|internal/cluster|internal/datadir|internal/replica|internal/service|internal/raftguard|transport)\.(\S+)\(`)
-	// theirs are goroutines that a library made and that only call into our packages.
-	theirs    = regexp.MustCompile(`created by (github\.com/hashicorp/raft|google\.golang\.org/grpc)`)
-	anonymous = regexp.MustCompile(`\.(func\d+|gowrap\d+|\d+)`)
+	// libraryGoroutine matches goroutines that a library started and that only call into our
+	// packages.
+	libraryGoroutine = regexp.MustCompile(`created by (github\.com/hashicorp/raft|google\.golang\.org/grpc)`)
+	anonymous        = regexp.MustCompile(`\.(func\d+|gowrap\d+|\d+)`)
 )
 
-// documented returns the functions that the table of goroutines names in its first column.
+// documented returns the function names in the first column of the goroutine table in
+// docs/internals/architecture.md.
 func documented(t *testing.T) map[string]bool {
 	section := doctest.Paragraph(t, "docs/internals/architecture.md", "goroutines")
 	names := map[string]bool{}
@@ -37,7 +39,8 @@ func documented(t *testing.T) map[string]bool {
 	return names
 }
 
-// runningGoroutines returns, for each goroutine of ours, the functions of ours on its stack, the outermost last.
+// runningGoroutines returns our functions on the stack of each goroutine that we started, outermost
+// last.
 func runningGoroutines() (all [][]string) {
 	b := make([]byte, 4<<20)
 	b = b[:runtime.Stack(b, true)]
@@ -47,14 +50,15 @@ func runningGoroutines() (all [][]string) {
 			name := anonymous.ReplaceAllString(strings.NewReplacer("(*", "", ")", "").Replace(m[1]), "")
 			names = append(names, name)
 		}
-		if len(names) > 0 && !strings.Contains(stack, "_test.go") && !theirs.MatchString(stack) {
+		if len(names) > 0 && !strings.Contains(stack, "_test.go") && !libraryGoroutine.MatchString(stack) {
 			all = append(all, names)
 		}
 	}
 	return all
 }
 
-// TestArchitectureListsEveryGoroutine compares the page with three nodes that serve a client.
+// TestArchitectureListsEveryGoroutine compares the documented goroutines with those of a three-node
+// cluster that is serving a client.
 func TestArchitectureListsEveryGoroutine(t *testing.T) {
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -65,7 +69,7 @@ func TestArchitectureListsEveryGoroutine(t *testing.T) {
 	_, err = cl.Increment(t.Context(), "k", 1)
 	require.NoError(t, err)
 	names, seen := documented(t), map[string]bool{}
-	look := func() {
+	sample := func() {
 		for _, stack := range runningGoroutines() {
 			known := false
 			for _, name := range stack {
@@ -76,7 +80,7 @@ func TestArchitectureListsEveryGoroutine(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"proposer.Run", "reader.Run", "leadership.lead", "StreamLayer.Run", "session.receive", "session.send"} {
-		for end := time.Now().Add(patience); !seen[name] && time.Now().Before(end); look() {
+		for end := time.Now().Add(testTimeout); !seen[name] && time.Now().Before(end); sample() {
 			runtime.Gosched()
 		}
 		require.True(t, seen[name], "%s isn't found: %v", name, seen)

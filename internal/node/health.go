@@ -51,7 +51,8 @@ func (l loggedWarnings) report(log *slog.Logger, warnings []service.Warning, now
 	}
 }
 
-// systemMemory is the lower of the cgroup's limit and the machine's memory, as far as they are known.
+// systemMemory is the lower of the cgroup's limit and the machine's memory, as far as they are
+// known.
 var systemMemory = sync.OnceValue(func() uint64 {
 	limit := uint64(math.MaxInt64) // how the Go runtime represents no limit
 	for _, provider := range []memlimit.Provider{memlimit.FromCgroup, memlimit.FromSystem} {

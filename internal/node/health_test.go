@@ -57,7 +57,7 @@ func TestGRPCHealthFollowsReadiness(t *testing.T) {
 		require.Eventually(t, func() bool {
 			out, err := healthv1.NewHealthClient(c.nodes[0].conn).Check(t.Context(), &healthv1.HealthCheckRequest{})
 			return err == nil && out.GetStatus() == want
-		}, patience, 20*time.Millisecond)
+		}, testTimeout, 20*time.Millisecond)
 	}
 	await(healthv1.HealthCheckResponse_SERVING)
 	require.NoError(t, c.halt(c.nodes[1]))
@@ -82,7 +82,7 @@ func TestQuotaUsageShowsInStatusAndLog(t *testing.T) {
 		}
 		require.Len(t, warnings, 1)
 		require.Contains(t, warnings[0].GetMessage(), want)
-		require.Eventually(t, func() bool { return strings.Contains(log.String(), want) }, patience, 20*time.Millisecond)
+		require.Eventually(t, func() bool { return strings.Contains(log.String(), want) }, testTimeout, 20*time.Millisecond)
 	}
 	_, err := k.SetSettings(t.Context(), map[string]uint64{"inbox_records": 100})
 	require.NoError(t, err)

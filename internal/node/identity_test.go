@@ -30,7 +30,7 @@ func (c *netCluster) haltAll(nodes ...*netNode) {
 
 func (c *netCluster) mustPut(key, value string) {
 	c.t.Helper()
-	require.Eventually(c.t, func() bool { return c.call(memcluster.Put(key, value)).Code == kvoncev1.Code_OK }, patience, poll)
+	require.Eventually(c.t, func() bool { return c.call(memcluster.Put(key, value)).Code == kvoncev1.Code_OK }, testTimeout, poll)
 }
 
 func (c *netCluster) requireValue(key, value string) {
@@ -46,8 +46,8 @@ func (c *netCluster) addVoter(t *testing.T, id string) *netNode {
 	c.start(m)
 	require.Eventually(t, func() bool {
 		leader := c.leaderNode().node.replica.Load()
-		return leader.AddMember(soon(t), id, m.config.ListenRaft) == nil && leader.PromoteMember(soon(t), id) == nil
-	}, patience, poll)
+		return leader.AddMember(testContext(t), id, m.config.ListenRaft) == nil && leader.PromoteMember(testContext(t), id) == nil
+	}, testTimeout, poll)
 	return m
 }
 
@@ -56,7 +56,7 @@ func (c *netCluster) replicated(nodes ...*netNode) {
 	c.mustPut("barrier", "")
 	index := c.leaderNode().node.replica.Load().View().Index()
 	for _, m := range nodes {
-		require.Eventually(c.t, func() bool { return m.node.replica.Load().View().Index() >= index }, patience, poll)
+		require.Eventually(c.t, func() bool { return m.node.replica.Load().View().Index() >= index }, testTimeout, poll)
 	}
 }
 
@@ -65,17 +65,18 @@ func (m *netNode) hasLeader() bool {
 	return k != nil && k.Leader() != nil
 }
 
-// requireExit waits until a node exits permanently, and fails if it gets a leader instead.
+// requireExit waits until a node exits with ExitDoNotRestart. It fails if the node finds a leader
+// instead.
 func (c *netCluster) requireExit(m *netNode, message string) {
 	c.t.Helper()
-	require.Eventually(c.t, func() bool { return len(m.ended) > 0 || m.hasLeader() }, patience, poll)
+	require.Eventually(c.t, func() bool { return len(m.ended) > 0 || m.hasLeader() }, testTimeout, poll)
 	require.False(c.t, m.hasLeader(), "%s takes part in a cluster", m.config.ID)
 	err := c.halt(m)
 	require.Equal(c.t, ExitDoNotRestart, ExitCode(err), "%v", err)
 	require.ErrorContains(c.t, err, message)
 }
 
-// A stale node has only its log to tell it which directory a later member has.
+// A node that has fallen behind can learn the directory id of a later member only from its own log.
 func TestWipedMemberCannotElectAStaleNode(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -86,7 +87,7 @@ func TestWipedMemberCannotElectAStaleNode(t *testing.T) {
 			current, stale, wiped := c.nodes[0], c.nodes[1], c.addVoter(t, "n4")
 			c.replicated(stale)
 			if snapshot {
-				require.NoError(t, stale.node.replica.Load().Snapshot(soon(t)))
+				require.NoError(t, stale.node.replica.Load().Snapshot(testContext(t)))
 			}
 			require.NoError(t, c.halt(stale))
 			c.mustPut("x", "acknowledged")
@@ -113,7 +114,7 @@ func TestMemberRestoredAgainCannotElectAStaleNode(t *testing.T) {
 			c.restore(file, "")
 			c.start(c.nodes...)
 			for _, m := range c.nodes {
-				require.Eventually(t, func() bool { return m.node.replica.Load() != nil }, patience, poll)
+				require.Eventually(t, func() bool { return m.node.replica.Load() != nil }, testTimeout, poll)
 			}
 			c.haltAll(stale) // normally before the first election, so that its log is empty
 			c.mustPut("x", "acknowledged")
@@ -131,13 +132,13 @@ func TestMemberRestoredAgainCannotElectAStaleNode(t *testing.T) {
 }
 
 // A later member learns the directories of the founders only from the log.
-func TestPromotionRecordsAFounderThatNoLeaderHasSeen(t *testing.T) {
+func TestPromotionRecordsDirectoryOfOfflineFounder(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	absent := c.nodes[2]
-	require.Eventually(t, func() bool { return absent.node.replica.Load() != nil }, patience, poll)
+	require.Eventually(t, func() bool { return absent.node.replica.Load() != nil }, testTimeout, poll)
 	c.haltAll(absent)
 	c.ready(c.others(absent)...)
 	later := c.addVoter(t, "n4")

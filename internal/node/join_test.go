@@ -14,13 +14,14 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// A node that is started like the first ones beside a running cluster has lost nothing: --join was forgotten.
-func TestForgottenJoin(t *testing.T) {
+// A new node that is started with --initial-cluster next to a running cluster has not lost any
+// data. Its error must tell the operator to use --join.
+func TestNewNodeWithoutJoinFlagExitsWithAdvice(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	for _, id := range []string{"n4", "a1"} { // the lowest id would start a new cluster
+	for _, id := range []string{"n4", "a1"} { // a1, the lowest id, would bootstrap a new cluster
 		n := c.replacement(id)
 		n.config.Join, n.config.InitialCluster = false, []Peer{{ID: "n1", RaftAddress: c.nodes[0].config.ListenRaft}, {ID: id, RaftAddress: n.config.ListenRaft}}
 		c.start(n)
@@ -32,22 +33,23 @@ func TestForgottenJoin(t *testing.T) {
 		n.config.Join, n.config.InitialCluster = true, nil
 		c.start(n)
 		k := c.open()
-		require.Eventually(t, func() bool { return k.AddMember(t.Context(), id, n.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return k.AddMember(t.Context(), id, n.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 		c.ready(n)
 	}
 }
 
-// A first node that was started with --join forms no cluster, and the others wait until it begins anew.
-func TestJoinByMistake(t *testing.T) {
+// An initial member that was started with --join by mistake does not bootstrap. The others wait
+// until it restarts with an empty data directory.
+func TestInitialMemberWithJoinFlagBlocksBootstrap(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 2)
 	first, second := c.nodes[0], c.nodes[1]
 	first.config.Join = true
 	c.start(first)
 	require.Eventually(t, func() bool {
-		s, err := first.status(soon(t))
+		s, err := first.status(testContext(t))
 		return err == nil && strings.Contains(s.GetLeaderless(), "kvclient member add n1="+first.config.ListenRaft)
-	}, patience, 100*time.Millisecond)
+	}, testTimeout, 100*time.Millisecond)
 
 	require.NoError(t, c.halt(first))
 	first.config.Join = false
@@ -56,7 +58,7 @@ func TestJoinByMistake(t *testing.T) {
 	c.start(first, second)
 	require.Eventually(t, func() bool {
 		return strings.Contains(log.String(), "n1 was started with --join and has not joined a cluster")
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	require.NoError(t, c.halt(first))
 	require.NoError(t, os.RemoveAll(first.config.DataDir))
 	c.start(first)
@@ -71,7 +73,7 @@ func TestDeadNodeIsNotPromoted(t *testing.T) {
 	c.ready(c.nodes...)
 	n, k := c.replacement("n4"), c.open()
 	c.start(n)
-	require.Eventually(t, func() bool { return k.AddMember(t.Context(), "n4", n.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.AddMember(t.Context(), "n4", n.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	c.ready(n)
 	require.NoError(t, c.halt(n))
 	err := k.PromoteMember(t.Context(), "n4")

@@ -28,14 +28,14 @@ func (c *netCluster) open(options ...client.Option) *client.Client {
 	k, err := client.Open(context.Background(), append(options, client.WithEndpoints(c.endpoints()...))...)
 	require.NoError(c.t, err)
 	c.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(c.t, k.Close(ctx))
 	})
 	return k
 }
 
-func TestG1LibraryCountsExactlyOverARollingRestart(t *testing.T) {
+func TestG1IncrementsApplyOnceDuringRollingRestart(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -70,38 +70,40 @@ func TestG1LibraryCountsExactlyOverARollingRestart(t *testing.T) {
 	require.Greater(t, acknowledged.Load(), int64(1000))
 }
 
-// A transfer to who leads already is done at once, and no failure after which transfers rest; any other names who leads next.
-func TestTransferNamesTheNextLeader(t *testing.T) {
+// A transfer to the current leader succeeds immediately, and does not start the cooldown that
+// follows a failed transfer. Any other transfer returns the new leader.
+func TestTransferLeaderReturnsNewLeader(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	k := c.open()
 	was := c.leaderNode().config.ID
-	l, err := k.TransferLeader(soon(t), was)
+	l, err := k.TransferLeader(testContext(t), was)
 	require.NoError(t, err)
 	require.Equal(t, was, l.GetNodeId())
-	l, err = k.TransferLeader(soon(t), "")
+	l, err = k.TransferLeader(testContext(t), "")
 	require.NoError(t, err)
 	require.NotEmpty(t, l.GetNodeId())
 	require.NotEqual(t, was, l.GetNodeId())
 }
 
-// Once a cluster has started, an --initial-cluster with others than its members is warned about and changes none of them.
-func TestLaterInitialClusterIsWarnedAbout(t *testing.T) {
+// After bootstrap, an --initial-cluster that differs from the membership logs a warning and does
+// not change the membership.
+func TestChangedInitialClusterLogsWarning(t *testing.T) {
 	t.Parallel()
 	const warning = "--initial-cluster differs"
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	for _, differs := range []bool{false, true} {
-		var log lockedbuffer.Buffer // raft logs that its listener is closed, also after the node has ended
+		var log lockedbuffer.Buffer // Raft may still log after the node has stopped
 		m.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		if differs {
 			m.config.InitialCluster = append(m.config.InitialCluster, Peer{ID: "n2", RaftAddress: c.address()})
 		}
 		c.start(m)
 		c.ready(m)
-		s, err := m.status(soon(t))
+		s, err := m.status(testContext(t))
 		require.NoError(t, err)
 		require.Len(t, s.Members, 1)
 		require.NoError(t, c.halt(m))

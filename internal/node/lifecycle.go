@@ -64,21 +64,23 @@ func (r *running) listen(stop func()) (err error) {
 	return nil
 }
 
-// run starts everything, waits for the end, and stops everything in order.
+// run starts all components, waits until ctx is cancelled or a fatal error occurs, and shuts them
+// down in order.
 func (r *running) run(ctx context.Context) error {
-	alive, kill := context.WithCancel(context.WithoutCancel(ctx)) // ends when everything has to
+	alive, kill := context.WithCancel(context.WithoutCancel(ctx)) // cancelled last, to stop all goroutines
 	defer kill()
 	r.wg.Go(func() {
 		if err := r.peers.Layer.Run(alive); err != nil {
-			r.die(err)
+			r.reportFatal(err)
 		}
 	})
 	r.wg.Go(func() {
 		if err := r.server.Serve(r.client); err != nil {
-			r.die(fmt.Errorf("client port: %w", err))
+			r.reportFatal(fmt.Errorf("client port: %w", err))
 		}
 	})
-	r.wg.Go(func() { _ = r.peerServer.Serve(r.peers.Layer.Calls()) }) // ends with the layer, which says why
+	// Stops with the stream layer, which reports the error.
+	r.wg.Go(func() { _ = r.peerServer.Serve(r.peers.Layer.Calls()) })
 	r.wg.Go(func() { r.serveAdmin(alive) })
 	r.wg.Go(func() { r.audit.Run(alive) })
 	r.wg.Go(func() { r.watchExposure(alive) })
@@ -96,16 +98,16 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.peers.WatchSplit(ctx, k, func(alarm string) { r.conflict.Store(&alarm) }) })
 	r.wg.Go(func() { r.watchHealth(ctx, r.server.SetServing) })
 	r.wg.Go(func() { r.scheduleBackups(ctx) })
-	inner, end := context.WithCancel(alive)
-	defer end()
+	replicaCtx, stopReplica := context.WithCancel(alive)
+	defer stopReplica()
 	served := make(chan struct{})
-	go func() { k.Run(inner); close(served) }()
+	go func() { k.Run(replicaCtx); close(served) }()
 	select {
-	case err := <-r.fatal: // nothing that runs can be trusted to end: the process has to
+	case err := <-r.fatal: // a graceful stop could hang, so exit immediately
 		return err
 	case <-ctx.Done():
 	}
-	if err := r.stop(k, end, served); err != nil {
+	if err := r.stop(k, stopReplica, served); err != nil {
 		return err
 	}
 	kill()
@@ -113,7 +115,7 @@ func (r *running) run(ctx context.Context) error {
 	return nil
 }
 
-// errIfNotStopped drops the error of a start that was asked to stop.
+// errIfNotStopped returns err, or nil if startup failed only because ctx was cancelled.
 func errIfNotStopped(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
 		return nil
@@ -142,7 +144,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	r.network = r.peers.NewTransport()
 	k, err := r.peers.StartReplica(ctx, replica.Config{
 		ID: raft.ServerID(r.config.ID), Tuning: r.config.Tuning, Stores: stores, Transport: r.network,
-		BeforePublish: r.noteProtection, Joins: r.config.Join,
+		BeforePublish: r.saveProtection, Joins: r.config.Join,
 		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed, Tracer: r.config.Tracer,
 		Genesis: fsm.Genesis{ClusterName: r.config.ClusterName, Settings: r.config.Settings},
 	})
@@ -154,17 +156,18 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	return k, nil
 }
 
-// stop takes leave of clients and other nodes, then stops raft before its stores.
-func (r *running) stop(k *replica.Replica, end context.CancelFunc, served <-chan struct{}) error {
+// stop drains clients and disconnects from the other nodes. It then stops Raft before closing the
+// stores.
+func (r *running) stop(k *replica.Replica, stopReplica context.CancelFunc, served <-chan struct{}) error {
 	r.log.Info("stopping")
 	r.leave(k)
 	r.stopServing()
 	err := r.closeRaftPort()
-	end()
+	stopReplica()
 	ctx, cancel := context.WithTimeout(context.Background(), raftTimeout)
 	defer cancel()
 	if err = errors.Join(err, k.Shutdown(ctx)); err != nil {
-		return err // raft may still use the stores
+		return err // Raft may still be using the stores
 	}
 	<-served
 	return r.close()
@@ -197,7 +200,7 @@ func (r *running) stopServing() {
 	r.server.GracefulStop(ctx)
 }
 
-// closeRaftPort ends all connections with other nodes, and returns when none of their calls runs any more.
+// closeRaftPort closes all peer connections and waits for running peer calls to return.
 func (r *running) closeRaftPort() error {
 	err := r.peers.Layer.Close()
 	r.peerServer.Stop()

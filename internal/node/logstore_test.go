@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// serves starts a node with what is asked of its log, and requires that it has what was written and takes more.
-func serves(t *testing.T, c *netCluster, store string, written int) {
+// restartAndWrite starts the node with the given log store, checks the keys written so far, writes
+// one more key and stops the node.
+func restartAndWrite(t *testing.T, c *netCluster, store string, written int) {
 	t.Helper()
 	m := c.nodes[0]
 	m.config.LogStore = store
@@ -27,19 +28,19 @@ func serves(t *testing.T, c *netCluster, store string, written int) {
 	require.NoError(t, c.halt(m))
 }
 
-func TestLogMovesBetweenStores(t *testing.T) {
+func TestLogMigratesBetweenStores(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	for i, step := range []struct {
-		ask string
-		in  string
+		requested string
+		want      string
 	}{{datadir.LogInBolt, datadir.LogInBolt}, {datadir.LogInWAL, datadir.LogInWAL}, {"", datadir.LogInWAL}, {datadir.LogInBolt, datadir.LogInBolt}, {"", datadir.LogInBolt}} {
-		serves(t, c, step.ask, i)
+		restartAndWrite(t, c, step.requested, i)
 		f, err := datadir.Open(c.nodes[0].config.DataDir, "n1", c.nodes[0].config.ClusterName)
 		require.NoError(t, err)
-		require.Equal(t, step.in == datadir.LogInWAL, f.Identity().Format == walFormat, "step %d", i)
+		require.Equal(t, step.want == datadir.LogInWAL, f.Identity().Format == walFormat, "step %d", i)
 		require.NoError(t, f.Close())
 		_, err = os.Stat(filepath.Join(c.nodes[0].config.DataDir, raftDir, walDir))
-		require.Equal(t, step.in == datadir.LogInWAL, err == nil, "step %d", i)
+		require.Equal(t, step.want == datadir.LogInWAL, err == nil, "step %d", i)
 	}
 }

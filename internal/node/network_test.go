@@ -23,13 +23,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// netCluster runs whole nodes, with folders and ports, in one process.
+// netCluster runs complete nodes, with real data directories and ports, in one process.
 type netCluster struct {
-	t     testing.TB
-	port  int // the last one given away
-	nodes []*netNode
-	votes int       // elections that the test has begun
-	rest  time.Time // until which it begins no other
+	t            testing.TB
+	port         int // the last port allocated
+	nodes        []*netNode
+	elections    int       // number of elections triggered by the test
+	nextElection time.Time // earliest time to trigger another
 }
 
 type netNode struct {
@@ -40,11 +40,12 @@ type netNode struct {
 	conn   *grpc.ClientConn
 }
 
-// patience bounds what must happen, however busy the machine is.
-const patience = time.Minute
+// testTimeout bounds the wait for an expected event, even on a heavily loaded machine.
+const testTimeout = time.Minute
 
-// steadyTuning has time-outs that outlast a moment in which the machine stands still: who leads goes on until the test ends that.
-// Nobody waits for them, see elect.
+// steadyTuning returns timeouts that are long enough to survive a pause of the test machine, so
+// that the leader changes only when the test causes it. Tests do not wait for these timeouts; see
+// elect.
 func steadyTuning() replica.Tuning {
 	t := replica.DefaultTuning()
 	t.HeartbeatTimeout, t.ElectionTimeout, t.LeaderLeaseTimeout = 3*time.Second, 3*time.Second, 3*time.Second
@@ -54,7 +55,7 @@ func steadyTuning() replica.Tuning {
 func newNetCluster(t testing.TB, n int) *netCluster {
 	tuning := steadyTuning()
 	if n == 1 {
-		tuning = memcluster.Tuning() // one node can lose its lead to nobody
+		tuning = memcluster.Tuning() // a single node cannot lose leadership
 	}
 	c := &netCluster{t: t, port: freeport.Block(t)}
 	dir := t.TempDir()
@@ -85,7 +86,7 @@ func newNetCluster(t testing.TB, n int) *netCluster {
 	return c
 }
 
-// address gives a port that nobody else has.
+// address returns an address with an unused port.
 func (c *netCluster) address() string {
 	c.port++
 	return freeport.Address(c.port)
@@ -101,14 +102,14 @@ func (c *netCluster) start(nodes ...*netNode) {
 	}
 }
 
-// halt stops a node gracefully and returns what Run said.
+// halt stops a node gracefully and returns the error from Run.
 func (c *netCluster) halt(m *netNode) error {
 	m.stop()
 	m.stop = nil
 	select {
 	case err := <-m.ended:
 		return err
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		c.t.Fatal("the node doesn't stop")
 		return nil
 	}
@@ -118,7 +119,7 @@ func (m *netNode) status(ctx context.Context) (*kvoncev1.StatusResponse, error) 
 	return kvoncev1.NewClusterClient(m.conn).Status(ctx, &kvoncev1.StatusRequest{})
 }
 
-// ready waits until nodes serve.
+// ready waits until the nodes report that they are ready.
 func (c *netCluster) ready(nodes ...*netNode) {
 	c.t.Helper()
 	for _, m := range nodes {
@@ -128,11 +129,11 @@ func (c *netCluster) ready(nodes ...*netNode) {
 			defer cancel()
 			s, err := m.status(ctx)
 			return err == nil && s.Ready
-		}, patience, 20*time.Millisecond, "%s isn't ready", m.config.ID)
+		}, testTimeout, 20*time.Millisecond, "%s isn't ready", m.config.ID)
 	}
 }
 
-// elect has a voter stand for election at once when no node knows a leader.
+// elect triggers an election immediately if no node has a leader.
 func (c *netCluster) elect() {
 	var up []*netNode
 	for _, m := range c.nodes {
@@ -144,21 +145,21 @@ func (c *netCluster) elect() {
 		}
 		up = append(up, m)
 	}
-	if len(up) < 2 || time.Now().Before(c.rest) {
+	if len(up) < 2 || time.Now().Before(c.nextElection) {
 		return
 	}
-	candidate, other := up[c.votes%len(up)], up[(c.votes+1)%len(up)]
-	c.votes++
-	c.rest = time.Now().Add(time.Second)
-	_ = other.node.replica.Load().Elect(candidate.config.ID) // the next one stands if this one can't
+	candidate, other := up[c.elections%len(up)], up[(c.elections+1)%len(up)]
+	c.elections++
+	c.nextElection = time.Now().Add(time.Second)
+	_ = other.node.replica.Load().Elect(candidate.config.ID) // on failure, the next call tries another node
 }
 
-// others returns all nodes but one.
+// others returns all nodes except m.
 func (c *netCluster) others(m *netNode) []*netNode {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(o *netNode) bool { return o == m })
 }
 
-// leaderNode waits for a node that leads and serves.
+// leaderNode waits until there is a ready leader and returns it.
 func (c *netCluster) leaderNode() (leader *netNode) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
@@ -168,7 +169,7 @@ func (c *netCluster) leaderNode() (leader *netNode) {
 			leader = c.nodes[i]
 		}
 		return i >= 0
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 	return leader
 }
 
@@ -182,7 +183,7 @@ func (c *netCluster) leaderIs(m *netNode) bool {
 	return err == nil && s.Role == "leader" && s.Ready
 }
 
-// call sends one request to the leader, wherever it is now, until it is not refused.
+// call sends a request to the current leader, and retries until the outcome is not refused.
 func (c *netCluster) call(r *kvoncev1.Request) *kvoncev1.Response {
 	c.t.Helper()
 	var out *kvoncev1.Response
@@ -201,7 +202,7 @@ func (c *netCluster) call(r *kvoncev1.Request) *kvoncev1.Response {
 			}
 		}
 		return false
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 	return out
 }
 
@@ -219,14 +220,14 @@ func TestNodesStartStopAndKeepTheirData(t *testing.T) {
 	require.Equal(t, "olá", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 }
 
-func TestG2EmptiedNodeTakesNoPart(t *testing.T) {
+func TestG2WipedNodeCannotRejoin(t *testing.T) {
 	t.Parallel()
-	for _, emptied := range []int{0, 2} { // the node that decided, and another
-		t.Run(fmt.Sprint("n", emptied+1), func(t *testing.T) {
+	for _, wiped := range []int{0, 2} { // the node that decided the bootstrap, and another
+		t.Run(fmt.Sprint("n", wiped+1), func(t *testing.T) {
 			c := newNetCluster(t, 3)
 			c.start(c.nodes...)
 			c.ready(c.nodes...)
-			m := c.nodes[emptied]
+			m := c.nodes[wiped]
 			require.NoError(t, c.halt(m))
 			require.NoError(t, os.RemoveAll(m.config.DataDir))
 			c.start(m)
@@ -234,12 +235,12 @@ func TestG2EmptiedNodeTakesNoPart(t *testing.T) {
 			m.stop = nil
 			require.Equal(t, ExitDoNotRestart, ExitCode(err), "%v", err)
 			require.ErrorContains(t, err, "under a new id")
-			require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code, "the others go on")
+			require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code, "the other nodes stay available")
 		})
 	}
 }
 
-func TestSnapshotIsTakenByBytes(t *testing.T) {
+func TestLogSizeTriggersSnapshot(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
@@ -252,10 +253,10 @@ func TestSnapshotIsTakenByBytes(t *testing.T) {
 	require.Eventually(t, func() bool {
 		s, err := m.status(context.Background())
 		return err == nil && s.SnapshotIndex > 0
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 }
 
-// replacement is a node that joins under a new id.
+// replacement returns an unstarted node that is configured to join the cluster under the given id.
 func (c *netCluster) replacement(id string) *netNode {
 	conf := c.nodes[0].config
 	conf.ID, conf.DataDir = id, filepath.Join(filepath.Dir(conf.DataDir), id)
@@ -270,9 +271,9 @@ func (c *netCluster) replacement(id string) *netNode {
 	return m
 }
 
-// An emptied node is removed, and comes back under a new id: as a non-voter first, then as a voter that can keep the
-// cluster going. What it may not do is come back under its old id.
-func TestG2EmptiedNodeIsReplaced(t *testing.T) {
+// A wiped node is removed and rejoins under a new id, first as a non-voter and then as a voter that
+// counts toward the quorum. It must not rejoin under its old id.
+func TestG2WipedNodeIsReplacedUnderNewID(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -282,30 +283,30 @@ func TestG2EmptiedNodeIsReplaced(t *testing.T) {
 	lost := c.nodes[2]
 	require.NoError(t, c.halt(lost))
 	k := c.open()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*testTimeout)
 	defer cancel()
 
 	n4 := c.replacement("n4")
-	require.ErrorIs(t, k.AddMember(ctx, "n4", n4.config.ListenRaft), client.ErrRefused, "it doesn't answer yet")
+	require.ErrorIs(t, k.AddMember(ctx, "n4", n4.config.ListenRaft), client.ErrRefused, "n4 is not running yet")
 	c.start(n4)
-	require.Eventually(t, func() bool { return k.AddMember(ctx, "n4", n4.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
-	require.NoError(t, k.AddMember(ctx, "n4", n4.config.ListenRaft), "repeating it is no error")
+	require.Eventually(t, func() bool { return k.AddMember(ctx, "n4", n4.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
+	require.NoError(t, k.AddMember(ctx, "n4", n4.config.ListenRaft), "AddMember is idempotent")
 	require.ErrorIs(t, k.AddMember(ctx, "n4", c.address()), client.ErrRefused, "one id, two addresses")
 	require.ErrorIs(t, k.AddMember(ctx, "n5", n4.config.ListenRaft), client.ErrRefused, "one address, two ids")
 	c.ready(n4)
 	require.Eventually(t, func() bool {
 		s, err := c.nodes[0].status(ctx)
 		return err == nil && len(s.Members) == 4 && !s.Members[3].Voter
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 	require.NoError(t, k.PromoteMember(ctx, "n4"))
 	require.NoError(t, k.PromoteMember(ctx, "n4"))
 	require.NoError(t, k.RemoveMember(ctx, "n3"))
 	require.NoError(t, k.RemoveMember(ctx, "n3"))
 
-	require.NoError(t, c.halt(c.nodes[0])) // n2 and n4 are a majority of three now
+	require.NoError(t, c.halt(c.nodes[0])) // n2 and n4 are a quorum of the three voters
 	require.Equal(t, "v", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "w")).Code)
-	require.ErrorIs(t, k.RemoveMember(ctx, "n4"), client.ErrRefused, "the voters that stay would have no majority")
+	require.ErrorIs(t, k.RemoveMember(ctx, "n4"), client.ErrRefused, "the remaining voters would have no quorum")
 	c.start(c.nodes[0])
 	c.ready(c.nodes[0])
 	require.NoError(t, c.halt(n4))
@@ -313,57 +314,59 @@ func TestG2EmptiedNodeIsReplaced(t *testing.T) {
 	c.ready(n4)
 }
 
-// endsRemoved requires that a node ends because it was removed.
-func (m *netNode) endsRemoved(t *testing.T) {
+// requireExitAfterRemoval checks that a node exits because it was removed from the cluster.
+func (m *netNode) requireExitAfterRemoval(t *testing.T) {
 	t.Helper()
 	select {
 	case err := <-m.ended:
 		m.stop = nil
 		require.Equal(t, ExitDoNotRestart, ExitCode(err), "%v", err)
 		require.ErrorContains(t, err, "removed")
-	case <-time.After(patience):
-		t.Fatal("a removed node goes on")
+	case <-time.After(testTimeout):
+		t.Fatal("the removed node is still running")
 	}
 }
 
-func TestRemovedNodeEnds(t *testing.T) {
+func TestRemovedNodeExits(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	k := c.open()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*testTimeout)
 	defer cancel()
 	leader := c.leaderNode()
-	require.NoError(t, k.RemoveMember(ctx, leader.config.ID), "a leader hands over first")
-	leader.endsRemoved(t)
+	require.NoError(t, k.RemoveMember(ctx, leader.config.ID), "the leader transfers leadership first")
+	leader.requireExitAfterRemoval(t)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
 }
 
-// A node that was down while it was removed hears of it when it comes back, though nobody sends it anything.
-func TestNodeRemovedWhileDownEnds(t *testing.T) {
+// A node that was removed while it was down detects this when it restarts, even though the leader
+// no longer contacts it.
+func TestNodeRemovedWhileDownExitsOnRestart(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	k := c.open()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*testTimeout)
 	defer cancel()
 	gone := c.nodes[2]
 	require.NoError(t, c.halt(gone))
 	require.NoError(t, k.RemoveMember(ctx, gone.config.ID))
 	c.start(gone)
-	gone.endsRemoved(t)
+	gone.requireExitAfterRemoval(t)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
 }
 
-// A voter whose clock nobody could read isn't offered leadership.
+// Leadership is transferred only to a voter whose clock could be read, so a successful transfer
+// proves that reading works.
 func TestNodesReadEachOthersClocks(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	require.Eventually(t, func() bool { return c.leaderNode().node.replica.Load().HandOver(soon(t)) == nil }, patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return c.leaderNode().node.replica.Load().HandOver(testContext(t)) == nil }, testTimeout, 20*time.Millisecond)
 }

@@ -24,17 +24,17 @@ import (
 	"github.com/kvonce/kvonce/internal/service"
 )
 
-// Node is one node of a cluster. Use New.
+// Node is one node of a cluster. Create it with New.
 type Node struct {
 	config         Config
 	log            *slog.Logger
 	audit          *audit.Log
 	service        *service.Service
 	replica        atomic.Pointer[replica.Replica]
-	keepLeadership atomic.Bool // leave leadership where it is when stopping
+	keepLeadership atomic.Bool // skip the leadership transfer at shutdown
 	fatal          chan error
 	conflict       atomic.Pointer[string]      // the split-cluster alarm
-	dial           func(address string) string // the address to dial for one that a node advertises
+	dial           func(address string) string // maps an advertised address to the one to dial
 	keys           *secure.Keys
 	protection     *protection.Keeper
 }
@@ -57,7 +57,7 @@ func New(c Config) (*Node, error) {
 		return nil, &FatalError{ExitUsage, err}
 	}
 	n.protection = protection.NewKeeper(datadir.ProtectionPath(c.DataDir))
-	_ = n.protection.Load() // for HTTP, which may be served before Run; that reads it again, and says what is wrong
+	_ = n.protection.Load() // HTTP may be served before Run, which reloads it and reports errors
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace,
@@ -108,23 +108,23 @@ func (n *Node) Run(ctx context.Context) error {
 	return errors.Join(cmp.Or(r.peers.Retired(), err), dir.Close())
 }
 
-// die takes the first error that must end the process.
-func (n *Node) die(err error) {
+// reportFatal passes an error that must terminate the process to Run. Only the first error is kept.
+func (n *Node) reportFatal(err error) {
 	select {
 	case n.fatal <- err:
 	default:
 	}
 }
 
-// guardFailed gives what a guard found its exit code, unless it has one: a disk that stalls or fails may be better
-// after a restart.
+// guardFailed handles a fatal error from a storage or safety check. An error without its own exit
+// code gets ExitRestart, because a stalled or failing disk may recover after a restart.
 func (n *Node) guardFailed(err error) {
 	n.log.Error("fatal error; the node is exiting", "error", err)
 	err = datadir.ExplainCorruption(err)
 	if ExitCode(err) == ExitOther {
 		err = &FatalError{ExitRestart, err}
 	}
-	n.die(err)
+	n.reportFatal(err)
 }
 
 // conflictingCluster describes the split-cluster alarm. It is empty if there is none.

@@ -12,8 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// However many sell at once, and whether they compare or set a least sum, they sell what there is.
-func TestNobodyOversells(t *testing.T) {
+// Concurrent sellers sell exactly the available stock, whether they use a comparison or an
+// increment with a lower bound.
+func TestConcurrentDecrementsDoNotOversell(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
@@ -21,10 +22,10 @@ func TestNobodyOversells(t *testing.T) {
 	require.Eventually(t, func() bool {
 		s, err := c.nodes[0].status(t.Context())
 		return err == nil && s.GetFeatureLevel() == fsm.FeatureLevel
-	}, patience, 20*time.Millisecond)
-	k, ctx := c.open(), soon(t)
-	const pieces = 25
-	_, err := k.Increment(ctx, "stock", pieces)
+	}, testTimeout, 20*time.Millisecond)
+	k, ctx := c.open(), testContext(t)
+	const stock = 25
+	_, err := k.Increment(ctx, "stock", stock)
 	require.NoError(t, err)
 	var sold atomic.Int64
 	var sellers sync.WaitGroup
@@ -52,7 +53,7 @@ func TestNobodyOversells(t *testing.T) {
 		})
 	}
 	sellers.Wait()
-	require.EqualValues(t, pieces, sold.Load())
+	require.EqualValues(t, stock, sold.Load())
 	left, err := k.Get(ctx, "stock")
 	require.NoError(t, err)
 	require.Equal(t, "0", string(left.Value))

@@ -8,22 +8,26 @@ import (
 
 const (
 	unlimited = math.MaxUint64
-	// ownFiles are kept free of callers, for the log, snapshots and the other nodes: without them a node ends.
-	ownFiles = 512
-	// fewest is how many connections a port takes all the same.
-	fewest = 64
+	// reservedFiles is the number of file descriptors that clients cannot use. The node needs them
+	// for the log, snapshots and peer connections, and exits if it runs out.
+	reservedFiles = 512
+	// minConnections is the number of connections that a port accepts regardless of the open file
+	// limit.
+	minConnections = 64
 )
 
-// maxConnections returns how many connections the client port and the HTTP port take, each.
+// maxConnections returns the connection limit for each of the client and HTTP ports, given the open
+// file limit.
 func maxConnections(files uint64) int {
-	if files <= ownFiles+2*fewest {
-		return fewest
+	if files <= reservedFiles+2*minConnections {
+		return minConnections
 	}
-	return int(min((files-ownFiles)/2, transport.DefaultMaxConnections))
+	return int(min((files-reservedFiles)/2, transport.DefaultMaxConnections))
 }
 
-// archiveFiles returns how many tables the message archive keeps open: half of what the ports leave.
+// archiveFiles returns how many table files the message archive keeps open: half of the file
+// descriptors that the client and HTTP ports do not use.
 func archiveFiles(files uint64) int {
-	const most = 10_000
-	return int(min((files-min(files, 2*uint64(maxConnections(files))))/2, most))
+	const maxFiles = 10_000
+	return int(min((files-min(files, 2*uint64(maxConnections(files))))/2, maxFiles))
 }

@@ -16,12 +16,14 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// backupWithRejectedMessage contains the dead letter "rejected" of the consumer "payments".
+// backupWithRejectedMessage returns a backup in which the consumer "payments" has a dead letter
+// with the key "rejected".
 func backupWithRejectedMessage(t *testing.T) []byte {
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	_, _ = c.open().Consumer("payments").Handle(soon(t), client.Message{Key: "rejected"}, // checked after the restore
+	// Checked after the restore.
+	_, _ = c.open().Consumer("payments").Handle(testContext(t), client.Message{Key: "rejected"},
 		func(context.Context, *client.Work) ([]byte, error) { return nil, client.GiveUp(errors.New("bug")) })
 	return c.nodes[0].backup(t)
 }
@@ -38,26 +40,26 @@ func TestRestoredPauseSurvivesAMemberReplacement(t *testing.T) {
 	c.start(first, second)
 	c.ready(first)
 	k := c.open()
-	for letter, err := range k.Inbox().DeadLetters(soon(t), "payments") {
+	for letter, err := range k.Inbox().DeadLetters(testContext(t), "payments") {
 		require.NoError(t, err)
-		_, err = k.Inbox().Retry(soon(t), letter)
+		_, err = k.Inbox().Retry(testContext(t), letter)
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return k.AddMember(soon(t), "n2", second.config.ListenRaft) == nil }, patience, poll)
-	require.Eventually(t, func() bool { return k.PromoteMember(soon(t), "n2") == nil }, patience, poll)
-	require.Eventually(t, func() bool { return k.RemoveMember(soon(t), "n1") == nil }, patience, poll)
-	first.endsRemoved(t)
+	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n2", second.config.ListenRaft) == nil }, testTimeout, poll)
+	require.Eventually(t, func() bool { return k.PromoteMember(testContext(t), "n2") == nil }, testTimeout, poll)
+	require.Eventually(t, func() bool { return k.RemoveMember(testContext(t), "n1") == nil }, testTimeout, poll)
+	first.requireExitAfterRemoval(t)
 
 	process := func(consumer string) error {
-		_, err := k.Consumer(consumer).Process(soon(t), client.Message{Key: "rejected"}, k.Txn())
+		_, err := k.Consumer(consumer).Process(testContext(t), client.Message{Key: "rejected"}, k.Txn())
 		return err
 	}
 	require.ErrorContains(t, process("payments"), "paused")
-	record, err := k.Inbox().Message(soon(t), "payments", "rejected")
+	record, err := k.Inbox().Message(testContext(t), "payments", "rejected")
 	require.NoError(t, err)
 	require.Equal(t, client.MessageReleased, record.State)
 	require.True(t, second.node.Service().Stats().ConsumersPaused)
-	_, err = k.Inbox().Resume(soon(t), "payments")
+	_, err = k.Inbox().Resume(testContext(t), "payments")
 	require.NoError(t, err)
 	require.NoError(t, process("payments"))
 	require.ErrorContains(t, process("not in the backup"), "paused")
@@ -74,7 +76,7 @@ func TestMembersMustAgreeOnPausingConsumers(t *testing.T) {
 		require.NoError(t, err)
 	}
 	c.start(c.nodes...)
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), "--pause-consumers") }, patience, poll)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "--pause-consumers") }, testTimeout, poll)
 	for _, m := range c.nodes {
 		require.False(t, m.node.Service().Stats().Started)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What nodes ask each other is out of a client's reach: a keyed write from there could take the place of one that came over
-// HTTP.
+// Clients must not be able to call the Peer service. A keyed write sent through it could
+// impersonate one that arrived over HTTP.
 func TestClientPortHasNoPeerService(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
@@ -32,18 +32,18 @@ func TestClientPortHasNoPeerService(t *testing.T) {
 	stream, err := reflectionv1.NewServerReflectionClient(conn).ServerReflectionInfo(t.Context())
 	require.NoError(t, err)
 	require.NoError(t, stream.Send(&reflectionv1.ServerReflectionRequest{MessageRequest: &reflectionv1.ServerReflectionRequest_ListServices{}}))
-	answer, err := stream.Recv()
+	response, err := stream.Recv()
 	require.NoError(t, err)
 	var names []string
-	for _, s := range answer.GetListServicesResponse().GetService() {
+	for _, s := range response.GetListServicesResponse().GetService() {
 		names = append(names, s.GetName())
 	}
 	require.Contains(t, names, kvoncev1.KV_ServiceDesc.ServiceName)
 	require.NotContains(t, names, peer.ServiceName)
 }
 
-// Only nodes of the same cluster are let in to the Peer service.
-func TestPeerServiceRefusesOtherClusters(t *testing.T) {
+// Only nodes of the same cluster can connect to the Peer service.
+func TestPeerServiceRejectsOtherClusters(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
@@ -52,7 +52,7 @@ func TestPeerServiceRefusesOtherClusters(t *testing.T) {
 	for name, reason := range map[string]string{"test": "", "other": `belongs to cluster "other", expected "test"`} {
 		port, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
-		layer := transport.NewStreamLayer(port, "", anyone{name}, transport.StreamOptions{})
+		layer := transport.NewStreamLayer(port, "", acceptAllHellos{name}, transport.StreamOptions{})
 		conn, err := layer.DialCalls(t.Context(), address)
 		if reason == "" {
 			require.NoError(t, err)
@@ -67,13 +67,13 @@ func TestPeerServiceRefusesOtherClusters(t *testing.T) {
 	}
 }
 
-// anyone is a node that refuses nobody itself.
-type anyone struct{ clusterName string }
+// acceptAllHellos is a transport.Hellos that accepts every peer.
+type acceptAllHellos struct{ clusterName string }
 
-func (a anyone) Local() *kvoncev1.PeerHello {
+func (a acceptAllHellos) Local() *kvoncev1.PeerHello {
 	return &kvoncev1.PeerHello{Protocol: transport.PeerProtocol, ClusterName: a.clusterName, NodeId: "n9", FeatureLevel: fsm.FeatureLevel}
 }
 
-func (anyone) Learned(*kvoncev1.PeerHello, string) {}
+func (acceptAllHellos) Learned(*kvoncev1.PeerHello, string) {}
 
-func (anyone) Check(*kvoncev1.PeerHello) error { return nil }
+func (acceptAllHellos) Check(*kvoncev1.PeerHello) error { return nil }

@@ -15,42 +15,45 @@ import (
 
 const rootToken = "of-root"
 
-func enableRights() *kvoncev1.Request {
+func enableAuth() *kvoncev1.Request {
 	changes := append(kvoncev1.NewAdministrator("root", []byte(access.HashOf(rootToken))), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 	r := memcluster.Put("", "")
 	r.GetUnregistered().Kind = &kvoncev1.Command_ChangeAccess{ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}
 	return r
 }
 
-// succeeds has the operator of the first node send a request until it does: the feature level may have to rise first.
-func (c *netCluster) succeeds(r *kvoncev1.Request) {
+// mustCallAsAdmin sends a request to the first node as its local operator. It retries until the
+// request succeeds, because the feature level may have to rise first.
+func (c *netCluster) mustCallAsAdmin(r *kvoncev1.Request) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		c.elect()
 		return c.nodes[0].node.Service().Call(transport.WithClaim(c.t.Context(), access.Claim{Local: true}), r).GetCode() == kvoncev1.Code_OK
-	}, patience, poll)
+	}, testTimeout, poll)
 }
 
-// loseSnapshots leaves a young folder as after a crash, which takes none.
+// loseSnapshots deletes a node's snapshots. For a new node this simulates a crash, which skips the
+// snapshot at shutdown.
 func (m *netNode) loseSnapshots(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(m.config.DataDir, raftDir, "snapshots")))
 }
 
-// A node that is started alone can't apply its log. It goes by the rights that are in there all the same.
-func TestRightsHoldBeforeTheStateIsBack(t *testing.T) {
+// A node that starts without a quorum cannot apply its log, but still enforces the access policy in
+// that log.
+func TestAuthIsEnforcedBeforeLogIsApplied(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	m := c.nodes[0]
-	c.succeeds(enableRights())
+	c.mustCallAsAdmin(enableAuth())
 	require.False(t, m.node.Service().MetricsClosed())
-	c.succeeds(setting("open_metrics", 0))
-	require.Eventually(t, m.node.Service().MetricsClosed, patience, poll)
+	c.mustCallAsAdmin(setting("open_metrics", 0))
+	require.Eventually(t, m.node.Service().MetricsClosed, testTimeout, poll)
 	for _, m := range c.nodes {
 		require.NoError(t, c.halt(m))
 	}
-	holds := func() {
+	requireEnforced := func() {
 		t.Helper()
 		s := m.node.Service()
 		require.True(t, s.MetricsClosed())
@@ -59,10 +62,10 @@ func TestRightsHoldBeforeTheStateIsBack(t *testing.T) {
 	}
 	m.loseSnapshots(t)
 	c.start(m)
-	holds()
-	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, patience, poll)
-	require.False(t, m.node.replica.Load().View().Access().Enabled, "the state doesn't know")
-	holds()
+	requireEnforced()
+	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, testTimeout, poll)
+	require.False(t, m.node.replica.Load().View().Access().Enabled, "the log has not been applied")
+	requireEnforced()
 	require.NoError(t, c.halt(m))
 
 	file := filepath.Join(m.config.DataDir, raftDir, "protection")
@@ -72,6 +75,6 @@ func TestRightsHoldBeforeTheStateIsBack(t *testing.T) {
 	require.NoError(t, os.Remove(file))
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	require.Eventually(t, m.node.Service().MetricsClosed, patience, poll)
+	require.Eventually(t, m.node.Service().MetricsClosed, testTimeout, poll)
 	require.FileExists(t, file)
 }

@@ -16,7 +16,7 @@ import (
 
 const poll = 20 * time.Millisecond
 
-// survivors runs a cluster until a key is written, and stops it.
+// survivors starts a cluster, writes one key and stops all nodes.
 func survivors(t *testing.T, nodes int, store string) *netCluster {
 	c := newNetCluster(t, nodes)
 	for _, m := range c.nodes {
@@ -25,8 +25,8 @@ func survivors(t *testing.T, nodes int, store string) *netCluster {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
-	for _, m := range c.nodes { // a majority has it, and any may be the one that is left
-		require.Eventually(t, func() bool { return m.node.replica.Load().View().Keys() == 1 }, patience, poll)
+	for _, m := range c.nodes { // wait for all nodes, since any may be the survivor
+		require.Eventually(t, func() bool { return m.node.replica.Load().View().Keys() == 1 }, testTimeout, poll)
 	}
 	for _, m := range c.nodes {
 		require.NoError(t, c.halt(m))
@@ -34,8 +34,9 @@ func survivors(t *testing.T, nodes int, store string) *netCluster {
 	return c
 }
 
-// One node is left of three. It goes on alone with all it has, the others come back with empty folders, and with old ones they hear why not.
-func TestRecoverOneOfThree(t *testing.T) {
+// One of three nodes survives and is recovered as a single-node cluster with all its data. The
+// others can rejoin with empty data directories; with their old ones they exit with an explanation.
+func TestRecoverFromOneOfThreeNodes(t *testing.T) {
 	t.Parallel()
 	for _, store := range []string{datadir.LogInWAL, datadir.LogInBolt} {
 		t.Run(store, func(t *testing.T) {
@@ -47,7 +48,7 @@ func TestRecoverOneOfThree(t *testing.T) {
 			before := seen.State.Incarnation()
 			again, err := datadir.Recover(m.config.DataDir, "", true)
 			require.NoError(t, err)
-			require.Equal(t, []any{seen.Index, seen.Term, seen.Members}, []any{again.Index, again.Term, again.Members}, "to look changes nothing")
+			require.Equal(t, []any{seen.Index, seen.Term, seen.Members}, []any{again.Index, again.Term, again.Members}, "a dry run changes nothing")
 			require.Equal(t, before, again.State.Incarnation())
 
 			c.start(m)
@@ -67,14 +68,14 @@ func TestRecoverOneOfThree(t *testing.T) {
 			other := c.replacement("n2")
 			c.start(other)
 			k := c.open()
-			require.Eventually(t, func() bool { return k.AddMember(soon(t), "n2", other.config.ListenRaft) == nil }, patience, poll)
+			require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n2", other.config.ListenRaft) == nil }, testTimeout, poll)
 			c.ready(other)
-			require.NoError(t, k.PromoteMember(soon(t), "n2"), "ids are free again")
+			require.NoError(t, k.PromoteMember(testContext(t), "n2"), "old ids can be reused")
 		})
 	}
 }
 
-func TestRecoverRefusals(t *testing.T) {
+func TestRecoverRejectsUnusableDirectories(t *testing.T) {
 	t.Parallel()
 	c := survivors(t, 1, "")
 	m := c.nodes[0]
@@ -104,10 +105,10 @@ func TestRecoverRefusals(t *testing.T) {
 		files, err = filepath.Glob(filepath.Join(m.config.DataDir, raftDir, walDir, "*.wal"))
 		require.NoError(t, err)
 	}
-	damaged, err := os.ReadFile(files[0])
+	content, err := os.ReadFile(files[0])
 	require.NoError(t, err)
-	damaged[bytes.Index(damaged, []byte("test"))] ^= 1 // the name of the cluster
-	require.NoError(t, os.WriteFile(files[0], damaged, 0o600))
+	content[bytes.Index(content, []byte("test"))] ^= 1 // corrupt the cluster name
+	require.NoError(t, os.WriteFile(files[0], content, 0o600))
 	_, err = datadir.Recover(m.config.DataDir, "n1", true)
 	require.Equal(t, ExitDoNotRestart, ExitCode(err), "%v", err)
 }

@@ -19,32 +19,36 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// ends counts the connections of a client that have ended.
-type ends struct{ atomic.Int64 }
+// closedConnCounter counts a client's closed connections.
+type closedConnCounter struct{ atomic.Int64 }
 
-func (*ends) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
-func (*ends) HandleRPC(context.Context, stats.RPCStats)                         {}
-func (*ends) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
-func (e *ends) HandleConn(_ context.Context, s stats.ConnStats) {
+func (*closedConnCounter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
+	return ctx
+}
+func (*closedConnCounter) HandleRPC(context.Context, stats.RPCStats) {}
+func (*closedConnCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context {
+	return ctx
+}
+func (e *closedConnCounter) HandleConn(_ context.Context, s stats.ConnStats) {
 	if _, ended := s.(*stats.ConnEnd); ended {
 		e.Add(1)
 	}
 }
 
-// load is callers that write as fast as they can, none of whose writes may fail.
-type load struct {
+// writeLoad is a set of goroutines that write as fast as they can. Any failed write fails the test.
+type writeLoad struct {
 	t       *testing.T
 	client  *client.Client
 	written atomic.Int64
-	over    atomic.Bool
+	stopped atomic.Bool
 	writers sync.WaitGroup
 }
 
-func begin(t *testing.T, k *client.Client) *load {
-	l := &load{t: t, client: k}
+func startWriteLoad(t *testing.T, k *client.Client) *writeLoad {
+	l := &writeLoad{t: t, client: k}
 	for range 4 {
 		l.writers.Go(func() {
-			for !l.over.Load() {
+			for !l.stopped.Load() {
 				if _, err := k.Increment(context.Background(), "n", 1); err != nil {
 					t.Error(err)
 					return
@@ -53,29 +57,30 @@ func begin(t *testing.T, k *client.Client) *load {
 			}
 		})
 	}
-	t.Cleanup(func() { l.over.Store(true) })
+	t.Cleanup(func() { l.stopped.Store(true) })
 	return l
 }
 
-// goesOn waits until a hundred more writes are done.
-func (l *load) goesOn() {
+// requireProgress waits until 100 more writes have succeeded.
+func (l *writeLoad) requireProgress() {
 	l.t.Helper()
 	enough := l.written.Load() + 100
-	require.Eventually(l.t, func() bool { return l.written.Load() > enough }, patience, 5*time.Millisecond)
+	require.Eventually(l.t, func() bool { return l.written.Load() > enough }, testTimeout, 5*time.Millisecond)
 }
 
-// end requires that each write took effect once, and closes the client.
-func (l *load) end() {
+// stopAndVerify stops the writers, checks that each write took effect exactly once, and closes the
+// client.
+func (l *writeLoad) stopAndVerify() {
 	l.t.Helper()
-	l.over.Store(true)
+	l.stopped.Store(true)
 	l.writers.Wait()
-	got, err := l.client.Get(soon(l.t), "n")
+	got, err := l.client.Get(testContext(l.t), "n")
 	require.NoError(l.t, err)
 	require.Equal(l.t, fmt.Sprint(l.written.Load()), string(got.Value))
-	require.NoError(l.t, l.client.Close(soon(l.t)))
+	require.NoError(l.t, l.client.Close(testContext(l.t)))
 }
 
-// serial returns the number of the certificate that a node shows to whoever connects now.
+// serial returns the serial number of the certificate that a node presents to new connections.
 func (m *netNode) serial(t *testing.T, config *tls.Config) string {
 	t.Helper()
 	c, err := tls.Dial("tcp", m.config.ListenClient, config)
@@ -84,8 +89,8 @@ func (m *netNode) serial(t *testing.T, config *tls.Config) string {
 	return c.ConnectionState().PeerCertificates[0].SerialNumber.String()
 }
 
-// Nodes get new certificates while callers write: no connection ends, and no leader. When they start again with them, one after the other,
-// no write fails either.
+// Renewing the nodes' certificates under load closes no connections and causes no election. A
+// rolling restart with the new certificates causes no failed writes.
 func TestCertificatesAreRenewedUnderLoad(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -96,23 +101,23 @@ func TestCertificatesAreRenewedUnderLoad(t *testing.T) {
 	}
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond)
-	config := c.believe(t, dir)
+	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, testTimeout, 20*time.Millisecond)
+	config := c.trustCA(t, dir)
 
-	var ended ends
-	l := begin(t, c.open(client.WithTLS(config), client.WithDialOptions(grpc.WithStatsHandler(&ended))))
-	l.goesOn()
-	leader, err := c.leaderNode().status(soon(t))
+	var ended closedConnCounter
+	l := startWriteLoad(t, c.open(client.WithTLS(config), client.WithDialOptions(grpc.WithStatsHandler(&ended))))
+	l.requireProgress()
+	leader, err := c.leaderNode().status(testContext(t))
 	require.NoError(t, err)
 	before := ended.Load()
 	for _, m := range c.nodes {
 		old := m.serial(t, config)
 		require.NoError(t, certs.Renew(dir, m.config.ID, certs.Node, []string{"127.0.0.1"}))
-		require.Eventually(t, func() bool { return m.serial(t, config) != old }, patience, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return m.serial(t, config) != old }, testTimeout, 50*time.Millisecond)
 	}
-	l.goesOn()
-	require.Equal(t, before, ended.Load(), "connections that stand go on")
-	still, err := c.leaderNode().status(soon(t))
+	l.requireProgress()
+	require.Equal(t, before, ended.Load(), "existing connections stay open")
+	still, err := c.leaderNode().status(testContext(t))
 	require.NoError(t, err)
 	require.Equal(t, leader.Term, still.Term)
 
@@ -120,8 +125,8 @@ func TestCertificatesAreRenewedUnderLoad(t *testing.T) {
 		require.NoError(t, c.halt(m))
 		c.start(m)
 		c.ready(m)
-		l.goesOn()
+		l.requireProgress()
 	}
-	l.end()
-	require.Greater(t, ended.Load(), before, "a restart ends some")
+	l.stopAndVerify()
+	require.Greater(t, ended.Load(), before, "a restart closes connections")
 }

@@ -21,21 +21,21 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// keyedIncrement adds 1 to n, once for each key.
+// keyedIncrement returns a request that increments "n" once per idempotency key.
 func keyedIncrement(key string) *kvoncev1.ProcessKeyedRequest {
 	op := &kvoncev1.Op{Kind: &kvoncev1.Op_Increment{Increment: &kvoncev1.Increment{Key: []byte("n"), Delta: 1}}}
 	return &kvoncev1.ProcessKeyedRequest{Call: &kvoncev1.InboxCall{Consumer: []byte("\x00POST"), MessageKey: []byte(key), Kind: &kvoncev1.InboxCall_Process{
 		Process: &kvoncev1.Process{Delivery: &kvoncev1.Delivery{Fingerprint: []byte("x")}, Txn: &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{op}}, RecordFailed: true}}}}
 }
 
-// backup returns one that a node has given. Leadership may be moving when it is asked.
+// backup returns a backup taken from the node. It retries, because the leader may be changing.
 func (m *netNode) backup(t *testing.T) []byte {
 	t.Helper()
 	var file bytes.Buffer
 	require.Eventually(t, func() bool {
 		file.Reset()
-		return m.node.Service().SaveSnapshot(soon(t), &kvoncev1.SaveSnapshotRequest{}, &file) == nil
-	}, patience, 20*time.Millisecond)
+		return m.node.Service().SaveSnapshot(testContext(t), &kvoncev1.SaveSnapshotRequest{}, &file) == nil
+	}, testTimeout, 20*time.Millisecond)
 	return file.Bytes()
 }
 
@@ -46,22 +46,23 @@ func contentsOf(t *testing.T, file []byte) *fsm.Contents {
 	return c
 }
 
-// restore makes the data folders of a cluster that hasn't started.
+// restore creates the data directories of an unstarted cluster from a backup.
 func (c *netCluster) restore(file []byte, token string) (s *fsm.State) {
 	c.t.Helper()
 	for _, m := range c.nodes {
 		next, err := Restore(bytes.NewReader(file), m.config, datadir.RestoreOptions{Token: token})
 		require.NoError(c.t, err)
 		if s != nil {
-			require.Equal(c.t, s.Digest(), next.Digest(), "no node draws anything of its own")
+			require.Equal(c.t, s.Digest(), next.Digest(), "all nodes restore the same state")
 		}
 		s = next.State
 	}
 	return s
 }
 
-// A backup is taken while writes go on, and restored into a cluster of another size. Whoever isn't sure sends again, and all counts once.
-func TestG1BackupUnderLoad(t *testing.T) {
+// A backup is taken during writes and restored into a cluster of a different size. When all
+// requests are retried there, each takes effect exactly once.
+func TestG1BackupUnderLoadPreservesDeduplication(t *testing.T) {
 	t.Parallel()
 	old := newNetCluster(t, 1)
 	old.start(old.nodes...)
@@ -110,8 +111,9 @@ func TestG1BackupUnderLoad(t *testing.T) {
 	require.Equal(t, fmt.Sprint(sent.Load()), string(c.call(memcluster.Get("n")).GetRead().Kvs[0].Value))
 }
 
-// A client follows the cluster that takes the place of its own, and no copy of it.
-func TestG10ClientOfTheOldCluster(t *testing.T) {
+// A client switches to a restored cluster that replaces its own, but not to a copy restored under
+// another name.
+func TestG10ClientFollowsRestoredClusterButNotCopy(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"test", "copy"} {
 		t.Run(name, func(t *testing.T) { testClientOfTheOldCluster(t, name) })
@@ -124,10 +126,10 @@ func testClientOfTheOldCluster(t *testing.T, name string) {
 	c.start(m)
 	c.ready(m)
 	k := c.open()
-	_, err := k.Increment(soon(t), "n", 1)
+	_, err := k.Increment(testContext(t), "n", 1)
 	require.NoError(t, err)
 	file := m.backup(t)
-	_, err = k.Increment(soon(t), "n", 1)
+	_, err = k.Increment(testContext(t), "n", 1)
 	require.NoError(t, err)
 	require.NoError(t, c.halt(m))
 	require.NoError(t, os.RemoveAll(m.config.DataDir))
@@ -136,17 +138,18 @@ func testClientOfTheOldCluster(t *testing.T, name string) {
 	c.start(m)
 	c.ready(m)
 	if name != "test" {
-		_, err = k.Increment(soon(t), "n", 1)
+		_, err = k.Increment(testContext(t), "n", 1)
 		require.ErrorIs(t, err, client.ErrWrongCluster)
 		k = c.open()
 	}
-	n, err := k.Increment(soon(t), "n", 1)
+	n, err := k.Increment(testContext(t), "n", 1)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, n.Value)
 }
 
-// Nodes of a restored cluster know each other's folders as others do: one that lost its own can't come back from the same file.
-func TestG2RestoredNodeThatLostItsFolder(t *testing.T) {
+// Members of a restored cluster pin each other's directory ids, as in any cluster. A member that
+// lost its directory cannot rejoin by restoring the same backup.
+func TestG2WipedNodeCannotRejoinRestoredCluster(t *testing.T) {
 	t.Parallel()
 	old := newNetCluster(t, 1)
 	old.start(old.nodes...)
@@ -159,7 +162,7 @@ func TestG2RestoredNodeThatLostItsFolder(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, known := c.leaderNode().node.replica.Load().View().Node("n3")
 		return known
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 	m := c.nodes[2]
 	require.NoError(t, c.halt(m))
 	require.NoError(t, os.RemoveAll(m.config.DataDir))
@@ -176,7 +179,7 @@ func TestG2RestoredNodeThatLostItsFolder(t *testing.T) {
 	c.requireExit(m, "cannot be restored a second time")
 }
 
-func TestRestoreRefusals(t *testing.T) {
+func TestRestoreValidatesInputAndDerivesClusterID(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
@@ -189,7 +192,7 @@ func TestRestoreRefusals(t *testing.T) {
 	conf.DataDir = filepath.Join(t.TempDir(), "new")
 	_, err = Restore(bytes.NewReader(file[:len(file)-1]), conf, datadir.RestoreOptions{})
 	require.ErrorContains(t, err, "truncated")
-	require.NoDirExists(t, conf.DataDir, "nothing is written before the file is known to be whole")
+	require.NoDirExists(t, conf.DataDir, "a failed restore leaves no data directory")
 	require.Equal(t, ExitUsage, ExitCode(func() error {
 		conf := conf
 		conf.ID = "n9"
@@ -197,7 +200,7 @@ func TestRestoreRefusals(t *testing.T) {
 		return err
 	}()))
 
-	// Whatever differs makes another cluster.
+	// Changing any restore parameter yields a different cluster id.
 	seen := map[fsm.Incarnation]bool{}
 	for i, change := range []func(*Config) string{
 		func(*Config) string { return "" },
@@ -218,8 +221,9 @@ func TestRestoreRefusals(t *testing.T) {
 	}
 }
 
-// A restored cluster takes new members, snapshots and restarts as any other. Its log begins where that of the old one stood.
-func TestRestoredClusterGrows(t *testing.T) {
+// A restored cluster supports new members, snapshots and restarts like any other. Its log continues
+// from the index of the backup.
+func TestRestoredClusterAcceptsNewMembers(t *testing.T) {
 	t.Parallel()
 	old := newNetCluster(t, 1)
 	old.start(old.nodes...)
@@ -233,12 +237,12 @@ func TestRestoredClusterGrows(t *testing.T) {
 	k := c.open()
 	joined := c.replacement("n2")
 	c.start(joined)
-	require.Eventually(t, func() bool { return k.AddMember(soon(t), "n2", joined.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n2", joined.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	c.ready(joined)
-	require.NoError(t, k.PromoteMember(soon(t), "n2"))
+	require.NoError(t, k.PromoteMember(testContext(t), "n2"))
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("l", "w")).Code)
 	for _, m := range c.nodes {
-		require.NoError(t, m.node.replica.Load().Snapshot(soon(t)))
+		require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))
 		require.NoError(t, c.halt(m))
 	}
 	c.start(c.nodes...)

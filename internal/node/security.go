@@ -11,10 +11,11 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-// securityCheck is how often a node looks for changes to the TLS and authentication policy.
-const securityCheck = time.Second
+// securityCheckInterval is how often a node looks for changes to the TLS and authentication policy.
+const securityCheckInterval = time.Second
 
-// loadProtection reads whom the cluster let in when this node last ran.
+// loadProtection reads the authentication and TLS policy that was in effect when this node last
+// ran.
 func (n *Node) loadProtection() error {
 	err := n.protection.Load()
 	if errors.Is(err, protection.ErrDamaged) {
@@ -23,21 +24,22 @@ func (n *Node) loadProtection() error {
 	return err
 }
 
-// noteProtection keeps whom a state lets in for the next start. A full disk is no reason to stop serving.
-func (n *Node) noteProtection(s *fsm.State) {
+// saveProtection persists the authentication and TLS policy of a state for the next start. It only
+// logs errors, so that a full disk does not stop the node.
+func (n *Node) saveProtection(s *fsm.State) {
 	if err := n.protection.Note(protection.Of(s)); err != nil {
 		n.log.Error("cannot persist a change to authentication or require_tls; "+
 			"after a crash, this node enforces the previous policy until it catches up", "error", err)
 	}
 }
 
-// requiresTLS tells whether this node refuses plain text.
+// requiresTLS reports whether this node rejects plaintext connections.
 func (n *Node) requiresTLS() bool { return n.config.RequireTLS || n.protection.Policy().RequireTLS }
 
 // enforceTLS calls recheck when require_tls changes, to close existing plaintext peer connections.
 func (n *Node) enforceTLS(ctx context.Context, recheck func()) {
 	required := false
-	for tick := time.Tick(securityCheck); nextTick(ctx, tick); {
+	for tick := time.Tick(securityCheckInterval); nextTick(ctx, tick); {
 		n.service.RequireTLS(ctx)
 		if now := n.requiresTLS(); now != required {
 			required = now
@@ -50,12 +52,12 @@ func (n *Node) enforceTLS(ctx context.Context, recheck func()) {
 	}
 }
 
-// networked tells whether the node listens where other machines can reach it.
+// networked reports whether the node listens on any non-loopback address.
 func (c *Config) networked() bool {
 	return slices.ContainsFunc([]string{c.ListenClient, c.ListenRaft, c.ListenHTTP}, func(a string) bool { return !isLoopback(a) })
 }
 
-// exposed tells whether other machines can reach this node in plain text.
+// exposed reports whether other hosts can connect to this node in plaintext.
 func (n *Node) exposed() bool { return n.config.networked() && !n.keys.RefusesPlain() }
 
 // watchExposure warns whenever the node becomes reachable without TLS or without authentication.
@@ -63,7 +65,7 @@ func (n *Node) watchExposure(ctx context.Context) {
 	if !n.config.networked() {
 		return
 	}
-	tick := time.Tick(securityCheck)
+	tick := time.Tick(securityCheckInterval)
 	for plain, open := false, false; ; {
 		wasPlain, wasOpen := plain, open
 		plain, open = n.exposed(), n.service.OpenToAll()

@@ -30,29 +30,30 @@ func TestRestoringOneMemberLeavesTheClusterRunning(t *testing.T) {
 	healthy := c.part(c.others(restored)...)
 	k := c.open()
 	file := restarted.backup(t)
-	_, err := k.Increment(soon(t), "n", 1)
+	_, err := k.Increment(testContext(t), "n", 1)
 	require.NoError(t, err)
 	require.NoError(t, c.halt(restored))
 	require.NoError(t, os.RemoveAll(restored.config.DataDir))
 	s, err := Restore(bytes.NewReader(file), restored.config, datadir.RestoreOptions{})
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return len(s.OldNodes(t.Context())) == 2 }, patience, poll)
+	require.Eventually(t, func() bool { return len(s.OldNodes(t.Context())) == 2 }, testTimeout, poll)
 
 	c.start(restored)
-	require.Eventually(t, func() bool { _, err := restored.status(soon(t)); return err == nil }, patience, poll)
+	require.Eventually(t, func() bool { _, err := restored.status(testContext(t)); return err == nil }, testTimeout, poll)
 	require.NoError(t, c.halt(restarted))
 	c.start(restarted)
 	healthy.ready(healthy.nodes...)
-	n, err := k.Increment(soon(t), "n", 1)
+	n, err := k.Increment(testContext(t), "n", 1)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, n.Value, "the client stays with the cluster that has its write")
 
-	require.NoError(t, k.Close(soon(t)))
+	require.NoError(t, k.Close(testContext(t)))
 	c.haltAll(healthy.nodes...)
 	require.Empty(t, s.OldNodes(t.Context()), "a restored node is no reason to warn")
 }
 
-// meetOffline leaves restored directories as if their nodes had met and stopped before an election.
+// meetOffline updates restored directories as if their nodes had exchanged directory ids and then
+// stopped before an election.
 func (c *netCluster) meetOffline() {
 	founders, dirs := datadir.Members{}, []*datadir.Dir{}
 	for _, m := range c.nodes {
@@ -74,7 +75,7 @@ func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
 	c.meetOffline()
 	m := c.nodes[0]
 	c.start(m)
-	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, patience, poll)
+	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, testTimeout, poll)
 	predecessor := old.node.replica.Load().View().Incarnation()
 	hello := &kvoncev1.Hello{Incarnation: predecessor[:]}
 	require.Nil(t, m.node.Service().Welcome(hello).GetSuccession())
@@ -85,7 +86,7 @@ func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
 	c.start(c.nodes[1])
 	c.ready(c.nodes...)
 	require.NotNil(t, m.node.Service().Welcome(hello).GetSuccession())
-	require.Eventually(t, stored, patience, poll)
+	require.Eventually(t, stored, testTimeout, poll)
 	c.haltAll(c.nodes...)
 }
 
@@ -103,7 +104,7 @@ func TestSupersededNodesStayDownUntilTheMarkIsDeleted(t *testing.T) {
 	successor, old := recovered(t)
 	successor.start(successor.nodes...)
 	successor.mustPut("k", "new")
-	require.Eventually(t, func() bool { return successor.nodes[0].identityHas("supersedes") }, patience, poll)
+	require.Eventually(t, func() bool { return successor.nodes[0].identityHas("supersedes") }, testTimeout, poll)
 	for _, m := range old.nodes {
 		old.start(m)
 		old.requireExit(m, "restored")
@@ -127,7 +128,7 @@ func TestRecoverFindsOldNodesThatStillRun(t *testing.T) {
 	oldNodes := func() []string { return cluster.FindOldNodes(t.Context(), s.OtherAddresses(), "test", s.Successor) }
 	require.Empty(t, oldNodes())
 	c.start(c.nodes[1])
-	require.Eventually(t, func() bool { return len(oldNodes()) == 1 }, patience, poll)
+	require.Eventually(t, func() bool { return len(oldNodes()) == 1 }, testTimeout, poll)
 }
 
 func TestSupersededNodeCanBeRecovered(t *testing.T) {
@@ -157,14 +158,14 @@ func TestTwoLiveClustersRaiseAnAlarm(t *testing.T) {
 	alarm := func(want bool, nodes ...*netNode) {
 		t.Helper()
 		for _, m := range nodes {
-			require.Eventually(t, func() bool { return (m.node.conflictingCluster() != "") == want }, patience, poll, m.config.ID)
+			require.Eventually(t, func() bool { return (m.node.conflictingCluster() != "") == want }, testTimeout, poll, m.config.ID)
 		}
 	}
 	alarm(true, successor.nodes...)
 	alarm(true, old.nodes...)
 
 	for _, m := range old.nodes {
-		require.Eventually(t, func() bool { return m.identityHas("contested") }, patience, poll)
+		require.Eventually(t, func() bool { return m.identityHas("contested") }, testTimeout, poll)
 	}
 	old.haltAll(old.nodes...)
 	old.start(old.nodes...)

@@ -17,10 +17,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// stopWithin is how long a graceful stop may take, whatever the node is doing.
+// stopWithin is the maximum duration of a graceful shutdown, in any state.
 const stopWithin = 10 * time.Second
 
-// haltInTime stops a node and requires that it ends by itself, in time.
+// haltInTime stops a node and checks that it exits cleanly within stopWithin.
 func (c *netCluster) haltInTime(m *netNode, state string) {
 	c.t.Helper()
 	began := time.Now()
@@ -28,12 +28,12 @@ func (c *netCluster) haltInTime(m *netNode, state string) {
 	require.Less(c.t, time.Since(began), stopWithin, state)
 }
 
-func TestStopInEveryState(t *testing.T) {
+func TestNodeStopsInTimeInEveryState(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes[0])
-	require.Eventually(t, func() bool { _, err := c.nodes[0].status(context.Background()); return err == nil }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { _, err := c.nodes[0].status(context.Background()); return err == nil }, testTimeout, 10*time.Millisecond)
 	c.haltInTime(c.nodes[0], "waiting for the other nodes")
 
 	c.start(c.nodes...)
@@ -42,12 +42,13 @@ func TestStopInEveryState(t *testing.T) {
 	others := c.others(leader)
 	c.haltInTime(others[0], "follower")
 	c.haltInTime(leader, "leader, whose follower has just gone")
-	require.Eventually(t, func() bool { return others[1].node.replica.Load().Role() == "candidate" }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return others[1].node.replica.Load().Role() == "candidate" }, testTimeout, 10*time.Millisecond)
 	c.haltInTime(others[1], "candidate")
 }
 
-// TestStopSparesTheReplay stops a node that has applied much since its last snapshot.
-func TestStopSparesTheReplay(t *testing.T) {
+// A node that has applied many entries since its last snapshot takes a snapshot at shutdown, so
+// that it need not replay them at the next start.
+func TestShutdownSnapshotAvoidsLogReplay(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
@@ -73,23 +74,23 @@ func TestStopSparesTheReplay(t *testing.T) {
 	require.Equal(t, 1000, m.node.replica.Load().View().Keys())
 }
 
-// clogged forwards connections to a raft port, until so many bytes have passed in all: then it keeps them open and
-// forwards nothing.
-type clogged struct {
+// stallingProxy forwards connections to a Raft port until a total number of bytes has passed. After
+// that it keeps the connections open but drops the data.
+type stallingProxy struct {
 	net.Listener
 	left atomic.Int64
 }
 
-func newClogged(t *testing.T, bytes int64) *clogged {
+func newStallingProxy(t *testing.T, bytes int64) *stallingProxy {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
-	p := &clogged{Listener: l}
+	p := &stallingProxy{Listener: l}
 	p.left.Store(bytes)
 	return p
 }
 
-func (p *clogged) run(target string) {
+func (p *stallingProxy) run(target string) {
 	for {
 		in, err := p.Accept()
 		if err != nil {
@@ -105,7 +106,7 @@ func (p *clogged) run(target string) {
 	}
 }
 
-func (p *clogged) forward(to io.WriteCloser, from io.ReadCloser) {
+func (p *stallingProxy) forward(to io.WriteCloser, from io.ReadCloser) {
 	b := make([]byte, 4096)
 	for {
 		n, err := from.Read(b)
@@ -114,7 +115,7 @@ func (p *clogged) forward(to io.WriteCloser, from io.ReadCloser) {
 			return
 		}
 		if p.left.Add(-int64(n)) < 0 {
-			continue // the rest is lost, and nobody hears of it
+			continue // silently drop the data
 		}
 		if _, err := to.Write(b[:n]); err != nil {
 			_ = from.Close()
@@ -123,12 +124,12 @@ func (p *clogged) forward(to io.WriteCloser, from io.ReadCloser) {
 	}
 }
 
-// TestStopDuringASnapshotTransfer stops both ends of a transfer that has got stuck.
-func TestStopDuringASnapshotTransfer(t *testing.T) {
+// Both the sender and the receiver of a stalled snapshot transfer can shut down in time.
+func TestNodeStopsDuringStalledSnapshotTransfer(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	for _, who := range []string{"receiver", "sender"} {
-		t.Run(who, func(t *testing.T) {
+	for _, role := range []string{"receiver", "sender"} {
+		t.Run(role, func(t *testing.T) {
 			c := newNetCluster(t, 1)
 			first := c.nodes[0]
 			first.config.Tuning.TrailingEntries = 0
@@ -138,7 +139,7 @@ func TestStopDuringASnapshotTransfer(t *testing.T) {
 				require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put(fmt.Sprint(i), string(make([]byte, 1<<20)))).Code)
 			}
 			require.NoError(t, first.node.replica.Load().Snapshot(context.Background()))
-			proxy := newClogged(t, 2<<20)
+			proxy := newStallingProxy(t, 2<<20)
 			joined := c.replacement("n2")
 			joined.config.AdvertiseRaft = proxy.Addr().String()
 			go proxy.run(joined.config.ListenRaft)
@@ -146,10 +147,10 @@ func TestStopDuringASnapshotTransfer(t *testing.T) {
 			require.Eventually(t, func() bool {
 				_, err := kvoncev1.NewClusterClient(first.conn).AddMember(context.Background(), &kvoncev1.AddMemberRequest{NodeId: "n2", RaftAddress: joined.config.AdvertiseRaft})
 				return err == nil
-			}, patience, 50*time.Millisecond)
-			require.Eventually(t, func() bool { return proxy.left.Load() < 0 }, patience, time.Millisecond, "the transfer is under way, and stuck")
+			}, testTimeout, 50*time.Millisecond)
+			require.Eventually(t, func() bool { return proxy.left.Load() < 0 }, testTimeout, time.Millisecond, "the transfer has started and stalled")
 			require.Zero(t, joined.node.replica.Load().Stats().Restores)
-			c.haltInTime(map[string]*netNode{"receiver": joined, "sender": first}[who], who)
+			c.haltInTime(map[string]*netNode{"receiver": joined, "sender": first}[role], role)
 		})
 	}
 }

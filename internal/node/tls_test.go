@@ -26,7 +26,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// newAuthority returns a folder with one.
+// newAuthority creates a CA in a temporary directory and returns the directory.
 func newAuthority(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -34,7 +34,7 @@ func newAuthority(t *testing.T) string {
 	return dir
 }
 
-// certify gives a node a certificate of the authority in a folder, from its next start on.
+// certify issues a certificate from the CA in dir. The node uses it from its next start.
 func (m *netNode) certify(t *testing.T, dir string) {
 	t.Helper()
 	require.NoError(t, certs.Issue(dir, m.config.ID, certs.Node, []string{"127.0.0.1"}))
@@ -42,8 +42,9 @@ func (m *netNode) certify(t *testing.T, dir string) {
 	m.config.TLS = secure.Files{Certificate: file + ".crt", Key: file + ".key", Authority: filepath.Join(dir, certs.AuthorityCertificate)}
 }
 
-// believe has the test talk with all nodes in TLS, and returns how.
-func (c *netCluster) believe(t *testing.T, dir string) *tls.Config {
+// trustCA switches the test's connections to all nodes to TLS, and returns the client TLS
+// configuration.
+func (c *netCluster) trustCA(t *testing.T, dir string) *tls.Config {
 	t.Helper()
 	config, err := secure.Caller(secure.Files{Authority: filepath.Join(dir, certs.AuthorityCertificate)})
 	require.NoError(t, err)
@@ -64,19 +65,21 @@ func setting(name string, value uint64) *kvoncev1.Request {
 	return set
 }
 
-// refusal returns why the leader finds a request invalid.
-func (c *netCluster) refusal(t *testing.T, r *kvoncev1.Request) (message string) {
+// rejectionMessage sends a request until the leader rejects it as invalid, and returns the error
+// message.
+func (c *netCluster) rejectionMessage(t *testing.T, r *kvoncev1.Request) (message string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
-		out, err := kvoncev1.NewKVClient(c.leaderNode().conn).Call(soon(t), &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: r})
+		out, err := kvoncev1.NewKVClient(c.leaderNode().conn).Call(testContext(t), &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: r})
 		message = out.GetResponse().GetMessage()
 		return err == nil && out.GetResponse().GetCode() == kvoncev1.Code_INVALID_ARGUMENT
-	}, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
 	return message
 }
 
-// Whoever runs a node that others can reach in plain text hears of it, until that is refused.
-func TestNodesSayThatTheyAreExposed(t *testing.T) {
+// A node that other hosts can reach in plaintext reports this in its status and log until TLS is
+// required.
+func TestNodeWarnsAboutPlaintextExposure(t *testing.T) {
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
@@ -86,59 +89,59 @@ func TestNodesSayThatTheyAreExposed(t *testing.T) {
 		m.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		c.start(m)
 		c.ready(m)
-		s, err := m.status(soon(t))
+		s, err := m.status(testContext(t))
 		require.NoError(t, err)
 		if s.PlainTextExposed {
-			require.Eventually(t, func() bool { return strings.Contains(log.String(), "other hosts can connect in plaintext") }, patience, 20*time.Millisecond)
+			require.Eventually(t, func() bool { return strings.Contains(log.String(), "other hosts can connect in plaintext") }, testTimeout, 20*time.Millisecond)
 		}
 		require.NoError(t, c.halt(m))
 		return s.PlainTextExposed, strings.Contains(log.String(), "plaintext")
 	}
-	says := func(want bool) {
+	requireExposed := func(want bool) {
 		t.Helper()
 		status, logged := exposed()
 		require.Equal(t, []bool{want, want}, []bool{status, logged})
 	}
-	says(false)
-	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // which the process serves, not the node
-	says(true)
+	requireExposed(false)
+	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // never bound: main serves HTTP, not Node
+	requireExposed(true)
 	m.certify(t, dir)
-	says(true)
+	requireExposed(true)
 }
 
-// Encryption alone keeps nobody out, and the node says so for as long as rights aren't enabled.
-func TestNodesSayThatTheyAreOpenToAll(t *testing.T) {
+// TLS does not restrict access, so the node warns until authentication is enabled.
+func TestNodeWarnsWhileAuthenticationIsDisabled(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	var log lockedbuffer.Buffer
 	m.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	says := func(open bool, warnings int) {
+	requireOpen := func(open bool, warnings int) {
 		t.Helper()
-		require.Eventually(t, func() bool { return strings.Count(log.String(), "authentication is disabled") == warnings }, patience, 20*time.Millisecond)
+		require.Eventually(t, func() bool { return strings.Count(log.String(), "authentication is disabled") == warnings }, testTimeout, 20*time.Millisecond)
 		require.Equal(t, open, m.node.Service().Describe().OpenToAll)
 		require.Equal(t, open, m.node.Service().Stats().OpenToAll)
 	}
 	dir := newAuthority(t)
 	m.certify(t, dir)
 	m.config.RequireTLS = true
-	c.believe(t, dir)
+	c.trustCA(t, dir)
 	c.start(m)
 	c.ready(m)
-	says(false, 0)
+	requireOpen(false, 0)
 	require.NoError(t, c.halt(m))
 
-	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // which the process serves, not the node
+	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // never bound: main serves HTTP, not Node
 	c.start(m)
 	c.ready(m)
-	says(true, 1)
+	requireOpen(true, 1)
 	require.NotContains(t, log.String(), "plaintext")
-	c.succeeds(enableRights())
-	says(false, 1)
+	c.mustCallAsAdmin(enableAuth())
+	requireOpen(false, 1)
 }
 
-// refusesPlain requires that the first thing that a node answers to plain text is a refusal.
-func (m *netNode) refusesPlain(t *testing.T) {
+// requireRejectsPlaintext checks that a node's first response to a plaintext call is a rejection.
+func (m *netNode) requireRejectsPlaintext(t *testing.T) {
 	t.Helper()
 	var err error
 	require.Eventually(t, func() bool {
@@ -146,13 +149,13 @@ func (m *netNode) refusesPlain(t *testing.T) {
 		defer conn.Close()
 		_, err = kvoncev1.NewClusterClient(conn).Status(t.Context(), &kvoncev1.StatusRequest{})
 		return status.Code(err) != codes.Unavailable
-	}, patience, 5*time.Millisecond)
+	}, testTimeout, 5*time.Millisecond)
 	require.Equal(t, codes.Unauthenticated, status.Code(err), "%v", err)
 }
 
-// There is no moment in which plain text is taken: neither before the cluster has begun, nor after a crash, while the setting is in entries that the node
-// can't apply yet.
-func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
+// Plaintext is never accepted: neither before the cluster has bootstrapped, nor after a crash while
+// require_tls is in log entries that the node cannot apply yet.
+func TestPlaintextIsRejectedFromStartup(t *testing.T) {
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
@@ -160,14 +163,14 @@ func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
 		m.certify(t, dir)
 		m.config.RequireTLS = true
 	}
-	c.believe(t, dir)
+	c.trustCA(t, dir)
 	first := c.nodes[0]
 	c.start(first)
-	first.refusesPlain(t)
+	first.requireRejectsPlaintext(t)
 	c.start(c.nodes[1:]...)
-	require.Eventually(t, func() bool { return first.node.protection.Policy().RequireTLS }, patience, 20*time.Millisecond, "the leader makes it a setting")
+	require.Eventually(t, func() bool { return first.node.protection.Policy().RequireTLS }, testTimeout, 20*time.Millisecond, "the leader makes it a setting")
 	allow := setting("require_tls", 0)
-	require.Contains(t, c.refusal(t, allow), "--require-tls=false")
+	require.Contains(t, c.rejectionMessage(t, allow), "--require-tls=false")
 	for _, m := range c.nodes {
 		require.NoError(t, c.halt(m))
 		m.config.RequireTLS = false
@@ -175,19 +178,20 @@ func TestPlainTextIsRefusedFromTheStart(t *testing.T) {
 
 	first.loseSnapshots(t)
 	c.start(first)
-	first.refusesPlain(t)
-	require.Eventually(t, func() bool { return first.node.replica.Load() != nil }, patience, 20*time.Millisecond)
-	require.Zero(t, first.node.replica.Load().View().Settings()[fsm.RequireTLS], "the state doesn't know")
-	first.refusesPlain(t)
+	first.requireRejectsPlaintext(t)
+	require.Eventually(t, func() bool { return first.node.replica.Load() != nil }, testTimeout, 20*time.Millisecond)
+	require.Zero(t, first.node.replica.Load().View().Settings()[fsm.RequireTLS], "the log has not been applied")
+	first.requireRejectsPlaintext(t)
 
 	c.start(c.nodes[1:]...)
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(allow).Code)
-	require.Eventually(t, func() bool { return !first.node.requiresTLS() }, patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return !first.node.requiresTLS() }, testTimeout, 20*time.Millisecond)
 }
 
-// A node that was started without its certificate serves nobody who could be overheard, and works again with it.
-func TestNodeThatLostItsCertificateRefusesPlainText(t *testing.T) {
+// If the cluster requires TLS, a node that is restarted without its certificate rejects plaintext
+// clients. It works again once it has the certificate.
+func TestNodeWithoutCertificateRejectsPlaintext(t *testing.T) {
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
@@ -196,49 +200,50 @@ func TestNodeThatLostItsCertificateRefusesPlainText(t *testing.T) {
 	m.certify(t, dir)
 	c.start(m)
 	c.ready(m)
-	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
+	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, testTimeout, 20*time.Millisecond, "the feature level rises first")
 	require.NoError(t, c.halt(m))
 
 	var log lockedbuffer.Buffer
-	with := m.config
+	tlsConfig := m.config
 	m.config.TLS, m.config.Logger = secure.Files{}, slog.New(slog.NewTextHandler(&log, nil))
 	c.start(m)
-	c.believe(t, dir)
+	c.trustCA(t, dir)
 	require.Eventually(t, func() bool {
-		_, err := kvoncev1.NewKVClient(plain).Call(soon(t), &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: memcluster.Get("k")})
+		_, err := kvoncev1.NewKVClient(plain).Call(testContext(t), &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{}, Request: memcluster.Get("k")})
 		return status.Code(err) == codes.Unauthenticated && strings.Contains(err.Error(), "has no certificate: start it with --tls-cert")
-	}, patience, 20*time.Millisecond)
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), "this node is unreachable") }, patience, 20*time.Millisecond)
+	}, testTimeout, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "this node is unreachable") }, testTimeout, 20*time.Millisecond)
 	require.NoError(t, c.halt(m))
 
-	m.config = with
+	m.config = tlsConfig
 	c.start(m)
 	c.ready(m)
 }
 
-// A cluster in plain text gets certificates node by node, and no write fails meanwhile. In the end it refuses plain text.
-func TestFromPlainTextToTLS(t *testing.T) {
+// A plaintext cluster gets certificates one node at a time without any failed writes. It then
+// requires TLS.
+func TestRollingMigrationFromPlaintextToTLS(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	l := begin(t, c.open())
+	l := startWriteLoad(t, c.open())
 	for _, m := range c.nodes {
-		l.goesOn()
+		l.requireProgress()
 		require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", m.config.ID)).Code)
 		require.NoError(t, c.halt(m))
 		m.certify(t, dir)
 		c.start(m)
 		c.ready(c.nodes...)
 		if m != c.nodes[2] {
-			require.Regexp(t, "no known certificate: .*n3;", c.refusal(t, requireTLS()), "it would be cut off")
+			require.Regexp(t, "no known certificate: .*n3;", c.rejectionMessage(t, requireTLS()), "requiring TLS would disconnect n3")
 		}
 	}
-	l.end()
+	l.stopAndVerify()
 	require.Equal(t, "n3", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	plain, err := kvoncev1.NewKVClient(c.nodes[0].conn).Session(ctx)
 	require.NoError(t, err)
@@ -246,17 +251,17 @@ func TestFromPlainTextToTLS(t *testing.T) {
 	_, err = plain.Recv()
 	require.NoError(t, err)
 
-	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, patience, 20*time.Millisecond, "the feature level rises first")
+	require.Eventually(t, func() bool { return c.call(requireTLS()).Code == kvoncev1.Code_OK }, testTimeout, 20*time.Millisecond, "the feature level rises first")
 	for _, m := range c.nodes {
 		require.Eventually(t, func() bool {
 			_, err := m.status(ctx)
 			return status.Code(err) == codes.Unauthenticated
-		}, patience, 20*time.Millisecond)
+		}, testTimeout, 20*time.Millisecond)
 	}
-	c.believe(t, dir)
+	c.trustCA(t, dir)
 	require.NoError(t, plain.Send(&kvoncev1.SessionRequest{}))
 	_, err = plain.Recv()
-	require.Equal(t, codes.Unauthenticated, status.Code(err), "a stream that is older than that ends: %v", err)
+	require.Equal(t, codes.Unauthenticated, status.Code(err), "an existing plaintext stream is closed: %v", err)
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "encrypted")).Code)
 	for _, m := range c.nodes {
@@ -267,33 +272,34 @@ func TestFromPlainTextToTLS(t *testing.T) {
 	require.Equal(t, "encrypted", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value), "they find each other again")
 }
 
-// A caller who encrypts in another way than the node hears why, and doesn't have to give up for that.
-func TestCallersHearThatTheyEncryptInAnotherWay(t *testing.T) {
+// If only one of the client and the node uses TLS, the client gets an explanatory error without
+// waiting for its timeout.
+func TestClientReportsTLSMismatch(t *testing.T) {
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
-	hears := func(k *client.Client, why string) {
+	requireError := func(k *client.Client, want string) {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		_, put := k.Put(ctx, "k", nil)
 		_, settings := k.Settings(ctx)
 		_, snapshot := k.Snapshot(ctx)
 		for _, err := range []error{put, settings, snapshot, k.PromoteMember(ctx, "n1")} {
-			require.ErrorContains(t, err, why)
+			require.ErrorContains(t, err, want)
 			require.Equal(t, client.NotApplied, client.OutcomeOf(err))
 		}
 		require.NoError(t, ctx.Err())
 	}
 	c.start(m)
 	c.ready(m)
-	hears(c.open(client.WithTLS(c.believe(t, dir))), "the node does not use TLS")
+	requireError(c.open(client.WithTLS(c.trustCA(t, dir))), "the node does not use TLS")
 	require.NoError(t, c.halt(m))
 
 	m.certify(t, dir)
 	m.config.RequireTLS = true
 	c.start(m)
 	c.ready(m)
-	hears(c.open(), "this port takes TLS alone")
+	requireError(c.open(), "this port takes TLS alone")
 }

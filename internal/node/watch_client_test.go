@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestWatchOfManyFrames(t *testing.T) {
+func TestWatchDeliversBatchesSpanningManyFrames(t *testing.T) {
 	t.Parallel()
 	c := startForWatches(t, 1, 1<<20)
 	k, reader := c.open(), c.open()
@@ -24,23 +24,23 @@ func TestWatchOfManyFrames(t *testing.T) {
 	for i := range 50 {
 		txn.Then(client.OpPut(fmt.Sprintf("a/%02d", i), []byte(strings.Repeat("v", 4<<10))))
 	}
-	written, err := txn.Commit(soon(t))
+	written, err := txn.Commit(testContext(t))
 	require.NoError(t, err)
 	require.Len(t, changes.next().Events, 50, "a transaction is one batch")
 
 	pages, keys := 0, 0
-	for page, err := range reader.Pages(soon(t), "a/", "a0", client.Consistent()) {
+	for page, err := range reader.Pages(testContext(t), "a/", "a0", client.Consistent()) {
 		require.NoError(t, err)
 		require.Equal(t, written.Revision, page.Revision)
 		pages, keys = pages+1, keys+len(page.KeyValues)
-		_, err = k.DeletePrefix(soon(t), "a/")
+		_, err = k.DeletePrefix(testContext(t), "a/")
 		require.NoError(t, err)
 	}
 	require.Greater(t, pages, 1)
 	require.Equal(t, 50, keys)
 	require.Len(t, changes.next().Events, 50)
 
-	_, err = k.Put(soon(t), "a/ttl", nil, client.TTL(time.Millisecond))
+	_, err = k.Put(testContext(t), "a/ttl", nil, client.TTL(time.Millisecond))
 	require.NoError(t, err)
 	changes.expect("put a/ttl", "expire a/ttl")
 	pullWatch(t, reader, "a/", client.WatchAfter(1000)).fails(client.ErrInvalid)
@@ -66,9 +66,9 @@ func TestWatchWithAuthentication(t *testing.T) {
 	root := c.open(client.WithToken(rootToken))
 	change := func(k client.Commands, changes ...*kvoncev1.AccessChange) {
 		require.Eventually(t, func() bool { // until the cluster has its feature level
-			_, err := k.ChangeAccess(soon(t), changes...)
+			_, err := k.ChangeAccess(testContext(t), changes...)
 			return err == nil
-		}, patience, 20*time.Millisecond)
+		}, testTimeout, 20*time.Millisecond)
 	}
 	mayRead := func(prefix string) *kvoncev1.AccessChange {
 		return &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "reader",
@@ -113,7 +113,7 @@ func TestWatchAcrossARestore(t *testing.T) {
 	c := startForWatches(t, 1, smallHistory)
 	m, k, reader := c.nodes[0], c.open().Unregistered(), c.open()
 	put := func(key string) {
-		_, err := k.Put(soon(t), key, nil)
+		_, err := k.Put(testContext(t), key, nil)
 		require.NoError(t, err)
 	}
 	restore := func(file []byte, name string) {
@@ -154,7 +154,7 @@ func TestWatchAcrossRestartsAndAReplacement(t *testing.T) {
 	count := 0
 	increment := func() {
 		for range 5 {
-			_, err := k.Increment(soon(t), "n", 1)
+			_, err := k.Increment(testContext(t), "n", 1)
 			require.NoError(t, err)
 		}
 		for want := count + 5; count < want; {
@@ -173,15 +173,15 @@ func TestWatchAcrossRestartsAndAReplacement(t *testing.T) {
 	}
 	n4 := c.replacement("n4")
 	c.start(n4)
-	require.Eventually(t, func() bool { return k.AddMember(soon(t), "n4", n4.config.ListenRaft) == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n4", n4.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	c.ready(n4)
-	require.NoError(t, k.PromoteMember(soon(t), "n4"))
+	require.NoError(t, k.PromoteMember(testContext(t), "n4"))
 	require.Eventually(t, func() bool {
-		_, err := k.TransferLeader(soon(t), "n4")
+		_, err := k.TransferLeader(testContext(t), "n4")
 		return err == nil
-	}, patience, 50*time.Millisecond)
+	}, testTimeout, 50*time.Millisecond)
 	require.NoError(t, c.halt(original[0]))
-	require.NoError(t, k.RemoveMember(soon(t), "n1"))
+	require.NoError(t, k.RemoveMember(testContext(t), "n1"))
 	increment()
 	for _, m := range original[1:] {
 		require.NoError(t, c.halt(m))
@@ -207,7 +207,7 @@ func TestWatchAvoidsANodeThatInstalledASnapshot(t *testing.T) {
 	require.NoError(t, c.halt(behind))
 	putSized(t, k, "a/2", 1)
 	putSized(t, k, "a/3", 1)
-	require.NoError(t, c.leaderNode().node.replica.Load().Snapshot(soon(t)))
+	require.NoError(t, c.leaderNode().node.replica.Load().Snapshot(testContext(t)))
 	c.start(behind)
 	c.ready(behind)
 
@@ -221,7 +221,7 @@ func TestWatchAvoidsANodeThatInstalledASnapshot(t *testing.T) {
 		reader, err := client.Open(t.Context(), test.endpoints)
 		require.NoError(t, err)
 		pullWatch(t, reader, "a/", client.WatchAfter(before)).expect(test.want...)
-		require.NoError(t, reader.Close(soon(t)))
+		require.NoError(t, reader.Close(testContext(t)))
 	}
 }
 
@@ -233,7 +233,7 @@ func TestThousandsOfWatchesResume(t *testing.T) {
 	k, reader := c.open(), c.open(link.option())
 	const watches = 2500
 	results := make(chan error, 2*watches)
-	ctx := soon(t)
+	ctx := testContext(t)
 	for range watches {
 		go func() {
 			for b, err := range reader.Watch(ctx, "a", client.WatchWithListing()) {

@@ -43,7 +43,7 @@ func pullWatch(t *testing.T, k *client.Client, prefix string, options ...client.
 	pull, stop := iter.Pull2(k.Watch(ctx, prefix, append(options, client.WatchPrefix())...))
 	t.Cleanup(stop)
 	return &pulledWatch{t, func() (client.WatchBatch, error, bool) {
-		defer time.AfterFunc(patience, cancel).Stop()
+		defer time.AfterFunc(testTimeout, cancel).Stop()
 		return pull()
 	}}
 }
@@ -81,7 +81,7 @@ func (w *pulledWatch) fails(want error) {
 // putSized writes a value of a given size and returns its revision.
 func putSized(t *testing.T, k *client.Client, key string, size int) uint64 {
 	t.Helper()
-	r, err := k.Put(soon(t), key, []byte(strings.Repeat("v", size)))
+	r, err := k.Put(testContext(t), key, []byte(strings.Repeat("v", size)))
 	require.NoError(t, err)
 	return r.Revision
 }

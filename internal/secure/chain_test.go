@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// signed makes a certificate with the key of another one, or with its own if there is none.
+// signed creates a certificate signed by the given parent, or a self-signed one if by is nil.
 func signed(t *testing.T, c, by *x509.Certificate, signer *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -28,11 +28,12 @@ func signed(t *testing.T, c, by *x509.Certificate, signer *ecdsa.PrivateKey) (*x
 	return c, key
 }
 
-// The authority of a company signs certificates through others, which stand behind that of the node in its file.
-func TestCertificateBehindAnIntermediateOne(t *testing.T) {
+// A corporate CA signs through intermediate CAs, whose certificates follow the node's in its
+// certificate file.
+func TestCertificateFromIntermediateCAIsAccepted(t *testing.T) {
 	ca := testCA{}.sub(t, "root", time.Hour).sub(t, "intermediate", time.Hour)
 	k := keys(t, ca.issue(t, "n1", time.Hour, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth), true)
-	dialled, accepted := meet(t, k, k)
+	dialled, accepted := connectNodes(t, k, k)
 	require.NoError(t, dialled)
 	require.NoError(t, accepted)
 }

@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// Caller returns the configuration of who calls a cluster: the authority is needed, a certificate with its key isn't.
+// Caller returns the TLS configuration for a client of the cluster. The CA is required; the
+// certificate and key are optional.
 func Caller(f Files) (*tls.Config, error) {
 	authority, err := Authority(f.Authority)
 	if err != nil {

@@ -10,11 +10,12 @@ import (
 	"syscall"
 )
 
-// Dial connects to a port of another node, whose certificate must name the host of the address. A node that has none yet, or a version that knows no TLS, is
-// talked with in plain text, unless that is refused.
+// Dial connects to another node, whose certificate must be valid for the host in address. If that
+// node has no certificate yet or runs a version without TLS, Dial falls back to plaintext unless
+// TLS is required.
 func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	c, err := dial(ctx)
-	if err != nil || k.none() {
+	if err != nil || k.noCertificate() {
 		return c, err
 	}
 	host, _, err := net.SplitHostPort(address)
@@ -30,7 +31,7 @@ func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dia
 	}
 	_ = c.Close()
 	switch {
-	case !speaksPlain(err):
+	case !isPlaintextPeer(err):
 		return nil, err
 	case k.required():
 		return nil, fmt.Errorf("%s does not accept TLS (start that node with --tls-cert, --tls-key and --tls-ca): %w", address, err)
@@ -38,17 +39,18 @@ func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dia
 	return dial(ctx)
 }
 
-// DialNode is Dial for the port of nodes.
+// DialNode calls Dial for a node's Raft port.
 func (k *Keys) DialNode(ctx context.Context, address string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	return k.Dial(ctx, address, nil, dial)
 }
 
-// DialCaller is Dial for the port of callers, who speak gRPC.
+// DialCaller calls Dial for a node's client port, which serves gRPC.
 func (k *Keys) DialCaller(ctx context.Context, address string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	return k.Dial(ctx, address, []string{"h2"}, dial)
 }
 
-// speaksPlain tells whether a handshake failed because the other side doesn't know what TLS is: it answers in its own protocol, or hangs up.
-func speaksPlain(err error) bool {
+// isPlaintextPeer reports whether a handshake failed because the remote side does not support TLS.
+// Such a peer responds in its own protocol or closes the connection.
+func isPlaintextPeer(err error) bool {
 	return errors.As(err, new(tls.RecordHeaderError)) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
 }

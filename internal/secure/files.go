@@ -15,65 +15,70 @@ import (
 	"time"
 )
 
-// lookEvery is how often the files are looked at, at most, when somebody connects.
-const lookEvery = time.Second
+// reloadInterval is the minimum time between checks for changed files. New connections trigger the
+// checks.
+const reloadInterval = time.Second
 
-// Files name the certificate of a node, its key, and the authorities that it believes, each in PEM.
+// Files holds the paths of a node's certificate, its private key and its trusted CAs, all in PEM
+// format.
 type Files struct {
 	Certificate, Key, Authority string
 	// PeerAuthority optionally names the CAs to which the certificate of a node must also chain.
 	PeerAuthority string
-	// PeerNames is an optional comma-separated list. The certificate of a node must have one of them.
+	// PeerNames is an optional comma-separated list. The certificate of a node must have one of
+	// them.
 	PeerNames string
 }
 
-// loaded is what was in the files.
-type loaded struct {
+// keyMaterial is the parsed content of Files.
+type keyMaterial struct {
 	certificate   tls.Certificate
 	authority     *x509.CertPool
 	peerAuthority *x509.CertPool // nil if not configured
 	peerNames     string
 	chain         []*x509.Certificate
 	expires       time.Time
-	changed       [4]time.Time
+	modTimes      [4]time.Time
 }
 
-// Keys are the certificates of a node, read again when their files change. Connections that stand go on with what they began with.
+// Keys holds a node's certificates and reloads them when their files change. A reload does not
+// affect existing connections.
 type Keys struct {
 	files    Files
 	required func() bool
 	log      *slog.Logger
 
-	mu       sync.Mutex
-	now      *loaded
-	looked   time.Time
-	host     string        // what certificates must name; anything when empty
-	rejected *[4]time.Time // modification times of the files whose rejection was last logged
+	mu        sync.Mutex
+	active    *keyMaterial
+	lastCheck time.Time
+	host      string        // host that the certificate must match, if set
+	rejected  *[4]time.Time // modification times of the files whose rejection was last logged
 }
 
-// Load reads the files. Without any, the node has no certificate. Required tells, at any time, whether connections in plain text are refused.
+// Load reads the files. If f is empty, the node has no certificate. required reports whether
+// plaintext connections must currently be rejected, and may be called at any time.
 func Load(f Files, required func() bool, log *slog.Logger) (*Keys, error) {
 	if f == (Files{}) {
 		return &Keys{required: required}, nil
 	}
-	now, err := f.load()
+	active, err := f.load()
 	if err != nil {
 		return nil, err
 	}
-	k := &Keys{files: f, required: required, log: log, now: now, looked: time.Now()}
+	k := &Keys{files: f, required: required, log: log, active: active, lastCheck: time.Now()}
 	if err := k.Check(); err != nil { // the node still starts, and loads a replacement when it appears
 		log.Error("TLS connections will fail", "error", err)
 	}
 	return k, nil
 }
 
-// none tells whether the node has no certificate.
-func (k *Keys) none() bool { return k.files == Files{} }
+// noCertificate reports whether the node has no certificate.
+func (k *Keys) noCertificate() bool { return k.files == Files{} }
 
-func (f Files) load() (*loaded, error) {
-	l := loaded{peerNames: f.PeerNames}
+func (f Files) load() (*keyMaterial, error) {
+	l := keyMaterial{peerNames: f.PeerNames}
 	var err error
-	if l.changed, err = f.changed(); err != nil {
+	if l.modTimes, err = f.modTimes(); err != nil {
 		return nil, err
 	}
 	if l.certificate, err = tls.LoadX509KeyPair(f.Certificate, f.Key); err != nil {
@@ -104,7 +109,7 @@ func (f Files) load() (*loaded, error) {
 	return &l, nil
 }
 
-// Authority reads the certificates of authorities from a file.
+// Authority reads CA certificates from a PEM file.
 func Authority(path string) (*x509.CertPool, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -117,7 +122,7 @@ func Authority(path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func (f Files) changed() (times [4]time.Time, err error) {
+func (f Files) modTimes() (times [4]time.Time, err error) {
 	for i, path := range [...]string{f.Certificate, f.Key, f.Authority, f.PeerAuthority} {
 		if path == "" {
 			continue
@@ -131,49 +136,51 @@ func (f Files) changed() (times [4]time.Time, err error) {
 	return times, nil
 }
 
-// current returns what the files hold now, or held when they could last be read.
-func (k *Keys) current() *loaded {
+// current returns the certificates, reloading them if the files have changed. If a reload fails, it
+// returns the previous ones.
+func (k *Keys) current() *keyMaterial {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if time.Since(k.looked) < lookEvery {
-		return k.now
+	if time.Since(k.lastCheck) < reloadInterval {
+		return k.active
 	}
-	k.looked = time.Now()
-	times, err := k.files.changed()
-	if err == nil && times == k.now.changed {
-		return k.now
+	k.lastCheck = time.Now()
+	times, err := k.files.modTimes()
+	if err == nil && times == k.active.modTimes {
+		return k.active
 	}
 	next, err := k.files.load()
 	if err == nil {
-		err = cmp.Or(k.named(next), next.canReplace(k.now))
+		err = cmp.Or(k.verifyHost(next), next.canReplace(k.active))
 	}
 	if err != nil {
 		if k.rejected == nil || *k.rejected != times {
 			k.rejected = &times
 			k.log.Error("certificate reload failed; keeping the previous certificate", "error", err)
 		}
-		return k.now
+		return k.active
 	}
 	k.rejected = nil
 	k.log.Info("certificate reloaded", "file", k.files.Certificate, "until", next.expires)
-	k.now = next
-	return k.now
+	k.active = next
+	return k.active
 }
 
-// At says where others reach this node. They would refuse a certificate that doesn't name the place: the error says so, and later ones aren't taken.
+// At sets the address at which peers reach this node. It returns an error if the certificate is not
+// valid for that host, because peers would reject it. Later reloads reject such certificates too.
 func (k *Keys) At(address string) error {
 	host, _, err := net.SplitHostPort(address)
-	if err != nil || k.none() {
+	if err != nil || k.noCertificate() {
 		return err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.host = host
-	return k.named(k.now)
+	return k.verifyHost(k.active)
 }
 
-// named says why others would refuse a certificate.
-func (k *Keys) named(l *loaded) error {
+// verifyHost returns an error if a certificate is not valid for the host set by At.
+func (k *Keys) verifyHost(l *keyMaterial) error {
 	if k.host == "" {
 		return nil
 	}
@@ -183,16 +190,17 @@ func (k *Keys) named(l *loaded) error {
 	return nil
 }
 
-// End returns the earliest expiry in the chain in use, including the CA; zero without a certificate.
+// End returns the earliest expiry in the chain in use, including the CA; zero without a
+// certificate.
 func (k *Keys) End() time.Time {
-	if k.none() {
+	if k.noCertificate() {
 		return time.Time{}
 	}
 	return k.current().expires
 }
 
-// config is the part that both ends have in common.
-func (l *loaded) config() *tls.Config {
+// config returns the TLS settings that are common to dialing and accepting.
+func (l *keyMaterial) config() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{l.certificate}, RootCAs: l.authority, ClientCAs: l.authority,
 		SessionTicketsDisabled: true}
 }

@@ -10,20 +10,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// played is a connection from which some bytes come, and that forgets what is written to it.
-type played struct {
+// replayConn is a connection that reads from a fixed input and discards writes.
+type replayConn struct {
 	net.Conn
 	in io.Reader
 }
 
-func (p played) Read(b []byte) (int, error)  { return p.in.Read(b) }
-func (p played) Write(b []byte) (int, error) { return len(b), nil }
+func (p replayConn) Read(b []byte) (int, error)  { return p.in.Read(b) }
+func (p replayConn) Write(b []byte) (int, error) { return len(b), nil }
 
-// clientHello is what a caller in TLS sends first.
+// clientHello returns the first bytes that a TLS client sends.
 func clientHello(f *testing.F) []byte {
 	here, there := net.Pipe()
 	go func() {
-		_ = tls.Client(here, &tls.Config{ServerName: "node"}).Handshake() // which nobody answers
+		_ = tls.Client(here, &tls.Config{ServerName: "node"}).Handshake() // fails, since the server never responds
 		_ = here.Close()
 	}()
 	b := make([]byte, 16<<10)
@@ -33,7 +33,8 @@ func clientHello(f *testing.F) []byte {
 	return b[:n]
 }
 
-// Whatever a connection begins with, it is plain text that loses no byte, or there is no way in without a whole handshake.
+// For any input, a connection is either treated as plaintext with no bytes lost, or rejected
+// because it does not complete a TLS handshake.
 func FuzzFirstBytes(f *testing.F) {
 	f.Add([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
 	f.Add([]byte("KVR1\x00\x00\x00\x00"))
@@ -41,7 +42,7 @@ func FuzzFirstBytes(f *testing.F) {
 	f.Add(clientHello(f))
 	node := keys(f, authority(f)("node"), false)
 	f.Fuzz(func(t *testing.T, in []byte) {
-		c, err := node.AcceptNode(played{in: bytes.NewReader(in)})
+		c, err := node.AcceptNode(replayConn{in: bytes.NewReader(in)})
 		if len(in) == 0 || in[0] == tlsRecord {
 			require.Error(t, err)
 			return

@@ -12,66 +12,71 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// Credentials are those of a gRPC server that takes TLS, and plain text unless that is refused.
+// Credentials returns gRPC server credentials that accept TLS, and also plaintext unless TLS is
+// required.
 func (k *Keys) Credentials() credentials.TransportCredentials {
-	return either{insecure.NewCredentials(), k}
+	return dualCredentials{insecure.NewCredentials(), k}
 }
 
-type either struct {
-	credentials.TransportCredentials // for plain text
+type dualCredentials struct {
+	credentials.TransportCredentials // used for plaintext
 	keys                             *Keys
 }
 
-// ServerHandshake implements credentials.TransportCredentials. gRPC bounds its time.
-func (e either) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	inTLS, rest, err := begins(c)
+// ServerHandshake implements credentials.TransportCredentials. gRPC enforces the timeout.
+func (e dualCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	isTLS, rest, err := detectTLS(c)
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case inTLS && e.keys.none():
-		return nil, nil, refuse(c, e.keys.refusal())
-	case inTLS:
-		return credentials.NewTLS(e.keys.callers()).ServerHandshake(rest)
+	case isTLS && e.keys.noCertificate():
+		return nil, nil, rejectConn(c, e.keys.mismatchError())
+	case isTLS:
+		return credentials.NewTLS(e.keys.clientPortConfig()).ServerHandshake(rest)
 	}
 	c, info, err := e.TransportCredentials.ServerHandshake(rest)
-	return c, plain{info, e.keys}, err
+	return c, plaintextInfo{info, e.keys}, err
 }
 
-// plain is what is known of a caller who doesn't encrypt.
-type plain struct {
+// plaintextInfo is the AuthInfo of a plaintext connection.
+type plaintextInfo struct {
 	credentials.AuthInfo
 	keys *Keys
 }
 
-// Refusal returns why, while plain text is refused. It is asked at each call: a connection may be older than that.
-func (p plain) Refusal() error {
+// Refusal returns an error if TLS is currently required. The server checks it on every call,
+// because the policy can change after a connection is opened.
+func (p plaintextInfo) Refusal() error {
 	if p.keys.RefusesPlain() {
-		return p.keys.refusal()
+		return p.keys.mismatchError()
 	}
 	return nil
 }
 
 // Clone implements credentials.TransportCredentials.
-func (e either) Clone() credentials.TransportCredentials { return e }
+func (e dualCredentials) Clone() credentials.TransportCredentials { return e }
 
-// callers is the configuration for whoever calls: a certificate is welcome, and must be right if there is one.
-func (k *Keys) callers() *tls.Config {
+// clientPortConfig returns the TLS configuration for connections from clients. A client certificate
+// is optional, but is verified if present.
+func (k *Keys) clientPortConfig() *tls.Config {
 	config := k.current().config()
 	config.ClientAuth = tls.VerifyClientCertIfGiven
 	return config
 }
 
-// refusal is how long a caller that is refused has to read why, and maxUnread how much it may have sent.
+// rejectTimeout is how long a rejected client has to read the reason. maxUnread limits how much of
+// its input is read and discarded.
 const (
-	refusal   = time.Second
-	maxUnread = 64 << 10
+	rejectTimeout = time.Second
+	maxUnread     = 64 << 10
 )
 
-// refuse tells a caller why, in the plain text of HTTP/2: gRPC shows it in its error. What the caller has sent is read, or the kernel would throw
-// away the answer with it.
-func refuse(c net.Conn, reason error) error {
+// rejectConn sends the reason in a plaintext HTTP/2 GOAWAY frame, which gRPC clients include in
+// their error. It drains the client's input before closing, because the kernel would otherwise
+// discard the response along with the unread data.
+func rejectConn(c net.Conn, reason error) error {
 	f := http2.NewFramer(c, nil)
-	err := errors.Join(c.SetDeadline(time.Now().Add(refusal)), f.WriteSettings(), f.WriteGoAway(0, http2.ErrCodeInadequateSecurity, []byte(reason.Error())))
+	err := errors.Join(c.SetDeadline(time.Now().Add(rejectTimeout)), f.WriteSettings(), f.WriteGoAway(0, http2.ErrCodeInadequateSecurity, []byte(reason.Error())))
 	if err == nil {
 		_, err = io.Copy(io.Discard, io.LimitReader(c, maxUnread))
 	}

@@ -9,17 +9,17 @@ import (
 	"sync/atomic"
 )
 
-// ServeHTTP serves on a listener whose connections are in TLS or in plain text, as the other side begins. While plain text is refused, the answer
-// says so.
+// ServeHTTP serves both HTTPS and plaintext HTTP on one listener. While TLS is required, plaintext
+// requests get an error response that explains this.
 func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
-	next, refusal := s.Handler, "This port requires HTTPS"
-	if k.none() {
-		refusal += needsKeys
+	next, message := s.Handler, "This port requires HTTPS"
+	if k.noCertificate() {
+		message += noCertificateHint
 	}
-	s.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connection{}, c) }
+	s.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connection{}).(*lazyTLSConn); ok && !k.Good(c.current()) {
-			http.Error(w, refusal+".", http.StatusBadRequest)
+		if c, ok := r.Context().Value(connKey{}).(*lazyTLSConn); ok && !k.Good(c.current()) {
+			http.Error(w, message+".", http.StatusBadRequest)
 			return
 		} else if ok {
 			r.TLS = c.state()
@@ -29,15 +29,16 @@ func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
 	return s.Serve(httpListener{l, k})
 }
 
-// connection is the key of the connection in the context of a request.
-type connection struct{}
+// connKey is the context key for a request's connection.
+type connKey struct{}
 
 type httpListener struct {
 	net.Listener
 	keys *Keys
 }
 
-// Accept implements net.Listener. The handshake comes with the first read, in the goroutine of the connection.
+// Accept implements net.Listener. The TLS handshake is deferred to the first read, so that it runs
+// in the connection's own goroutine.
 func (l httpListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
@@ -49,34 +50,35 @@ func (l httpListener) Accept() (net.Conn, error) {
 // lazyTLSConn detects TLS or plaintext on its first read.
 type lazyTLSConn struct {
 	net.Conn
-	keys    *Keys
-	once    sync.Once
-	failed  error
-	decided atomic.Pointer[net.Conn]
+	keys     *Keys
+	once     sync.Once
+	err      error
+	detected atomic.Pointer[net.Conn]
 }
 
 // Read implements net.Conn.
 func (u *lazyTLSConn) Read(b []byte) (int, error) {
 	u.once.Do(func() {
-		c, err := u.keys.accept(u.Conn, u.keys.callers)
-		u.failed = err
-		u.decided.Store(&c)
+		c, err := u.keys.accept(u.Conn, u.keys.clientPortConfig)
+		u.err = err
+		u.detected.Store(&c)
 	})
-	if u.failed != nil {
-		return 0, u.failed
+	if u.err != nil {
+		return 0, u.err
 	}
 	return u.current().Read(b)
 }
 
-// current returns the connection as it is by now. An HTTP server reads before it writes.
+// current returns the connection chosen by the first read, or the raw connection before that. An
+// HTTP server always reads before it writes.
 func (u *lazyTLSConn) current() net.Conn {
-	if c := u.decided.Load(); c != nil {
+	if c := u.detected.Load(); c != nil {
 		return *c
 	}
 	return u.Conn
 }
 
-// state describes the encryption, nil if there is none.
+// state returns the TLS connection state, or nil for a plaintext connection.
 func (u *lazyTLSConn) state() *tls.ConnectionState {
 	if c, ok := u.current().(*tls.Conn); ok {
 		s := c.ConnectionState()

@@ -20,9 +20,10 @@ import (
 	"github.com/kvonce/kvonce/internal/certs"
 )
 
-const patience = time.Minute
+const testTimeout = time.Minute
 
-// authority makes an authority with the certificates of a node, a caller and a node elsewhere, and returns how to name their files.
+// authority creates a CA and certificates for a local node, a client and a node on another host. It
+// returns a function that maps a certificate name to its files.
 func authority(t testing.TB) func(name string) Files {
 	t.Helper()
 	dir := t.TempDir()
@@ -43,28 +44,29 @@ func keys(t testing.TB, f Files, required bool) *Keys {
 	return k
 }
 
-// meet has one node dial another, and returns what each of them says of it. A word goes either way.
-func meet(t *testing.T, from, to *Keys) (dialled, accepted error) {
+// connectNodes dials one node from another, echoes a short message, and returns the error that each
+// side saw.
+func connectNodes(t *testing.T, from, to *Keys) (dialled, accepted error) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	answers := make(chan error, 2)
+	results := make(chan error, 2)
 	go func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			require.NoError(t, c.SetDeadline(time.Now().Add(patience)))
+			require.NoError(t, c.SetDeadline(time.Now().Add(testTimeout)))
 			secured, err := to.AcceptNode(c)
 			if err == nil {
 				_, err = io.CopyN(secured, secured, 4)
 			}
-			answers <- err
+			results <- err
 			_ = c.Close()
 		}
 	}()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	c, err := from.DialNode(ctx, l.Addr().String(), func(context.Context) (net.Conn, error) { return net.Dial("tcp", l.Addr().String()) })
 	if err == nil {
@@ -73,15 +75,15 @@ func meet(t *testing.T, from, to *Keys) (dialled, accepted error) {
 		}
 		_ = c.Close()
 	}
-	accepted = <-answers
-	if accepted != nil && err == nil { // the first attempt was in TLS, the second one in plain text
-		accepted = <-answers
+	accepted = <-results
+	if accepted != nil && err == nil { // the dialer fell back from TLS to plaintext
+		accepted = <-results
 	}
 	require.NoError(t, l.Close())
 	return err, accepted
 }
 
-func TestNodesMeet(t *testing.T) {
+func TestPeerConnectionsFollowTLSPolicy(t *testing.T) {
 	ours, theirs := authority(t), authority(t)
 	node, strict := keys(t, ours("node"), false), keys(t, ours("node"), true)
 	none, shut := keys(t, Files{}, false), keys(t, Files{}, true)
@@ -90,20 +92,20 @@ func TestNodesMeet(t *testing.T) {
 		works    bool
 	}{
 		"both have certificates":                       {node, node, true},
-		"both refuse plain text":                       {strict, strict, true},
-		"neither has one":                              {none, none, true},
-		"the one that dials has none yet":              {none, node, true},
-		"the other has none yet":                       {node, none, true},
-		"plain text is refused where it comes in":      {none, strict, false},
-		"plain text is refused where it would begin":   {strict, none, false},
-		"neither has one, and the cluster needs it":    {none, shut, false},
-		"the other has none, and the cluster needs it": {node, shut, false},
-		"of another authority":                         {keys(t, theirs("node"), false), node, false},
-		"the other is of another authority":            {node, keys(t, theirs("node"), false), false},
-		"the other's certificate is for another host":  {node, keys(t, ours("elsewhere"), false), false},
+		"both require TLS":                             {strict, strict, true},
+		"neither has a certificate":                    {none, none, true},
+		"dialer has no certificate":                    {none, node, true},
+		"listener has no certificate":                  {node, none, true},
+		"listener requires TLS":                        {none, strict, false},
+		"dialer requires TLS":                          {strict, none, false},
+		"TLS required and neither has a certificate":   {none, shut, false},
+		"TLS required and listener has no certificate": {node, shut, false},
+		"dialer has another CA":                        {keys(t, theirs("node"), false), node, false},
+		"listener has another CA":                      {node, keys(t, theirs("node"), false), false},
+		"listener certificate is for another host":     {node, keys(t, ours("elsewhere"), false), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dialled, accepted := meet(t, c.from, c.to)
+			dialled, accepted := connectNodes(t, c.from, c.to)
 			if c.works {
 				require.NoError(t, dialled)
 				require.NoError(t, accepted)
@@ -111,14 +113,14 @@ func TestNodesMeet(t *testing.T) {
 			}
 			require.Error(t, dialled)
 			if c.from == strict {
-				require.ErrorContains(t, dialled, "--tls-cert", "who adds the node reads this")
+				require.ErrorContains(t, dialled, "--tls-cert", "the operator who adds the node sees this error")
 			}
 		})
 	}
 }
 
-// A caller has a certificate of the same authority, and is no node.
-func TestCallersAreNoNodes(t *testing.T) {
+// A client certificate is not accepted as a node certificate, even though the same CA issued it.
+func TestClientCertificateIsRejectedAsPeer(t *testing.T) {
 	ours := authority(t)
 	_, err := Load(ours("caller"), func() bool { return false }, slog.New(slog.DiscardHandler))
 	require.ErrorContains(t, err, "not a node certificate")
@@ -139,7 +141,7 @@ func TestCallersAreNoNodes(t *testing.T) {
 	config, err := Caller(ours("caller"))
 	require.NoError(t, err)
 	c, err := tls.Dial("tcp", l.Addr().String(), config)
-	if err == nil { // in TLS 1.3 the server judges last
+	if err == nil { // in TLS 1.3 the rejection arrives after the handshake
 		_, err = c.Read(make([]byte, 1))
 		_ = c.Close()
 	}
@@ -147,20 +149,20 @@ func TestCallersAreNoNodes(t *testing.T) {
 	require.ErrorContains(t, <-refused, `certificate "caller" is not accepted as a node certificate`)
 }
 
-// replace puts the certificate of another node in the place of one.
+// replace overwrites the certificate and key in f with those in other.
 func replace(t *testing.T, f, other Files) {
 	t.Helper()
 	for from, to := range map[string]string{other.Certificate: f.Certificate, other.Key: f.Key} {
 		b, err := os.ReadFile(from)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(to, b, 0o600))
-		later := time.Now().Add(time.Minute) // whatever the resolution of the file system
+		later := time.Now().Add(time.Minute) // differs at any timestamp resolution
 		require.NoError(t, os.Chtimes(to, later, later))
 	}
 }
 
-// A certificate that was renewed for another place would cut the node off.
-func TestCertificateForAnotherPlaceIsntTaken(t *testing.T) {
+// Reloading a certificate for another host would make the node unreachable.
+func TestReloadRejectsCertificateForAnotherHost(t *testing.T) {
 	ours := authority(t)
 	f := ours("node")
 	k := keys(t, f, false)
@@ -171,44 +173,44 @@ func TestCertificateForAnotherPlaceIsntTaken(t *testing.T) {
 	before := k.current()
 	replace(t, f, ours("elsewhere"))
 	for range 2 {
-		k.looked = time.Time{}
+		k.lastCheck = time.Time{}
 		require.Same(t, before, k.current())
 	}
-	require.Equal(t, 1, strings.Count(logs.String(), "certificate is valid for 10.0.0.1, not 127.0.0.1"), "it is said once")
+	require.Equal(t, 1, strings.Count(logs.String(), "certificate is valid for 10.0.0.1, not 127.0.0.1"), "the error is logged once")
 }
 
-func TestCertificatesAreReadAgain(t *testing.T) {
+func TestCertificatesAreReloaded(t *testing.T) {
 	ours := authority(t)
 	f := ours("node")
 	k := keys(t, f, false)
 	before := k.current()
 	replace(t, f, ours("elsewhere"))
-	require.Eventually(t, func() bool { return k.current() != before }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return k.current() != before }, testTimeout, 50*time.Millisecond)
 	require.Equal(t, "elsewhere", k.current().certificate.Leaf.Subject.CommonName)
 
 	good := k.current()
 	require.NoError(t, os.WriteFile(f.Key, []byte("half a key"), 0o600))
 	k.mu.Lock()
-	k.looked = time.Time{}
+	k.lastCheck = time.Time{}
 	k.mu.Unlock()
-	require.Same(t, good, k.current(), "the one before stays in use")
+	require.Same(t, good, k.current(), "the previous certificate stays in use")
 }
 
-func TestHTTPTakesBoth(t *testing.T) {
+func TestHTTPPortAcceptsTLSAndPlaintext(t *testing.T) {
 	ours := authority(t)
 	var required atomic.Bool
 	k, err := Load(ours("node"), required.Load, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })}
+	server := &http.Server{ReadHeaderTimeout: testTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })}
 	go func() { _ = k.ServeHTTP(server, l) }()
 	defer func() { require.NoError(t, server.Close()) }()
 	config, err := Caller(Files{Authority: ours("node").Authority})
 	require.NoError(t, err)
 	get := func(scheme string) (int, string) {
 		transport := &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}
-		r, err := (&http.Client{Transport: transport, Timeout: patience}).Get(scheme + "://" + l.Addr().String())
+		r, err := (&http.Client{Transport: transport, Timeout: testTimeout}).Get(scheme + "://" + l.Addr().String())
 		require.NoError(t, err)
 		defer func() { _ = r.Body.Close() }()
 		b, err := io.ReadAll(r.Body)
@@ -228,11 +230,12 @@ func TestHTTPTakesBoth(t *testing.T) {
 	require.Equal(t, http.StatusOK, code)
 }
 
-// A node without a certificate serves nobody where plain text is refused, and says what it needs.
-func TestWithoutACertificateNothingIsServed(t *testing.T) {
+// If TLS is required, a node without a certificate rejects every request with an error that names
+// the missing flags.
+func TestHTTPRejectsRequestsWhenRequiredCertificateIsMissing(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })}
+	server := &http.Server{ReadHeaderTimeout: testTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })}
 	go func() { _ = keys(t, Files{}, true).ServeHTTP(server, l) }()
 	defer func() { require.NoError(t, server.Close()) }()
 	r, err := http.Get("http://" + l.Addr().String())
@@ -244,7 +247,7 @@ func TestWithoutACertificateNothingIsServed(t *testing.T) {
 	require.Equal(t, "This port requires HTTPS, but the node has no certificate: start it with --tls-cert, --tls-key and --tls-ca.\n", string(b))
 }
 
-func TestFilesThatAreWrong(t *testing.T) {
+func TestLoadRejectsInvalidFiles(t *testing.T) {
 	ours, theirs := authority(t), authority(t)
 	mixed := ours("node")
 	mixed.Key = theirs("node").Key

@@ -22,7 +22,7 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUs
 
 // verifyNode checks that a chain identifies a node. Client certificates from kvnode certs lack
 // serverAuth. Those of other CAs may have it, which is what the peer CA and peer names are for.
-func (l *loaded) verifyNode(chain []*x509.Certificate) error {
+func (l *keyMaterial) verifyNode(chain []*x509.Certificate) error {
 	if _, err := verify(chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now()); err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func namesOf(c *x509.Certificate) []string {
 
 // defects returns why this node's certificate would be rejected now in each of its roles: serving
 // clients, accepting peers and dialling peers. An element is nil if that role works.
-func (l *loaded) defects() [3]error {
+func (l *keyMaterial) defects() [3]error {
 	_, serving := verify(l.chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now())
 	_, dialling := verify(l.chain, l.authority, x509.ExtKeyUsageClientAuth, time.Now())
 	if dialling != nil {
@@ -69,7 +69,7 @@ func (l *loaded) defects() [3]error {
 
 // canReplace rejects a certificate that fails in a role in which the old one works. A single node
 // with a serverAuth-only certificate can therefore still renew it.
-func (l *loaded) canReplace(old *loaded) error {
+func (l *keyMaterial) canReplace(old *keyMaterial) error {
 	before := old.defects()
 	for role, err := range l.defects() {
 		if err != nil && before[role] == nil {
@@ -81,7 +81,7 @@ func (l *loaded) canReplace(old *loaded) error {
 
 // Check returns why clients or other nodes would reject the certificate in use.
 func (k *Keys) Check() error {
-	if k.none() {
+	if k.noCertificate() {
 		return nil
 	}
 	defects := k.current().defects()

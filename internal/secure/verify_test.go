@@ -52,7 +52,7 @@ func (ca testCA) issue(t *testing.T, name string, life time.Duration, usages ...
 		Key: writePEM(t, "PRIVATE KEY", secret), Authority: ca.root}
 }
 
-func TestReloadNeverBreaksWhatWorks(t *testing.T) {
+func TestReloadKeepsWorkingCertificateIfNewOneIsUnusable(t *testing.T) {
 	ca := testCA{}.sub(t, "root", time.Hour)
 	good := func() Files { return ca.issue(t, "n1", time.Hour) }
 	expired := func() Files { return ca.issue(t, "n1", -time.Minute) }
@@ -73,7 +73,7 @@ func TestReloadNeverBreaksWhatWorks(t *testing.T) {
 			k := keys(t, c.old, true)
 			before := k.current()
 			replace(t, c.old, c.next)
-			k.looked = time.Time{}
+			k.lastCheck = time.Time{}
 			require.Equal(t, c.accepted, k.current() != before)
 		})
 	}
@@ -115,7 +115,7 @@ func TestPeerRestrictions(t *testing.T) {
 			restrict(&f)
 			node, peer := keys(t, f, true), keys(t, peers.issue(t, "n2", time.Hour), true)
 			for _, pair := range [][2]*Keys{{node, peer}, {peer, node}} {
-				dialled, accepted := meet(t, pair[0], pair[1])
+				dialled, accepted := connectNodes(t, pair[0], pair[1])
 				require.NoError(t, dialled)
 				require.NoError(t, accepted)
 			}
@@ -123,14 +123,14 @@ func TestPeerRestrictions(t *testing.T) {
 				company.issue(t, "alice", time.Hour, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth),
 				company.issue(t, "*", time.Hour),
 			} {
-				_, accepted := meet(t, keys(t, client, true), node)
+				_, accepted := connectNodes(t, keys(t, client, true), node)
 				require.ErrorContains(t, accepted, "--tls-peer-")
-				dialled, _ := meet(t, node, keys(t, client, true))
+				dialled, _ := connectNodes(t, node, keys(t, client, true))
 				require.ErrorContains(t, dialled, "--tls-peer-")
 
 				before := node.current()
 				replace(t, f, client)
-				node.looked = time.Time{}
+				node.lastCheck = time.Time{}
 				require.Same(t, before, node.current(), "peers would reject the new certificate")
 			}
 		})

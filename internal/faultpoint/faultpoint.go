@@ -4,20 +4,20 @@ package faultpoint
 
 import "github.com/hashicorp/raft"
 
-// Point is a place in the code; see Hit.
+// Point names a place in the code where a fault can be injected; see Hit.
 type Point string
 
-// The points, in the order in which an entry passes them.
+// The fault points, in the order in which a log entry passes them.
 const (
-	BeforeStore    Point = "store.before" // of entries in the log on disk
+	BeforeStore    Point = "store.before" // before entries are written to the Raft log
 	AfterStore     Point = "store.after"
-	BeforeApply    Point = "apply.before" // of entries to the state
+	BeforeApply    Point = "apply.before" // before entries are applied to the state machine
 	AfterApply     Point = "apply.after"
-	BeforeAnswer   Point = "answer.before"   // to the clients whose requests an entry held
-	BeforeSnapshot Point = "snapshot.before" // is complete on disk: all is written, and it isn't in its place
+	BeforeAnswer   Point = "answer.before"   // before responses are sent to clients
+	BeforeSnapshot Point = "snapshot.before" // snapshot is written but not yet finalized
 	AfterSnapshot  Point = "snapshot.after"
-	BeforeInstall  Point = "install.before" // of a snapshot on another node
-	BeforeRestore  Point = "restore.before" // of the state from a snapshot, read and not yet in use
+	BeforeInstall  Point = "install.before" // before a snapshot is sent to another node
+	BeforeRestore  Point = "restore.before" // snapshot is read but not yet in use
 	AfterRestore   Point = "restore.after"
 	OnGained       Point = "leader.gained"
 	OnLost         Point = "leader.lost"
@@ -25,16 +25,16 @@ const (
 
 // Points that a node reaches only while it archives messages.
 const (
-	BeforeArchive  Point = "archive.before"   // a batch is written
-	AfterArchive   Point = "archive.after"    // it is durable, and the bound has not passed it
+	BeforeArchive  Point = "archive.before"   // before a batch is written
+	AfterArchive   Point = "archive.after"    // batch is durable; archive bound not yet advanced
 	DuringTransfer Point = "archive.transfer" // a follower has stored a chunk of rows
-	DuringCleanup  Point = "archive.cleanup"  // index entries are deleted, and their rows are not
+	DuringCleanup  Point = "archive.cleanup"  // index entries are deleted but their rows remain
 )
 
-// Archive lists those points.
+// Archive lists the points that a node reaches only while it archives messages.
 var Archive = []Point{BeforeArchive, AfterArchive, DuringTransfer, DuringCleanup}
 
-// Log is a log store with a point on either side of each write.
+// Log wraps a log store and hits a fault point before and after each write.
 type Log struct{ raft.LogStore }
 
 // IsMonotonic implements raft.MonotonicLogStore.

@@ -4,12 +4,13 @@ package faultpoint
 
 import "time"
 
-// DialMap returns what gives the address to dial in place of the one that a node advertises: the same.
+// DialMap returns a function that maps a node's advertised address to the address to dial. Without
+// the "faults" build tag, the function returns its argument unchanged.
 func DialMap() (func(string) string, error) {
 	return func(address string) string { return address }, nil
 }
 
-// Clock returns the clock of the machine.
+// Clock returns the system clock.
 func Clock() func() time.Time { return time.Now }
 
 // Hit does nothing.

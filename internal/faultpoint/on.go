@@ -11,9 +11,10 @@ import (
 	"time"
 )
 
-// DialMap returns what gives the address to dial in place of the one that a node advertises. Builds with the tag
-// faults take it from the environment variable KVNODE_DIAL_MAP, advertised=dialled for each node and port, separated
-// by commas: the way through proxies that disturb the traffic of one pair of nodes.
+// DialMap returns a function that maps a node's advertised address to the address to dial. With the
+// "faults" build tag, the mapping comes from the environment variable KVNODE_DIAL_MAP, a
+// comma-separated list of advertised=dialed pairs, one for each node and port. Tests use it to
+// route the traffic between two nodes through a fault-injecting proxy.
 func DialMap() (func(string) string, error) {
 	dialled := map[string]string{}
 	for item := range strings.SplitSeq(os.Getenv("KVNODE_DIAL_MAP"), ",") {
@@ -26,11 +27,12 @@ func DialMap() (func(string) string, error) {
 	return func(address string) string { return cmp.Or(dialled[address], address) }, nil
 }
 
-// rereadAfter is how old the known contents of a file may be that steers faults.
+// rereadAfter is how long the contents of a fault control file are cached.
 const rereadAfter = 50 * time.Millisecond
 
-// steering returns what reads the file that an environment variable names. A missing one is empty.
-func steering(variable string) func() string {
+// controlFileReader returns a function that reads the file named by the given environment variable.
+// A missing file reads as empty.
+func controlFileReader(variable string) func() string {
 	file := os.Getenv(variable)
 	var mu sync.Mutex
 	var text string
@@ -39,18 +41,19 @@ func steering(variable string) func() string {
 		mu.Lock()
 		defer mu.Unlock()
 		if time.Since(read) > rereadAfter {
-			b, _ := os.ReadFile(file) // a missing file steers nothing
+			b, _ := os.ReadFile(file) // a missing file means no fault
 			text, read = strings.TrimSpace(string(b)), time.Now()
 		}
 		return text
 	}
 }
 
-// Clock returns the clock of the machine. In builds with the tag faults it is off by what stands in the file
-// that the environment variable KVNODE_CLOCK_OFFSET_FILE names, such as "-1h", or "-1h 10ms" for a clock that also gains
-// 10 ms in each second from then on: the Go runtime can't be fooled from outside.
+// Clock returns the system clock. With the "faults" build tag, the clock is skewed as specified in
+// the file named by the environment variable KVNODE_CLOCK_OFFSET_FILE. For example, "-1h" sets the
+// clock back by an hour, and "-1h 10ms" also makes it gain 10 ms per second from then on. This hook
+// is needed because the Go runtime's clock cannot be faked from outside the process.
 func Clock() func() time.Time {
-	read := steering("KVNODE_CLOCK_OFFSET_FILE")
+	read := controlFileReader("KVNODE_CLOCK_OFFSET_FILE")
 	var mu sync.Mutex
 	var text string
 	var since time.Time
@@ -62,20 +65,21 @@ func Clock() func() time.Time {
 		if t := read(); t != text {
 			text, since = t, now
 			first, second, _ := strings.Cut(t, " ")
-			offset, _ = time.ParseDuration(first) // what is no duration is none
+			offset, _ = time.ParseDuration(first) // an invalid duration counts as 0
 			gain, _ = time.ParseDuration(second)
 		}
 		return now.Add(offset + time.Duration(now.Sub(since).Seconds()*float64(gain)))
 	}
 }
 
-var steeredPoint = sync.OnceValue(func() func() string { return steering("KVNODE_FAULT_POINT_FILE") })
+var faultPointFile = sync.OnceValue(func() func() string { return controlFileReader("KVNODE_FAULT_POINT_FILE") })
 
-// Hit is called at a point. When the file that the environment variable KVNODE_FAULT_POINT_FILE names says "POINT crash",
-// the process ends there as if it were killed, after it has removed the file, so that the next one doesn't; "POINT 200ms"
-// keeps it waiting each time.
+// Hit injects the fault, if any, that is configured for p in the file named by the environment
+// variable KVNODE_FAULT_POINT_FILE. If the file contains "POINT crash", Hit kills the process,
+// after removing the file so that the restarted process does not crash too. If it contains a
+// duration, as in "POINT 200ms", Hit sleeps that long on every call.
 func Hit(p Point) {
-	name, action, _ := strings.Cut(steeredPoint()(), " ")
+	name, action, _ := strings.Cut(faultPointFile()(), " ")
 	if name != string(p) {
 		return
 	}
@@ -83,7 +87,7 @@ func Hit(p Point) {
 		time.Sleep(d)
 	} else if action == "crash" && os.Remove(os.Getenv("KVNODE_FAULT_POINT_FILE")) == nil {
 		self, _ := os.FindProcess(os.Getpid())
-		_ = self.Kill() // a process can always end itself
+		_ = self.Kill() // a process can always kill itself
 		select {}
 	}
 }

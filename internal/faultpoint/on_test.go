@@ -25,7 +25,7 @@ func TestDialMap(t *testing.T) {
 	require.ErrorContains(t, err, "must be host:port=host:port")
 }
 
-func TestClockOfAMachine(t *testing.T) {
+func TestClockAppliesOffsetAndDrift(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "offset")
 	t.Setenv("KVNODE_CLOCK_OFFSET_FILE", file)
 	now := Clock()
@@ -33,5 +33,5 @@ func TestClockOfAMachine(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("-1h"), 0o600))
 	require.Eventually(t, func() bool { return now().Before(time.Now().Add(-time.Hour + time.Second)) }, time.Minute, time.Millisecond)
 	require.NoError(t, os.WriteFile(file, []byte("0s 1h"), 0o600))
-	require.Eventually(t, func() bool { return now().After(time.Now().Add(time.Minute)) }, time.Second, time.Millisecond, "the clock gains an hour a second")
+	require.Eventually(t, func() bool { return now().After(time.Now().Add(time.Minute)) }, time.Second, time.Millisecond, "the clock must gain one hour per second")
 }

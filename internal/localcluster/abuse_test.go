@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// ports returns all ports of a cluster.
+// ports returns the addresses of all listening ports of a cluster.
 func ports(c *localcluster.Cluster) (list []string) {
 	for _, n := range c.Nodes() {
 		list = append(list, n.ClientAddress(), n.RaftAddress(), n.HTTPAddress())
@@ -25,16 +25,16 @@ func ports(c *localcluster.Cluster) (list []string) {
 	return list
 }
 
-// A thousand connections that say nothing, or half of something, on every port don't keep the cluster from
-// serving (rqlite #2686, hashicorp/raft #12 of hraftd: HTTP sent to the raft port).
-func TestSilentConnectionsDisturbNobody(t *testing.T) {
+// The cluster keeps serving while every port has 1,000 connections that send nothing or only part
+// of a handshake (rqlite #2686, hashicorp/raft #12 of hraftd: HTTP sent to the raft port).
+func TestStalledConnectionsDoNotBlockCluster(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	k := open(t, c)
 	var held []net.Conn
 	defer func() {
 		for _, conn := range held {
-			_ = conn.Close() // the node may have closed it before
+			_ = conn.Close() // the node may have closed it already
 		}
 	}()
 	for _, port := range ports(c) {
@@ -43,19 +43,19 @@ func TestSilentConnectionsDisturbNobody(t *testing.T) {
 			require.NoError(t, err)
 			held = append(held, conn)
 			if i%3 == 0 {
-				_, _ = conn.Write([]byte("PRI * HTTP/2.0\r\n")) // a node that hangs up at once is right too
+				_, _ = conn.Write([]byte("PRI * HTTP/2.0\r\n")) // the node may close the connection immediately
 			}
 		}
 	}
 	l := startLoad(k, "n", 16)
 	l.progress(t, 2000)
-	_, err := c.KillLeader(within(t, clustertest.ReadyTimeout)) // an election works beside them
+	_, err := c.KillLeader(within(t, clustertest.ReadyTimeout)) // elections must still work
 	require.NoError(t, err)
 	l.progress(t, 500)
 	l.finish(t, k, "n")
 }
 
-func TestRandomBytesOnEveryPort(t *testing.T) {
+func TestNodesSurviveRandomBytesOnEveryPort(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	k := open(t, c)
@@ -66,7 +66,7 @@ func TestRandomBytesOnEveryPort(t *testing.T) {
 			for _, head := range []string{"", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "KVR1\xff\xff\xff\xff", "KVR1\x00\x00\x00\x10"} {
 				b := make([]byte, 512)
 				_, _ = rand.Read(b) // never fails
-				sent.Add(hurl(t, address, append([]byte(head), b...)))
+				sent.Add(sendRaw(t, address, append([]byte(head), b...)))
 			}
 		}
 	}
@@ -74,32 +74,34 @@ func TestRandomBytesOnEveryPort(t *testing.T) {
 	l.finish(t, k, "n")
 	require.Positive(t, sent.Load())
 	for _, n := range c.Nodes() {
-		require.Equal(t, 1, n.State().Starts, "%s must not have ended", n.ID())
-		answered(t, c, n.ID())
+		require.Equal(t, 1, n.State().Starts, "%s must not have restarted", n.ID())
+		waitNodeReady(t, c, n.ID())
 	}
 }
 
-// hurl sends bytes and waits for the other end to hang up, or a moment. It returns how many bytes were taken.
-func hurl(t *testing.T, address string, b []byte) int64 {
+// sendRaw writes b to address and waits briefly for the node to close the connection. It returns
+// the number of bytes written.
+func sendRaw(t *testing.T, address string, b []byte) int64 {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), clustertest.ReadyTimeout)
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	require.NoError(t, err)
 	require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Millisecond)))
-	n, _ := conn.Write(b)            // it may hang up in the middle
-	_, _ = io.Copy(io.Discard, conn) // until it does, or the deadline comes
+	n, _ := conn.Write(b)            // the node may close the connection mid-write
+	_, _ = io.Copy(io.Discard, conn) // read until EOF or the deadline
 	require.NoError(t, conn.Close())
 	return int64(n)
 }
 
-// While the leader is paused a follower's linearizable read is right or an error, and works again after the election.
+// While the leader is paused, a linearizable read on a follower returns either the correct value or
+// an error. Reads succeed again after the election.
 func TestG5FollowerReadsWhileTheLeaderIsPaused(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	l, err := c.WaitReady(within(t, clustertest.ReadyTimeout))
 	require.NoError(t, err)
-	writeElsewhere(t, c, nil, "1")
+	writeExcluding(t, c, nil, "1")
 	require.NoError(t, l.Pause(within(t, clustertest.ReadyTimeout)))
 	for _, n := range c.Nodes() {
 		if n == l {
@@ -109,9 +111,9 @@ func TestG5FollowerReadsWhileTheLeaderIsPaused(t *testing.T) {
 		got, err := k.Get(within(t, clustertest.ReadyTimeout), "k") // retried until the election is over
 		require.NoError(t, err)
 		require.Equal(t, "1", string(got.Value))
-		require.Equal(t, n.ID(), got.Node, "the answer names the follower")
+		require.Equal(t, n.ID(), got.Node, "the response must come from the follower")
 	}
-	writeElsewhere(t, c, l, "2")
+	writeExcluding(t, c, l, "2")
 	require.NoError(t, l.Continue(within(t, clustertest.ReadyTimeout)))
 	got, err := openPinned(t, l).Get(within(t, clustertest.ReadyTimeout), "k")
 	require.NoError(t, err)

@@ -36,24 +36,25 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// treasure is the value of the key secret, which the user reader must not get.
-const treasure = "treasure"
+// secretValue is the value of the key "secret", which the user "reader" is not allowed to read.
+const secretValue = "treasure"
 
-// closed is a cluster that is encrypted and keeps rights: root may do everything, reader reads what begins with open/. What its methods return is
-// what an intruder gets.
-type closed struct {
+// securedCluster is a cluster with TLS and authentication enabled. The user "root" has all
+// permissions, and "reader" can read keys with the prefix "open/". Its methods return what an
+// unauthorized caller would receive.
+type securedCluster struct {
 	*localcluster.Cluster
-	t      *testing.T
-	dir    string      // of its authority
-	trust  *tls.Config // of a caller without a certificate
-	tokens map[string]string
-	root   *client.Client
-	asked  int
+	t        *testing.T
+	dir      string      // directory of the cluster's CA
+	trust    *tls.Config // client config without a client certificate
+	tokens   map[string]string
+	root     *client.Client
+	nextNode int
 }
 
-func startClosed(t *testing.T) *closed {
+func startSecured(t *testing.T) *securedCluster {
 	data := clustertest.TempDir(t)
-	c := &closed{t: t, dir: filepath.Join(data, "certs"), tokens: map[string]string{"nobody": "guessed"}}
+	c := &securedCluster{t: t, dir: filepath.Join(data, "certs"), tokens: map[string]string{"nobody": "guessed"}}
 	c.Cluster = clustertest.Start(t, localcluster.Config{DataDir: data, Secure: true, RestartDelay: 200 * time.Millisecond})
 	var err error
 	c.trust, err = secure.Caller(secure.Files{Authority: c.Authority()})
@@ -63,7 +64,7 @@ func startClosed(t *testing.T) *closed {
 	some := &kvoncev1.Grant{Right: kvoncev1.Grant_READ, Space: kvoncev1.Grant_KEYS, Name: []byte("open/"), Beginning: true}
 	changes := append(append(c.user("root", 0, all), c.user("retired", 1, all)...), c.user("reader", 0, some)...)
 	c.root = open(t, c.Cluster, client.WithTLS(c.trust), client.WithToken(c.tokens["root"]))
-	_, err = c.root.Put(within(t, clustertest.ReadyTimeout), "secret", []byte(treasure))
+	_, err = c.root.Put(within(t, clustertest.ReadyTimeout), "secret", []byte(secretValue))
 	require.NoError(t, err)
 	_, err = c.root.ChangeAccess(within(t, clustertest.ReadyTimeout), append(changes, &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})...)
 	require.NoError(t, err)
@@ -73,8 +74,9 @@ func startClosed(t *testing.T) *closed {
 	return c
 }
 
-// user makes a user with a token that lasts for so many milliseconds, or for ever.
-func (c *closed) user(name string, ttl uint64, grant *kvoncev1.Grant) []*kvoncev1.AccessChange {
+// user returns the changes that create a user with the given grant and a token. The token expires
+// after ttl milliseconds, or never if ttl is 0.
+func (c *securedCluster) user(name string, ttl uint64, grant *kvoncev1.Grant) []*kvoncev1.AccessChange {
 	token, hash := client.NewToken()
 	c.tokens[name] = token
 	return []*kvoncev1.AccessChange{
@@ -84,30 +86,31 @@ func (c *closed) user(name string, ttl uint64, grant *kvoncev1.Grant) []*kvoncev
 	}
 }
 
-// showing is the configuration of who shows a certificate, also when the node names other authorities.
-func (c *closed) showing(pair tls.Certificate) *tls.Config {
+// withClientCert returns a client config that presents the given certificate, even if the node does
+// not list its CA as acceptable.
+func (c *securedCluster) withClientCert(pair tls.Certificate) *tls.Config {
 	config := c.trust.Clone()
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	return config
 }
 
-// issued is a certificate of the authority in a folder.
-func (c *closed) issued(dir, name string, kind certs.Kind) tls.Certificate {
+// issueCert returns a new certificate signed by the CA in dir.
+func (c *securedCluster) issueCert(dir, name string, kind certs.Kind) tls.Certificate {
 	require.NoError(c.t, certs.Renew(dir, name, kind, []string{"127.0.0.1"}))
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"))
 	require.NoError(c.t, err)
 	return pair
 }
 
-// foreign is a certificate of another authority.
-func (c *closed) foreign() tls.Certificate {
+// foreignCert returns a certificate signed by an unrelated CA.
+func (c *securedCluster) foreignCert() tls.Certificate {
 	dir := c.t.TempDir()
 	require.NoError(c.t, certs.Init(dir, "another cluster"))
-	return c.issued(dir, "root", certs.Node)
+	return c.issueCert(dir, "root", certs.Node)
 }
 
-// expired is a certificate of the right authority that was good until an hour ago.
-func (c *closed) expired() tls.Certificate {
+// expiredCert returns a certificate that is signed by the cluster's CA but expired an hour ago.
+func (c *securedCluster) expiredCert() tls.Certificate {
 	authority, err := tls.LoadX509KeyPair(filepath.Join(c.dir, certs.AuthorityCertificate), filepath.Join(c.dir, certs.AuthorityKey))
 	require.NoError(c.t, err)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -119,14 +122,15 @@ func (c *closed) expired() tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// node returns one after the other.
-func (c *closed) node() *localcluster.Node {
-	c.asked++
-	return c.Nodes()[c.asked%len(c.Nodes())]
+// node returns the next node in round-robin order.
+func (c *securedCluster) node() *localcluster.Node {
+	c.nextNode++
+	return c.Nodes()[c.nextNode%len(c.Nodes())]
 }
 
-// answer sends a request to a client port, in plain text without a configuration.
-func (c *closed) answer(config *tls.Config, user string, hello *kvoncev1.Hello, m *kvoncev1.Request) (*kvoncev1.CallResponse, error) {
+// roundTrip sends a request to a client port and returns the response. If config is nil, it uses
+// plaintext.
+func (c *securedCluster) roundTrip(config *tls.Config, user string, hello *kvoncev1.Hello, m *kvoncev1.Request) (*kvoncev1.CallResponse, error) {
 	encryption := insecure.NewCredentials()
 	if config != nil {
 		encryption = credentials.NewTLS(config)
@@ -142,28 +146,29 @@ func (c *closed) answer(config *tls.Config, user string, hello *kvoncev1.Hello, 
 	return kvoncev1.NewKVClient(conn).Call(ctx, &kvoncev1.CallRequest{Hello: hello, Request: m})
 }
 
-// register sends a registration until the leader has it, and returns the id of the client.
-func (c *closed) register(user string, m *kvoncev1.Request) (id uint64) {
+// register retries a registration until it reaches the leader, and returns the client ID.
+func (c *securedCluster) register(user string, m *kvoncev1.Request) (id uint64) {
 	for end := time.Now().Add(clustertest.ReadyTimeout); id == 0; {
-		out, err := c.answer(c.trust, user, &kvoncev1.Hello{}, m)
+		out, err := c.roundTrip(c.trust, user, &kvoncev1.Hello{}, m)
 		require.True(c.t, time.Now().Before(end), "%v %v", out, err)
 		id = out.GetResponse().GetRegistered().GetClientId()
 	}
 	return id
 }
 
-func (c *closed) call(config *tls.Config, user string, m *kvoncev1.Request) string {
-	out, err := c.answer(config, user, &kvoncev1.Hello{}, m)
+func (c *securedCluster) call(config *tls.Config, user string, m *kvoncev1.Request) string {
+	out, err := c.roundTrip(config, user, &kvoncev1.Hello{}, m)
 	return fmt.Sprint(out, err)
 }
 
-// get reads a path of the HTTP port, as it is written.
-func (c *closed) get(user, path string) string {
+// get sends a GET request for path, exactly as given, to an HTTP port. It returns the status code
+// and body.
+func (c *securedCluster) get(user, path string) string {
 	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "https://"+c.node().HTTPAddress()+path, nil)
 	require.NoError(c.t, err)
 	r.Header.Set("Authorization", "Bearer "+c.tokens[user])
 	web := &http.Transport{TLSClientConfig: c.trust, DisableKeepAlives: true}
-	out, err := web.RoundTrip(r) // which follows nothing
+	out, err := web.RoundTrip(r) // RoundTrip does not follow redirects
 	require.NoError(c.t, err)
 	defer func() { _ = out.Body.Close() }()
 	body, err := io.ReadAll(out.Body)
@@ -171,8 +176,8 @@ func (c *closed) get(user, path string) string {
 	return fmt.Sprintf("%d %s", out.StatusCode, body)
 }
 
-// dial connects for a minute at most, in plain text without a configuration.
-func (c *closed) dial(config *tls.Config, address string, protocols ...string) net.Conn {
+// dial opens a connection with a deadline of one minute. If config is nil, it uses plaintext.
+func (c *securedCluster) dial(config *tls.Config, address string, protocols ...string) net.Conn {
 	dial := net.Dial
 	if config != nil {
 		config = config.Clone()
@@ -180,18 +185,19 @@ func (c *closed) dial(config *tls.Config, address string, protocols ...string) n
 		dial = (&tls.Dialer{Config: config}).Dial
 	}
 	conn, err := dial("tcp", address)
-	require.NoError(c.t, err) // a node judges after the handshake of the other side
+	require.NoError(c.t, err) // the node verifies the client only after the client's handshake completes
 	c.t.Cleanup(func() { _ = conn.Close() })
 	require.NoError(c.t, conn.SetDeadline(time.Now().Add(clustertest.ReadyTimeout)))
 	return conn
 }
 
-// join says hello to a raft port, and returns why that refuses.
-func (c *closed) join(config *tls.Config, hello *kvoncev1.PeerHello) string {
+// join sends a PeerHello to a Raft port and returns the reason why the node rejected it.
+func (c *securedCluster) join(config *tls.Config, hello *kvoncev1.PeerHello) string {
 	conn := c.dial(config, c.node().RaftAddress())
 	body, err := proto.Marshal(hello)
 	require.NoError(c.t, err)
-	_, _ = conn.Write(append(binary.BigEndian.AppendUint32([]byte("KVR1"), uint32(len(body))), body...)) // the answer says what became of it
+	// Errors surface in the read below.
+	_, _ = conn.Write(append(binary.BigEndian.AppendUint32([]byte("KVR1"), uint32(len(body))), body...))
 	header := make([]byte, 8)
 	if _, err := io.ReadFull(conn, header); err != nil {
 		return "no hello: " + err.Error()
@@ -199,17 +205,18 @@ func (c *closed) join(config *tls.Config, hello *kvoncev1.PeerHello) string {
 	body = make([]byte, binary.BigEndian.Uint32(header[4:]))
 	_, err = io.ReadFull(conn, body)
 	require.NoError(c.t, err)
-	var answer kvoncev1.PeerHello
-	require.NoError(c.t, proto.Unmarshal(body, &answer))
-	return answer.GetRefusal()
+	var reply kvoncev1.PeerHello
+	require.NoError(c.t, proto.Unmarshal(body, &reply))
+	return reply.GetRefusal()
 }
 
-// hello is that of a new node of a cluster.
+// hello returns the PeerHello that a new node of the given cluster would send.
 func hello(cluster string) *kvoncev1.PeerHello {
 	return &kvoncev1.PeerHello{Protocol: transport.PeerProtocol, Purpose: kvoncev1.PeerHello_RAFT, ClusterName: cluster, NodeId: "n9", FeatureLevel: 99}
 }
 
-// flood begins something and goes on without end.
+// flood writes begin and then repeats more until a write fails. It returns "cut off" unless the
+// failure was a timeout.
 func flood(conn io.Writer, begin, more string) string {
 	_, err := io.WriteString(conn, begin)
 	for err == nil {

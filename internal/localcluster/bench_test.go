@@ -12,9 +12,10 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 )
 
-// BenchmarkWrites puts values of 100 bytes under new keys through the client library, 256 in flight, to three processes.
-// Beside it, messages are processed with the same put in one log entry each; begun and then completed with a result of that
-// size, as after work outside; and begun and then completed with the same put.
+// BenchmarkWrites measures puts of 100-byte values to new keys, sent through the client library to
+// a three-process cluster with 256 requests in flight. It compares them with three ways of
+// processing an inbox message: Process with the same put, in one log entry; Begin and Complete with
+// a 100-byte result, as after an external side effect; and Begin and Complete with the same put.
 func BenchmarkWrites(b *testing.B) {
 	k := open(b, start(b))
 	ctx := context.Background()
@@ -57,7 +58,8 @@ func BenchmarkWrites(b *testing.B) {
 	)
 }
 
-// BenchmarkRegistry shows what it costs that a write may be repeated: puts as above without a client, and then with one.
+// BenchmarkRegistry measures the cost of deduplication. It runs the puts of BenchmarkWrites with an
+// unregistered client and with a registered one.
 func BenchmarkRegistry(b *testing.B) {
 	k := open(b, start(b))
 	value := make([]byte, 100)
@@ -67,7 +69,7 @@ func BenchmarkRegistry(b *testing.B) {
 			return err
 		}}
 	}
-	alone, registered := put("unregistered", k.Unregistered().Commands), put("registered", k.Commands)
+	unregistered, registered := put("unregistered", k.Unregistered().Commands), put("registered", k.Commands)
 	require.NoError(b, registered.Call(0))
-	clustertest.Compare(b, alone, registered)
+	clustertest.Compare(b, unregistered, registered)
 }

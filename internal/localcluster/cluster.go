@@ -15,31 +15,32 @@ import (
 // stopTimeout is how long nodes may take to stop gracefully before they are killed.
 const stopTimeout = 15 * time.Second
 
-// portTimeout is how long old data wait for their ports: nodes whose parent died need a moment to stop.
+// portTimeout is how long a cluster with existing data waits for its ports to become free. Nodes of
+// a previous run whose parent process died need a moment to exit.
 const portTimeout = 15 * time.Second
 
 var (
-	// ErrNotRunning means that the cluster has ended.
+	// ErrNotRunning means that the cluster has stopped.
 	ErrNotRunning = errors.New("the cluster is not running")
 	// ErrAllGaveUp means that all nodes have exited and none can be restarted.
 	ErrAllGaveUp = errors.New("all nodes have exited and none can be restarted")
 )
 
-// Cluster is a cluster of processes. Use New.
+// Cluster is a cluster of kvnode processes. Create one with New.
 type Cluster struct {
 	config Config
 	nodes  []*Node
 	out    *log.Logger
-	over   chan struct{} // closed when Run has returned
-	gaveUp atomic.Int32  // nodes that won't be started again
+	done   chan struct{} // closed when Run has returned
+	gaveUp atomic.Int32  // number of nodes that will not be restarted
 	giveUp context.CancelCauseFunc
-	// encryption is nil while connections are in plain text.
+	// encryption is nil if the cluster does not use TLS.
 	encryption atomic.Pointer[encryption]
 	// stopTimeout is how long nodes may take to stop.
 	stopTimeout time.Duration
 }
 
-// New makes a cluster. Nothing is started, and nothing is read or written, before Run.
+// New creates a cluster. It starts no processes and touches no files until Run is called.
 func New(config Config) (*Cluster, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -47,38 +48,39 @@ func New(config Config) (*Cluster, error) {
 	if config.Log == nil {
 		config.Log = io.Discard
 	}
-	c := &Cluster{config: config, out: log.New(config.Log, "", 0), over: make(chan struct{}), stopTimeout: stopTimeout}
+	c := &Cluster{config: config, out: log.New(config.Log, "", 0), done: make(chan struct{}), stopTimeout: stopTimeout}
 	for i := 1; i <= config.Nodes; i++ {
 		c.nodes = append(c.nodes, newNode(c, i))
 	}
 	return c, nil
 }
 
-// Run starts all nodes and supervises them until ctx ends, then stops them gracefully, all at once and without
-// handing leadership over. Nodes that haven't stopped after 15 s are killed. No node is left when it returns. Run
-// may be called once.
+// Run starts all nodes and supervises them until ctx is done. It then stops them gracefully, all at
+// once and without transferring leadership. Nodes that have not stopped after 15 s are killed, so
+// no node is running when Run returns. Run must be called at most once.
 //
-// The error is an ErrInUse, ErrDiffers or ErrLayout when the data folder can't be used, and ErrAllGaveUp when every
-// node ended in a way that starting it again can't cure.
+// Run returns ErrInUse, ErrDiffers or ErrLayout if the data directory cannot be used, and
+// ErrAllGaveUp if every node has exited with an error that a restart cannot fix.
 func (c *Cluster) Run(ctx context.Context) error {
-	defer close(c.over)
+	defer close(c.done)
 	if c.config.Site != nil {
 		return c.supervise(ctx)
 	}
-	folder, err := openDataDir(&c.config)
+	dir, err := openDataDir(&c.config)
 	if err != nil {
 		return err
 	}
-	if err := c.awaitPorts(ctx, folder.old); err != nil {
-		return errors.Join(err, folder.Close())
+	if err := c.awaitPorts(ctx, dir.hasData); err != nil {
+		return errors.Join(err, dir.Close())
 	}
-	if err := c.encrypt(); err != nil {
-		return errors.Join(err, folder.Close())
+	if err := c.setUpTLS(); err != nil {
+		return errors.Join(err, dir.Close())
 	}
-	return errors.Join(c.supervise(ctx), folder.Close())
+	return errors.Join(c.supervise(ctx), dir.Close())
 }
 
-// supervise returns when all nodes have stopped: because ctx has ended, or because all gave up, which is an error.
+// supervise runs the nodes until all of them have stopped. It returns nil if they stopped because
+// ctx is done, and an error if none of them could be restarted.
 func (c *Cluster) supervise(ctx context.Context) error {
 	inner, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -94,10 +96,10 @@ func (c *Cluster) supervise(ctx context.Context) error {
 	return context.Cause(inner)
 }
 
-// Nodes returns all nodes in the order of their numbers.
+// Nodes returns all nodes, ordered by node number.
 func (c *Cluster) Nodes() []*Node { return append([]*Node(nil), c.nodes...) }
 
-// Node returns the node with an id, nil if there is none.
+// Node returns the node with the given ID, or nil if there is none.
 func (c *Cluster) Node(id string) *Node {
 	for _, n := range c.nodes {
 		if n.id == id {
@@ -117,19 +119,20 @@ func (c *Cluster) Endpoints() (list []string) {
 
 func (c *Cluster) logf(format string, args ...any) { c.out.Printf(format, args...) }
 
-// awaitPorts returns when all ports are free. With old data they may be held by nodes that are about to stop; with
-// new data somebody else has them.
-func (c *Cluster) awaitPorts(ctx context.Context, old bool) error {
+// awaitPorts checks that all ports of the cluster are free. If the data directory has existing
+// data, nodes of a previous run may still be shutting down, so awaitPorts waits for the ports.
+// Otherwise a busy port belongs to another program, and awaitPorts fails immediately.
+func (c *Cluster) awaitPorts(ctx context.Context, hasData bool) error {
 	ctx, cancel := context.WithTimeout(ctx, portTimeout)
 	defer cancel()
-	tick := time.NewTicker(pollEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	for said := false; ; said = true {
+	for logged := false; ; logged = true {
 		err := c.checkPorts()
-		if err == nil || !old {
+		if err == nil || !hasData {
 			return err
 		}
-		if !said {
+		if !logged {
 			c.logf("waiting: %v", err)
 		}
 		select {

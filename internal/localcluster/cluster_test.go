@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// answered waits until a node has one leader and serves again.
-func answered(t *testing.T, c *localcluster.Cluster, id string) {
+// waitNodeReady waits until the given node knows the leader and serves requests.
+func waitNodeReady(t *testing.T, c *localcluster.Cluster, id string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		s, err := c.Status(within(t, 5*time.Second), id)
@@ -24,8 +24,8 @@ func answered(t *testing.T, c *localcluster.Cluster, id string) {
 	}, clustertest.ReadyTimeout, 20*time.Millisecond, "%s", c.Node(id).LogTail())
 }
 
-// A node can be stopped, killed, paused and started, and the others go on.
-func TestNodesComeAndGo(t *testing.T) {
+// The cluster stays available while single nodes are stopped, killed, paused and restarted.
+func TestClusterSurvivesStopKillAndPause(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c := clustertest.Start(t, localcluster.Config{})
@@ -48,7 +48,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	_, err = c.Status(within(t, clustertest.ReadyTimeout), leader.ID())
 	require.Error(t, err)
 	require.NoError(t, leader.Start(t.Context()))
-	answered(t, c, leader.ID())
+	waitNodeReady(t, c, leader.ID())
 
 	exit, err = next.Kill(within(t, clustertest.ReadyTimeout))
 	require.NoError(t, err)
@@ -66,8 +66,8 @@ func TestNodesComeAndGo(t *testing.T) {
 	require.ErrorContains(t, err, `unknown node "n9"`)
 }
 
-// A killed leader is replaced, and comes back by itself.
-func TestKillLeader(t *testing.T) {
+// A killed leader is replaced and then restarted automatically.
+func TestKilledLeaderIsReplacedAndRestarted(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 100 * time.Millisecond})
@@ -76,21 +76,22 @@ func TestKillLeader(t *testing.T) {
 		require.NoError(t, err)
 		require.NotZero(t, f.PID)
 		require.Positive(t, f.After)
-		answered(t, c, f.Killed.ID())
+		waitNodeReady(t, c, f.Killed.ID())
 		require.NotEqual(t, f.PID, f.Killed.State().PID)
 	}
-	// A panic ends a process as this signal does. That isn't wrong usage, after which nodes stay away.
+	// SIGABRT terminates the process in the same way as a panic. The supervisor must not mistake
+	// that for a usage error, after which it would not restart the node.
 	n := c.Node("n1")
 	pid := n.State().PID
 	p, err := os.FindProcess(pid)
 	require.NoError(t, err)
 	require.NoError(t, p.Signal(syscall.SIGABRT))
-	answered(t, c, "n1")
+	waitNodeReady(t, c, "n1")
 	require.Eventually(t, func() bool { s := n.State(); return s.PID != 0 && s.PID != pid }, clustertest.ReadyTimeout, 20*time.Millisecond)
 }
 
-// G2: a node whose folder was emptied takes no part, and the rest serves.
-func TestG2EmptiedNodeIsGivenUp(t *testing.T) {
+// G2: a node whose data directory was wiped does not rejoin, and the other nodes keep serving.
+func TestG2WipedNodeIsNotRestarted(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	config := localcluster.Config{RestartDelay: 50 * time.Millisecond, DataDir: t.TempDir(), BasePort: freeport.Block(t)}
@@ -102,13 +103,13 @@ func TestG2EmptiedNodeIsGivenUp(t *testing.T) {
 	n := c.Node("n1")
 	require.Eventually(t, func() bool { return n.State().GaveUp }, clustertest.ReadyTimeout, 20*time.Millisecond)
 	require.Equal(t, 10, n.State().Last.Code)
-	require.Contains(t, n.LogTail(), "under a new id", "it says the way out")
+	require.Contains(t, n.LogTail(), "under a new id", "the log must explain how to recover")
 	leader := clustertest.WaitReady(t, c)
 	require.NotEqual(t, "n1", leader.ID())
 }
 
-// Ports that somebody has are found before any node is started.
-func TestPortsInUse(t *testing.T) {
+// A port conflict is detected before any node starts.
+func TestRunFailsIfPortsAreInUse(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	config := localcluster.Config{Nodes: 1, DataDir: t.TempDir(), BasePort: freeport.Block(t), Binary: clustertest.Build(t)}

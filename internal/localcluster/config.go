@@ -9,47 +9,52 @@ import (
 	"time"
 )
 
-// MaxNodes is the largest cluster that can be started: more voters only make every write slower.
+// MaxNodes is the maximum cluster size. More voters would only slow down every write.
 const MaxNodes = 9
 
-// What is added to the base port for the services of a node; its number is added too.
+// Port offsets of a node's services. A port is the base port plus the offset plus the node number.
 const (
 	clientOffset = 0
 	raftOffset   = 100
 	httpOffset   = 200
 )
 
-// Config says how a cluster runs.
+// Config configures a Cluster.
 type Config struct {
 	// Binary is the path of kvnode.
 	Binary string
-	// Nodes is how many nodes there are, 1 to MaxNodes. Their ids are n1, n2 and so on.
+	// Nodes is the number of nodes, from 1 to MaxNodes. Their IDs are n1, n2 and so on.
 	Nodes int
-	// BasePort gives node i the ports BasePort+i for clients, BasePort+100+i for raft and BasePort+200+i for HTTP.
+	// BasePort determines the ports of node i: BasePort+i for clients, BasePort+100+i for Raft and
+	// BasePort+200+i for HTTP.
 	BasePort int
-	// DataDir holds the state file and a folder per node.
+	// DataDir holds the state file and one subdirectory per node.
 	DataDir string
-	// Flags are passed to every node, NodeFlags to the node of that id.
+	// Flags are passed to every node. NodeFlags holds additional flags by node ID.
 	Flags     []string
 	NodeFlags map[string][]string
-	// Env is added to the environment of the nodes. Variables of this process that begin with KVNODE_ aren't passed
-	// on: what is meant for a whole cluster would confuse its nodes.
+	// Env is added to the environment of the nodes. The nodes do not inherit this process's KVNODE_
+	// environment variables, because those configure the whole cluster and would be wrong for a
+	// single node.
 	Env []string
-	// RestartDelay is how long after its end a node that wasn't stopped is started again; the delay doubles up to 30 s
-	// while the node keeps ending soon. 0 means never.
+	// RestartDelay is how long to wait before restarting a node that exited without being stopped.
+	// The delay doubles, up to 30 s, while the node keeps exiting shortly after it starts. Zero
+	// disables restarts.
 	RestartDelay time.Duration
-	// Log gets a line for a person about everything that happens to the nodes; nil drops them.
+	// Log receives one human-readable line for each node event. If nil, the lines are discarded.
 	Log io.Writer
-	// Secure has all connections encrypted, by certificates that the data folder holds, and plain text refused. A folder that was once used so stays
-	// so, whatever this says. A cluster with a Site knows nothing of it.
+	// Secure requires TLS on all connections, using certificates stored in the data directory. Once
+	// a data directory has been used with TLS, it keeps using TLS regardless of this field. Secure
+	// is ignored if Site is set.
 	Secure bool
-	// Authority is the file with the authority of the nodes' certificates when Flags name some; empty otherwise.
+	// Authority is the path of the CA certificate for the nodes' certificates. Set it only if Flags
+	// specifies certificates.
 	Authority string
-	// Site is where the nodes are; nil is the loopback of this machine.
+	// Site is the environment in which the nodes run. If nil, they run on the loopback interface.
 	Site Site
 }
 
-// Validate says what is invalid.
+// Validate returns an error if the configuration is invalid.
 func (c *Config) Validate() error {
 	switch {
 	case c.Binary == "":
@@ -66,7 +71,7 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// address returns host:port of a service of node i, from 1.
+// address returns the host:port of a service of node i. Nodes are numbered from 1.
 func (c *Config) address(offset, i int) string {
 	return net.JoinHostPort(c.host(i), strconv.Itoa(c.BasePort+offset+i))
 }

@@ -16,26 +16,27 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// Names within the data folder of a cluster.
+// File names within the data directory of a cluster.
 const (
 	stateFile = "local.json"
 	lockFile  = "local.lock"
-	logFile   = "log" // within the folder of a node
+	logFile   = "log" // in each node's subdirectory
 )
 
 // stateFormat is the version of the state file.
 const stateFormat = 1
 
 var (
-	// ErrInUse means that another process has the data folder.
+	// ErrInUse means that another process has locked the data directory.
 	ErrInUse = errors.New("data directory in use")
-	// ErrDiffers means that the data folder was made with other parameters.
+	// ErrDiffers means that the data directory was created with different parameters.
 	ErrDiffers = errors.New("the data directory was created with different flags")
-	// ErrLayout means that the data folder isn't one of a local cluster, or one of another version.
+	// ErrLayout means that the data directory does not belong to a local cluster, or has an
+	// unsupported format version.
 	ErrLayout = errors.New("not a valid data directory for kvnode local")
 )
 
-// state is the state file: what must stay the same for the same data.
+// state is the content of the state file: the parameters that must not change for a data directory.
 type state struct {
 	Format   int `json:"format"`
 	Nodes    int `json:"nodes"`
@@ -44,9 +45,9 @@ type state struct {
 
 // dataDir is an open cluster data directory, locked for the life of the process.
 type dataDir struct {
-	dir  string
-	lock *flock.Flock
-	old  bool // there were data
+	dir     string
+	lock    *flock.Flock
+	hasData bool // the directory has data from a previous run
 }
 
 // openDataDir locks the directory, then checks its state file against c or creates one.
@@ -64,7 +65,8 @@ func openDataDir(c *Config) (*dataDir, error) {
 	return f, nil
 }
 
-// takeLock fails at once, and says who has the folder.
+// takeLock locks the directory without blocking. If it is already locked, the error names the
+// process that holds the lock.
 func (f *dataDir) takeLock() error {
 	name := filepath.Join(f.dir, lockFile)
 	got, err := f.lock.TryLock()
@@ -72,7 +74,7 @@ func (f *dataDir) takeLock() error {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
 	if !got {
-		owner, _ := os.ReadFile(name) // only for the message
+		owner, _ := os.ReadFile(name) // best effort; only used in the error message
 		return fmt.Errorf("%w: %s is locked by process %s", ErrInUse, f.dir, strings.TrimSpace(string(owner)))
 	}
 	return os.WriteFile(name, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o600)
@@ -95,7 +97,7 @@ func (f *dataDir) readState(c *Config) error {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
 	if !slices.ContainsFunc(entries, fs.DirEntry.IsDir) {
-		return f.newState(c) // no node was ever started, because a port was in use for one
+		return f.newState(c) // no node ever started, for example because a port was in use
 	}
 	switch {
 	case s.Nodes != c.Nodes:
@@ -104,11 +106,12 @@ func (f *dataDir) readState(c *Config) error {
 		return fmt.Errorf("%w: %s has base port %d, not %d; use --base-port %d or another --data-dir",
 			ErrDiffers, f.dir, s.BasePort, c.BasePort, s.BasePort)
 	}
-	f.old = true
+	f.hasData = true
 	return nil
 }
 
-// newState writes the state file of new data, unless there are data that it should have been with.
+// newState writes the state file for a new cluster. It fails if the directory already contains node
+// data, which should have come with a state file.
 func (f *dataDir) newState(c *Config) error {
 	for _, name := range []string{"node.json", filepath.Join(nodeID(1), "node.json")} {
 		if _, err := os.Stat(filepath.Join(f.dir, name)); err == nil {
@@ -122,5 +125,5 @@ func (f *dataDir) newState(c *Config) error {
 	return durable.WriteFile(filepath.Join(f.dir, stateFile), append(b, '\n'))
 }
 
-// Close gives the folder free.
+// Close unlocks the directory.
 func (f *dataDir) Close() error { return f.lock.Unlock() }

@@ -30,7 +30,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestPortsOfNodes(t *testing.T) {
+func TestNodePortsAndFlags(t *testing.T) {
 	c, err := New(Config{Binary: "kvnode", Nodes: 2, BasePort: 4100, DataDir: "d", Flags: []string{"--a=1"},
 		NodeFlags: map[string][]string{"n2": {"--b=2"}}})
 	require.NoError(t, err)
@@ -41,19 +41,19 @@ func TestPortsOfNodes(t *testing.T) {
 	require.Nil(t, c.Node("n3"))
 }
 
-func TestFolderRemembersTheCluster(t *testing.T) {
+func TestDataDirIsLockedAndPinsClusterParameters(t *testing.T) {
 	c := Config{Nodes: 3, BasePort: 4100, DataDir: t.TempDir()}
 	first := Config{Nodes: 1, BasePort: 5100, DataDir: c.DataDir}
 	f, err := openDataDir(&first)
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
 	f, err = openDataDir(&c)
-	require.NoError(t, err, "a cluster of which no node was started binds nobody")
-	require.False(t, f.old)
+	require.NoError(t, err, "parameters may change if no node was ever started")
+	require.False(t, f.hasData)
 	require.NoError(t, os.Mkdir(filepath.Join(c.DataDir, "n1"), 0o700))
 	_, err = openDataDir(&c)
 	require.ErrorIs(t, err, ErrInUse)
-	require.ErrorContains(t, err, fmt.Sprintf("process %d", os.Getpid()), "it says by whom")
+	require.ErrorContains(t, err, fmt.Sprintf("process %d", os.Getpid()), "the error must name the lock holder")
 	require.NoError(t, f.Close())
 
 	for want, other := range map[string]Config{
@@ -65,12 +65,12 @@ func TestFolderRemembersTheCluster(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	f, err = openDataDir(&c)
-	require.NoError(t, err, "a refusal gives the folder free")
-	require.True(t, f.old)
+	require.NoError(t, err, "a failed open must release the lock")
+	require.True(t, f.hasData)
 	require.NoError(t, f.Close())
 }
 
-func TestFolderOfAnotherLayout(t *testing.T) {
+func TestDataDirWithUnknownLayoutIsRejected(t *testing.T) {
 	for name, content := range map[string]string{
 		"local.json":   `{"format":2}`,
 		"node.json":    `{}`,
@@ -85,7 +85,7 @@ func TestFolderOfAnotherLayout(t *testing.T) {
 	}
 }
 
-func TestLogIsSetAsideWhenLarge(t *testing.T) {
+func TestLargeLogIsRotated(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "n1", "log")
 	write := func(text string) {
 		f, err := openLog(name)
@@ -105,7 +105,7 @@ func TestLogIsSetAsideWhenLarge(t *testing.T) {
 	require.Contains(t, tail(name+".none"), "no such file")
 }
 
-func TestEnvironmentOfNodes(t *testing.T) {
+func TestNodeEnvironment(t *testing.T) {
 	c := Config{Nodes: 3, Env: []string{"KVNODE_LOG_LEVEL=debug"}}
 	got := c.environment([]string{"PATH=/bin", "KVNODE_NODES=5"})
 	require.Equal(t, "AUTOMEMLIMIT=0.300 PATH=/bin KVNODE_LOG_LEVEL=debug", strings.Join(got, " "))

@@ -9,20 +9,20 @@ import (
 // Site runs nodes somewhere other than loopback, such as in network namespaces, and manages their
 // ports and directories. Its nodes start and stop individually and never restart automatically.
 type Site interface {
-	// Host returns the address at which a node listens.
+	// Host returns the host address on which a node listens.
 	Host(id string) string
 	// LogPath returns the file that a node logs to.
 	LogPath(id string) string
-	// Start starts the process of a node. It may change the command before.
+	// Start starts the process of a node. It may modify cmd first.
 	Start(id string, cmd *exec.Cmd) error
 	// Dial connects to an address of a node.
 	Dial(ctx context.Context, id, address string) (net.Conn, error)
 }
 
-// loopback is where all nodes listen that have no site.
+// loopback is the address on which nodes listen if the cluster has no Site.
 const loopback = "127.0.0.1"
 
-// host returns the address at which node i listens, from 1.
+// host returns the host address on which node i listens. Nodes are numbered from 1.
 func (c *Config) host(i int) string {
 	if c.Site == nil {
 		return loopback
@@ -37,7 +37,7 @@ func (c *Config) start(id string, cmd *exec.Cmd) error {
 	return c.Site.Start(id, cmd)
 }
 
-// dial is what gRPC needs to connect to a node.
+// dial returns a gRPC dialer that connects to the given node.
 func (c *Config) dial(id string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if c.Site == nil {

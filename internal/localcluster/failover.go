@@ -6,23 +6,24 @@ import (
 	"time"
 )
 
-// caughtUpEntries is how many entries a node may lag behind and still count as caught up: under load there is always
-// something on its way.
+// caughtUpEntries is how many entries a node may lag behind and still count as caught up. Under
+// load, some entries are always in flight.
 const caughtUpEntries = 16
 
-// Failover tells what became of a cluster whose leader was killed.
+// Failover is the result of KillLeader.
 type Failover struct {
-	// Killed led, with the process PID.
+	// Killed is the leader that was killed, and PID is the process ID that it had.
 	Killed *Node
 	PID    int
-	// Leader leads now, in a later term. It may be the killed node, started again.
+	// Leader is the new leader, elected in a later term. It may be the killed node after its
+	// restart.
 	Leader *Node
-	// After is the time from the kill until the new leader said that it serves.
+	// After is the time from the kill until the new leader reported that it was ready.
 	After time.Duration
 }
 
-// KillLeader waits until every node is up and caught up, so that a majority remains, kills the leader (SIGKILL), and
-// waits for a new one.
+// KillLeader kills the leader with SIGKILL and waits for a new one. It first waits until every node
+// is running and caught up, so that a quorum remains.
 func (c *Cluster) KillLeader(ctx context.Context) (f Failover, err error) {
 	var term uint64
 	if err := c.poll(ctx, func(all Survey) error {
@@ -50,14 +51,15 @@ func (c *Cluster) KillLeader(ctx context.Context) (f Failover, err error) {
 	return f, err
 }
 
-// caughtUp says why losing the leader now could cost the majority, if it could.
+// caughtUp returns an error unless every node is running and caught up, so that the cluster keeps
+// its quorum if it loses the leader.
 func (c *Cluster) caughtUp(all Survey) error {
 	if err := c.ready(all); err != nil {
 		return err
 	}
 	var newest uint64
 	for _, s := range all {
-		newest = max(newest, s.GetCommitIndex(), s.GetAppliedIndex()) // the first is for operators alone
+		newest = max(newest, s.GetCommitIndex(), s.GetAppliedIndex()) // only operators are shown the commit index
 	}
 	for _, n := range c.nodes {
 		switch s := all[n.id]; {

@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/planted"
 )
 
-// start runs a cluster of three processes, which are restarted when they die, until the test ends.
+// start runs a three-process cluster until the test ends. Nodes that exit are restarted.
 func start(tb testing.TB) *localcluster.Cluster {
 	tb.Helper()
 	return clustertest.Start(tb, localcluster.Config{RestartDelay: 200 * time.Millisecond})
@@ -35,7 +35,7 @@ func open(tb testing.TB, c *localcluster.Cluster, options ...client.Option) *cli
 	return k
 }
 
-// within returns a context that ends with the test, or after d.
+// within returns a context that is cancelled after d or when the test ends.
 func within(tb testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	tb.Cleanup(cancel)
@@ -45,7 +45,7 @@ func within(tb testing.TB, d time.Duration) context.Context {
 // load increments a key from many goroutines until it is stopped.
 type load struct {
 	acknowledged, replayed atomic.Int64
-	last, gap              atomic.Int64 // nanoseconds: of the last acknowledgement since the start, and the longest between two
+	last, gap              atomic.Int64 // in ns: time of the last ack since the start; longest gap between acks
 	stop                   context.CancelFunc
 	wg                     sync.WaitGroup
 	failed                 atomic.Pointer[error]
@@ -58,7 +58,7 @@ func startLoad(k *client.Client, key string, workers int) *load {
 	for range workers {
 		l.wg.Go(func() {
 			for ctx.Err() == nil {
-				r, err := k.Increment(context.Background(), key, 1) // no deadline: every one is resolved
+				r, err := k.Increment(context.Background(), key, 1) // no deadline, so the outcome is always known
 				if err != nil {
 					l.failed.Store(&err)
 					return
@@ -82,7 +82,7 @@ func (l *load) progress(tb testing.TB, n int64) {
 	require.Eventually(tb, func() bool { return l.acknowledged.Load() >= want }, clustertest.ReadyTimeout, 5*time.Millisecond)
 }
 
-// finish stops the load and requires that the counter is what was acknowledged, exactly.
+// finish stops the load and checks that the counter equals the number of acknowledged increments.
 func (l *load) finish(tb testing.TB, k *client.Client, key string) {
 	tb.Helper()
 	l.stop()
@@ -102,7 +102,7 @@ func (l *load) counter(tb testing.TB, k *client.Client, key string) int64 {
 	return n
 }
 
-func TestG1G2LeaderKilledTenTimesUnderLoad(t *testing.T) {
+func TestG1G2CounterIsExactAfterTenLeaderKills(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	k := open(t, c)
@@ -118,8 +118,9 @@ func TestG1G2LeaderKilledTenTimesUnderLoad(t *testing.T) {
 	require.Greater(t, l.acknowledged.Load(), int64(1000))
 }
 
-// The tests are tested: a server that doesn't look for duplicates must not come out exact.
-func TestG1IsNoticedWhenDuplicatesAreNotChecked(t *testing.T) {
+// This test validates the test method itself: with deduplication disabled in the server, the
+// counter must exceed the number of acknowledged increments.
+func TestG1ViolationIsDetectedWithoutDeduplication(t *testing.T) {
 	slow.Test(t)
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
@@ -131,7 +132,8 @@ func TestG1IsNoticedWhenDuplicatesAreNotChecked(t *testing.T) {
 		_, err := c.KillLeader(within(t, clustertest.ReadyTimeout))
 		require.NoError(t, err)
 		l.progress(t, 1)
-		if got := l.counter(t, k, "n"); got > l.acknowledged.Load()+32 { // at most one on its way for each worker
+		// Each worker has at most one increment in flight.
+		if got := l.counter(t, k, "n"); got > l.acknowledged.Load()+32 {
 			l.stop()
 			l.wg.Wait()
 			return
@@ -140,37 +142,38 @@ func TestG1IsNoticedWhenDuplicatesAreNotChecked(t *testing.T) {
 	t.Fatal("twenty leaders were killed and no duplicate was noticed")
 }
 
-// A leader is stopped with reads on open connections, another one takes over and acknowledges a write, and the first
-// one goes on with its reads: each gives the new value or an error (etcd #20418).
-func TestG5PausedLeaderGivesNoStaleRead(t *testing.T) {
+// The leader is paused, and reads are sent to it on open connections. A new leader acknowledges a
+// write, and then the old leader resumes. Each read must return the new value or an error (etcd
+// #20418).
+func TestG5PausedLeaderServesNoStaleRead(t *testing.T) {
 	slow.Test(t)
 	const rounds, readers = 30, 16
 	c := start(t)
-	answered := 0
+	succeeded := 0
 	for round := range rounds {
 		l, err := c.WaitReady(within(t, clustertest.ReadyTimeout))
 		require.NoError(t, err)
-		writeElsewhere(t, c, nil, strconv.Itoa(2*round))
+		writeExcluding(t, c, nil, strconv.Itoa(2*round))
 		pinned := openPinned(t, l)
 		_, err = pinned.Get(within(t, clustertest.ReadyTimeout), "k")
 		require.NoError(t, err)
 		require.NoError(t, l.Pause(within(t, clustertest.ReadyTimeout)))
 		fresh := strconv.Itoa(2*round + 1)
-		writeElsewhere(t, c, l, fresh)
+		writeExcluding(t, c, l, fresh)
 		read := startReaders(within(t, 5*time.Second), pinned, readers)
 		require.NoError(t, l.Continue(within(t, clustertest.ReadyTimeout)))
 		for range readers {
 			if v, ok := <-read; ok && v != "" {
-				answered++
+				succeeded++
 				require.Equal(t, fresh, v, "round %d", round)
 			}
 		}
 	}
-	t.Logf("%d of %d reads in %d rounds were answered, none of them stale", answered, rounds*readers, rounds)
-	require.Greater(t, answered, rounds, "reads that fail show nothing")
+	t.Logf("%d of %d reads in %d rounds succeeded, none of them stale", succeeded, rounds*readers, rounds)
+	require.Greater(t, succeeded, rounds, "too few reads succeeded for the test to be meaningful")
 }
 
-// openPinned opens a client that talks to one node alone.
+// openPinned opens a client that connects only to n.
 func openPinned(tb testing.TB, n *localcluster.Node) *client.Client {
 	tb.Helper()
 	k, err := client.Open(context.Background(), client.WithPinnedEndpoints(n.ClientAddress()))
@@ -179,12 +182,12 @@ func openPinned(tb testing.TB, n *localcluster.Node) *client.Client {
 	return k
 }
 
-// writeElsewhere puts a value through the nodes but one.
-func writeElsewhere(tb testing.TB, c *localcluster.Cluster, but *localcluster.Node, value string) {
+// writeExcluding puts value under the key "k", using any node except excluded.
+func writeExcluding(tb testing.TB, c *localcluster.Cluster, excluded *localcluster.Node, value string) {
 	tb.Helper()
 	var endpoints []string
 	for _, n := range c.Nodes() {
-		if n != but {
+		if n != excluded {
 			endpoints = append(endpoints, n.ClientAddress())
 		}
 	}
@@ -195,7 +198,8 @@ func writeElsewhere(tb testing.TB, c *localcluster.Cluster, but *localcluster.No
 	require.NoError(tb, k.Close(within(tb, clustertest.ReadyTimeout)))
 }
 
-// startReaders starts reads at once and returns where their values come; an empty one stands for an error.
+// startReaders starts n concurrent reads and returns a channel that receives their values. A failed
+// read sends "".
 func startReaders(ctx context.Context, k *client.Client, n int) <-chan string {
 	values := make(chan string, n)
 	for range n {
@@ -211,10 +215,11 @@ func startReaders(ctx context.Context, k *client.Client, n int) <-chan string {
 	return values
 }
 
-// Nodes that are stopped gracefully, one after the other, hand their work over.
+// In a rolling restart, each leader transfers leadership before it stops, so clients never wait for
+// an election timeout.
 func TestG1RollingRestartUnderLoad(t *testing.T) {
 	slow.Test(t)
-	const election = 5 * time.Second // at the least: long, so that no pause of the machine is taken for one
+	const election = 5 * time.Second // long, so that a machine stall is not mistaken for an election
 	timeout := election.String()
 	c := clustertest.Start(t, localcluster.Config{Flags: []string{"--heartbeat-timeout", timeout, "--election-timeout", timeout, "--leader-lease-timeout", timeout}})
 	k := open(t, c)
@@ -229,10 +234,10 @@ func TestG1RollingRestartUnderLoad(t *testing.T) {
 	l.finish(t, k, "n")
 	gap := time.Duration(l.gap.Load())
 	t.Logf("%d acknowledged, %d replayed, longest time without an acknowledgement %v", l.acknowledged.Load(), l.replayed.Load(), gap)
-	require.Less(t, gap, election, "nobody waits for one")
+	require.Less(t, gap, election, "no client may have to wait for an election timeout")
 }
 
-func TestG1DataSurvivesARestartOfAll(t *testing.T) {
+func TestG1DataSurvivesFullClusterRestart(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	k := open(t, c)

@@ -19,8 +19,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Ten thousand clients that are connected and ask nothing stay so, and keep nobody waiting. Where a process may have fewer files open, there are fewer.
-func TestIdleConnectionsDisturbNobody(t *testing.T) {
+// 10,000 idle client connections stay open and do not delay other clients. The test opens fewer if
+// the open file limit is too low.
+func TestIdleConnectionsDoNotBlockClients(t *testing.T) {
 	slow.Test(t)
 	var files syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files))
@@ -39,7 +40,7 @@ func TestIdleConnectionsDisturbNobody(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			t.Cleanup(func() { _ = conn.Close() }) // the node may be first, which is counted
+			t.Cleanup(func() { _ = conn.Close() }) // if the node closes it first, lost counts that
 			greeted := make(chan struct{})
 			go func() {
 				stayIdle(conn, greeted)
@@ -58,13 +59,13 @@ func TestIdleConnectionsDisturbNobody(t *testing.T) {
 	l.progress(t, 2000)
 	for _, n := range nodes {
 		require.Equal(t, 1, n.State().Starts, n.ID())
-		answered(t, c, n.ID())
+		waitNodeReady(t, c, n.ID())
 	}
 	require.Zero(t, lost.Load())
 	l.finish(t, k, "n")
 }
 
-// stayIdle is a client of gRPC that asks nothing, until the connection ends.
+// stayIdle acts as a gRPC client that sends no requests. It returns when the connection closes.
 func stayIdle(conn net.Conn, greeted chan<- struct{}) {
 	f := http2.NewFramer(conn, conn)
 	if _, err := io.WriteString(conn, http2.ClientPreface); err != nil || f.WriteSettings() != nil {
@@ -77,7 +78,7 @@ func stayIdle(conn net.Conn, greeted chan<- struct{}) {
 		}
 		switch frame := frame.(type) {
 		case *http2.SettingsFrame:
-			if frame.IsAck() { // the server knows the client
+			if frame.IsAck() { // the server has accepted the connection
 				close(greeted)
 			} else if f.WriteSettingsAck() != nil {
 				return

@@ -9,14 +9,15 @@ import (
 )
 
 const (
-	// maxLogBytes is how large the log of a node may be when the node is started; a larger one is set aside.
+	// maxLogBytes is the size above which a node's log is rotated when the node starts.
 	maxLogBytes = 64 << 20
-	// tailBytes and tailLines bound what is shown of the end of a log.
+	// tailBytes and tailLines limit how much of a log tail returns.
 	tailBytes = 8 << 10
 	tailLines = 5
 )
 
-// openLog opens a log to be appended to. A log that has grown too large becomes log.1, in place of an older one.
+// openLog opens a log for appending. A log that has grown too large is first renamed to log.1,
+// replacing any existing file of that name.
 func openLog(name string) (*os.File, error) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return nil, err
@@ -29,7 +30,7 @@ func openLog(name string) (*os.File, error) {
 	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 
-// tail returns the last lines of a log, or why there are none.
+// tail returns the last lines of a log, or the error text if the log cannot be read.
 func tail(name string) string {
 	text, err := readEnd(name, tailBytes)
 	if err != nil {

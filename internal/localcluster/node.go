@@ -10,11 +10,11 @@ import (
 	"syscall"
 )
 
-// Node is one node of a cluster. Its methods can be used from any goroutine while the cluster runs; before that they
-// wait, and after that they fail with ErrNotRunning.
+// Node is one node of a cluster. Its methods are safe for concurrent use. They block until the
+// cluster is running, and return ErrNotRunning after it has stopped.
 type Node struct {
 	cluster *Cluster
-	number  int // from 1
+	number  int // starts at 1
 	id      string
 	calls   chan func(*supervisor)
 	state   atomic.Pointer[State]
@@ -26,7 +26,7 @@ func newNode(c *Cluster, number int) *Node {
 	return n
 }
 
-// ID returns the id of the node.
+// ID returns the node ID.
 func (n *Node) ID() string { return n.id }
 
 // ClientAddress returns host:port of the client service.
@@ -38,7 +38,7 @@ func (n *Node) RaftAddress() string { return n.cluster.config.address(raftOffset
 // HTTPAddress returns host:port of the HTTP port.
 func (n *Node) HTTPAddress() string { return n.cluster.config.address(httpOffset, n.number) }
 
-// DataDir returns the data folder of the node.
+// DataDir returns the node's data directory.
 func (n *Node) DataDir() string { return filepath.Join(n.cluster.config.DataDir, n.id) }
 
 // LogPath returns the file that the node logs to.
@@ -49,13 +49,14 @@ func (n *Node) LogPath() string {
 	return filepath.Join(n.DataDir(), logFile)
 }
 
-// LogTail returns the last lines of the log, or why there are none.
+// LogTail returns the last lines of the log, or the error text if the log cannot be read.
 func (n *Node) LogTail() string { return tail(n.LogPath()) }
 
-// State returns what is known of the process now.
+// State returns the current state of the node's process.
 func (n *Node) State() State { return *n.state.Load() }
 
-// args returns the flags of the node. What is given for this node comes last, so that it wins.
+// args returns the node's command-line flags. Node-specific flags come last so that they take
+// precedence.
 func (n *Node) args() []string {
 	c := &n.cluster.config
 	args := []string{
@@ -68,7 +69,7 @@ func (n *Node) args() []string {
 	return append(args, c.NodeFlags[n.id]...)
 }
 
-// call has the supervisor run f.
+// call runs f on the supervisor goroutine and returns its error.
 func (n *Node) call(ctx context.Context, f func(*supervisor) error) error {
 	done := make(chan error, 1)
 	run := func(s *supervisor) {
@@ -79,29 +80,31 @@ func (n *Node) call(ctx context.Context, f func(*supervisor) error) error {
 	select {
 	case n.calls <- run:
 		return <-done
-	case <-n.cluster.over:
+	case <-n.cluster.done:
 		return ErrNotRunning
 	case <-ctx.Done():
 		return fmt.Errorf("node %s: %w", n.id, context.Cause(ctx))
 	}
 }
 
-// Start starts the node unless it runs. It is started again when it ends, if the configuration says so.
+// Start starts the node unless it is already running. If Config.RestartDelay is set, the node is
+// restarted when it exits.
 func (n *Node) Start(ctx context.Context) error { return n.call(ctx, (*supervisor).start) }
 
-// Stop stops the node gracefully (SIGTERM) and waits until it has ended. It stays stopped until it is started.
+// Stop stops the node gracefully (SIGTERM) and waits for it to exit. The node stays stopped until
+// Start is called.
 func (n *Node) Stop(ctx context.Context) (Exit, error) {
-	return n.end(ctx, func(s *supervisor) error {
+	return n.awaitExit(ctx, func(s *supervisor) error {
 		s.wanted = false
 		s.cancelRetry()
 		return s.signal(syscall.SIGTERM)
 	})
 }
 
-// Kill ends the node at once (SIGKILL) and waits until it has ended. It is started again if the configuration says
-// so.
+// Kill kills the node (SIGKILL) and waits for it to exit. If Config.RestartDelay is set, the node
+// is restarted.
 func (n *Node) Kill(ctx context.Context) (Exit, error) {
-	return n.end(ctx, func(s *supervisor) error {
+	return n.awaitExit(ctx, func(s *supervisor) error {
 		if s.proc != nil {
 			s.proc.killed = true
 		}
@@ -109,25 +112,26 @@ func (n *Node) Kill(ctx context.Context) (Exit, error) {
 	})
 }
 
-// Wait waits until the process that runs now has ended, and tells how. When none runs it tells how the last one
-// ended.
+// Wait waits for the current process to exit and returns its exit status. If no process is running,
+// it returns the exit status of the previous one.
 func (n *Node) Wait(ctx context.Context) (Exit, error) {
-	return n.end(ctx, func(*supervisor) error { return nil })
+	return n.awaitExit(ctx, func(*supervisor) error { return nil })
 }
 
-// end asks the supervisor for the end of the process and waits for it.
-func (n *Node) end(ctx context.Context, ask func(*supervisor) error) (exit Exit, err error) {
+// awaitExit runs action on the supervisor goroutine and then waits for the current process to exit.
+func (n *Node) awaitExit(ctx context.Context, action func(*supervisor) error) (exit Exit, err error) {
 	var p *process
 	err = n.call(ctx, func(s *supervisor) error {
 		p, exit = s.proc, s.last
-		return ask(s)
+		return action(s)
 	})
 	if err != nil || p == nil {
 		return exit, err
 	}
 	select {
 	case <-p.done:
-		// Another call comes after the supervisor took note, unless the cluster is ending.
+		// Make a no-op call to wait until the supervisor has recorded the exit, unless the cluster
+		// is shutting down.
 		if err := n.call(ctx, func(*supervisor) error { return nil }); err != nil && !errors.Is(err, ErrNotRunning) {
 			return p.exit, err
 		}
@@ -145,10 +149,10 @@ func (n *Node) Restart(ctx context.Context) error {
 	return n.Start(ctx)
 }
 
-// Pause stops the clock of the process (SIGSTOP): it keeps its connections and answers nothing.
+// Pause suspends the process (SIGSTOP). It keeps its connections open but does not respond.
 func (n *Node) Pause(ctx context.Context) error { return n.send(ctx, pauseSignal) }
 
-// Continue lets a paused process go on (SIGCONT).
+// Continue resumes a paused process (SIGCONT).
 func (n *Node) Continue(ctx context.Context) error { return n.send(ctx, continueSignal) }
 
 func (n *Node) send(ctx context.Context, sig os.Signal) error {
@@ -161,7 +165,7 @@ func (n *Node) send(ctx context.Context, sig os.Signal) error {
 	})
 }
 
-// signal sends a signal to the process, if one runs.
+// signal sends sig to the process, if one is running.
 func (s *supervisor) signal(sig os.Signal) error {
 	if s.proc == nil {
 		return nil

@@ -10,28 +10,30 @@ import (
 	"time"
 )
 
-// Exit tells how a process ended.
+// Exit describes how a process exited.
 type Exit struct {
-	// Code is the exit code, -1 when a signal ended the process.
+	// Code is the exit code, or -1 if the process was terminated by a signal.
 	Code int
-	// Text is the same for people, such as "exit status 10" or "signal: killed".
+	// Text is the human-readable exit status, such as "exit status 10" or "signal: killed".
 	Text string
 }
 
 // process is a running kvnode.
 type process struct {
 	cmd     *exec.Cmd
-	pipe    io.WriteCloser // standard input of the node: "stop", or the end
+	pipe    io.WriteCloser // node's stdin; "stop" or EOF shuts the node down
 	started time.Time
-	killed  bool          // Kill was asked for; owned by the supervisor
-	done    chan struct{} // closed when the process has ended and exit is set
+	killed  bool          // Kill was called; owned by the supervisor
+	done    chan struct{} // closed once the process has exited and exit is set
 	exit    Exit
 }
 
-// memoryShare is the part of the machine's memory that all nodes may fill with garbage together.
+// memoryShare is the fraction of the machine's memory that is divided among the nodes as their Go
+// memory limits.
 const memoryShare = 0.9
 
-// startProcess starts a node in a process group of its own, so that the Ctrl-C of a terminal reaches only its parent.
+// startProcess starts a node in its own process group, so that Ctrl-C in a terminal reaches only
+// the parent process.
 func startProcess(c *Config, n *Node) (*process, error) {
 	logs, err := openLog(n.LogPath())
 	if err != nil {
@@ -40,7 +42,7 @@ func startProcess(c *Config, n *Node) (*process, error) {
 	cmd := exec.Command(c.Binary, n.args()...)
 	cmd.Env = c.environment(os.Environ())
 	cmd.Stdout, cmd.Stderr = logs, logs
-	ownGroup(cmd)
+	setProcessGroup(cmd)
 	p := &process{cmd: cmd, started: time.Now(), done: make(chan struct{})}
 	if p.pipe, err = cmd.StdinPipe(); err != nil {
 		return nil, errors.Join(err, logs.Close())
@@ -55,22 +57,23 @@ func startProcess(c *Config, n *Node) (*process, error) {
 func (p *process) wait() {
 	err := p.cmd.Wait()
 	p.exit = Exit{Code: p.cmd.ProcessState.ExitCode(), Text: p.cmd.ProcessState.String()}
-	var ended *exec.ExitError
-	if err != nil && !errors.As(err, &ended) {
+	var exitErr *exec.ExitError
+	if err != nil && !errors.As(err, &exitErr) {
 		p.exit.Text += ": " + err.Error()
 	}
 	close(p.done)
 }
 
-// stop asks for a graceful end without handing leadership over. A node that has just ended needs no asking.
+// stop requests a graceful shutdown without a leadership transfer. It ignores write errors, which
+// mean that the node has already exited.
 func (p *process) stop() {
 	_, _ = io.WriteString(p.pipe, "stop\n")
 }
 
-// environment returns base without the variables that configure kvnode, with a part of the memory for each node unless base
-// says which, and with what the cluster's own Env adds.
+// environment returns the environment for a node: base without its KVNODE_ variables, followed by
+// c.Env. It sets AUTOMEMLIMIT to the node's share of memory, unless base overrides it.
 func (c *Config) environment(base []string) []string {
-	list := []string{fmt.Sprintf("AUTOMEMLIMIT=%.3f", memoryShare/float64(c.Nodes))} // of two values the later one counts
+	list := []string{fmt.Sprintf("AUTOMEMLIMIT=%.3f", memoryShare/float64(c.Nodes))} // later duplicates win
 	for _, v := range base {
 		if !strings.HasPrefix(v, "KVNODE_") {
 			list = append(list, v)

@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// Processes can't be paused here: the system refuses these signals.
+// Processes cannot be paused on this platform. Sending these invalid signals fails.
 var (
 	pauseSignal    os.Signal = syscall.Signal(-1)
 	continueSignal os.Signal = syscall.Signal(-1)
 )
 
-func ownGroup(*exec.Cmd) {}
+func setProcessGroup(*exec.Cmd) {}

@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// Signals that other systems don't have.
+// Signals for pausing and resuming a process, which exist only on Unix.
 var (
 	pauseSignal    os.Signal = syscall.SIGSTOP
 	continueSignal os.Signal = syscall.SIGCONT
 )
 
-func ownGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
+func setProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }

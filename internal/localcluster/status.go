@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	// pollEvery is how often nodes are asked while something is awaited.
-	pollEvery = 50 * time.Millisecond
-	// statusTimeout bounds one question.
+	// pollInterval is how often the nodes are polled while waiting for a condition.
+	pollInterval = 50 * time.Millisecond
+	// statusTimeout is the timeout for one status request.
 	statusTimeout = time.Second
 )
 
-// errNoLeader means that no node says that it leads.
+// errNoLeader means that no node reports being the leader.
 var errNoLeader = errors.New("no leader")
 
-// Status asks a node about itself.
+// Status returns the status of the node with the given ID.
 func (c *Cluster) Status(ctx context.Context, id string) (*kvoncev1.StatusResponse, error) {
 	n := c.Node(id)
 	if n == nil {
@@ -32,7 +32,7 @@ func (c *Cluster) Status(ctx context.Context, id string) (*kvoncev1.StatusRespon
 	return n.Status(ctx)
 }
 
-// Status asks the node about itself.
+// Status requests the node's status.
 func (n *Node) Status(ctx context.Context) (status *kvoncev1.StatusResponse, err error) {
 	err = n.Ask(func(c kvoncev1.ClusterClient) error {
 		status, err = c.Status(ctx, &kvoncev1.StatusRequest{})
@@ -41,8 +41,8 @@ func (n *Node) Status(ctx context.Context) (status *kvoncev1.StatusResponse, err
 	return status, err
 }
 
-// Ask calls the node, over a connection of its own: one that is kept would wait between its attempts to reach a node that
-// was just started.
+// Ask runs call with a client on a new connection to the node. A reused connection could still be
+// in reconnect backoff when the node has just restarted.
 func (n *Node) Ask(call func(kvoncev1.ClusterClient) error) error {
 	conn, err := grpc.NewClient("passthrough:///"+n.ClientAddress(), grpc.WithTransportCredentials(n.cluster.encryption.Load().credentials()),
 		grpc.WithContextDialer(n.cluster.config.dial(n.id)))
@@ -55,10 +55,11 @@ func (n *Node) Ask(call func(kvoncev1.ClusterClient) error) error {
 	return errors.Join(err, conn.Close())
 }
 
-// Survey is what all nodes say of themselves at about the same time, by their ids. Those that don't answer are missing.
+// Survey holds the status of each node, by node ID, collected at about the same time. Nodes that
+// did not respond are omitted.
 type Survey map[string]*kvoncev1.StatusResponse
 
-// Survey asks all nodes that run and aren't paused, and gives them a second.
+// Survey requests the status of every node that is running and not paused, with a timeout of 1 s.
 func (c *Cluster) Survey(ctx context.Context) Survey {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
@@ -81,7 +82,8 @@ func (c *Cluster) Survey(ctx context.Context) Survey {
 	return all
 }
 
-// leader returns the id of the node that says it leads, in the highest term if several do; "" for none.
+// leader returns the ID of the node that reports being the leader, or "" if there is none. If
+// several do, it returns the one with the highest term.
 func (all Survey) leader() (found string) {
 	for id, s := range all {
 		if s.GetRole() == "leader" && s.GetReady() && (found == "" || s.GetTerm() > all[found].GetTerm()) {
@@ -91,7 +93,7 @@ func (all Survey) leader() (found string) {
 	return found
 }
 
-// Leader returns the node that leads now and serves, with its status.
+// Leader returns the current leader and its status. The leader must be ready to serve requests.
 func (c *Cluster) Leader(ctx context.Context) (*Node, *kvoncev1.StatusResponse, error) {
 	all := c.Survey(ctx)
 	id := all.leader()
@@ -101,9 +103,10 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, *kvoncev1.StatusResponse, 
 	return c.Node(id), all[id], nil
 }
 
-// WaitReady waits until every node that is wanted serves requests and all name one leader, and returns that. Stopped
-// nodes and those that were given up don't count. By then a new cluster has its feature level. The
-// error says what was missing when ctx ended.
+// WaitReady waits until all nodes serve requests and agree on the leader, and returns the leader.
+// It ignores nodes that were stopped or will not be restarted. By the time it returns, a new
+// cluster has raised its feature level. If ctx is done first, the error describes the unmet
+// condition.
 func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 	err = c.poll(ctx, func(all Survey) error {
 		if err := c.ready(all); err != nil {
@@ -115,9 +118,9 @@ func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 	return leader, err
 }
 
-// poll takes surveys until one satisfies check.
+// poll surveys the nodes repeatedly until check returns nil.
 func (c *Cluster) poll(ctx context.Context, check func(Survey) error) error {
-	tick := time.NewTicker(pollEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		err := check(c.Survey(ctx))
@@ -126,7 +129,7 @@ func (c *Cluster) poll(ctx context.Context, check func(Survey) error) error {
 		}
 		select {
 		case <-tick.C:
-		case <-c.over:
+		case <-c.done:
 			return ErrNotRunning
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", err, context.Cause(ctx))
@@ -134,7 +137,7 @@ func (c *Cluster) poll(ctx context.Context, check func(Survey) error) error {
 	}
 }
 
-// ready says why the cluster isn't ready, if it isn't.
+// ready returns nil if the cluster is ready, and otherwise an error that gives the reason.
 func (c *Cluster) ready(all Survey) error {
 	leader := all.leader()
 	if leader == "" {
@@ -151,15 +154,16 @@ func (c *Cluster) ready(all Survey) error {
 			return fmt.Errorf("node %s has no known leader", n.id)
 		}
 	}
-	if all.rises(all[leader]) {
+	if all.featureLevelPending(all[leader]) {
 		return errors.New("the feature level has not been raised yet")
 	}
 	return nil
 }
 
-// rises tells whether the feature level is about to rise: all members answer, and none is known to hold it back.
-func (all Survey) rises(leader *kvoncev1.StatusResponse) bool {
-	level := leader.GetFeatureLevel() // 0 from who doesn't say
+// featureLevelPending reports whether the feature level is about to rise: all members respond, and
+// none of them is known to be limited to the current level.
+func (all Survey) featureLevelPending(leader *kvoncev1.StatusResponse) bool {
+	level := leader.GetFeatureLevel() // 0 if the leader does not report it
 	return level > 0 && !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {
 		return all[m.GetId()] == nil || m.GetFeatureLevel() == level
 	})

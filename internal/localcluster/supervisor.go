@@ -8,31 +8,31 @@ import (
 )
 
 const (
-	// maxRestartDelay is the longest that a node which keeps ending is left alone.
+	// maxRestartDelay caps the restart backoff of a node that keeps exiting.
 	maxRestartDelay = 30 * time.Second
-	// steadyAfter is how long a node must have run for its next end to count as the first.
-	steadyAfter = 30 * time.Second
+	// backoffResetAfter is how long a node must run before its restart backoff is reset.
+	backoffResetAfter = 30 * time.Second
 )
 
-// Exit codes of kvnode with which starting it again is no use.
+// Exit codes of kvnode that indicate that a restart would not help.
 const (
 	exitUsage        = 2
 	exitDoNotRestart = 10
 )
 
-// State is what a supervisor says of its node.
+// State is the state of a node's process, as seen by its supervisor.
 type State struct {
-	// PID is that of the running process, 0 when none runs.
+	// PID is the ID of the running process, or 0 if none is running.
 	PID int
-	// Paused tells that it was paused and hasn't been told to go on.
+	// Paused reports whether the process is paused.
 	Paused bool
-	// Wanted tells that the node runs or will be started again by itself.
+	// Wanted reports whether the node is running or will be restarted automatically.
 	Wanted bool
-	// GaveUp tells that the node ended in a way that starting it again can't cure.
+	// GaveUp reports whether the node exited with an error that a restart cannot fix.
 	GaveUp bool
 	// Starts counts how often the node was started.
 	Starts int
-	// Last tells how the last process that ended did.
+	// Last is the exit status of the most recently exited process.
 	Last Exit
 }
 
@@ -43,13 +43,14 @@ type supervisor struct {
 	gaveUp bool
 	paused bool
 	starts int
-	proc   *process // nil when none runs
+	proc   *process // nil if no process is running
 	last   Exit
-	delay  time.Duration // before the last start by itself
-	retry  *time.Timer   // runs while a start is due
+	delay  time.Duration // delay before the most recent automatic restart
+	retry  *time.Timer   // running while a restart is pending
 }
 
-// run starts the node, unless it has a site, and keeps it as it is wanted until ctx ends, then stops it.
+// run starts the node, unless the cluster has a Site, and handles calls, exits and restarts until
+// ctx is done. It then stops the node.
 func (s *supervisor) run(ctx context.Context) {
 	if s.node.cluster.config.Site == nil {
 		s.launch()
@@ -58,11 +59,11 @@ func (s *supervisor) run(ctx context.Context) {
 		s.publish()
 		select {
 		case call := <-s.node.calls:
-			s.reap() // a caller that saw the process end must find it gone
+			s.reap() // a caller that saw the process exit must see the updated state
 			call(s)
-		case <-s.ended():
-			s.afterEnd()
-		case <-s.due():
+		case <-s.exited():
+			s.handleExit()
+		case <-s.restartDue():
 			s.launch()
 		case <-ctx.Done():
 			s.shutdown()
@@ -80,22 +81,23 @@ func (s *supervisor) publish() {
 	s.node.state.Store(&state)
 }
 
-// ended returns what is closed when the process ends; nil blocks for ever.
-func (s *supervisor) ended() <-chan struct{} {
+// exited returns a channel that is closed when the process exits. If no process is running, it
+// returns nil, which blocks forever.
+func (s *supervisor) exited() <-chan struct{} {
 	if s.proc == nil {
 		return nil
 	}
 	return s.proc.done
 }
 
-func (s *supervisor) due() <-chan time.Time {
+func (s *supervisor) restartDue() <-chan time.Time {
 	if s.retry == nil {
 		return nil
 	}
 	return s.retry.C
 }
 
-// start starts the process unless it runs.
+// start starts the process unless it is already running.
 func (s *supervisor) start() error {
 	s.cancelRetry()
 	if s.gaveUp {
@@ -117,23 +119,23 @@ func (s *supervisor) start() error {
 	return nil
 }
 
-// launch starts the process by itself, and tries again later when that fails.
+// launch starts the process, and schedules a retry if that fails.
 func (s *supervisor) launch() {
 	if err := s.start(); err != nil {
-		s.startLater(fmt.Sprintf("failed to start: %v", err), false)
+		s.scheduleRestart(fmt.Sprintf("failed to start: %v", err), false)
 	}
 }
 
-// reap takes note of a process that has ended.
+// reap records the exit of the process, if it has exited.
 func (s *supervisor) reap() {
 	select {
-	case <-s.ended():
-		s.afterEnd()
+	case <-s.exited():
+		s.handleExit()
 	default:
 	}
 }
 
-func (s *supervisor) afterEnd() {
+func (s *supervisor) handleExit() {
 	p := s.proc
 	s.proc, s.paused, s.last = nil, false, p.exit
 	c := s.node.cluster
@@ -144,24 +146,25 @@ func (s *supervisor) afterEnd() {
 	case p.exit.Code == exitUsage || p.exit.Code == exitDoNotRestart:
 		s.giveUp()
 	default:
-		s.startLater("exited ("+p.exit.Text+")", p.killed || time.Since(p.started) > steadyAfter)
+		s.scheduleRestart("exited ("+p.exit.Text+")", p.killed || time.Since(p.started) > backoffResetAfter)
 	}
 }
 
-// startLater has the node started again after the delay, which doubles each time unless this end counts as the first.
-func (s *supervisor) startLater(what string, first bool) {
+// scheduleRestart restarts the node after a delay. The delay doubles on each call unless
+// resetBackoff is true.
+func (s *supervisor) scheduleRestart(event string, resetBackoff bool) {
 	c := s.node.cluster
 	base := c.config.RestartDelay
 	if base == 0 {
-		c.logf("%s %s", s.node.id, what)
+		c.logf("%s %s", s.node.id, event)
 		return
 	}
-	if s.delay *= 2; s.delay == 0 || first {
+	if s.delay *= 2; s.delay == 0 || resetBackoff {
 		s.delay = base
 	}
 	s.delay = min(s.delay, maxRestartDelay)
 	s.retry = time.NewTimer(s.delay)
-	c.logf("%s %s, restarting in %v", s.node.id, what, s.delay)
+	c.logf("%s %s, restarting in %v", s.node.id, event, s.delay)
 }
 
 func (s *supervisor) giveUp() {
@@ -180,14 +183,14 @@ func (s *supervisor) cancelRetry() {
 	}
 }
 
-// shutdown ends the process, gracefully if it can.
+// shutdown stops the process gracefully, and kills it if that times out.
 func (s *supervisor) shutdown() {
 	s.cancelRetry()
 	s.wanted = false
 	if s.proc == nil {
 		return
 	}
-	_ = s.proc.cmd.Process.Signal(continueSignal) // a paused node couldn't stop; one that has ended needn't
+	_ = s.proc.cmd.Process.Signal(continueSignal) // a paused node cannot stop; fails only if it has exited
 	s.proc.stop()
 	timeout := time.NewTimer(s.node.cluster.stopTimeout)
 	defer timeout.Stop()
@@ -195,11 +198,11 @@ func (s *supervisor) shutdown() {
 	case <-s.proc.done:
 	case <-timeout.C:
 		s.node.cluster.logf("%s did not stop within %v; killing it", s.node.id, s.node.cluster.stopTimeout)
-		_ = s.proc.cmd.Process.Kill() // fails only when it has ended
+		_ = s.proc.cmd.Process.Kill() // fails only if it has already exited
 		<-s.proc.done
 	}
-	s.afterEnd()
+	s.handleExit()
 }
 
-// ErrNotUp is the answer to a signal for a node that doesn't run.
+// ErrNotUp is returned when a signal is sent to a node that is not running.
 var ErrNotUp = errors.New("the node is not running")

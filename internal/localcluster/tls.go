@@ -17,52 +17,56 @@ import (
 	"github.com/kvonce/kvonce/internal/secure"
 )
 
-// DefaultDataDir is the data folder of a local cluster unless another one is chosen.
+// DefaultDataDir is the default data directory of a local cluster.
 const DefaultDataDir = "kvonce-data"
 
-// certsDir is the folder within the data folder that holds the authority and what it has signed. The cluster is secure when there is one.
+// certsDir is the subdirectory of the data directory that holds the CA and the certificates it has
+// signed. If it contains a CA, the cluster uses TLS.
 const certsDir = "certs"
 
-// authorityIn returns the file with the authority of the cluster in a data folder.
-func authorityIn(dataDir string) string {
+// caPath returns the path of the cluster's CA certificate in dataDir.
+func caPath(dataDir string) string {
 	return filepath.Join(dataDir, certsDir, certs.AuthorityCertificate)
 }
 
-// encryption is how the nodes are started and called. It may be nil, for plain text.
+// encryption holds the TLS settings for starting and calling the nodes. A nil value means
+// plaintext.
 type encryption struct {
-	// authority is the file with the authority that has signed the certificates of the nodes.
-	authority string
-	// own tells that this package has made them, and they lie beside it.
-	own    bool
-	caller *tls.Config
+	// caFile is the path of the CA certificate that signed the nodes' certificates.
+	caFile string
+	// generated is true if this package generated the nodes' certificates, which are then stored
+	// next to caFile.
+	generated    bool
+	clientConfig *tls.Config
 }
 
-// encrypt prepares certificates, if the cluster is to have some. Those of the nodes are made anew at each start, so that none expires in a folder
-// that lay idle.
-func (c *Cluster) encrypt() error {
-	e := &encryption{authority: c.config.Authority}
-	if e.authority == "" {
-		e.authority, e.own = authorityIn(c.config.DataDir), true
-		_, err := os.Stat(e.authority)
+// setUpTLS prepares the certificates if the cluster uses TLS. Node certificates are reissued at
+// every start, so they are valid even if the data directory has been unused for a long time.
+func (c *Cluster) setUpTLS() error {
+	e := &encryption{caFile: c.config.Authority}
+	if e.caFile == "" {
+		e.caFile, e.generated = caPath(c.config.DataDir), true
+		_, err := os.Stat(e.caFile)
 		missing := errors.Is(err, fs.ErrNotExist)
 		if missing && !c.config.Secure {
 			return nil
 		}
-		if err := c.certify(filepath.Dir(e.authority), missing); err != nil {
+		if err := c.issueCerts(filepath.Dir(e.caFile), missing); err != nil {
 			return err
 		}
 	}
 	var err error
-	if e.caller, err = secure.Caller(secure.Files{Authority: e.authority}); err != nil {
+	if e.clientConfig, err = secure.Caller(secure.Files{Authority: e.caFile}); err != nil {
 		return err
 	}
 	c.encryption.Store(e)
 	return nil
 }
 
-func (c *Cluster) certify(dir string, first bool) error {
-	if first {
-		// The key is written before the certificate: one that is alone has signed nothing.
+func (c *Cluster) issueCerts(dir string, createCA bool) error {
+	if createCA {
+		// The CA key is written before the CA certificate, so a leftover key without a certificate
+		// has signed nothing and can be removed.
 		if err := os.Remove(filepath.Join(dir, certs.AuthorityKey)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -78,33 +82,34 @@ func (c *Cluster) certify(dir string, first bool) error {
 	return nil
 }
 
-// flags are those that give a node its certificate.
+// flags returns the TLS flags for the given node.
 func (e *encryption) flags(id string) []string {
-	if e == nil || !e.own {
+	if e == nil || !e.generated {
 		return nil
 	}
-	file := filepath.Join(filepath.Dir(e.authority), id)
-	return []string{"--tls-cert=" + file + ".crt", "--tls-key=" + file + ".key", "--tls-ca=" + e.authority, "--require-tls"}
+	file := filepath.Join(filepath.Dir(e.caFile), id)
+	return []string{"--tls-cert=" + file + ".crt", "--tls-key=" + file + ".key", "--tls-ca=" + e.caFile, "--require-tls"}
 }
 
 func (e *encryption) credentials() credentials.TransportCredentials {
 	if e == nil {
 		return insecure.NewCredentials()
 	}
-	return credentials.NewTLS(e.caller)
+	return credentials.NewTLS(e.clientConfig)
 }
 
-// Authority returns the file with the authority that has signed the nodes' certificates; it is empty for a cluster in plain text, and before Run
-// has begun.
+// Authority returns the path of the CA certificate that signed the nodes' certificates. It returns
+// "" for a plaintext cluster, and before Run is called.
 func (c *Cluster) Authority() string {
 	if e := c.encryption.Load(); e != nil {
-		return e.authority
+		return e.caFile
 	}
 	return ""
 }
 
-// AuthorityFor returns the file with the authority of the secure cluster in a data folder, if all endpoints are of its nodes. Otherwise it returns
-// nothing: what a folder says must not count for servers elsewhere.
+// AuthorityFor returns the path of the CA certificate of the TLS cluster in dataDir, provided that
+// all endpoints are nodes of that cluster. Otherwise it returns "", because a local CA must not be
+// trusted for other servers.
 func AuthorityFor(dataDir string, endpoints []string) string {
 	var s state
 	b, err := os.ReadFile(filepath.Join(dataDir, stateFile))
@@ -113,13 +118,13 @@ func AuthorityFor(dataDir string, endpoints []string) string {
 	}
 	for _, e := range endpoints {
 		host, text, err := net.SplitHostPort(e)
-		port, _ := strconv.Atoi(text) // 0 is no port of a node
+		port, _ := strconv.Atoi(text) // 0 on error, which fails the range check
 		if err != nil || host != loopback && host != "localhost" || port <= s.BasePort || port > s.BasePort+s.Nodes {
 			return ""
 		}
 	}
-	if _, err := os.Stat(authorityIn(dataDir)); err != nil {
+	if _, err := os.Stat(caPath(dataDir)); err != nil {
 		return ""
 	}
-	return authorityIn(dataDir)
+	return caPath(dataDir)
 }

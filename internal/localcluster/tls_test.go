@@ -7,18 +7,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What a folder says counts for the nodes of its own cluster alone.
-func TestAuthorityIsForOwnNodes(t *testing.T) {
+// The CA in a data directory is trusted only for the nodes of that directory's cluster.
+func TestLocalCAIsTrustedOnlyForOwnNodes(t *testing.T) {
 	dir := t.TempDir()
 	c, err := New(Config{Binary: "kvnode", Nodes: 3, BasePort: 4100, DataDir: dir, Secure: true})
 	require.NoError(t, err)
-	require.Empty(t, AuthorityFor(dir, c.Endpoints()), "there is nothing yet")
+	require.Empty(t, AuthorityFor(dir, c.Endpoints()), "the data directory is still empty")
 	f, err := openDataDir(&c.config)
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
-	require.Empty(t, AuthorityFor(dir, c.Endpoints()), "it isn't secure yet")
+	require.Empty(t, AuthorityFor(dir, c.Endpoints()), "TLS is not enabled yet")
 	require.Empty(t, c.Authority())
-	require.NoError(t, c.encrypt())
+	require.NoError(t, c.setUpTLS())
 	require.Equal(t, filepath.Join(dir, "certs", "ca.crt"), c.Authority())
 	require.Equal(t, c.Authority(), AuthorityFor(dir, c.Endpoints()))
 	require.Equal(t, c.Authority(), AuthorityFor(dir, []string{"localhost:4103"}))
@@ -30,6 +30,6 @@ func TestAuthorityIsForOwnNodes(t *testing.T) {
 
 	again, err := New(Config{Binary: "kvnode", Nodes: 3, BasePort: 4100, DataDir: dir})
 	require.NoError(t, err)
-	require.NoError(t, again.encrypt())
-	require.Equal(t, c.Authority(), again.Authority(), "the folder stays secure")
+	require.NoError(t, again.setUpTLS())
+	require.Equal(t, c.Authority(), again.Authority(), "TLS must stay enabled for the data directory")
 }

@@ -35,7 +35,8 @@ func Start(ctx context.Context, config Config) (*Command, error) {
 	if err := cmp.Or(err, adoptOrphans()); err != nil {
 		return nil, err
 	}
-	// A shell that replaces itself with this program leaves it the shell's other children.
+	// If a shell started this program with exec, the shell's other children are now children of
+	// this process. Exclude them from supervision.
 	c := &Command{tree: tree{unrelated: children[os.Getpid()]}, signals: catchSignals()}
 	if err := c.startSupervisor(); err != nil {
 		signal.Stop(c.signals)
@@ -60,8 +61,9 @@ func (c *Command) startSupervisor() error {
 	}
 	defer func() { _ = syscall.Close(fds[1]) }()
 	c.link = newLink(fds[0])
-	// The socket keeps its number, because ExtraFiles would replace a descriptor 3 meant for the
-	// command. The distinct name spares the supervisor when an operator kills the caller by name.
+	// The socket keeps its descriptor number, because ExtraFiles would overwrite a descriptor 3
+	// that is meant for the command. The supervisor has a different process name, so it survives
+	// when an operator kills the caller by name.
 	c.supervisor = &exec.Cmd{Path: path, Args: []string{"job-supervisor", Argument, strconv.Itoa(fds[1])},
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}
 	if err = c.supervisor.Start(); err != nil {
@@ -70,8 +72,8 @@ func (c *Command) startSupervisor() error {
 	return err
 }
 
-// configure waits for the supervisor first, so that its failure to start is not taken for a crash
-// of the command.
+// configure sends config to the supervisor. It first waits until the supervisor is ready, so that a
+// supervisor that fails to start is not mistaken for a crashed command.
 func (c *Command) configure(ctx context.Context, config Config) error {
 	var ready bool
 	if err := c.link.Decode(&ready); err != nil {
@@ -89,7 +91,8 @@ func (c *Command) forwardSignals() {
 	}
 }
 
-// send ignores errors: they mean that the supervisor has exited, which Wait detects.
+// send sends a request to the supervisor. It ignores errors: they mean that the supervisor has
+// exited, which Wait detects.
 func (c *Command) send(r request) { _ = c.link.Encode(r) }
 
 // SetDeadline replaces the deadline. Once SIGTERM has been sent, it can only bring SIGKILL forward.

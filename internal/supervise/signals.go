@@ -14,7 +14,8 @@ var forwardedSignals = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }
 
-// catchSignals leaves an ignored signal alone, so that the command inherits the effect of nohup.
+// catchSignals subscribes to the forwarded signals. It skips those that are ignored, so that the
+// command inherits the effect of nohup.
 func catchSignals() chan os.Signal {
 	caught := make(chan os.Signal, len(forwardedSignals))
 	for _, sig := range forwardedSignals {

@@ -1,9 +1,10 @@
 // Package supervise runs a command so that neither it nor its descendants outlive a renewable
 // deadline or the calling process.
 //
-// A process cannot clean up after its own SIGKILL, or keep a deadline while it is suspended. [Start]
-// therefore runs a second copy of the program, the supervisor, as the command's parent. The command
-// stays in the caller's process group, so terminals, pipelines and job control work as usual.
+// A process cannot clean up after its own SIGKILL, or keep a deadline while it is suspended.
+// [Start] therefore runs a second copy of the program, the supervisor, as the command's parent. The
+// command stays in the caller's process group, so terminals, pipelines and job control work as
+// usual.
 package supervise
 
 import "time"

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// pollInterval is how often the deadline is checked. A timer would pause while the machine sleeps.
+	// pollInterval is how often the deadline is checked. A timer would pause while the machine
+	// sleeps.
 	pollInterval = 25 * time.Millisecond
 	// killTimeout is how long to wait for processes to exit after SIGKILL.
 	killTimeout = 10 * time.Second
@@ -59,12 +60,12 @@ func Main(args []string) error {
 	return nil
 }
 
-// report ignores errors: they mean that the caller has died.
+// report sends the result to the caller. It ignores errors: they mean that the caller has died.
 func (s *supervisor) report() { _ = s.link.Encode(s.result) }
 
 func (s *supervisor) expiring() bool { return Now().Add(s.Grace) >= s.Deadline }
 
-// start reports whether the command started.
+// start starts the command and reports whether it succeeded.
 func (s *supervisor) start() bool {
 	if s.expiring() {
 		s.result = NotStarted(ExitCannotStart, errors.New("its lease was about to expire"))
@@ -81,13 +82,13 @@ func (s *supervisor) start() bool {
 		return false
 	}
 	s.pid = cmd.Process.Pid
-	// Leave the caller's process group, which may be suspended or killed as a whole. This fails only
-	// for a group leader, which the supervisor never is.
+	// Leave the caller's process group, which may be suspended or killed as a whole. This fails
+	// only for a group leader, which the supervisor never is.
 	_, _ = syscall.Setsid()
 	return true
 }
 
-// watch returns when no processes remain to be supervised.
+// watch handles requests and enforces the deadline until no supervised processes remain.
 func (s *supervisor) watch() {
 	requests := make(chan request)
 	go s.receive(requests)
@@ -151,8 +152,8 @@ func (s *supervisor) reap() bool {
 	}
 }
 
-// commandExited reports a success at once. A failure permits a retry, so Main reports it only after
-// the descendants have stopped.
+// commandExited records the command's exit status. It reports a success immediately. A failure
+// allows the caller to retry, so Main reports it only after all descendants have stopped.
 func (s *supervisor) commandExited(status syscall.WaitStatus) {
 	s.pid = 0
 	switch {

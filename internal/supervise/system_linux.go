@@ -13,7 +13,7 @@ import (
 
 const sharedClock = unix.CLOCK_BOOTTIME
 
-// executable names this program even after an upgrade has replaced its file.
+// executable returns a path to this program that stays valid after an upgrade replaces its file.
 func executable() (string, error) { return "/proc/self/exe", nil }
 
 // adoptOrphans keeps a descendant in this process's tree after its parent exits.
@@ -21,7 +21,8 @@ func adoptOrphans() error {
 	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 }
 
-// commandAttributes ends at least the command itself if both the caller and the supervisor die.
+// commandAttributes makes the kernel kill the command, though not its descendants, if both the
+// caller and the supervisor die.
 func commandAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// process includes the start time because process IDs are reused.
+// process identifies a process. It includes the start time because process IDs are reused.
 type process struct {
 	pid     int
 	started int64
@@ -17,7 +17,8 @@ type process struct {
 // tree finds this process's descendants. A process group would miss those that start their own
 // group, as timeout(1) does.
 type tree struct {
-	// known holds the result of the last scan, so that macOS does not lose them when a parent exits.
+	// known holds the descendants found by the last scan. On macOS, a descendant is reparented to
+	// launchd when its parent exits, and would otherwise be missed.
 	known map[process]bool
 	// unrelated processes and their descendants are left out.
 	unrelated []process
@@ -26,7 +27,7 @@ type tree struct {
 // scan returns the descendants' IDs with parents first. Signalling in that order keeps a shell from
 // starting its next command when the current one dies.
 func (t *tree) scan() (pids []int) {
-	children, _ := processesByParent() // Check reports lasting failures, and callers scan repeatedly
+	children, _ := processesByParent() // Check reports persistent failures, and callers rescan
 	found := map[process]bool{}
 	var visit func(process)
 	visit = func(p process) {

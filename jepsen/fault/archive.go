@@ -28,20 +28,20 @@ func ArchivePoints() []string {
 	return []string{beforeArchive, afterArchive, duringTransfer, duringCleanup}
 }
 
-// PowerCutAt is Crash, after which the node's disk loses or tears its unsynced writes.
+// PowerCutAt is like Crash, but the node's disk then loses or tears its unsynced writes.
 func PowerCutAt(point string) Fault {
 	f := Crash(point)
 	f.Name = "power-cut " + point
 	return thenPowerCut(f)
 }
 
-// thenPowerCut cuts the power of a node that the fault has stopped, before it is restarted.
+// thenPowerCut extends f with a power cut on the node that f stopped, before the node is restarted.
 func thenPowerCut(f Fault) Fault {
 	heal := f.Heal
 	f.Heal = func(ctx context.Context, e *Env, nodes []*cluster.Node) (err error) {
 		if d := e.Disks[nodes[0].ID()]; d == nil {
 			err = ErrNoDisk
-		} else if down(ctx, e, nodes[0]) == nil {
+		} else if confirmExited(ctx, e, nodes[0]) == nil {
 			err = d.PowerCut(e.Random)
 		}
 		return errors.Join(err, heal(ctx, e, nodes))
@@ -66,27 +66,27 @@ func awaitArchive(ctx context.Context, _ *Env, n *cluster.Node) error {
 // awaitNewBatches waits until the node is ready and then for several more archived records, so that
 // its next snapshot needs rows that it did not have at its start.
 func awaitNewBatches(ctx context.Context, e *Env, n *cluster.Node) error {
-	if err := whole(ctx, e); err != nil {
+	if err := waitReady(ctx, e); err != nil {
 		return err
 	}
 	const enough = 3 // the first two may have been written, or even applied, before the restart
-	rises, last := -1, -1.0
+	increases, last := -1, -1.0
 	return Eventually(ctx, "archive more records on "+n.ID(), func(ctx context.Context) error {
 		records, err := n.ArchivedRecords(ctx)
 		if err != nil {
 			return err
 		}
 		if records > last {
-			rises++
+			increases++
 		}
-		if last = records; rises < enough {
-			return fmt.Errorf("%d new batches", rises)
+		if last = records; increases < enough {
+			return fmt.Errorf("%d new batches", increases)
 		}
 		return nil
 	})
 }
 
-// FullArchive leaves no space for the archive, while the log can still be written.
+// FullArchive makes archive writes fail with ENOSPC, while the log can still be written.
 func FullArchive(who chooser) Fault {
 	return archiveDisk("archive-full", who, func(d *lossfs.FS) { d.FailWrites(syscall.ENOSPC) })
 }
@@ -96,15 +96,17 @@ func BadArchiveSync(who chooser) Fault {
 	return archiveDisk("archive-eio", who, func(d *lossfs.FS) { d.FailSync(syscall.EIO) })
 }
 
-// archiveDisk cuts the power after the node has exited, which drops what it failed to sync.
+// archiveDisk returns a disk fault that affects only the archive. It cuts the power after the node
+// has exited, which drops the data that the node failed to sync.
 func archiveDisk(name string, who chooser, fail func(*lossfs.FS)) Fault {
-	return thenPowerCut(disk(name, who, func(d *lossfs.FS) { d.Confine(cluster.ArchiveDir); fail(d) }, healDisk))
+	return thenPowerCut(diskFault(name, who, func(d *lossfs.FS) { d.Confine(cluster.ArchiveDir); fail(d) }, healDisk))
 }
 
-// UnreadableArchive fails the reads of a node's archive tables. The node has just restarted, so its
-// cache is cold, and it leads, so clients would see a failed read that it took for a miss.
+// UnreadableArchive makes reads of a node's archive tables fail. The node is restarted first, so
+// that its cache is cold. It is also made leader, so that clients notice if it mistakes a failed
+// read for a missing record.
 func UnreadableArchive(who chooser) Fault {
-	f := disk("archive-unreadable", who, nil, healDisk)
+	f := diskFault("archive-unreadable", who, nil, healDisk)
 	var since time.Time
 	f.Inject = each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		if e.Disks[n.ID()] == nil {
@@ -120,12 +122,12 @@ func UnreadableArchive(who chooser) Fault {
 		if time.Since(since) > 2*time.Second { // a compaction has replaced the tables, or they were cached
 			err = failTables(ctx, e, n)
 		}
-		return errors.Join(err, down(ctx, e, n))
+		return errors.Join(err, confirmExited(ctx, e, n))
 	})
 	return f
 }
 
-// WithoutRequests holds back all client requests during do.
+// WithoutRequests stalls all client requests while do runs.
 func (e *Env) WithoutRequests(do func() error) error {
 	for _, n := range e.Cluster.Nodes() {
 		defer n.ClientProxy().Heal()
@@ -137,7 +139,7 @@ func (e *Env) WithoutRequests(do func() error) error {
 }
 
 func takeLead(ctx context.Context, e *Env, n *cluster.Node) error {
-	if err := whole(ctx, e); err != nil {
+	if err := waitReady(ctx, e); err != nil {
 		return err
 	}
 	return Lead(nil).Inject(ctx, e, []*cluster.Node{n})

@@ -15,39 +15,40 @@ import (
 // FlipArchiveBits inverts bits in the archive's files that match a pattern. The node must exit
 // or stay correct, because not every byte is read.
 func FlipArchiveBits(who chooser, pattern string) Fault {
-	harm := editFiles(pattern, func(e *Env, b []byte) []byte { return flip(e, b, []Part{{0, len(b)}}) })
-	return archiveDamage{harm, mayServe, restoreFiles(pattern)}.fault("archive-bit-flips "+pattern, who)
+	corrupt := editFiles(pattern, func(e *Env, b []byte) []byte { return flip(e, b, []Part{{0, len(b)}}) })
+	return archiveDamage{corrupt, mayServe, restoreFiles(pattern)}.fault("archive-bit-flips "+pattern, who)
 }
 
 // TruncateArchive is like FlipArchiveBits, but cuts a few bytes off each file.
 func TruncateArchive(who chooser, pattern string) Fault {
-	harm := editFiles(pattern, func(e *Env, b []byte) []byte { return b[:len(b)-1-e.Random.IntN(min(len(b), 16))] })
-	return archiveDamage{harm, mayServe, restoreFiles(pattern)}.fault("archive-truncated "+pattern, who)
+	corrupt := editFiles(pattern, func(e *Env, b []byte) []byte { return b[:len(b)-1-e.Random.IntN(min(len(b), 16))] })
+	return archiveDamage{corrupt, mayServe, restoreFiles(pattern)}.fault("archive-truncated "+pattern, who)
 }
 
-// CorruptArchiveBlocks damages the first block of every table. The node must exit when it reads one.
+// CorruptArchiveBlocks corrupts the first block of every table. The node must exit when it reads
+// one.
 func CorruptArchiveBlocks(who chooser) Fault {
-	harm := editFiles(Tables, func(_ *Env, b []byte) []byte { b[0] ^= 1; return b })
-	return archiveDamage{harm, mustExit, restoreFiles(Tables)}.fault("archive-blocks", who)
+	corrupt := editFiles(Tables, func(_ *Env, b []byte) []byte { b[0] ^= 1; return b })
+	return archiveDamage{corrupt, mustExit, restoreFiles(Tables)}.fault("archive-blocks", who)
 }
 
 // DeleteArchive removes parts of the archive: its directory, its serial file or both.
 func DeleteArchive(who chooser, parts ...string) Fault {
-	harm := func(_ context.Context, _ *Env, n *cluster.Node) (err error) {
+	corrupt := func(_ context.Context, _ *Env, n *cluster.Node) (err error) {
 		for _, part := range parts {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(n.DataDir(), part)))
 		}
 		return err
 	}
-	return archiveDamage{harm, mustReject, restoreArchive}.fault(fmt.Sprint("archive-deleted ", parts), who)
+	return archiveDamage{corrupt, mustReject, restoreArchive}.fault(fmt.Sprint("archive-deleted ", parts), who)
 }
 
 // OutdatedArchive replaces parts of the archive with a copy from before the node's last snapshot.
 func OutdatedArchive(who chooser, parts ...string) Fault {
-	harm := func(_ context.Context, _ *Env, n *cluster.Node) error {
+	corrupt := func(_ context.Context, _ *Env, n *cluster.Node) error {
 		return copyArchive(olderDir(n), n.DataDir(), parts)
 	}
-	f := archiveDamage{harm, mustReject, restoreArchive}.fault(fmt.Sprint("archive-outdated ", parts), who)
+	f := archiveDamage{corrupt, mustReject, restoreArchive}.fault(fmt.Sprint("archive-outdated ", parts), who)
 	damage := f.Inject
 	f.Inject = each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		err := inTurn(ctx, e, n, awaitArchive, snapshot, kill, saveArchive(olderDir), start, awaitNewBatches)
@@ -59,7 +60,8 @@ func OutdatedArchive(who chooser, parts ...string) Fault {
 	return f
 }
 
-// Abandoned leaves the damage of an archive fault in place and retires the node, for replacement.
+// Abandoned modifies an archive fault so that healing leaves the corruption in place and retires
+// the node, which must then be replaced.
 func Abandoned(f Fault) Fault {
 	f.Heal = each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		e.Retired[n.ID()] = true
@@ -68,26 +70,28 @@ func Abandoned(f Fault) Fault {
 	return f
 }
 
-// archiveDamage harms the archive of a stopped node. repair finds an intact copy in intactDir.
-type archiveDamage struct{ harm, confirm, repair nodeAction }
+// archiveDamage corrupts the archive of a stopped node. repair restores it from the copy in
+// intactDir.
+type archiveDamage struct{ corrupt, confirm, repair nodeAction }
 
 func (d archiveDamage) fault(name string, who chooser) Fault {
 	return Fault{
 		Name: name, Stops: true, Choose: who, Confirm: each(d.confirm),
 		Inject: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			return inTurn(ctx, e, n, awaitArchive, snapshot, kill, saveArchive(intactDir), d.harm, start)
+			return inTurn(ctx, e, n, awaitArchive, snapshot, kill, saveArchive(intactDir), d.corrupt, start)
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			if _, err := os.Stat(intactDir(n)); err != nil {
-				return start(ctx, e, n) // the fault ended before it did any harm
+				return start(ctx, e, n) // the fault ended before it changed anything
 			}
-			_, wrong := exitedAsCorrupt(n)
-			return errors.Join(wrong, inTurn(ctx, e, n, kill, d.repair, start), os.RemoveAll(intactDir(n)))
+			_, exitErr := exitedAsCorrupt(n)
+			return errors.Join(exitErr, inTurn(ctx, e, n, kill, d.repair, start), os.RemoveAll(intactDir(n)))
 		}),
 	}
 }
 
-// exitedAsCorrupt returns an error if the node has exited with any other code.
+// exitedAsCorrupt reports whether the node has exited with exitCorrupt. It returns an error if the
+// node has exited with any other code.
 func exitedAsCorrupt(n *cluster.Node) (bool, error) {
 	exit, ended := n.Exit()
 	if ended && exit.Code != exitCorrupt {

@@ -34,7 +34,8 @@ func saveArchive(dir func(*cluster.Node) string) nodeAction {
 	}
 }
 
-// restoreArchive is valid only if the node has not run since the copy was saved.
+// restoreArchive restores the whole archive from the intact copy. That is valid only if the node
+// has not run since the copy was saved.
 func restoreArchive(_ context.Context, _ *Env, n *cluster.Node) error {
 	return copyArchive(intactDir(n), n.DataDir(), wholeArchive)
 }

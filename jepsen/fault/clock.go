@@ -11,33 +11,35 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Shift is what a clock does that isn't right: it is off, and gains so much in each second.
+// Shift describes a clock error: a constant offset, plus a drift of Gain per second.
 type Shift struct{ Offset, Gain time.Duration }
 
 func (s Shift) String() string { return s.Offset.String() + " " + s.Gain.String() }
 
-// Explains tells whether a clock does that when it is ahead by something between least and most, elapsed after it was told to.
+// Explains reports whether s is consistent with a clock offset measured to be between least and
+// most, where elapsed is the time since s was applied.
 func (s Shift) Explains(least, most, elapsed time.Duration) bool {
-	right := least <= 0 && most >= 0
+	accurate := least <= 0 && most >= 0
 	if s == (Shift{}) {
-		return right
+		return accurate
 	}
 	gained := s.Offset + time.Duration(elapsed.Seconds()*float64(s.Gain))
-	return !right && least <= max(s.Offset, gained) && most >= min(s.Offset, gained)
+	return !accurate && least <= max(s.Offset, gained) && most >= min(s.Offset, gained)
 }
 
-// clocks makes a fault of clocks. Each node in turn reads its shift from a file.
-func clocks(name string, who chooser, shifts []Shift) Fault {
+// clockFault returns a fault that skews clocks. The shifts are assigned to the nodes round-robin,
+// and each node reads its shift from a file.
+func clockFault(name string, who chooser, shifts []Shift) Fault {
 	var began time.Time
 	return Fault{
 		Name: name, Choose: who,
 		Inject: func(_ context.Context, _ *Env, nodes []*cluster.Node) error {
 			began = time.Now()
-			return set(nodes, shifts)
+			return writeShifts(nodes, shifts)
 		},
 		Confirm: func(ctx context.Context, _ *Env, nodes []*cluster.Node) error {
 			for i, n := range nodes {
-				least, most, err := ahead(ctx, n)
+				least, most, err := clockOffset(ctx, n)
 				if err != nil {
 					return err
 				}
@@ -47,11 +49,11 @@ func clocks(name string, who chooser, shifts []Shift) Fault {
 			}
 			return nil
 		},
-		Heal: func(_ context.Context, _ *Env, nodes []*cluster.Node) error { return set(nodes, []Shift{{}}) },
+		Heal: func(_ context.Context, _ *Env, nodes []*cluster.Node) error { return writeShifts(nodes, []Shift{{}}) },
 	}
 }
 
-func set(nodes []*cluster.Node, shifts []Shift) error {
+func writeShifts(nodes []*cluster.Node, shifts []Shift) error {
 	for i, n := range nodes {
 		if err := os.WriteFile(n.ClockFile(), []byte(shifts[i%len(shifts)].String()), 0o600); err != nil {
 			return err
@@ -60,28 +62,30 @@ func set(nodes []*cluster.Node, shifts []Shift) error {
 	return nil
 }
 
-// ahead returns by how much the clock of a node is ahead of the one here. The answer was on its way for a while, hence the bounds.
-func ahead(ctx context.Context, n *cluster.Node) (least, most time.Duration, err error) {
-	asked := time.Now()
+// clockOffset measures how far a node's clock is ahead of the local one. Because of the request
+// latency, it returns a lower and an upper bound.
+func clockOffset(ctx context.Context, n *cluster.Node) (least, most time.Duration, err error) {
+	sent := time.Now()
 	s, err := n.Details(ctx)
 	wall := time.UnixMilli(s.GetWallMs())
-	return time.Until(wall), wall.Sub(asked) + time.Millisecond, err
+	return time.Until(wall), wall.Sub(sent) + time.Millisecond, err
 }
 
-// Clock sets the clocks of nodes off, each by an offset in turn.
+// Clock offsets the clocks of the chosen nodes. The offsets are assigned round-robin.
 func Clock(who chooser, offsets ...time.Duration) Fault {
 	var shifts []Shift
 	for _, d := range offsets {
 		shifts = append(shifts, Shift{Offset: d})
 	}
-	return clocks("clock", who, shifts)
+	return clockFault("clock", who, shifts)
 }
 
-// Drift lets the clocks of nodes gain time in each second, each as much as is said in turn; less than nothing is lost.
+// Drift makes the clocks of the chosen nodes gain the given time per second. The gains are assigned
+// round-robin, and a negative gain slows a clock down.
 func Drift(who chooser, gains ...time.Duration) Fault {
 	var shifts []Shift
 	for _, d := range gains {
 		shifts = append(shifts, Shift{Gain: d})
 	}
-	return clocks("drift", who, shifts)
+	return clockFault("drift", who, shifts)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// flips is how many bits change, and longestTail how many bytes are missing at most.
+// flips is the number of bits to invert. longestTail is the maximum number of bytes to truncate.
 const (
 	flips       = 8
 	longestTail = 8192
@@ -24,7 +24,7 @@ const (
 // FlipBits inverts bits in a file of a stopped node.
 func FlipBits(who chooser) Fault { return damage("bit-flips", who, anyFile, flip) }
 
-// FlipDescriptions inverts bits in what the newest snapshots of stopped nodes say of themselves.
+// FlipDescriptions inverts bits in the metadata (meta.json) of each stopped node's newest snapshot.
 func FlipDescriptions(who chooser) Fault {
 	return damage("snapshot-descriptions", who, func(_ *Env, files []File) File { return files[len(files)-1] }, flip)
 }
@@ -37,7 +37,7 @@ func flip(e *Env, b []byte, parts []Part) []byte {
 	return b
 }
 
-// TruncateTail cuts the end off a file of a stopped node.
+// TruncateTail truncates a file of a stopped node.
 func TruncateTail(who chooser) Fault {
 	return damage("truncated-tail", who, anyFile, func(e *Env, b []byte, parts []Part) []byte {
 		end := slices.MaxFunc(parts, func(a, b Part) int { return a.To - b.To }).To
@@ -47,15 +47,16 @@ func TruncateTail(who chooser) Fault {
 
 func anyFile(e *Env, files []File) File { return files[e.Random.IntN(len(files))] }
 
-// damage stops nodes, harms what each reads when it starts, its log or its newest snapshot, and starts them. A node must refuse
-// (exit code 10), or be right: not every byte means something. One that refused has taken no part, so that it gets its file
-// back as from a copy.
-func damage(name string, who chooser, pick func(*Env, []File) File, harm func(e *Env, contents []byte, parts []Part) []byte) Fault {
-	sound := map[*cluster.Node]copied{}
+// damage returns a fault that stops nodes, corrupts a file that each reads at startup (its log or
+// newest snapshot), and restarts them. A node must either refuse to start (exit code 10) or behave
+// correctly, since not every byte is significant. A node that refused has not participated in the
+// cluster, so healing can safely restore its original file.
+func damage(name string, who chooser, pick func(*Env, []File) File, corrupt func(e *Env, contents []byte, parts []Part) []byte) Fault {
+	originals := map[*cluster.Node]savedFile{}
 	return Fault{
 		Name: name, Stops: true, Choose: who,
 		Inject: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
-			clear(sound)
+			clear(originals)
 			err := each(snapshot)(ctx, e, nodes)
 			if err = errors.Join(err, each(kill)(ctx, e, nodes)); err != nil {
 				return err
@@ -70,18 +71,18 @@ func damage(name string, who chooser, pick func(*Env, []File) File, harm func(e 
 				if err != nil {
 					return err
 				}
-				sound[n] = copied{chosen.Name, contents}
-				if err := write(chosen.Name, harm(e, bytes.Clone(contents), chosen.Parts)); err != nil {
+				originals[n] = savedFile{chosen.Name, contents}
+				if err := write(chosen.Name, corrupt(e, bytes.Clone(contents), chosen.Parts)); err != nil {
 					return err
 				}
 			}
 			return each(start)(ctx, e, nodes)
 		},
 		Confirm: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			return refusesOrServes(ctx, e, n, sound[n].name)
+			return refusesOrServes(ctx, e, n, originals[n].name)
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			file, known := sound[n]
+			file, known := originals[n]
 			if exit, ended := n.Exit(); !ended || exit.Code != 10 || !known {
 				return nil
 			}
@@ -91,13 +92,14 @@ func damage(name string, who chooser, pick func(*Env, []File) File, harm func(e 
 	}
 }
 
-// copied is a file as it was.
-type copied struct {
+// savedFile is a copy of a file from before it was corrupted.
+type savedFile struct {
 	name     string
 	contents []byte
 }
 
-// refusesOrServes confirms that a node has read its damaged file.
+// refusesOrServes confirms that a node has read its corrupt file: it has either exited with code 10
+// or become ready.
 func refusesOrServes(ctx context.Context, e *Env, n *cluster.Node, file string) error {
 	if exit, ended := n.Exit(); ended && exit.Code != 10 {
 		return misbehaviour("%s has a damaged %s and ends with %v", n.ID(), filepath.Base(file), exit)
@@ -111,7 +113,7 @@ func refusesOrServes(ctx context.Context, e *Env, n *cluster.Node, file string) 
 	return nil
 }
 
-// write replaces the contents of a file, for good.
+// write replaces the contents of a file and fsyncs it.
 func write(name string, contents []byte) error {
 	f, err := os.Create(name)
 	if err != nil {

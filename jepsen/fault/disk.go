@@ -15,14 +15,16 @@ import (
 	"github.com/kvonce/kvonce/jepsen/lossfs"
 )
 
-// ErrNoDisk means that the cluster has no disks that can fail.
+// ErrNoDisk means that the cluster was started without simulated disks.
 var ErrNoDisk = errors.New("the nodes have no disks of their own")
 
-// StallTimeout is how long a write may take before a node ends because of it. Nodes with disks of their own run with it.
+// StallTimeout is how long a disk write may take before the node exits. It applies to nodes with
+// simulated disks.
 const StallTimeout = 2 * time.Second
 
-// disk makes a fault of disks, whose nodes have to end because of it: with exit code 11, for they may come back.
-func disk(name string, who chooser, on, off func(*lossfs.FS)) Fault {
+// diskFault returns a disk fault. The affected nodes must exit with code 11, which permits a
+// restart.
+func diskFault(name string, who chooser, on, off func(*lossfs.FS)) Fault {
 	return Fault{
 		Name: name, Stops: true, Choose: who,
 		Inject: each(func(_ context.Context, e *Env, n *cluster.Node) error {
@@ -32,7 +34,7 @@ func disk(name string, who chooser, on, off func(*lossfs.FS)) Fault {
 			on(e.Disks[n.ID()])
 			return nil
 		}),
-		Confirm: each(down),
+		Confirm: each(confirmExited),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			if d := e.Disks[n.ID()]; d != nil {
 				off(d)
@@ -40,7 +42,7 @@ func disk(name string, who chooser, on, off func(*lossfs.FS)) Fault {
 			if exit, ended := n.Exit(); ended && exit.Code != 11 {
 				return misbehaviour("%s has a broken disk and exited with %d, not 11", n.ID(), exit.Code)
 			}
-			return revive(ctx, e, n)
+			return restartIfExited(ctx, e, n)
 		}),
 	}
 }
@@ -53,51 +55,53 @@ func healDisk(d *lossfs.FS) {
 	d.Confine("")
 }
 
-// revive starts a node if it has ended, as a supervisor does, unless its exit code says that it must not come back.
-func revive(ctx context.Context, e *Env, n *cluster.Node) error {
+// restartIfExited restarts a node that has exited, as a supervisor would, unless its exit code
+// forbids a restart.
+func restartIfExited(ctx context.Context, e *Env, n *cluster.Node) error {
 	exit, ended := n.Exit()
 	if !ended {
 		return nil
 	}
 	e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
-	if err := unsound(n); err != nil {
+	if err := checkNoFalseCorruption(n); err != nil {
 		return err
 	}
 	return start(ctx, e, n)
 }
 
-// unsound returns an error when a node has ended because it takes its data for damaged. They aren't.
-func unsound(n *cluster.Node) error {
+// checkNoFalseCorruption returns an error if the node has exited reporting corrupt data. Call it
+// only for nodes whose data is intact.
+func checkNoFalseCorruption(n *cluster.Node) error {
 	if exit, ended := n.Exit(); ended && exit.Code == 10 {
 		return misbehaviour("%s exited with 10 though its data are sound", n.ID())
 	}
 	return nil
 }
 
-// FullDisk leaves no space.
+// FullDisk makes all writes fail with ENOSPC.
 func FullDisk(who chooser) Fault {
-	return disk("disk-full", who, func(d *lossfs.FS) { d.FailWrites(syscall.ENOSPC) }, func(d *lossfs.FS) { d.FailWrites(0) })
+	return diskFault("disk-full", who, func(d *lossfs.FS) { d.FailWrites(syscall.ENOSPC) }, func(d *lossfs.FS) { d.FailWrites(0) })
 }
 
-// BadSync lets one fdatasync fail with EIO.
+// BadSync makes one fdatasync fail with EIO.
 func BadSync(who chooser) Fault {
-	return disk("disk-eio", who, func(d *lossfs.FS) { d.FailSync(syscall.EIO) }, func(d *lossfs.FS) { d.FailSync(0) })
+	return diskFault("disk-eio", who, func(d *lossfs.FS) { d.FailSync(syscall.EIO) }, func(d *lossfs.FS) { d.FailSync(0) })
 }
 
-// SlowDisk lets every fdatasync take longer than StallTimeout.
+// SlowDisk makes every fdatasync take longer than StallTimeout.
 func SlowDisk(who chooser) Fault {
-	return disk("disk-slow", who, func(d *lossfs.FS) { d.DelaySync(3 * time.Second) }, func(d *lossfs.FS) { d.DelaySync(0) })
+	return diskFault("disk-slow", who, func(d *lossfs.FS) { d.DelaySync(3 * time.Second) }, func(d *lossfs.FS) { d.DelaySync(0) })
 }
 
-// hang is how long a disk takes that hangs.
-const hang = 30 * time.Second
+// hangDuration is how long an fdatasync blocks on a hung disk.
+const hangDuration = 30 * time.Second
 
-// HungDisk lets every fdatasync of the leader take half a minute. The node takes its disk for stalled after StallTimeout and wants
-// to end, but the kernel lets it end only when its disk has answered, so that it is neither there nor gone: the others must do
-// without it all that time.
+// HungDisk makes every fdatasync on the leader block for 30 s. The node detects the stall after
+// StallTimeout and tries to exit, but the kernel keeps the process alive until the disk responds.
+// The other nodes must continue without it for that whole time.
 func HungDisk() Fault {
-	f := disk("disk-hung", Leader, func(d *lossfs.FS) { d.DelaySync(hang) }, func(d *lossfs.FS) { d.DelaySync(0) })
-	f.Least = hang
+	f := diskFault("disk-hung", Leader, func(d *lossfs.FS) { d.DelaySync(hangDuration) }, func(d *lossfs.FS) { d.DelaySync(0) })
+	f.Least = hangDuration
 	f.Confirm = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		if n := e.Cluster.Leader(ctx); n == nil || n == nodes[0] {
 			return fmt.Errorf("nobody leads in the place of %s", nodes[0].ID())
@@ -111,7 +115,7 @@ func HungDisk() Fault {
 		return inject(ctx, e, nodes)
 	}
 	f.Heal = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
-		if time.Since(since) < hang/2 { // the run was interrupted, perhaps before the node has noticed anything
+		if time.Since(since) < hangDuration/2 { // the run was interrupted, possibly before the node detected the stall
 			return heal(ctx, e, nodes)
 		}
 		e.Disks[nodes[0].ID()].DelaySync(0)
@@ -123,7 +127,7 @@ func HungDisk() Fault {
 	return f
 }
 
-// PowerCut kills nodes and lets their disks forget what wasn't synced; of the pages that weren't, some are torn.
+// PowerCut kills nodes and discards their unsynced writes. Some unsynced pages are torn instead.
 func PowerCut(who chooser) Fault {
 	f := Kill(who)
 	f.Name = "power-cut"

@@ -20,14 +20,16 @@ import (
 )
 
 const (
-	// confirmTimeout is how long a fault may take until it acts, healTimeout until everything is as before.
+	// confirmTimeout is how long a fault may take to have an effect. healTimeout is how long
+	// healing may take.
 	confirmTimeout = 15 * time.Second
 	healTimeout    = 30 * time.Second
-	// returnTimeout is how long nodes may take until all serve again.
-	returnTimeout = 20 * time.Second
+	// readyTimeout is how long it may take until all nodes are ready again.
+	readyTimeout = 20 * time.Second
 )
 
-// Misbehaviour is an error that says what the cluster did and must not do. All other errors are of the harness.
+// Misbehaviour is an error that reports incorrect behavior of the cluster. Any other error is a
+// failure of the test harness.
 type Misbehaviour struct{ Text string }
 
 func (m *Misbehaviour) Error() string { return m.Text }
@@ -36,52 +38,57 @@ func misbehaviour(format string, args ...any) error {
 	return &Misbehaviour{fmt.Sprintf(format, args...)}
 }
 
-// Env is what faults act on.
+// Env is the environment that faults operate on.
 type Env struct {
 	Cluster  *cluster.Cluster
 	Recorder *workload.Recorder
 	Random   *rand.Rand
-	// Disks are the file systems under the data folders by node id; empty when there are none.
+	// Disks holds the simulated file system under each node's data directory, by node ID. It is
+	// empty if the run does not use simulated disks.
 	Disks map[string]*lossfs.FS
-	// Retired are the ids of nodes that take no part: they have ended for good, or haven't begun.
+	// Retired holds the IDs of nodes that are not members: they were stopped permanently or have
+	// not joined yet.
 	Retired map[string]bool
-	// Schedule is told each step before it is made.
+	// Schedule, if not nil, is called with each step before its fault is injected.
 	Schedule func(Step) error
-	// Again holds the steps of an earlier run that are to be made again. Faults that aren't in it are left out. Nil has all
-	// faults made, each anew.
+	// Again holds the steps of an earlier run to replay. Faults that are not in it are skipped. If
+	// it is nil, all faults run with fresh seeds.
 	Again []Step
 
-	steps int // so far, with those that were left out
+	steps int // number of steps so far, including skipped ones
 }
 
-// Fault is something that goes wrong. It can be made again when it was healed.
+// Fault is a failure that can be injected into a cluster. It can be injected again after it is
+// healed.
 type Fault struct {
 	Name string
-	// Stops tells that the nodes that it hits can't work meanwhile. Without it a majority can, whomever it hits.
+	// Stops is true if the affected nodes cannot serve while the fault is active. If it is false, a
+	// quorum stays available whichever nodes are affected.
 	Stops bool
-	// Least is how long it lasts at least, whatever For is told.
+	// Least is the minimum duration of the fault, regardless of the duration passed to For.
 	Least time.Duration
-	// Choose names the nodes that it hits, when it begins.
+	// Choose selects the affected nodes when the fault begins.
 	Choose func(context.Context, *Env) ([]*cluster.Node, error)
 	Inject Action
-	// Confirm returns nil once the fault acts. It is asked again until then.
+	// Confirm returns nil once the fault has taken effect. It is polled until then.
 	Confirm Action
 	// Heal may be called more than once.
 	Heal Action
 }
 
-// Action does something to the nodes that a fault hits.
+// Action operates on the nodes that a fault affects.
 type Action = func(context.Context, *Env, []*cluster.Node) error
 
-// For waits until the cluster is whole, injects the fault, confirms it, lets it act for a while and heals it. It is healed
-// also when ctx ends. That it can't be confirmed is no error: nothing is recorded of a confirmation then, and the run
-// shows less. It does nothing when the schedule that is made again has no such step.
+// For waits until all nodes are ready, injects the fault, confirms it, keeps it active for d and
+// heals it. The fault is healed even if ctx is cancelled. A fault that cannot be confirmed is not
+// an error, but no confirmation is recorded, so the run proves less. When a schedule is replayed,
+// For does nothing if the schedule omits this step.
 func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 	step, wanted, err := e.next(f.Name)
 	if err != nil || !wanted {
 		return err
 	}
-	if err := whole(ctx, e); err != nil {
+	if err := waitReady(ctx, e); err != nil {
 		return err
 	}
 	e = e.seeded(step.Seed)
@@ -90,66 +97,66 @@ func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
 	step.Nodes = ids(targets)
-	if err := e.plan(step, d); err != nil {
+	if err := e.recordStep(step, d); err != nil {
 		return err
 	}
-	event := history.Event{Type: history.FaultInjected, Fault: f.Name, Node: strings.Join(step.Nodes, ","), Quorum: !f.Stops || e.majority(targets)}
+	event := history.Event{Type: history.FaultInjected, Fault: f.Name, Node: strings.Join(step.Nodes, ","), Quorum: !f.Stops || e.hasQuorumWithout(targets)}
 	e.Recorder.Event(event)
 	defer func() {
 		e.Recorder.Event(history.Event{Type: history.FaultHealed, Fault: f.Name, Node: strings.Join(step.Nodes, ",")})
 	}()
-	least := time.Now().Add(f.Least)
+	minEnd := time.Now().Add(f.Least)
 	if err = f.Inject(ctx, e, targets); err == nil {
-		err = f.act(ctx, e, targets, event, d)
+		err = f.confirmAndHold(ctx, e, targets, event, d)
 	}
 	if err == nil {
-		workload.Sleep(ctx, time.Until(least))
+		workload.Sleep(ctx, time.Until(minEnd))
 	}
-	healing, cancel := context.WithTimeout(context.WithoutCancel(ctx), healTimeout)
+	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healTimeout)
 	defer cancel()
-	if err = errors.Join(err, f.Heal(healing, e, targets)); err != nil {
+	if err = errors.Join(err, f.Heal(healCtx, e, targets)); err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
 	return nil
 }
 
-// majority tells whether the others are one when some nodes can't work.
-func (e *Env) majority(broken []*cluster.Node) bool {
-	work := 0
+// hasQuorumWithout reports whether the running members, excluding broken, form a quorum.
+func (e *Env) hasQuorumWithout(broken []*cluster.Node) bool {
+	available := 0
 	for _, n := range e.Members() {
 		if n.Running() && !slices.Contains(broken, n) {
-			work++
+			available++
 		}
 	}
-	return 2*work > len(e.Members())
+	return 2*available > len(e.Members())
 }
 
-// Members are the nodes that take part.
+// Members returns the nodes that are not retired.
 func (e *Env) Members() []*cluster.Node {
 	return slices.DeleteFunc(e.Cluster.Nodes(), func(n *cluster.Node) bool { return e.Retired[n.ID()] })
 }
 
-// Supervise starts the nodes again that have ended, as a supervisor does: one that was paused in the middle of a write takes
-// its disk for stalled.
-func Supervise(ctx context.Context, e *Env) error { return each(revive)(ctx, e, e.Members()) }
+// Supervise restarts the members that have exited, as a supervisor would. For example, a node that
+// was paused during a write exits because its disk appears to have stalled.
+func Supervise(ctx context.Context, e *Env) error { return each(restartIfExited)(ctx, e, e.Members()) }
 
-// whole waits until all nodes serve, which they must soon after every fault.
-func whole(ctx context.Context, e *Env) error {
-	ready, cancel := context.WithTimeout(ctx, returnTimeout)
+// waitReady waits until all nodes are ready, which must happen soon after every fault.
+func waitReady(ctx context.Context, e *Env) error {
+	ready, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	_, err := e.Cluster.WaitReady(ready)
 	if err != nil && ctx.Err() == nil {
-		return misbehaviour("nothing is broken for %v, and the cluster isn't whole: %v", returnTimeout, err)
+		return misbehaviour("nothing is broken for %v, and the cluster isn't whole: %v", readyTimeout, err)
 	}
 	return err
 }
 
-// act confirms the fault and lets it act.
-func (f Fault) act(ctx context.Context, e *Env, targets []*cluster.Node, event history.Event, d time.Duration) error {
+// confirmAndHold confirms that the fault has taken effect, and then keeps it active for d.
+func (f Fault) confirmAndHold(ctx context.Context, e *Env, targets []*cluster.Node, event history.Event, d time.Duration) error {
 	err := Until(ctx, confirmTimeout, func(ctx context.Context) error { return f.Confirm(ctx, e, targets) })
-	var wrong *Misbehaviour
+	var violation *Misbehaviour
 	switch {
-	case errors.As(err, &wrong):
+	case errors.As(err, &violation):
 		return err
 	case err != nil:
 		e.Recorder.Event(history.Event{Type: history.Note, Text: f.Name + " isn't confirmed: " + err.Error()})
@@ -168,21 +175,23 @@ func ids(nodes []*cluster.Node) (all []string) {
 	return all
 }
 
-// Until asks again and again until there is no error, or a Misbehaviour, and returns the last one when the time is over.
-func Until(ctx context.Context, d time.Duration, ask func(context.Context) error) error {
+// Until calls try repeatedly until it returns nil or a Misbehaviour. After d, it gives up and
+// returns the last error.
+func Until(ctx context.Context, d time.Duration, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	for {
-		err := ask(ctx)
-		var wrong *Misbehaviour
-		if err == nil || ctx.Err() != nil || errors.As(err, &wrong) {
+		err := try(ctx)
+		var violation *Misbehaviour
+		if err == nil || ctx.Err() != nil || errors.As(err, &violation) {
 			return err
 		}
 		workload.Sleep(ctx, 50*time.Millisecond)
 	}
 }
 
-// HealAll makes everything as it was: links, proxies, disks and processes. It may be called whatever is broken.
+// HealAll restores all links, proxies, disks and processes. It is safe to call whichever faults are
+// active.
 func HealAll(ctx context.Context, e *Env) error {
 	err := e.Cluster.Heal(ctx)
 	for _, d := range e.Disks {
@@ -191,7 +200,8 @@ func HealAll(ctx context.Context, e *Env) error {
 	return errors.Join(err, each(resume)(ctx, e, e.Members()), each(start)(ctx, e, e.Members()))
 }
 
-// Leader chooses the node that leads. There must be one: faults begin when the cluster is whole.
+// Leader chooses the current leader. There must be one, because faults begin only when all nodes
+// are ready.
 func Leader(ctx context.Context, e *Env) (nodes []*cluster.Node, err error) {
 	err = Until(ctx, confirmTimeout, func(ctx context.Context) error {
 		n := e.Cluster.Leader(ctx)
@@ -207,7 +217,7 @@ func Leader(ctx context.Context, e *Env) (nodes []*cluster.Node, err error) {
 	return nodes, err
 }
 
-// Follower chooses a node that doesn't lead.
+// Follower chooses a random running follower.
 func Follower(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	leader, err := Leader(ctx, e)
 	if err != nil {
@@ -225,7 +235,7 @@ func Follower(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	return []*cluster.Node{others[e.Random.IntN(len(others))]}, nil
 }
 
-// Anyone chooses a node.
+// Anyone chooses a random node.
 func Anyone(_ context.Context, e *Env) ([]*cluster.Node, error) {
 	all := e.Cluster.Nodes()
 	return []*cluster.Node{all[e.Random.IntN(len(all))]}, nil
@@ -234,7 +244,7 @@ func Anyone(_ context.Context, e *Env) ([]*cluster.Node, error) {
 // Everyone chooses all nodes.
 func Everyone(_ context.Context, e *Env) ([]*cluster.Node, error) { return e.Cluster.Nodes(), nil }
 
-// Minority chooses fewer than half of the nodes, the leader among them.
+// Minority chooses a minority of the nodes that includes the leader.
 func Minority(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	chosen, err := Leader(ctx, e)
 	if err != nil {

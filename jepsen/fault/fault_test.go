@@ -19,10 +19,10 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m, cluster.CloseAll)) }
 
-// patience bounds everything that is waited for.
-const patience = time.Minute
+// testTimeout limits every wait in these tests.
+const testTimeout = time.Minute
 
-// start starts a node that faults can steer.
+// start starts a single node that is built with fault injection.
 func start(t *testing.T) *fault.Env {
 	t.Helper()
 	slow.Test(t)
@@ -32,15 +32,15 @@ func start(t *testing.T) *fault.Env {
 	require.NoError(t, err)
 	require.NoError(t, c.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, c.Close()) })
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	_, err = c.WaitReady(ctx)
 	require.NoError(t, err)
 	return &fault.Env{Cluster: c, Recorder: workload.NewRecorder()}
 }
 
-// A fault is confirmed while it acts, and neither before it is injected nor when it is healed.
-func TestOnlyWhatActsIsConfirmed(t *testing.T) {
+// Confirm succeeds while a fault is active, and fails before it is injected and after it is healed.
+func TestFaultIsConfirmedOnlyWhileActive(t *testing.T) {
 	e := start(t)
 	nodes := e.Cluster.Nodes()
 	for _, f := range []fault.Fault{
@@ -49,17 +49,18 @@ func TestOnlyWhatActsIsConfirmed(t *testing.T) {
 	} {
 		t.Run(f.Name, func(t *testing.T) {
 			confirm := func(ctx context.Context) error { return f.Confirm(ctx, e, nodes) }
-			idle := func() bool { return confirm(t.Context()) != nil } // a busy machine may be slow once
-			require.Eventually(t, idle, patience, 10*time.Millisecond)
+			// Polled, as a busy machine can look like a fault.
+			idle := func() bool { return confirm(t.Context()) != nil }
+			require.Eventually(t, idle, testTimeout, 10*time.Millisecond)
 			require.NoError(t, f.Inject(t.Context(), e, nodes))
-			require.NoError(t, fault.Until(t.Context(), patience, confirm))
+			require.NoError(t, fault.Until(t.Context(), testTimeout, confirm))
 			require.NoError(t, f.Heal(t.Context(), e, nodes))
-			require.Eventually(t, idle, patience, 10*time.Millisecond)
+			require.Eventually(t, idle, testTimeout, 10*time.Millisecond)
 		})
 	}
 }
 
-func TestShiftExplains(t *testing.T) {
+func TestShiftMatchesMeasuredClockOffset(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		shift       fault.Shift

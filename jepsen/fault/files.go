@@ -14,20 +14,21 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Part is a stretch of a file, in bytes.
+// Part is a byte range of a file.
 type Part struct{ From, To int }
 
-// File is a file, and the parts of it that mean something.
+// File is a file name and the byte ranges that hold live data.
 type File struct {
 	Name  string
 	Parts []Part
 }
 
-// ReadOnStart returns what a stopped node will read when it starts: its log, its votes and, if it has one, the state and the description of its newest
-// snapshot. Older snapshots, and what was deleted from the log, may be damaged as they like, and nobody notices.
+// ReadOnStart returns the files that a stopped node will read at startup: its log, its vote and, if
+// it has a snapshot, the state and metadata of the newest one. It omits older snapshots and deleted
+// log entries, because corruption there has no effect.
 func ReadOnStart(dataDir string) ([]File, error) {
 	bolt := filepath.Join(dataDir, "raft", "raft.db")
-	kept, err := elements(bolt)
+	kept, err := boltRanges(bolt)
 	if err != nil {
 		return nil, err
 	}
@@ -38,11 +39,12 @@ func ReadOnStart(dataDir string) ([]File, error) {
 	if len(kept) > 0 {
 		files = append(files, File{bolt, kept})
 	}
-	states, err := filepath.Glob(filepath.Join(dataDir, "raft", "snapshots", "*-*-*[0-9]", "state.bin")) // others aren't complete
+	// The pattern excludes incomplete snapshots.
+	states, err := filepath.Glob(filepath.Join(dataDir, "raft", "snapshots", "*-*-*[0-9]", "state.bin"))
 	if err != nil || len(states) == 0 {
 		return files, err
 	}
-	newest := slices.MaxFunc(states, func(a, b string) int { return slices.Compare(ageOf(a), ageOf(b)) })
+	newest := slices.MaxFunc(states, func(a, b string) int { return slices.Compare(snapshotSortKey(a), snapshotSortKey(b)) })
 	for _, name := range []string{newest, filepath.Join(filepath.Dir(newest), "meta.json")} {
 		info, err := os.Stat(name)
 		if err != nil {
@@ -53,18 +55,22 @@ func ReadOnStart(dataDir string) ([]File, error) {
 	return files, nil
 }
 
-// ageOf returns term, index and time of a snapshot, which raft names its folder by.
-func ageOf(state string) []uint64 {
-	age := make([]uint64, 3)
-	_, _ = fmt.Sscanf(filepath.Base(filepath.Dir(state)), "%d-%d-%d", &age[0], &age[1], &age[2]) // one that isn't whole is the oldest
-	return age
+// snapshotSortKey returns the term, index and timestamp of a snapshot, parsed from its directory
+// name.
+func snapshotSortKey(state string) []uint64 {
+	key := make([]uint64, 3)
+	// A malformed name sorts as the oldest.
+	_, _ = fmt.Sscanf(filepath.Base(filepath.Dir(state)), "%d-%d-%d", &key[0], &key[1], &key[2])
+	return key
 }
 
-// elements returns where the keys and values of a bbolt file are, each key with its value. Between them are pages and parts of
-// pages that hold what was deleted. Of a bucket that is small enough to stand within a page bbolt may show a copy, which tells nothing.
+// boltRanges returns the byte range of each key-value pair in a bbolt file. The space between them
+// holds deleted data. For a small bucket that is stored inline, bbolt may return a copy whose
+// address is meaningless, so such pairs are skipped.
 //
-// It reads a copy: bbolt maps the file into memory, and this process serves the file system that it is on, see lossfs.
-func elements(name string) (parts []Part, err error) {
+// It reads a copy of the file, because bbolt memory-maps the file and this process itself serves
+// the file system that holds it; see lossfs.
+func boltRanges(name string) (parts []Part, err error) {
 	copied, err := copyOf(name)
 	if err != nil {
 		return nil, err
@@ -77,7 +83,8 @@ func elements(name string) (parts []Part, err error) {
 	err = db.View(func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error {
 			return b.ForEach(func(key, value []byte) error {
-				from := int(uintptr(unsafe.Pointer(unsafe.SliceData(key))) - db.Info().Data) // the file is mapped into memory
+				// Offset within the memory-mapped file.
+				from := int(uintptr(unsafe.Pointer(unsafe.SliceData(key))) - db.Info().Data)
 				if to := from + len(key) + len(value); from >= 0 && to <= int(tx.Size()) {
 					parts = append(parts, Part{from, to})
 				}
@@ -88,7 +95,7 @@ func elements(name string) (parts []Part, err error) {
 	return parts, errors.Join(err, db.Close())
 }
 
-// copyOf copies a file to the temporary folder.
+// copyOf copies a file to the temporary directory and returns the path of the copy.
 func copyOf(name string) (copied string, err error) {
 	contents, err := os.ReadFile(name)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/fault"
 )
 
-// What was deleted from the log leaves pages that nobody reads, and of the snapshots the newest alone is read.
-func TestReadOnStart(t *testing.T) {
+// ReadOnStart omits the pages of deleted log entries, and all snapshots except the newest.
+func TestReadOnStartOmitsDeletedEntriesAndOldSnapshots(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"2-9-1700000000002", "2-10-1700000000001", "2-11-1700000000003.tmp", "1-50-1700000000000"} {
 		snapshot := filepath.Join(dir, "raft", "snapshots", name)
@@ -35,7 +35,7 @@ func TestReadOnStart(t *testing.T) {
 	require.Equal(t, log, files[0].Name)
 	contents, err := os.ReadFile(log)
 	require.NoError(t, err)
-	require.Contains(t, string(contents), string(old), "it is still there")
+	require.Contains(t, string(contents), string(old), "the deleted value must still be in the file")
 	var read []byte
 	for _, p := range files[0].Parts {
 		read = append(read, contents[p.From:p.To]...)
@@ -64,8 +64,8 @@ func fill(t *testing.T, file string, old, kept []byte) {
 	require.NoError(t, db.Close())
 }
 
-// Of a log in files of its own, what was deleted and the room behind the last entry are left out too.
-func TestReadOnStartOfSegments(t *testing.T) {
+// For a WAL, ReadOnStart omits deleted entries and the unused space after the last entry.
+func TestReadOnStartOmitsUnusedWALSpace(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "raft"), 0o700))
 	fill(t, filepath.Join(dir, "raft", "raft.db"), []byte("a"), nil)

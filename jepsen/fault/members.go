@@ -11,13 +11,13 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Forever makes a fault that is over when it has acted, and leaves the nodes as they are then.
+// Forever returns f without its healing step, so that its effects are permanent.
 func Forever(f Fault) Fault {
-	f.Heal = nothing
+	f.Heal = noop
 	return f
 }
 
-// Lost chooses a node that has ended and may come back, a follower if there is none.
+// Lost chooses a node that has exited and is not retired, or a follower if there is none.
 func Lost(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	for _, n := range e.Cluster.Nodes() {
 		if _, ended := n.Exit(); ended && !e.Retired[n.ID()] {
@@ -27,8 +27,8 @@ func Lost(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	return Follower(ctx, e)
 }
 
-// Empty has a node come back with an empty folder, as after its disk was replaced. It doesn't know any more for whom it has
-// voted, and must refuse to take part. It is retired then.
+// Empty restarts a node with an empty data directory, as after a disk replacement. The node has
+// lost its record of whom it voted for, so it must refuse to rejoin. It is then retired.
 func Empty(who chooser) Fault {
 	return Fault{
 		Name: "empty", Stops: true, Choose: who,
@@ -36,13 +36,13 @@ func Empty(who chooser) Fault {
 			return errors.Join(kill(ctx, e, n), os.RemoveAll(n.DataDir()), start(ctx, e, n))
 		}),
 		Confirm: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			if err := down(ctx, e, n); err != nil {
+			if err := confirmExited(ctx, e, n); err != nil {
 				return err
 			}
-			return refusal(e, n)
+			return checkRefusedToStart(e, n)
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			if down(ctx, e, n) != nil {
+			if confirmExited(ctx, e, n) != nil {
 				return misbehaviour("an emptied node goes on")
 			}
 			e.Retired[n.ID()] = true
@@ -51,8 +51,9 @@ func Empty(who chooser) Fault {
 	}
 }
 
-// refusal looks whether a node that has ended says that it must not be started again.
-func refusal(e *Env, n *cluster.Node) error {
+// checkRefusedToStart records the exit of a node and checks that its exit code is 10, which forbids
+// a restart.
+func checkRefusedToStart(e *Env, n *cluster.Node) error {
 	exit, _ := n.Exit()
 	e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
 	if exit.Code != 10 {

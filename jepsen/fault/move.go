@@ -10,8 +10,10 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Move stops nodes, all at the same time, and has them come back elsewhere, as the manual tells an operator to do it. How is asked for each of
-// them, by its number among them. The membership must follow by itself; only of nodes that go astray an operator says where they are.
+// Move stops nodes simultaneously and restarts them at new addresses, following the procedure in
+// the manual. how returns the move for the i-th chosen node. The membership must pick up the new
+// addresses automatically. Only for a move that is marked Astray is the address updated manually,
+// as an operator would do.
 func Move(who chooser, how func(i int) cluster.Move) Fault {
 	return Forever(Fault{
 		Name: "move", Stops: true, Choose: who,
@@ -27,23 +29,23 @@ func Move(who chooser, how func(i int) cluster.Move) Fault {
 			}
 			for i, n := range nodes {
 				if how(i).Astray {
-					if err := update(ctx, e, n); err != nil {
+					if err := updateAddress(ctx, e, n); err != nil {
 						return err
 					}
 				}
 			}
-			if err := whole(ctx, e); err != nil {
+			if err := waitReady(ctx, e); err != nil {
 				return err
 			}
-			return followed(ctx, e)
+			return waitAddresses(ctx, e)
 		},
-		Confirm: nothing,
+		Confirm: noop,
 	})
 }
 
-// update tells the leader where a member is.
-func update(ctx context.Context, e *Env, n *cluster.Node) error {
-	err := Until(ctx, returnTimeout, func(ctx context.Context) error {
+// updateAddress sends a member's new address to the leader.
+func updateAddress(ctx context.Context, e *Env, n *cluster.Node) error {
+	err := Until(ctx, readyTimeout, func(ctx context.Context) error {
 		leader, err := Leader(ctx, e)
 		if err != nil {
 			return err
@@ -56,17 +58,17 @@ func update(ctx context.Context, e *Env, n *cluster.Node) error {
 	return nil
 }
 
-// followed waits until the membership says where all nodes are.
-func followed(ctx context.Context, e *Env) error {
-	err := Until(ctx, returnTimeout, func(ctx context.Context) error { return addressed(ctx, e) })
+// waitAddresses waits until the membership has the current addresses of all nodes.
+func waitAddresses(ctx context.Context, e *Env) error {
+	err := Until(ctx, readyTimeout, func(ctx context.Context) error { return checkAddresses(ctx, e) })
 	if err != nil {
-		return misbehaviour("all nodes serve, and %v later the membership still says where they were: %v", returnTimeout, err)
+		return misbehaviour("all nodes serve, and %v later the membership still says where they were: %v", readyTimeout, err)
 	}
 	return nil
 }
 
-// addressed looks whether every node has in its log and its state where nodes and clients find each of them.
-func addressed(ctx context.Context, e *Env) (err error) {
+// checkAddresses checks that every node knows the current Raft and client addresses of all members.
+func checkAddresses(ctx context.Context, e *Env) (err error) {
 	all := e.Cluster.Survey(ctx)
 	for _, n := range e.Members() {
 		list := all[n.ID()].GetMembers()

@@ -13,14 +13,15 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// links makes a fault of the links that picks chooses. It knows the ids of the nodes that are hit, and both ends of a link.
-func links(name string, who chooser, l cluster.Link, picks func(hit []string, from, to string) bool) Fault {
+// linkFault returns a fault that applies l to the links for which selects returns true. selects
+// receives the IDs of the chosen nodes and both ends of a link.
+func linkFault(name string, who chooser, l cluster.Link, selects func(hit []string, from, to string) bool) Fault {
 	return Fault{
 		Name: name, Choose: who,
 		Inject: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			hit := ids(nodes)
 			return e.Cluster.Change(ctx, func(from, to string, now cluster.Link) cluster.Link {
-				if picks(hit, from, to) {
+				if selects(hit, from, to) {
 					return l
 				}
 				return now
@@ -33,87 +34,90 @@ func links(name string, who chooser, l cluster.Link, picks func(hit []string, fr
 
 var cut = cluster.Link{Cut: true}
 
-// inner tells whether a link is one between nodes.
-func inner(from, to string) bool { return from != cluster.Clients && to != cluster.Clients }
+// betweenNodes reports whether a link connects two nodes, rather than a node and the clients.
+func betweenNodes(from, to string) bool { return from != cluster.Clients && to != cluster.Clients }
 
-// into picks the links to nodes that are hit from those that aren't, and outOf the way back.
+// into selects the links from the other nodes to the chosen ones. outOf selects the reverse
+// direction.
 func into(hit []string, from, to string) bool {
-	return inner(from, to) && slices.Contains(hit, to) && !slices.Contains(hit, from)
+	return betweenNodes(from, to) && slices.Contains(hit, to) && !slices.Contains(hit, from)
 }
 
 func outOf(hit []string, from, to string) bool { return into(hit, to, from) }
 
-func acrossBorder(hit []string, from, to string) bool {
+func acrossPartition(hit []string, from, to string) bool {
 	return into(hit, from, to) || outOf(hit, from, to)
 }
 
-// Isolate cuts a node from all others; clients still reach it.
-func Isolate(who chooser) Fault { return links("isolate", who, cut, acrossBorder) }
+// Isolate partitions a node from all other nodes. Clients can still reach it.
+func Isolate(who chooser) Fault { return linkFault("isolate", who, cut, acrossPartition) }
 
-// Halves cuts a minority, the leader among it, from the rest.
-func Halves() Fault { return links("halves", Minority, cut, acrossBorder) }
+// Halves partitions a minority that includes the leader from the other nodes.
+func Halves() Fault { return linkFault("halves", Minority, cut, acrossPartition) }
 
-// Deaf lets a node send and not receive, Mute the reverse.
-func Deaf(who chooser) Fault { return links("deaf", who, cut, into) }
+// Deaf drops all traffic from other nodes to a node, which can still send.
+func Deaf(who chooser) Fault { return linkFault("deaf", who, cut, into) }
 
-// Mute lets a node receive and not send.
-func Mute(who chooser) Fault { return links("mute", who, cut, outOf) }
+// Mute drops all traffic from a node to other nodes. It can still receive.
+func Mute(who chooser) Fault { return linkFault("mute", who, cut, outOf) }
 
-// ResetLinks has a node reset the connections that others have with it, and new ones. The other way round everything passes, or
-// the resets themselves would not.
+// ResetLinks resets the existing and new connections from other nodes to a node. The opposite
+// direction stays open, because the resets themselves must get through.
 func ResetLinks(who chooser) Fault {
-	return links("reset-links", who, cluster.Link{Reset: true}, into)
+	return linkFault("reset-links", who, cluster.Link{Reset: true}, into)
 }
 
-// CutClients cuts a node from the clients alone.
+// CutClients partitions a node from the clients, but not from other nodes.
 func CutClients(who chooser) Fault {
-	return links("cut-clients", who, cut, func(hit []string, from, to string) bool {
-		return !inner(from, to) && (slices.Contains(hit, from) || slices.Contains(hit, to))
+	return linkFault("cut-clients", who, cut, func(hit []string, from, to string) bool {
+		return !betweenNodes(from, to) && (slices.Contains(hit, from) || slices.Contains(hit, to))
 	})
 }
 
-// Ring lets each node see a majority, and no two the same one: those around it, as they sit in a ring. With three nodes that is
-// the whole.
+// Ring arranges the nodes in a ring in which each reaches only its neighbors. Every node sees a
+// majority, but no two see the same one. With three nodes, no link is cut.
 func Ring() Fault {
-	return links("ring", Everyone, cut, func(hit []string, from, to string) bool {
+	return linkFault("ring", Everyone, cut, func(hit []string, from, to string) bool {
 		n := len(hit)
 		d := (slices.Index(hit, from) - slices.Index(hit, to) + n) % n
-		return inner(from, to) && min(d, n-d) > (n/2+1)/2
+		return betweenNodes(from, to) && min(d, n-d) > (n/2+1)/2
 	})
 }
 
-// everywhere picks all links between nodes.
-func everywhere(_ []string, from, to string) bool { return inner(from, to) }
+// allNodeLinks selects all links between nodes.
+func allNodeLinks(_ []string, from, to string) bool { return betweenNodes(from, to) }
 
-// Loss loses packets between all nodes, at least one in twenty. Only namespaces have it.
+// Loss drops packets between all nodes with the given probability, which must be at least 5%. It
+// requires the network namespace backend.
 func Loss(probability float64) Fault {
-	return links("loss", Everyone, cluster.Link{Loss: probability}, everywhere)
+	return linkFault("loss", Everyone, cluster.Link{Loss: probability}, allNodeLinks)
 }
 
-// Delay holds back what nodes send to each other. Only the loopback has it.
+// Delay adds latency to all traffic between nodes. It requires the loopback backend.
 func Delay(d, jitter time.Duration) Fault {
-	return links("delay", Everyone, cluster.Link{Delay: d, Jitter: jitter}, everywhere)
+	return linkFault("delay", Everyone, cluster.Link{Delay: d, Jitter: jitter}, allNodeLinks)
 }
 
-// mend ends all cuts between nodes, and nothing else.
-func mend(ctx context.Context, e *Env) error {
+// healPartitions restores all cut links between nodes, and leaves other faults in place.
+func healPartitions(ctx context.Context, e *Env) error {
 	return e.Cluster.Change(ctx, func(from, to string, now cluster.Link) cluster.Link {
-		now.Cut = now.Cut && !inner(from, to)
+		now.Cut = now.Cut && !betweenNodes(from, to)
 		return now
 	})
 }
 
-// Bandwidth bounds what nodes send and receive.
+// Bandwidth limits the rate at which nodes send and receive.
 func Bandwidth(bytesPerSecond int) Fault {
-	f := links("bandwidth", Everyone, cluster.Link{}, everywhere)
+	f := linkFault("bandwidth", Everyone, cluster.Link{}, allNodeLinks)
 	f.Inject = each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		return e.Cluster.Limit(ctx, n.ID(), bytesPerSecond)
 	})
 	return f
 }
 
-// through makes a fault of the proxies between clients and nodes. Each has to confirm it.
-func through(name string, change func(*proxy.Proxy) error, confirm func(context.Context, *cluster.Node) error) Fault {
+// proxyFault returns a fault in the proxies between clients and nodes. It must be confirmed for
+// every node.
+func proxyFault(name string, change func(*proxy.Proxy) error, confirm func(context.Context, *cluster.Node) error) Fault {
 	return Fault{
 		Name: name, Choose: Everyone,
 		Inject:  each(func(_ context.Context, _ *Env, n *cluster.Node) error { return change(n.ClientProxy()) }),
@@ -122,12 +126,13 @@ func through(name string, change func(*proxy.Proxy) error, confirm func(context.
 	}
 }
 
-// striking makes a fault of the proxies that strikes some connections, whosever they are. One has to be struck.
-func striking(name string, change func(*proxy.Proxy) error, struck func(proxy.Stats) int64) Fault {
-	f := through(name, change, nil)
+// connectionFault returns a proxy fault that affects arbitrary client connections. It is confirmed
+// once it has affected at least one.
+func connectionFault(name string, change func(*proxy.Proxy) error, affected func(proxy.Stats) int64) Fault {
+	f := proxyFault(name, change, nil)
 	count := func(nodes []*cluster.Node) (sum int64) {
 		for _, n := range nodes {
-			sum += struck(n.ClientProxy().Stats())
+			sum += affected(n.ClientProxy().Stats())
 		}
 		return sum
 	}
@@ -146,21 +151,22 @@ func striking(name string, change func(*proxy.Proxy) error, struck func(proxy.St
 	return f
 }
 
-// DropAnswers loses answers to clients: the requests take effect, and the connection ends.
+// DropAnswers drops responses to clients with the given probability. The request takes effect, and
+// the connection is closed.
 func DropAnswers(probability float64) Fault {
-	return striking("drop-answers", func(p *proxy.Proxy) error {
+	return connectionFault("drop-answers", func(p *proxy.Proxy) error {
 		return p.Set(proxy.ToClient, proxy.Flow{Drop: probability})
 	}, func(s proxy.Stats) int64 { return s.Struck })
 }
 
-// ResetClients resets all connections of clients.
+// ResetClients resets all client connections.
 func ResetClients() Fault {
-	return striking("reset-clients", func(p *proxy.Proxy) error { p.ResetAll(); return nil }, func(s proxy.Stats) int64 { return s.Reset })
+	return connectionFault("reset-clients", func(p *proxy.Proxy) error { p.ResetAll(); return nil }, func(s proxy.Stats) int64 { return s.Reset })
 }
 
-// SlowClients holds back what goes to and from clients.
+// SlowClients adds latency to all traffic to and from clients.
 func SlowClients(delay, jitter time.Duration) Fault {
-	return through("slow-clients", func(p *proxy.Proxy) error {
+	return proxyFault("slow-clients", func(p *proxy.Proxy) error {
 		flow := proxy.Flow{Delay: delay, Jitter: jitter}
 		return errors.Join(p.Set(proxy.ToTarget, flow), p.Set(proxy.ToClient, flow))
 	}, func(ctx context.Context, n *cluster.Node) error {
@@ -172,9 +178,10 @@ func SlowClients(delay, jitter time.Duration) Fault {
 	})
 }
 
-// SlowReaders lets clients read few bytes a second on each connection: what the nodes have for them waits.
+// SlowReaders limits how fast clients read from each connection, so that responses queue up on the
+// nodes.
 func SlowReaders(bytesPerSecond int) Fault {
-	return through("slow-readers", func(p *proxy.Proxy) error {
+	return proxyFault("slow-readers", func(p *proxy.Proxy) error {
 		return p.Set(proxy.ToClient, proxy.Flow{BytesPerSecond: bytesPerSecond})
 	}, func(ctx context.Context, n *cluster.Node) error { return n.ConfirmRate(ctx, bytesPerSecond) })
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// OlderCopy replaces the data of a node by a copy from a moment before, as somebody does who restores a machine. The node has
-// confirmed entries since, and must refuse to take part (exit code 10). Then it gets back what it had.
+// OlderCopy replaces a node's data with a slightly older copy, as when an operator restores a
+// machine from an image. The node has acknowledged entries since then, so it must refuse to rejoin
+// (exit code 10). Healing restores its current data.
 func OlderCopy(who chooser) Fault {
 	return Fault{
 		Name: "older-copy", Stops: true, Choose: who,
@@ -25,11 +26,11 @@ func OlderCopy(who chooser) Fault {
 			if err := errors.Join(kill(ctx, e, n), os.RemoveAll(copied)); err != nil {
 				return err
 			}
-			if err := errors.Join(os.CopyFS(copied, os.DirFS(raft)), start(ctx, e, n), whole(ctx, e)); err != nil {
+			if err := errors.Join(os.CopyFS(copied, os.DirFS(raft)), start(ctx, e, n), waitReady(ctx, e)); err != nil {
 				return err
 			}
-			workload.Sleep(ctx, time.Second) // it confirms more
-			if err := errors.Join(kill(ctx, e, n), os.Rename(raft, newest(n)), os.CopyFS(raft, os.DirFS(copied))); err != nil {
+			workload.Sleep(ctx, time.Second) // let it acknowledge more entries
+			if err := errors.Join(kill(ctx, e, n), os.Rename(raft, savedDataDir(n)), os.CopyFS(raft, os.DirFS(copied))); err != nil {
 				return err
 			}
 			return start(ctx, e, n)
@@ -43,22 +44,23 @@ func OlderCopy(who chooser) Fault {
 			return nil
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			if _, err := os.Stat(newest(n)); err != nil {
-				return start(ctx, e, n) // it has its own data
+			if _, err := os.Stat(savedDataDir(n)); err != nil {
+				return start(ctx, e, n) // its data was not replaced
 			}
-			var wrong error
-			if !refuses(ctx, n) {
-				wrong = errors.Join(misbehaviour("%s takes part with an older copy of its data", n.ID()), kill(ctx, e, n))
+			var violation error
+			if !refusesToStart(ctx, n) {
+				violation = errors.Join(misbehaviour("%s takes part with an older copy of its data", n.ID()), kill(ctx, e, n))
 			}
 			e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "refused an older copy of its data"})
 			raft := filepath.Join(n.DataDir(), "raft")
-			return errors.Join(wrong, os.RemoveAll(raft), os.Rename(newest(n), raft), syncFolder(n.DataDir()), start(ctx, e, n))
+			return errors.Join(violation, os.RemoveAll(raft), os.Rename(savedDataDir(n), raft), syncDir(n.DataDir()), start(ctx, e, n))
 		}),
 	}
 }
 
-// refuses waits until a node has ended, and tells whether it does that before it serves. On a busy machine it takes a while to read its log.
-func refuses(ctx context.Context, n *cluster.Node) bool {
+// refusesToStart waits for a node to exit, and reports whether it did so without becoming ready. On
+// a busy machine, reading the log can take a while.
+func refusesToStart(ctx context.Context, n *cluster.Node) bool {
 	return Until(ctx, healTimeout, func(ctx context.Context) error {
 		if _, ended := n.Exit(); ended {
 			return nil
@@ -70,11 +72,12 @@ func refuses(ctx context.Context, n *cluster.Node) bool {
 	}) == nil
 }
 
-// newest is where the data of a node are while an older copy has their place.
-func newest(n *cluster.Node) string { return filepath.Join(n.DataDir(), "newest") }
+// savedDataDir returns the directory that holds a node's current data while an older copy replaces
+// it.
+func savedDataDir(n *cluster.Node) string { return filepath.Join(n.DataDir(), "newest") }
 
-// syncFolder makes what was renamed in a folder outlast a power cut.
-func syncFolder(name string) error {
+// syncDir fsyncs a directory, so that renames in it survive a power cut.
+func syncDir(name string) error {
 	d, err := os.Open(name)
 	if err != nil {
 		return err

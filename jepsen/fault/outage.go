@@ -17,11 +17,13 @@ import (
 )
 
 const (
-	// longestPause is the most time between two steps of an outage: enough for a start and an election.
+	// longestPause is the maximum time between two steps of an outage. It is long enough for a
+	// restart and an election.
 	longestPause = 3 * time.Second
-	// diskErrorTimeout is how long a node gets to run into a disk error.
+	// diskErrorTimeout is how long to wait for a node to hit an injected disk error.
 	diskErrorTimeout = time.Second
-	// healthyTimeout is how long members may take to become ready, with a long log on a busy machine.
+	// healthyTimeout is how long members may take to become ready, with a long log on a busy
+	// machine.
 	healthyTimeout = 4 * time.Minute
 )
 
@@ -34,7 +36,8 @@ type Outage struct {
 	Reinstall func(context.Context, *Env, *cluster.Node) error
 }
 
-// Run makes the outage. It returns the nodes that lost their disks, stopped and retired.
+// Run performs the outage. It returns the nodes that lost their disks, which are stopped and
+// retired.
 func (o Outage) Run(ctx context.Context, e *Env) (wiped []*cluster.Node, err error) {
 	members := e.Members()
 	failed := e.shuffled(members)
@@ -54,7 +57,7 @@ func (o Outage) Run(ctx context.Context, e *Env) (wiped []*cluster.Node, err err
 			return nil, err
 		}
 	}
-	if err := mend(ctx, e); err != nil {
+	if err := healPartitions(ctx, e); err != nil {
 		return nil, err
 	}
 	for _, n := range e.startOrder(failed, wiped) {
@@ -63,8 +66,8 @@ func (o Outage) Run(ctx context.Context, e *Env) (wiped []*cluster.Node, err err
 		}
 		workload.Sleep(ctx, e.pause())
 	}
-	// The others must recover while the wiped nodes still try to take part.
-	return wiped, errors.Join(e.AwaitHealthy(ctx), each(dismiss)(ctx, e, wiped))
+	// The other nodes must recover while the wiped nodes are still trying to rejoin.
+	return wiped, errors.Join(e.AwaitHealthy(ctx), each(stopWiped)(ctx, e, wiped))
 }
 
 // lossBudget returns how many disks may be lost without losing an acknowledged write.
@@ -78,7 +81,8 @@ func (e *Env) shuffled(nodes []*cluster.Node) []*cluster.Node {
 	return nodes
 }
 
-// startOrder is either random or the hardest order for an election: the least data first.
+// startOrder returns the order in which to restart the failed nodes: either random, or the worst
+// case for an election, in which the nodes with the least data start first.
 func (e *Env) startOrder(failed, wiped []*cluster.Node) []*cluster.Node {
 	if e.Random.IntN(2) == 0 {
 		return e.shuffled(failed)
@@ -96,18 +100,18 @@ func fail(ctx context.Context, e *Env, n *cluster.Node) error {
 		return err
 	}
 	// An isolated node keeps running, and one without a quorum may never touch its disk.
-	_ = Until(ctx, diskErrorTimeout, func(ctx context.Context) error { return down(ctx, e, n) })
+	_ = Until(ctx, diskErrorTimeout, func(ctx context.Context) error { return confirmExited(ctx, e, n) })
 	exit, err := n.Kill(ctx)
 	if way.Name != "kill" && way.Name != "power-cut" { // these record the exit themselves
 		e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
 	}
 	e.Disks[n.ID()].FailSync(0)
 	e.Disks[n.ID()].FailWrites(0)
-	return errors.Join(err, unsound(n))
+	return errors.Join(err, checkNoFalseCorruption(n))
 }
 
-// dismiss stops a wiped node, which must have exited or stayed unready.
-func dismiss(ctx context.Context, e *Env, n *cluster.Node) error {
+// stopWiped stops a wiped node, which must have exited or never become ready.
+func stopWiped(ctx context.Context, e *Env, n *cluster.Node) error {
 	if e.Cluster.Survey(ctx)[n.ID()].GetReady() {
 		return errors.Join(misbehaviour("%s lost its disk and is ready under its old id", n.ID()), kill(ctx, e, n))
 	}
@@ -121,7 +125,7 @@ func Wipe(e *Env, n *cluster.Node) error {
 	for _, entry := range entries {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(n.DataDir(), entry.Name())))
 	}
-	return errors.Join(err, syncFolder(n.DataDir()))
+	return errors.Join(err, syncDir(n.DataDir()))
 }
 
 // Note records what was done to a node.
@@ -139,7 +143,8 @@ func (e *Env) Kill(ctx context.Context, nodes ...*cluster.Node) error {
 	return each(kill)(ctx, e, nodes)
 }
 
-// AwaitHealthy waits until all members are ready, and restarts those that exit as a supervisor would.
+// AwaitHealthy waits until all members are ready, and restarts those that exit as a supervisor
+// would.
 func (e *Env) AwaitHealthy(ctx context.Context) error {
 	return Eventually(ctx, "become healthy", func(ctx context.Context) error {
 		if err := Supervise(ctx, e); err != nil {
@@ -155,7 +160,8 @@ func (e *Env) AwaitHealthy(ctx context.Context) error {
 	})
 }
 
-// Eventually retries something that a cluster without faults must achieve. Failure is a Misbehaviour.
+// Eventually retries an operation that must succeed on a cluster without faults. If it times out,
+// the error is a Misbehaviour.
 func Eventually(ctx context.Context, goal string, try func(context.Context) error) error {
 	err := Until(ctx, healthyTimeout, try)
 	if err != nil && ctx.Err() == nil {

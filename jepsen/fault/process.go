@@ -19,10 +19,10 @@ const exitCorrupt, exitDisk = 10, 11
 
 type chooser = func(context.Context, *Env) ([]*cluster.Node, error)
 
-// nothing is for faults that are confirmed when they are injected, or that need no healing.
-func nothing(context.Context, *Env, []*cluster.Node) error { return nil }
+// noop is the Action for faults that need no confirmation or no healing.
+func noop(context.Context, *Env, []*cluster.Node) error { return nil }
 
-// each makes an action of what is done to one node; it is done to all at the same time.
+// each returns an Action that applies f to all nodes concurrently.
 func each(f func(context.Context, *Env, *cluster.Node) error) Action {
 	return func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		errs := make([]error, len(nodes))
@@ -47,13 +47,13 @@ func inTurn(ctx context.Context, e *Env, n *cluster.Node, actions ...nodeAction)
 	return nil
 }
 
-// Kill kills nodes and starts them again when it is healed.
+// Kill kills nodes. Healing restarts them.
 func Kill(who chooser) Fault {
-	return Fault{Name: "kill", Stops: true, Choose: who, Inject: each(kill), Confirm: each(down), Heal: each(start)}
+	return Fault{Name: "kill", Stops: true, Choose: who, Inject: each(kill), Confirm: each(confirmExited), Heal: each(start)}
 }
 
-// down confirms that a node has ended.
-func down(_ context.Context, _ *Env, n *cluster.Node) error {
+// confirmExited returns nil if the node has exited.
+func confirmExited(_ context.Context, _ *Env, n *cluster.Node) error {
 	if _, ended := n.Exit(); !ended {
 		return fmt.Errorf("%s runs", n.ID())
 	}
@@ -62,7 +62,7 @@ func down(_ context.Context, _ *Env, n *cluster.Node) error {
 
 // exits reports whether a node exits within d.
 func exits(ctx context.Context, e *Env, n *cluster.Node, d time.Duration) bool {
-	return Until(ctx, d, func(ctx context.Context) error { return down(ctx, e, n) }) == nil
+	return Until(ctx, d, func(ctx context.Context) error { return confirmExited(ctx, e, n) }) == nil
 }
 
 func kill(ctx context.Context, e *Env, n *cluster.Node) error {
@@ -83,7 +83,7 @@ func start(_ context.Context, e *Env, n *cluster.Node) error {
 // stopTimeout is how long a node may take to stop.
 const stopTimeout = 20 * time.Second
 
-// stop has a node end as an operator does.
+// stop stops a node gracefully, and checks that it exits with code 0.
 func stop(ctx context.Context, e *Env, n *cluster.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
@@ -98,24 +98,24 @@ func stop(ctx context.Context, e *Env, n *cluster.Node) error {
 	return nil
 }
 
-// Restart stops nodes gracefully, one after the other, each started again before the next.
+// Restart performs a rolling restart: it gracefully stops and restarts one node at a time.
 func Restart(who chooser) Fault {
 	return Fault{
 		Name: "restart", Choose: who,
 		Inject: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			for _, n := range nodes {
-				if err := errors.Join(stop(ctx, e, n), start(ctx, e, n), whole(ctx, e)); err != nil {
+				if err := errors.Join(stop(ctx, e, n), start(ctx, e, n), waitReady(ctx, e)); err != nil {
 					return err
 				}
 			}
 			return nil
 		},
-		Confirm: nothing,
+		Confirm: noop,
 		Heal:    each(start),
 	}
 }
 
-// Pause stops the processes of nodes (SIGSTOP); their connections stay open, and what clients ask waits.
+// Pause suspends nodes (SIGSTOP). Their connections stay open, and client requests queue up.
 func Pause(who chooser) Fault {
 	return Fault{
 		Name: "pause", Stops: true, Choose: who,
@@ -130,7 +130,7 @@ func Pause(who chooser) Fault {
 	}
 }
 
-// resume lets a node go on that may be paused, or may have ended.
+// resume resumes a node if it is paused. It does nothing if the node has exited.
 func resume(ctx context.Context, _ *Env, n *cluster.Node) error {
 	if err := n.Continue(ctx); !errors.Is(err, localcluster.ErrNotUp) {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Snapshots has nodes take snapshots at the same moment, between two that they would take.
+// Snapshots makes nodes take a snapshot simultaneously, outside of their regular schedule.
 func Snapshots(who chooser) Fault {
 	return Fault{
 		Name: "snapshot", Choose: who,
@@ -22,38 +22,41 @@ func Snapshots(who chooser) Fault {
 			}
 			return nil
 		}),
-		Heal: nothing,
+		Heal: noop,
 	}
 }
 
-// snapshot has a node take a snapshot. One that can't because it has just ended may say that its data are damaged.
+// snapshot makes a node take a snapshot. If that fails because the node has just exited, it also
+// checks that the node did not report corrupt data.
 func snapshot(ctx context.Context, _ *Env, n *cluster.Node) error {
 	err := n.Snapshot(ctx)
 	if err == nil {
 		return nil
 	}
-	_ = Until(ctx, time.Second, func(context.Context) error { // it may be about to end, and needn't be
+	_ = Until(ctx, time.Second, func(context.Context) error { // give it time to exit, in case it is about to
 		if _, ended := n.Exit(); !ended {
 			return err
 		}
 		return nil
 	})
-	return errors.Join(err, unsound(n))
+	return errors.Join(err, checkNoFalseCorruption(n))
 }
 
-// BlackHole cuts a node off until the others have compacted away what it lacks, so that it needs a snapshot.
+// BlackHole isolates a node until the others have compacted the entries that it lacks, so that it
+// needs a snapshot to catch up.
 func BlackHole(who chooser) Fault {
 	f := Isolate(who)
 	f.Name = "black-hole"
 	f.Confirm = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		cut, err := nodes[0].Details(ctx)
-		return errors.Join(err, e.Cluster.Confirm(ctx), outrun(ctx, e, nodes[0], cut.GetLastLogIndex()))
+		return errors.Join(err, e.Cluster.Confirm(ctx), compactPast(ctx, e, nodes[0], cut.GetLastLogIndex()))
 	}
 	return f
 }
 
-// outrun has all nodes but one compact their logs, and returns nil once none holds what follows the last entry of that one.
-func outrun(ctx context.Context, e *Env, behind *cluster.Node, last uint64) error {
+// compactPast makes all nodes except behind compact their logs. It returns nil once none of them
+// still has the entry after index last.
+func compactPast(ctx context.Context, e *Env, behind *cluster.Node, last uint64) error {
 	return each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		if n == behind {
 			return nil
@@ -69,8 +72,9 @@ func outrun(ctx context.Context, e *Env, behind *cluster.Node, last uint64) erro
 	})(ctx, e, e.Members())
 }
 
-// LateSnapshot holds back the snapshot that a follower needs after a cut, until the leader has sent it a newer one. When the
-// fault is healed the first one arrives. Only the loopback has it.
+// LateSnapshot delays the snapshot that a follower needs after a partition until the leader has
+// sent it a newer one. The older snapshot arrives when the fault is healed. It requires the
+// loopback backend.
 func LateSnapshot() Fault {
 	f := BlackHole(Follower)
 	f.Name = "late-snapshot"
@@ -82,15 +86,15 @@ func LateSnapshot() Fault {
 		}
 		return err
 	}
-	mend := func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
+	reconnect := func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		s, err := nodes[0].Details(ctx)
 		before = s.GetRestores()
-		return errors.Join(err, mendHolding(ctx, e, nodes[0]))
+		return errors.Join(err, healButHoldSnapshot(ctx, e, nodes[0]))
 	}
 	var steps []Action
 	isolate := f.Inject
 	f.Inject = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
-		steps = []Action{behind, mend, behind, installed}
+		steps = []Action{behind, reconnect, behind, installed}
 		return isolate(ctx, e, nodes)
 	}
 	f.Confirm = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
@@ -104,23 +108,24 @@ func LateSnapshot() Fault {
 	return f
 }
 
-// mendHolding ends the cut of a node, but for the first snapshot that the leader sends to it.
-func mendHolding(ctx context.Context, e *Env, cut *cluster.Node) error {
+// healButHoldSnapshot reconnects an isolated node, but holds back the first snapshot that the
+// leader sends to it.
+func healButHoldSnapshot(ctx context.Context, e *Env, cut *cluster.Node) error {
 	leader, err := Leader(ctx, e)
 	if err != nil {
 		return err
 	}
-	const field = "SnapshotVersion" // raft sends it with a snapshot alone
+	const field = "SnapshotVersion" // appears only in Raft's InstallSnapshot request
 	err = e.Cluster.Change(ctx, func(from, to string, now cluster.Link) cluster.Link {
 		if from == leader[0].ID() && to == cut.ID() {
 			now.Hold = field
 		}
 		return now
 	})
-	return errors.Join(err, mend(ctx, e))
+	return errors.Join(err, healPartitions(ctx, e))
 }
 
-// TransferToDead kills nodes and offers leadership to the first of them, twice.
+// TransferToDead kills nodes and then tries twice to transfer leadership to the first of them.
 func TransferToDead(who chooser) Fault {
 	f := Kill(who)
 	f.Name = "transfer-to-dead"

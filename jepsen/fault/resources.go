@@ -12,18 +12,18 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// LowCPU leaves nodes a share of the processor, from 0 to 1.
+// LowCPU limits nodes to a fraction of a CPU, from 0 to 1.
 func LowCPU(who chooser, share float64) Fault {
-	var ends []func()
+	var unthrottles []func()
 	return Fault{
 		Name: "low-cpu", Choose: who,
 		Inject: func(_ context.Context, _ *Env, nodes []*cluster.Node) error {
 			for _, n := range nodes {
-				end, err := n.Throttle(share)
+				unthrottle, err := n.Throttle(share)
 				if err != nil {
 					return err
 				}
-				ends = append(ends, end)
+				unthrottles = append(unthrottles, unthrottle)
 			}
 			return nil
 		},
@@ -37,23 +37,25 @@ func LowCPU(who chooser, share float64) Fault {
 			return fmt.Errorf("%s is never held up", n.ID())
 		}),
 		Heal: func(context.Context, *Env, []*cluster.Node) error {
-			for _, end := range ends {
-				end()
+			for _, unthrottle := range unthrottles {
+				unthrottle()
 			}
 			return nil
 		},
 	}
 }
 
-// spareFiles is how many descriptors FewFiles leaves, and idleConnections how many connections then want one.
+// spareFiles is how many file descriptors FewFiles leaves free. idleConnections is how many
+// connections it then opens.
 const (
 	spareFiles      = 3
 	idleConnections = 40
 )
 
-// FewFiles leaves a node few file descriptors, and takes them with connections that say nothing.
+// FewFiles lowers a node's open file limit, and exhausts the remaining descriptors with idle
+// connections.
 func FewFiles(who chooser) Fault {
-	var most, before uint64
+	var limit, oldLimit uint64
 	var idle []net.Conn
 	return Fault{
 		Name: "few-files", Choose: who,
@@ -62,8 +64,8 @@ func FewFiles(who chooser) Fault {
 			if err != nil {
 				return err
 			}
-			most = uint64(open + spareFiles)
-			if before, err = nodes[0].LimitFiles(most); err != nil {
+			limit = uint64(open + spareFiles)
+			if oldLimit, err = nodes[0].LimitFiles(limit); err != nil {
 				return err
 			}
 			for range idleConnections {
@@ -77,19 +79,19 @@ func FewFiles(who chooser) Fault {
 			if exit, ended := nodes[0].Exit(); ended && exit.Code == exitDisk {
 				return nil // it could not open a file of its archive
 			}
-			if open, err := nodes[0].Files(); err != nil || uint64(open) < most {
-				return fmt.Errorf("%s has %d of %d files open: %w", nodes[0].ID(), open, most, err)
+			if open, err := nodes[0].Files(); err != nil || uint64(open) < limit {
+				return fmt.Errorf("%s has %d of %d files open: %w", nodes[0].ID(), open, limit, err)
 			}
 			return nil
 		},
 		Heal: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			for _, c := range idle {
-				_ = c.Close() // nothing was said on it
+				_ = c.Close() // nothing was written to it
 			}
-			if _, err := nodes[0].LimitFiles(before); err != nil && !exits(ctx, e, nodes[0], time.Second) {
+			if _, err := nodes[0].LimitFiles(oldLimit); err != nil && !exits(ctx, e, nodes[0], time.Second) {
 				return err
 			}
-			return revive(ctx, e, nodes[0])
+			return restartIfExited(ctx, e, nodes[0])
 		},
 	}
 }

@@ -9,24 +9,27 @@ import (
 	"time"
 )
 
-// Step is one line of a schedule: a fault that was made.
+// Step is one entry of a schedule. It records an injected fault.
 type Step struct {
-	// Number is the place of the fault among all that the scenario makes, from 1.
+	// Number is the fault's position in the scenario, starting at 1.
 	Number int    `json:"number"`
 	Fault  string `json:"fault"`
-	// Seed decides all that is random in the fault: whom it hits, and what of a file or a disk.
+	// Seed determines the fault's random choices, such as the nodes and the parts of a file or disk
+	// that it affects.
 	Seed uint64 `json:"seed,string"`
-	// Nodes are those that it hit.
+	// Nodes lists the affected nodes.
 	Nodes []string `json:"nodes,omitempty"`
-	// At is when it began on the clock of the run, and For how long it was to last, both in nanoseconds.
+	// At is the start time on the run's clock, and For is the planned duration, both in
+	// nanoseconds.
 	At  int64 `json:"at"`
 	For int64 `json:"for,omitempty"`
 }
 
-// next returns the step that the next fault is; wanted is false when it is to be left out.
+// next returns the step for the next fault. wanted is false if the fault must be skipped.
 func (e *Env) next(name string) (step Step, wanted bool, err error) {
 	e.steps++
-	// Each fault takes one number from the stream, whatever it does with it, so that the next one finds the same.
+	// Every fault draws exactly one seed, even if it is skipped, so that later faults get the same
+	// seeds in every run.
 	step = Step{Number: e.steps, Fault: name, Seed: e.Random.Uint64()}
 	if e.Again == nil {
 		return step, true, nil
@@ -42,8 +45,8 @@ func (e *Env) next(name string) (step Step, wanted bool, err error) {
 	return step, true, nil
 }
 
-// GoesOn tells whether more faults are to come, for scenarios that make them until some time. What is made again ends with its
-// last step, however long that takes.
+// GoesOn reports whether a time-limited scenario should inject more faults. A replay ignores until
+// and continues to its last step, however long that takes.
 func (e *Env) GoesOn(until time.Time) bool {
 	if e.Again == nil {
 		return time.Now().Before(until)
@@ -51,15 +54,15 @@ func (e *Env) GoesOn(until time.Time) bool {
 	return slices.ContainsFunc(e.Again, func(s Step) bool { return s.Number > e.steps })
 }
 
-// seeded returns the same environment with another source of what is random.
+// seeded returns a copy of e with a new random source.
 func (e *Env) seeded(seed uint64) *Env {
 	own := *e
 	own.Random = rand.New(rand.NewPCG(seed, 0))
 	return &own
 }
 
-// plan writes a step down before it is made.
-func (e *Env) plan(step Step, d time.Duration) error {
+// recordStep passes a step to e.Schedule before the fault is injected.
+func (e *Env) recordStep(step Step, d time.Duration) error {
 	if e.Schedule == nil {
 		return nil
 	}

@@ -14,17 +14,18 @@ import (
 	"github.com/kvonce/kvonce/jepsen/fault"
 )
 
-// What is random in a fault is the same when it is made again, also when others are left out or took more of it.
-func TestScheduleIsMadeAgain(t *testing.T) {
+// A replayed fault makes the same random choices, even if other faults are skipped or draw more
+// random numbers.
+func TestScheduleReplayIsDeterministic(t *testing.T) {
 	e := start(t)
 	var steps []fault.Step
 	e.Schedule = func(s fault.Step) error { steps = append(steps, s); return nil }
-	run := func(seed uint64, again []fault.Step, takes int) (drawn map[string]uint64) {
+	run := func(seed uint64, again []fault.Step, extraDraws int) (drawn map[string]uint64) {
 		own := *e
 		own.Random, own.Again = rand.New(rand.NewPCG(seed, 0)), again
 		drawn = map[string]uint64{}
 		for _, name := range []string{"a", "b", "c"} {
-			require.NoError(t, drawing(name, takes, drawn).For(t.Context(), &own, 0))
+			require.NoError(t, randomDrawFault(name, extraDraws, drawn).For(t.Context(), &own, 0))
 		}
 		require.Equal(t, again == nil, own.GoesOn(time.Now().Add(time.Minute)))
 		return drawn
@@ -39,16 +40,17 @@ func TestScheduleIsMadeAgain(t *testing.T) {
 	require.Empty(t, run(1, []fault.Step{}, 1))
 	own := *e
 	own.Random, own.Again = rand.New(rand.NewPCG(1, 0)), steps[:3]
-	require.ErrorContains(t, drawing("b", 1, first).For(t.Context(), &own, 0), `step 1 of the schedule is "a"`)
+	require.ErrorContains(t, randomDrawFault("b", 1, first).For(t.Context(), &own, 0), `step 1 of the schedule is "a"`)
 }
 
-// drawing is a fault that notes a random number and takes some more.
-func drawing(name string, takes int, drawn map[string]uint64) fault.Fault {
+// randomDrawFault returns a fault that records one random number in drawn and then draws extraDraws
+// more.
+func randomDrawFault(name string, extraDraws int, drawn map[string]uint64) fault.Fault {
 	nothing := func(context.Context, *fault.Env, []*cluster.Node) error { return nil }
 	return fault.Fault{Name: name, Choose: fault.Everyone, Confirm: nothing, Heal: nothing,
 		Inject: func(_ context.Context, e *fault.Env, _ []*cluster.Node) error {
 			drawn[name] = e.Random.Uint64()
-			for range takes {
+			for range extraDraws {
 				e.Random.Uint64()
 			}
 			return nil

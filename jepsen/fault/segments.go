@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// sumSize is how many bytes of checksum stand behind the list of the files of a log.
-const sumSize = 9
+// checksumSize is the size in bytes of the checksum that follows the WAL's segment list.
+const checksumSize = 9
 
-// segments returns where the entries are in the files of a log, if it has files of its own. What was deleted from them, and the room behind
-// the last one, are left out.
+// segments returns the byte ranges of the entries in the WAL segment files, or nil if there is no
+// WAL. It omits deleted entries and the unused space after the last entry.
 func segments(dir string) ([]File, error) {
 	b, err := os.ReadFile(filepath.Join(dir, "segments"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -27,7 +27,7 @@ func segments(dir string) ([]File, error) {
 		return nil, err
 	}
 	var list types.PersistentState
-	if err := json.Unmarshal(b[:max(0, len(b)-sumSize)], &list); err != nil {
+	if err := json.Unmarshal(b[:max(0, len(b)-checksumSize)], &list); err != nil {
 		return nil, err
 	}
 	var files []File
@@ -44,8 +44,9 @@ func segments(dir string) ([]File, error) {
 	return files, nil
 }
 
-// frames returns where the entries of a file are, as raft-wal v0.4.2 writes them: behind 32 bytes a row of frames, each with a head of 8 bytes
-// and room up to a multiple of 8.
+// frames returns the byte ranges of the entries in a segment file. In the format of raft-wal
+// v0.4.2, a 32-byte file header is followed by frames, each with an 8-byte header and padded to a
+// multiple of 8 bytes.
 func frames(b []byte, s types.SegmentInfo) (entries []Part) {
 	const head = 8
 	index := s.BaseIndex

@@ -11,10 +11,10 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// burstTimeout is how long the callers of a burst wait.
+// burstTimeout is the timeout for the requests of a burst.
 const burstTimeout = 15 * time.Second
 
-// GrowLog appends so many MiB to the log without growing the state by more than one.
+// GrowLog appends mib MiB to the log, while the state grows by at most 1 MiB.
 func GrowLog(ctx context.Context, e *Env, mib int) error {
 	return Eventually(ctx, "write large values", func(ctx context.Context) error {
 		_, err := putValues(ctx, e, mib, 1<<20)

@@ -12,14 +12,16 @@ import (
 )
 
 const (
-	// largeValues is how many values of the largest size a follower misses before it gets a slow link. In one message they would
-	// take longer than raft gives it.
+	// largeValues is how many maximum-size values a follower misses before its link is throttled.
+	// Sending them in one message would exceed Raft's timeout.
 	largeValues = 24
-	// catchUpTimeout is how long it may take to get them, which is several times what the link needs.
+	// catchUpTimeout is how long the follower may take to catch up. It is several times the
+	// transfer time.
 	catchUpTimeout = 60 * time.Second
 )
 
-// SlowLink gives a follower a link that carries the load, but not in one message what it has missed. It must catch up all the same.
+// SlowLink throttles a lagging follower's link so that it can carry the normal load, but cannot
+// deliver the backlog in a single message. The follower must still catch up.
 func SlowLink(bytesPerSecond int) Fault {
 	f := Isolate(Follower)
 	f.Name = "slow-link"
@@ -29,7 +31,7 @@ func SlowLink(bytesPerSecond int) Fault {
 			return err
 		}
 		missed, err := putValues(ctx, e, largeValues, 1<<20)
-		if err = errors.Join(err, e.Cluster.Limit(ctx, nodes[0].ID(), bytesPerSecond), mend(ctx, e)); err != nil {
+		if err = errors.Join(err, e.Cluster.Limit(ctx, nodes[0].ID(), bytesPerSecond), healPartitions(ctx, e)); err != nil {
 			return err
 		}
 		err = Until(ctx, catchUpTimeout, func(ctx context.Context) error {

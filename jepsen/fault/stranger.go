@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Stranger starts a node that takes no part in the cluster as a cluster of its own, as one that was set up anew by mistake, and
-// kills all others: it alone answers clients.
+// Stranger starts a non-member as a separate single-node cluster, as if it had been reinitialized
+// by mistake. It then kills all other nodes, so that only the stranger responds to clients.
 func Stranger(stranger *cluster.Node) Fault {
 	return Fault{
 		Name: "stranger", Stops: true,
@@ -33,7 +33,7 @@ func Stranger(stranger *cluster.Node) Fault {
 			})
 			return errors.Join(err, each(kill)(ctx, e, nodes))
 		},
-		Confirm: each(down),
+		Confirm: each(confirmExited),
 		Heal: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			_, err := stranger.Kill(ctx)
 			return errors.Join(err, each(start)(ctx, e, nodes))

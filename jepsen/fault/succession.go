@@ -13,9 +13,10 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Estrange has a leader that lives refuse new connections from followers: lost of them lose those that they had, others keep them.
+// Estrange makes a running leader refuse new connections from some followers. The first lost of
+// these followers also lose their existing connections, and the next others keep them.
 func Estrange(lost, others int) Fault {
-	f := links(fmt.Sprintf("estrange %d+%d", lost, others), followers, cluster.Link{}, nil)
+	f := linkFault(fmt.Sprintf("estrange %d+%d", lost, others), followers, cluster.Link{}, nil)
 	f.Inject = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		leader, err := Leader(ctx, e)
 		if err != nil {
@@ -32,7 +33,7 @@ func Estrange(lost, others int) Fault {
 	return f
 }
 
-// followers chooses all nodes that don't lead, in any order.
+// followers chooses all members except the leader, in random order.
 func followers(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	leader, err := Leader(ctx, e)
 	if err != nil {
@@ -43,59 +44,61 @@ func followers(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	return others, nil
 }
 
-// KillBriefly kills nodes and starts them again at once.
+// KillBriefly kills nodes and restarts them immediately.
 func KillBriefly(who chooser) Fault {
 	f := Kill(who)
 	f.Name = "kill-briefly"
 	f.Inject = each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		return errors.Join(kill(ctx, e, n), start(ctx, e, n))
 	})
-	f.Confirm = nothing
+	f.Confirm = noop
 	return f
 }
 
 const (
-	// narrow is what the link of a follower carries that is to fall behind, in bytes per second.
-	narrow = 384 << 10
-	// mediumSize is that of values of which no two fit into one message.
+	// laggingBandwidth is the link speed, in bytes per second, that makes a follower fall behind.
+	laggingBandwidth = 384 << 10
+	// mediumSize is a value size at which two values do not fit into one Raft message.
 	mediumSize = 600 << 10
-	// successorTimeout is longer than elections by time-outs take.
+	// successorTimeout is how long to wait for a new leader. It allows for an election that starts
+	// only after the election timeout.
 	successorTimeout = 30 * time.Second
 )
 
-// KillUnequal kills the leader when one follower lacks acknowledged values, more than what is on its way. The other one must lead then.
+// KillUnequal kills the leader while one follower lacks acknowledged writes, beyond those in flight
+// to it. The other follower must win the election.
 func KillUnequal() Fault {
 	f := Kill(Leader)
 	f.Name = "kill-unequal"
-	var unequal error
+	var confirmErr error
 	f.Inject = func(ctx context.Context, e *Env, leader []*cluster.Node) error {
 		others, err := followers(ctx, e)
 		if err != nil {
 			return err
 		}
 		behind := others[0]
-		err = e.Cluster.Limit(ctx, behind.ID(), narrow)
+		err = e.Cluster.Limit(ctx, behind.ID(), laggingBandwidth)
 		lacks, e1 := putValues(ctx, e, 3, mediumSize)
 		_, e2 := putValues(ctx, e, 1, mediumSize)
 		has, e3 := behind.Details(ctx)
 		if err = errors.Join(err, e1, e2, e3, kill(ctx, e, leader[0])); err != nil {
 			return err
 		}
-		if unequal = nil; has.GetLastLogIndex() >= lacks {
-			unequal = fmt.Errorf("%s wasn't behind: it had entry %d", behind.ID(), lacks)
+		if confirmErr = nil; has.GetLastLogIndex() >= lacks {
+			confirmErr = fmt.Errorf("%s wasn't behind: it had entry %d", behind.ID(), lacks)
 			return nil
 		}
-		return succeeded(ctx, e, behind)
+		return awaitSuccessor(ctx, e, behind)
 	}
-	f.Confirm = func(context.Context, *Env, []*cluster.Node) error { return unequal }
+	f.Confirm = func(context.Context, *Env, []*cluster.Node) error { return confirmErr }
 	f.Heal = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		return errors.Join(e.Cluster.Heal(ctx), each(start)(ctx, e, nodes))
 	}
 	return f
 }
 
-// succeeded waits for the next leader, which mustn't be the node that is behind.
-func succeeded(ctx context.Context, e *Env, behind *cluster.Node) error {
+// awaitSuccessor waits for the next leader, and checks that it is not the lagging node.
+func awaitSuccessor(ctx context.Context, e *Env, behind *cluster.Node) error {
 	return Until(ctx, successorTimeout, func(ctx context.Context) error {
 		switch next := e.Cluster.Leader(ctx); next {
 		case nil:
@@ -107,13 +110,13 @@ func succeeded(ctx context.Context, e *Env, behind *cluster.Node) error {
 	})
 }
 
-// putValues writes values of a size, and returns the index of the last one.
+// putValues writes n values of the given size, and returns the log index of the last one.
 func putValues(ctx context.Context, e *Env, n, size int) (index uint64, err error) {
 	c, err := client.Open(ctx, e.Cluster.ClientOptions()...)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = c.Close(ctx) }() // it only takes leave
+	defer func() { _ = c.Close(ctx) }() // Close only unregisters the client
 	for range n {
 		r, err := c.Put(ctx, "large", make([]byte, size))
 		if err != nil {

@@ -28,7 +28,7 @@ func (e *Env) HoldTransfer(ctx context.Context, n *cluster.Node, interrupt func(
 	hold := func(context.Context, *Env, *cluster.Node) error {
 		return os.WriteFile(n.PointFile(), fmt.Append(nil, duringTransfer, " ", transferHold), 0o600)
 	}
-	if err := inTurn(ctx, e, n, outrunArchive, hold, start); err != nil {
+	if err := inTurn(ctx, e, n, compactPastWithNewRows, hold, start); err != nil {
 		return err
 	}
 	err := Eventually(ctx, "transfer archived rows to "+n.ID(), func(context.Context) error {
@@ -54,8 +54,9 @@ func (e *Env) transfers(to *cluster.Node) (lines int) {
 	return lines
 }
 
-// outrunArchive waits until a stopped node needs a snapshot that comes with rows it lacks.
-func outrunArchive(ctx context.Context, e *Env, stopped *cluster.Node) error {
+// compactPastWithNewRows waits until a stopped node needs a snapshot that comes with archived rows
+// that it lacks.
+func compactPastWithNewRows(ctx context.Context, e *Env, stopped *cluster.Node) error {
 	leader, err := Leader(ctx, e)
 	if err != nil {
 		return err
@@ -63,19 +64,20 @@ func outrunArchive(ctx context.Context, e *Env, stopped *cluster.Node) error {
 	if err := awaitNewBatches(ctx, e, leader[0]); err != nil {
 		return err
 	}
-	return outrunLost(ctx, e, stopped)
+	return compactPastStopped(ctx, e, stopped)
 }
 
-// needTransfer is the provocation for duringTransfer.
+// needTransfer is the trigger for duringTransfer.
 func needTransfer(ctx context.Context, e *Env, n *cluster.Node, armed func() error) error {
 	arm := func(context.Context, *Env, *cluster.Node) error { return armed() }
-	return inTurn(ctx, e, n, kill, outrunArchive, arm, start)
+	return inTurn(ctx, e, n, kill, compactPastWithNewRows, arm, start)
 }
 
-// KillSender kills the leader while it transfers archived rows. The next leader must finish the job.
+// KillSender kills the leader while it transfers archived rows. The next leader must finish the
+// job.
 func KillSender() Fault {
 	return Fault{
-		Name: "kill-sender", Stops: true, Confirm: nothing,
+		Name: "kill-sender", Stops: true, Confirm: noop,
 		Choose: func(ctx context.Context, e *Env) ([]*cluster.Node, error) { return e.Members(), nil },
 		Inject: func(ctx context.Context, e *Env, _ []*cluster.Node) error {
 			follower, err := Follower(ctx, e)

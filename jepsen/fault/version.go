@@ -10,19 +10,19 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Exchange stops a node and starts it on the same folder with another binary, which stays. It begins with a snapshot that the one
-// before has taken, and with the log that follows it.
+// Exchange stops a node and restarts it on the same data directory with another binary, which it
+// then keeps. The new binary starts from a snapshot taken by the old one, plus the log after it.
 func Exchange(name, binary string, who chooser) Fault {
 	return exchange(name, binary, who, func(context.Context, *Env, *cluster.Node) error { return nil })
 }
 
-// ExchangeLate is Exchange with a while in between in which the other nodes compact away what the node lacks: it can only go on
-// with a snapshot of theirs.
+// ExchangeLate is like Exchange, but keeps the node down until the others have compacted the
+// entries that it lacks, so that it must catch up from their snapshot.
 func ExchangeLate(name, binary string, who chooser) Fault {
-	f := exchange(name, binary, who, outrunLost)
+	f := exchange(name, binary, who, compactPastStopped)
 	f.Confirm = each(func(ctx context.Context, _ *Env, n *cluster.Node) error {
 		s, err := n.Details(ctx)
-		if err == nil && s.GetRestores() < 2 { // the first one is that of its start
+		if err == nil && s.GetRestores() < 2 { // the first restore happens at startup
 			err = fmt.Errorf("%s has taken no snapshot of another node", n.ID())
 		}
 		return err
@@ -38,13 +38,14 @@ func exchange(name, binary string, who chooser, meanwhile func(context.Context, 
 				return err
 			}
 			n.SetBinary(binary)
-			return errors.Join(start(ctx, e, n), whole(ctx, e))
+			return errors.Join(start(ctx, e, n), waitReady(ctx, e))
 		}),
-		Confirm: nothing,
+		Confirm: noop,
 	})
 }
 
-// TooOld has a node try a binary that must refuse its folder, and go on with its own as if nothing had been.
+// TooOld restarts a node with an older binary, which must reject the data directory. The node must
+// then restart normally with its own binary.
 func TooOld(binary string, who chooser) Fault {
 	return Forever(Fault{
 		Name: "too-old", Choose: who,
@@ -57,22 +58,22 @@ func TooOld(binary string, who chooser) Fault {
 			if err := start(ctx, e, n); err != nil {
 				return err
 			}
-			if err := Until(ctx, healTimeout, func(ctx context.Context) error { return down(ctx, e, n) }); err != nil {
+			if err := Until(ctx, healTimeout, func(ctx context.Context) error { return confirmExited(ctx, e, n) }); err != nil {
 				return misbehaviour("%s goes on with the data of a newer version: %v", n.ID(), err)
 			}
-			if err := refusal(e, n); err != nil {
+			if err := checkRefusedToStart(e, n); err != nil {
 				return err
 			}
 			n.SetBinary(own)
-			return errors.Join(start(ctx, e, n), whole(ctx, e))
+			return errors.Join(start(ctx, e, n), waitReady(ctx, e))
 		}),
-		Confirm: nothing,
+		Confirm: noop,
 	})
 }
 
-// outrunLost waits until no other node holds what follows the last entry of one that has ended. It lacks whatever the others get
-// from now on.
-func outrunLost(ctx context.Context, e *Env, lost *cluster.Node) error {
+// compactPastStopped waits until the other nodes have compacted the entry that follows a stopped
+// node's last one. The stopped node lacks every entry that is appended after this call begins.
+func compactPastStopped(ctx context.Context, e *Env, stopped *cluster.Node) error {
 	last := uint64(0)
 	for _, n := range e.Cluster.Nodes() {
 		if n.Running() {
@@ -83,10 +84,10 @@ func outrunLost(ctx context.Context, e *Env, lost *cluster.Node) error {
 			last = max(last, s.GetLastLogIndex())
 		}
 	}
-	return Until(ctx, healTimeout, func(ctx context.Context) error { return outrun(ctx, e, lost, last) })
+	return Until(ctx, healTimeout, func(ctx context.Context) error { return compactPast(ctx, e, stopped, last) })
 }
 
-// Lead hands leadership to a node.
+// Lead transfers leadership to the chosen node.
 func Lead(who chooser) Fault {
 	leads := func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		if leader := e.Cluster.Leader(ctx); leader != nodes[0] {
@@ -99,7 +100,7 @@ func Lead(who chooser) Fault {
 		Inject: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			return Until(ctx, healTimeout, func(ctx context.Context) error {
 				if leader := e.Cluster.Leader(ctx); leader != nil && leader != nodes[0] {
-					_ = leader.TransferLeader(ctx, nodes[0].ID()) // it is asked again while another one leads
+					_ = leader.TransferLeader(ctx, nodes[0].ID()) // retried until the chosen node is the leader
 				}
 				return leads(ctx, e, nodes)
 			})
@@ -108,7 +109,7 @@ func Lead(who chooser) Fault {
 	})
 }
 
-// Only chooses one node.
+// Only returns a chooser that always selects n.
 func Only(n *cluster.Node) func(context.Context, *Env) ([]*cluster.Node, error) {
 	return func(context.Context, *Env) ([]*cluster.Node, error) { return []*cluster.Node{n}, nil }
 }

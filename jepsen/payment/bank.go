@@ -8,27 +8,28 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// bank takes money outside the cluster: once for each idempotency key, as long as it remembers that.
+// bank simulates an external payment provider. It charges once per idempotency key, until the key
+// expires.
 type bank struct {
 	recorder *workload.Recorder
 
-	mu      sync.Mutex
-	known   map[string]time.Time // when a key came first
-	charged map[string]bool      // the payments for which money was taken
+	mu        sync.Mutex
+	firstSeen map[string]time.Time // by idempotency key
+	charged   map[string]bool      // by payment name
 }
 
 func (b *bank) charge(payment, key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if first, ok := b.known[key]; ok && time.Since(first) < span {
+	if first, ok := b.firstSeen[key]; ok && time.Since(first) < idempotencyWindow {
 		return
 	}
-	b.known[key], b.charged[payment] = time.Now(), true
+	b.firstSeen[key], b.charged[payment] = time.Now(), true
 	b.recorder.Event(history.Event{Type: history.Charged, Text: payment})
 }
 
-// took tells whether money was taken for a payment, as the bank's statement does.
-func (b *bank) took(payment string) bool {
+// wasCharged reports whether a payment was charged, as a bank statement would.
+func (b *bank) wasCharged(payment string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.charged[payment]

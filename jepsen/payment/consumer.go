@@ -17,17 +17,19 @@ import (
 )
 
 const (
-	// lease is how long a consumer holds a payment.
+	// lease is the duration of a consumer's lease on a payment.
 	lease = 700 * time.Millisecond
-	// span is how long the bank remembers an idempotency key. It must be twice the clock skew that nodes may have: the cluster
-	// is to be set to a second.
-	span = 4 * time.Second
+	// idempotencyWindow is how long the bank retains an idempotency key. It must be at least twice
+	// the cluster's allowed clock skew, which must therefore be set to 1 s.
+	idempotencyWindow = 4 * time.Second
 )
 
-// endpointsEnv makes a process a consumer, of the cluster with these endpoints.
+// endpointsEnv is the environment variable that makes a process run as a consumer. It holds the
+// cluster's endpoints.
 const endpointsEnv = "KVONCE_PAYMENT_ENDPOINTS"
 
-// The steps of a payment. A consumer tells when it stands before one, and waits until it may go on.
+// The steps of a payment. Before each step, a consumer reports to the queue and waits for
+// permission to continue.
 const (
 	begin    = "begin"
 	effect   = "effect"
@@ -36,18 +38,20 @@ const (
 	ack      = "ack"
 )
 
-// message is a payment as the queue delivers it.
+// message is a payment message that the queue delivers to a consumer.
 type message struct {
-	// Way is how it is paid: one of ways.
+	// Way is the payment method, one of ways.
 	Way, Key string
-	// Closed tells that the consumer is to find the bank closed, and to give the payment back.
+	// Closed makes the consumer act as if the bank were unavailable, and abandon the payment.
 	Closed bool
 }
 
-// name tells payments apart. It is also the key at which those are counted that take effect in the cluster.
+// name returns the payment's unique name. It is also the key of the counter that records how often
+// the payment took effect in the cluster.
 func (m *message) name() string { return m.Way + "/" + m.Key }
 
-// The ways to pay: in the cluster in one step; in the cluster under a lease; and at the bank.
+// The payment methods: an atomic transaction in the cluster, a transaction under a lease, and an
+// external charge at the bank.
 const (
 	atOnce = "at-once"
 	leased = "leased"
@@ -56,35 +60,38 @@ const (
 
 var ways = []string{atOnce, leased, atBank}
 
-// report is what a consumer tells, one of these. Each is answered with a line, and the consumer goes on then.
+// report is a message from a consumer to the queue, with one of Step, Charge, Call and Answer set.
+// The consumer continues once the queue replies with a line.
 type report struct {
-	// Step is what it stands before.
+	// Step is the step that the consumer is about to perform.
 	Step string `json:",omitempty"`
-	// Charge is the idempotency key with which it asks the bank for the money.
+	// Charge is the idempotency key of a charge request to the bank.
 	Charge string `json:",omitempty"`
-	// Call is a call to the cluster that has ended, with times of the system's clock.
+	// Call is a completed call to the cluster, with wall-clock timestamps.
 	Call *history.Operation `json:",omitempty"`
-	// Answer is what it answers the queue, and Delay when it wants the message again.
+	// Answer is the consumer's decision about the message, and Delay is the requested redelivery
+	// delay.
 	Answer string        `json:",omitempty"`
 	Delay  time.Duration `json:",omitempty"`
 }
 
-// The answers to the queue.
+// The values of report.Answer.
 const (
-	acked = "acked"
-	again = "again"
-	dead  = "dead letter"
+	acked        = "acked"
+	retryLater   = "again"
+	deadLettered = "dead letter"
 )
 
-// consumer is the process that takes payments from its standard input, one after the other, and reports on its output.
+// consumer is a process that reads payments from standard input, handles them one at a time, and
+// writes reports to standard output.
 type consumer struct {
 	in    chan json.RawMessage
 	out   *json.Encoder
-	fence uint64 // of the grant that it was given last
+	fence uint64 // fencing token of the most recent grant
 }
 
-// Main makes this process a consumer if a Queue has started it as one, and doesn't return then. Programs that have a Queue
-// call it first.
+// Main runs this process as a consumer if a Queue started it as one, and in that case never
+// returns. A program that uses a Queue must call Main first.
 func Main() {
 	endpoints := os.Getenv(endpointsEnv)
 	if endpoints == "" {
@@ -99,7 +106,8 @@ func Main() {
 	os.Exit(0)
 }
 
-// read takes what the queue says. A consumer whose queue is gone ends, also while it waits for a cluster that is gone too.
+// read forwards the queue's messages to c.in. It exits the process when standard input closes, even
+// if the consumer is blocked on an unavailable cluster.
 func (c *consumer) read() {
 	for in := json.NewDecoder(os.Stdin); ; {
 		var line json.RawMessage
@@ -119,42 +127,43 @@ func (c *consumer) run(ctx context.Context, endpoints []string) error {
 	consumers := map[string]*client.Consumer{
 		atOnce: k.Consumer(atOnce, observed),
 		leased: k.Consumer(leased, observed, client.WithLease(lease)),
-		atBank: k.Consumer(atBank, observed, client.WithLease(lease), client.WithExternal(span)),
+		atBank: k.Consumer(atBank, observed, client.WithLease(lease), client.WithExternal(idempotencyWindow)),
 	}
 	for line := range c.in {
 		var m message
 		if err := json.Unmarshal(line, &m); err != nil {
 			return err
 		}
-		c.tell(report{Step: begin})
-		// The queue hears what became of it.
+		c.send(report{Step: begin})
+		// The result is reported to the queue through Delivery.
 		_, _ = consumers[m.Way].Handle(ctx, client.Message{Key: m.Key, Body: []byte("USD 100"), Delivery: c}, c.pay(m))
 	}
 	return nil
 }
 
-// pay makes the handler of a payment.
+// pay returns the handler for a payment.
 func (c *consumer) pay(m message) client.Handler {
 	return func(ctx context.Context, w *client.Work) ([]byte, error) {
 		if m.Closed {
-			c.tell(report{Step: abandon})
+			c.send(report{Step: abandon})
 			return nil, client.NotSent(errors.New("the bank is closed"))
 		}
-		c.tell(report{Step: effect})
+		c.send(report{Step: effect})
 		switch {
 		case ctx.Err() != nil:
 			return nil, client.NotSent(context.Cause(ctx))
 		case m.Way == atBank:
-			c.tell(report{Charge: w.Grant.IdempotencyKey()})
+			c.send(report{Charge: w.Grant.IdempotencyKey()})
 		default:
 			w.Txn.Then(client.OpIncrement(m.name(), 1))
 		}
-		c.tell(report{Step: complete})
+		c.send(report{Step: complete})
 		return []byte("paid"), nil
 	}
 }
 
-// observe reports a call. Its number is the fence of the grant under which it was made, whatever the cluster answered.
+// observe reports a call to the queue. The operation's Number is the fencing token under which the
+// call was made, regardless of the response.
 func (c *consumer) observe(d client.Decision) {
 	if d.Status == "granted" {
 		c.fence = d.Fence
@@ -162,28 +171,28 @@ func (c *consumer) observe(d client.Decision) {
 	now := time.Now()
 	op := history.Operation{Kind: history.Kind(d.Call), Outcome: history.Outcome(d.Outcome.String()), Code: d.Status, Number: int64(c.fence),
 		Replayed: d.Status == "duplicate", Start: now.Add(-d.Elapsed).UnixNano(), End: now.UnixNano()}
-	c.tell(report{Call: &op})
+	c.send(report{Call: &op})
 }
 
-// Ack, Retry and DeadLetter answer the queue.
+// Ack, Retry and DeadLetter implement client.Delivery by reporting the decision to the queue.
 func (c *consumer) Ack() error {
-	c.tell(report{Step: ack})
-	c.tell(report{Answer: acked})
+	c.send(report{Step: ack})
+	c.send(report{Answer: acked})
 	return nil
 }
 
 func (c *consumer) Retry(delay time.Duration) error {
-	c.tell(report{Answer: again, Delay: delay})
+	c.send(report{Answer: retryLater, Delay: delay})
 	return nil
 }
 
 func (c *consumer) DeadLetter(error) error {
-	c.tell(report{Answer: dead})
+	c.send(report{Answer: deadLettered})
 	return nil
 }
 
-// tell reports and waits until it may go on.
-func (c *consumer) tell(r report) {
+// send sends a report to the queue and waits for permission to continue.
+func (c *consumer) send(r report) {
 	if c.out.Encode(r) != nil {
 		os.Exit(1)
 	}

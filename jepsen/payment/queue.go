@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// settleTimeout is how long a payment may take with all its deliveries.
+	// settleTimeout is how long a payment may take, including all redeliveries.
 	settleTimeout = 40 * time.Second
-	// maxDelay is how soon the queue delivers a message again, whatever it is asked for.
+	// maxDelay caps the redelivery delay that a consumer requests.
 	maxDelay = 200 * time.Millisecond
-	// maxLife is how long a consumer may live that is killed in the middle of a step.
-	maxLife = 8 * time.Millisecond
+	// maxKillDelay is the longest delay before a consumer is killed in the middle of a step.
+	maxKillDelay = 8 * time.Millisecond
 )
 
-// Queue delivers payments, each again and again until a consumer has acknowledged it, and then once more.
+// Queue redelivers each payment until a consumer acknowledges it, and then delivers it once more.
 type Queue struct {
 	recorder  *workload.Recorder
 	client    *client.Client
@@ -36,17 +36,18 @@ type Queue struct {
 
 	mu       sync.Mutex
 	messages []message
-	racing   errgroup.Group // the payments of races
+	racing   errgroup.Group // payments started by startRaces
 }
 
-// NewQueue makes a queue for consumers of a cluster. The client is for its operator.
+// NewQueue creates a queue whose consumers connect to endpoints. The client c is used for operator
+// actions.
 func NewQueue(r *workload.Recorder, c *client.Client, endpoints []string) *Queue {
 	return &Queue{recorder: r, client: c, endpoints: endpoints, idle: make(chan *worker, maxIdle),
-		bank: &bank{recorder: r, known: map[string]time.Time{}, charged: map[string]bool{}}}
+		bank: &bank{recorder: r, firstSeen: map[string]time.Time{}, charged: map[string]bool{}}}
 }
 
-// message makes a new payment.
-func (q *Queue) message(way string) message {
+// newPayment creates a payment with a unique key.
+func (q *Queue) newPayment(way string) message {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	m := message{Way: way, Key: "order-" + strconv.Itoa(len(q.messages)+1) + "/payment"}
@@ -55,31 +56,31 @@ func (q *Queue) message(way string) message {
 }
 
 // settle delivers a payment until it is acknowledged.
-func (q *Queue) settle(ctx context.Context, m message, s script) error {
+func (q *Queue) settle(ctx context.Context, m message, s stepHook) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		answer, err := q.deliver(ctx, m, s)
-		if err != nil || answer.Answer == acked {
+		decision, err := q.deliver(ctx, m, s)
+		if err != nil || decision.Answer == acked {
 			return err
 		}
-		if answer.Delay >= time.Minute { // only an uncertain payment may take so long
+		if decision.Delay >= time.Minute { // only an uncertain payment gets such a long delay
 			q.resolve(ctx, &m)
 		}
-		m.Closed = false // for the next one
+		m.Closed = false // the bank is open for the next delivery
 		select {
-		case <-time.After(min(answer.Delay, maxDelay)):
+		case <-time.After(min(decision.Delay, maxDelay)):
 		case <-ctx.Done():
 		}
 	}
-	return nil // what is missing is found in the end
+	return nil // the final check detects unfinished payments
 }
 
-// resolve does what an operator does with an uncertain payment: it looks at the bank's statement.
+// resolve resolves an uncertain payment as an operator would, by checking the bank statement.
 func (q *Queue) resolve(ctx context.Context, m *message) {
 	op := history.Operation{ID: q.recorder.NextID(), Process: "operator", Kind: history.Resolve, Key: m.name(), Start: q.recorder.Now()}
 	var err error
-	if q.bank.took(m.name()) {
+	if q.bank.wasCharged(m.name()) {
 		_, err = q.client.Inbox().ResolveApplied(ctx, m.Way, m.Key, []byte("found at the bank"))
 	} else {
 		_, err = q.client.Inbox().ResolveNotApplied(ctx, m.Way, m.Key)
@@ -88,26 +89,27 @@ func (q *Queue) resolve(ctx context.Context, m *message) {
 	q.recorder.Operation(op)
 }
 
-// Close waits for all payments, delivers each once more, and looks what has become of it.
+// Close waits for all payments, delivers each once more, and records its final state.
 func (q *Queue) Close(ctx context.Context) error {
 	err := q.racing.Wait()
 	group, ctx := errgroup.WithContext(ctx) // if the cluster is lost, one timeout is enough
 	group.SetLimit(8)
 	for _, m := range q.messages {
 		group.Go(func() error {
-			return errors.Join(q.settle(ctx, m, func(*worker, string) {}), q.look(ctx, &m))
+			return errors.Join(q.settle(ctx, m, func(*worker, string) {}), q.recordFinalState(ctx, &m))
 		})
 	}
 	err = errors.Join(err, group.Wait())
 	close(q.idle)
 	for w := range q.idle {
-		w.dismiss()
+		w.stop()
 	}
 	return err
 }
 
-// look records whether the cluster says that a payment is done, and how often it took effect there.
-func (q *Queue) look(ctx context.Context, m *message) error {
+// recordFinalState records a payment's state in the inbox, and how often it took effect in the
+// cluster.
+func (q *Queue) recordFinalState(ctx context.Context, m *message) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	op := history.Operation{ID: q.recorder.NextID(), Process: "operator", Kind: history.Settled, Key: m.name(), Start: q.recorder.Now(), Outcome: history.Applied}
@@ -115,11 +117,11 @@ func (q *Queue) look(ctx context.Context, m *message) error {
 	if errors.Is(err, client.ErrNotFound) {
 		op.Absent, err = true, nil
 	}
-	count, missing := q.client.Get(ctx, m.name())
-	if errors.Is(missing, client.ErrNotFound) {
-		count.Value, missing = []byte("0"), nil
+	count, getErr := q.client.Get(ctx, m.name())
+	if errors.Is(getErr, client.ErrNotFound) {
+		count.Value, getErr = []byte("0"), nil
 	}
-	if err := errors.Join(err, missing); err != nil {
+	if err := errors.Join(err, getErr); err != nil {
 		return fmt.Errorf("%s: %w", m.name(), err)
 	}
 	op.End, op.Code = q.recorder.Now(), string(record.State)

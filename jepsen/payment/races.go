@@ -9,30 +9,30 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// races makes payments that consumers race for: with each other, with the end of a lease, and with what the bank forgets. Close
-// waits for them.
-func (q *Queue) races(ctx context.Context) {
+// startRaces starts payments in which consumers race with each other, with lease expiry, and with
+// the expiry of the bank's idempotency keys. Close waits for them.
+func (q *Queue) startRaces(ctx context.Context) {
 	for _, way := range []string{leased, atBank} {
-		q.racing.Go(func() error { return q.overtaken(ctx, q.message(way), complete) })
-		q.racing.Go(func() error { return q.overtaken(ctx, q.message(way), abandon) })
+		q.racing.Go(func() error { return q.raceExpiredLease(ctx, q.newPayment(way), complete) })
+		q.racing.Go(func() error { return q.raceExpiredLease(ctx, q.newPayment(way), abandon) })
 	}
 	for range 3 {
-		q.racing.Go(func() error { return q.twins(ctx, q.message(atOnce)) })
+		q.racing.Go(func() error { return q.raceDuplicates(ctx, q.newPayment(atOnce)) })
 	}
-	q.racing.Go(func() error { return q.doomed(ctx, q.message(atBank)) })
+	q.racing.Go(func() error { return q.raceKeyExpiry(ctx, q.newPayment(atBank)) })
 }
 
-// overtaken has a consumer stand at a step until its lease is over and another one has the payment, and only then go on,
-// before the other.
-func (q *Queue) overtaken(ctx context.Context, m message, where string) error {
+// raceExpiredLease holds a consumer at a step until its lease has expired and a second consumer has
+// taken over the payment. It then lets the first consumer continue before the second.
+func (q *Queue) raceExpiredLease(ctx context.Context, m message, holdAt string) error {
 	slow := m
-	slow.Closed = where == abandon
+	slow.Closed = holdAt == abandon
 	var second errgroup.Group
-	gone := make(chan struct{})
-	limited, cancel := context.WithTimeout(ctx, 2*settleTimeout) // the other consumer's time, and its own
+	firstDone := make(chan struct{})
+	limited, cancel := context.WithTimeout(ctx, 2*settleTimeout) // allow time for both consumers
 	defer cancel()
 	_, err := q.deliver(limited, slow, func(_ *worker, step string) {
-		if step != where {
+		if step != holdAt {
 			return
 		}
 		waiting, arrived := context.WithCancel(ctx)
@@ -41,18 +41,18 @@ func (q *Queue) overtaken(ctx context.Context, m message, where string) error {
 			return q.settle(ctx, m, func(_ *worker, step string) {
 				if step == complete {
 					arrived()
-					<-gone
+					<-firstDone
 				}
 			})
 		})
 		<-waiting.Done()
 	})
-	close(gone)
+	close(firstDone)
 	return errors.Join(err, second.Wait())
 }
 
-// twins delivers a payment to two consumers at the same moment.
-func (q *Queue) twins(ctx context.Context, m message) error {
+// raceDuplicates delivers a payment to two consumers simultaneously.
+func (q *Queue) raceDuplicates(ctx context.Context, m message) error {
 	var both sync.WaitGroup
 	both.Add(2)
 	var group errgroup.Group
@@ -71,9 +71,10 @@ func (q *Queue) twins(ctx context.Context, m message) error {
 	return group.Wait()
 }
 
-// doomed kills every consumer that has charged the customer, for longer than the bank remembers that.
-func (q *Queue) doomed(ctx context.Context, m message) error {
-	end := time.Now().Add(span + 3*lease)
+// raceKeyExpiry kills every consumer right after it charges the customer, until the bank's
+// idempotency key has expired.
+func (q *Queue) raceKeyExpiry(ctx context.Context, m message) error {
+	end := time.Now().Add(idempotencyWindow + 3*lease)
 	return q.settle(ctx, m, func(w *worker, step string) {
 		if step == complete && time.Now().Before(end) {
 			w.kill()

@@ -11,28 +11,28 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Round is how many payments die together: one for each way to pay and each step.
+// Round is the number of payments that one Strike interrupts: one for each payment method and step.
 var Round = len(ways) * len(steps)
 
 var steps = []string{begin, effect, complete, abandon, ack}
 
-// Victims are those that are killed in a round.
+// Victims specifies which processes are killed in a round.
 type Victims string
 
-// The victims of rounds.
+// The possible values of Victims.
 const (
 	Consumers Victims = "consumer"
 	Leader    Victims = "leader"
 	Both      Victims = "consumer and leader"
 )
 
-// AllVictims lists them.
+// AllVictims lists all values of Victims.
 var AllVictims = []Victims{Consumers, Leader, Both}
 
-// at says for a history who was killed at what step.
+// at returns the history note for killing v at the given step.
 func (v Victims) at(step string) string { return string(v) + " killed at " + step }
 
-// Strikes lists what a history says when all victims were killed at all steps.
+// Strikes returns the history notes for all combinations of victims and steps.
 func Strikes() (all []string) {
 	for _, v := range AllVictims {
 		for _, step := range steps {
@@ -42,56 +42,59 @@ func Strikes() (all []string) {
 	return all
 }
 
-// strike is the moment at which payments are struck that stand at their steps.
+// strike is a barrier that holds payments at their steps, so that all of them are interrupted at
+// once.
 type strike struct {
 	victims Victims
-	ready   sync.WaitGroup // until all stand there
+	ready   sync.WaitGroup // done once all payments have reached their steps
 	now     chan struct{}
 }
 
-// Strike makes payments, one of each way at each step, and calls hit when all consumers stand there. That calls release,
-// with which they go on and are killed if they are victims, and kills the leader if that is one. Strike returns when all
-// payments were acknowledged.
+// Strike starts one payment for each method and step, and calls hit once every consumer is waiting
+// at its step. hit must call release, which lets the consumers continue and kills them if they are
+// victims. It must also kill the leader if that is a victim. Strike returns once all payments are
+// acknowledged.
 func (q *Queue) Strike(ctx context.Context, v Victims, hit func(release func()) error) error {
 	x := &strike{victims: v, now: make(chan struct{})}
 	var group errgroup.Group
 	first := rand.IntN(2)
 	for i, way := range ways {
-		life := time.Duration((first+i)%2) * rand.N(maxLife) // at each step some die before it, some in it
+		killDelay := time.Duration((first+i)%2) * rand.N(maxKillDelay) // some die before the step, some during it
 		for _, step := range steps {
 			x.ready.Add(1)
-			m := q.message(way)
+			m := q.newPayment(way)
 			m.Closed = step == abandon
-			group.Go(func() error { return q.struck(ctx, m, x, step, life) })
+			group.Go(func() error { return q.settleWithStrike(ctx, m, x, step, killDelay) })
 		}
 	}
-	q.races(ctx)
+	q.startRaces(ctx)
 	x.ready.Wait()
 	release := sync.OnceFunc(func() { close(x.now) })
 	err := hit(release)
 	release()
-	if settled := group.Wait(); err == nil {
-		err = settled
+	if settleErr := group.Wait(); err == nil {
+		err = settleErr
 	}
 	return err
 }
 
-// struck settles a payment that is struck when it first comes to a step. A consumer that is a victim has a while to live then.
-func (q *Queue) struck(ctx context.Context, m message, x *strike, where string, life time.Duration) error {
+// settleWithStrike settles a payment that waits for the strike the first time it reaches step
+// strikeAt. If the consumer is a victim, it is killed killDelay after that.
+func (q *Queue) settleWithStrike(ctx context.Context, m message, x *strike, strikeAt string, killDelay time.Duration) error {
 	ready := sync.OnceFunc(x.ready.Done)
 	defer ready()
 	first := true
 	return q.settle(ctx, m, func(w *worker, step string) {
-		if step != where || !first {
+		if step != strikeAt || !first {
 			return
 		}
 		first = false
 		ready()
 		<-x.now
-		if x.victims == Leader { // the fault tells whether that died
+		if x.victims == Leader { // the fault itself confirms the leader's death
 			q.recorder.Event(history.Event{Type: history.Note, Text: x.victims.at(step)})
 			return
 		}
-		w.killAfter(life, x.victims.at(step))
+		w.killAfter(killDelay, x.victims.at(step))
 	})
 }

@@ -13,23 +13,24 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// maxIdle is how many consumers that have nothing to do are kept.
+// maxIdle is the maximum number of idle consumers to keep.
 const maxIdle = 64
 
-// worker is a consumer as the queue sees it.
+// worker is the queue's handle on a consumer process.
 type worker struct {
-	name string
-	cmd  *exec.Cmd
-	in   *json.Encoder
-	out  *json.Decoder
-	end  io.Closer // its input: a consumer without one ends
-	// doom kills it, and epitaph is what a history says then; a consumer that answers before that is spared.
-	doom    *time.Timer
-	epitaph string
+	name  string
+	cmd   *exec.Cmd
+	in    *json.Encoder
+	out   *json.Decoder
+	stdin io.Closer // closing it makes the consumer exit
+	// killTimer kills the consumer, and killNote is then recorded in the history. The kill is
+	// cancelled if the consumer reports its decision first.
+	killTimer *time.Timer
+	killNote  string
 }
 
-// hire returns a consumer that has nothing to do.
-func (q *Queue) hire() (*worker, error) {
+// acquire returns an idle consumer, starting one if necessary.
+func (q *Queue) acquire() (*worker, error) {
 	select {
 	case w := <-q.idle:
 		return w, nil
@@ -38,7 +39,7 @@ func (q *Queue) hire() (*worker, error) {
 	}
 }
 
-// start starts a consumer: this very program, which calls Main.
+// start starts a consumer by re-executing this program, which must call Main.
 func (q *Queue) start() (*worker, error) {
 	path, err := os.Executable()
 	if err != nil {
@@ -55,15 +56,16 @@ func (q *Queue) start() (*worker, error) {
 	if err != nil {
 		return nil, err
 	}
-	w.in, w.out, w.end = json.NewEncoder(in), json.NewDecoder(out), in
+	w.in, w.out, w.stdin = json.NewEncoder(in), json.NewDecoder(out), in
 	return w, w.cmd.Start()
 }
 
-// release takes back a consumer that has answered, and lets it go on. It may have been killed meanwhile.
+// release lets a consumer that has reported its decision continue, and returns it to the idle pool.
+// The consumer may have been killed in the meantime.
 func (q *Queue) release(w *worker) {
-	if w.doom != nil {
-		w.doom.Stop()
-		w.epitaph = ""
+	if w.killTimer != nil {
+		w.killTimer.Stop()
+		w.killNote = ""
 	}
 	if w.in.Encode(struct{}{}) == nil {
 		select {
@@ -72,34 +74,35 @@ func (q *Queue) release(w *worker) {
 		default:
 		}
 	}
-	w.dismiss()
+	w.stop()
 }
 
-// kill kills the consumer with SIGKILL. It may have ended.
+// kill sends SIGKILL to the consumer, which may already have exited.
 func (w *worker) kill() { _ = w.cmd.Process.Kill() }
 
-// killAfter kills the consumer after a while, or at once for 0.
-func (w *worker) killAfter(life time.Duration, epitaph string) {
-	w.epitaph = epitaph
-	if life == 0 {
+// killAfter kills the consumer after delay, or immediately if delay is 0.
+func (w *worker) killAfter(delay time.Duration, note string) {
+	w.killNote = note
+	if delay == 0 {
 		w.kill()
 		return
 	}
-	w.doom = time.AfterFunc(life, w.kill)
+	w.killTimer = time.AfterFunc(delay, w.kill)
 }
 
-// dismiss lets a consumer end that has nothing to do.
-func (w *worker) dismiss() {
-	_ = w.end.Close()
-	_ = w.cmd.Wait() // it has done all its work
+// stop makes an idle consumer exit, and waits for it.
+func (w *worker) stop() {
+	_ = w.stdin.Close()
+	_ = w.cmd.Wait() // it has no work left, so the exit status is irrelevant
 }
 
-// script is told the steps that a consumer stands before, and holds it there until it returns.
-type script func(w *worker, step string)
+// stepHook is called before each step of a consumer, which waits until the hook returns.
+type stepHook func(w *worker, step string)
 
-// deliver gives a payment to a consumer. It returns what that answered the queue, nothing when it died.
-func (q *Queue) deliver(ctx context.Context, m message, s script) (report, error) {
-	w, err := q.hire()
+// deliver sends a payment to a consumer and returns its decision, or an empty report if the
+// consumer died.
+func (q *Queue) deliver(ctx context.Context, m message, s stepHook) (report, error) {
+	w, err := q.acquire()
 	if err != nil {
 		return report{}, err
 	}
@@ -109,21 +112,21 @@ func (q *Queue) deliver(ctx context.Context, m message, s script) (report, error
 		if err = w.out.Decode(&r); err != nil {
 			break
 		}
-		q.hear(w, &m, &r, s)
+		q.handleReport(w, &m, &r, s)
 		if r.Answer != "" {
 			q.release(w)
 			return r, nil
 		}
 	}
-	w.dismiss()
-	if w.epitaph != "" {
-		q.recorder.Event(history.Event{Type: history.Note, Text: w.epitaph})
+	w.stop()
+	if w.killNote != "" {
+		q.recorder.Event(history.Event{Type: history.Note, Text: w.killNote})
 	}
 	return report{}, nil
 }
 
-// hear deals with what a consumer tells before it answers.
-func (q *Queue) hear(w *worker, m *message, r *report, s script) {
+// handleReport handles the reports that a consumer sends before its decision.
+func (q *Queue) handleReport(w *worker, m *message, r *report, s stepHook) {
 	switch {
 	case r.Step != "":
 		s(w, r.Step)

@@ -21,12 +21,12 @@ func abuse() *Scenario {
 		Race:      true,
 		Workloads: mixed,
 		Steps: func(ctx context.Context, r *Run) error {
-			ending, end := context.WithCancel(ctx)
-			defer end()
+			noiseCtx, stopNoise := context.WithCancel(ctx)
+			defer stopNoise()
 			done := make(chan struct{})
-			go func() { defer close(done); annoy(ending, r.Cluster) }()
+			go func() { defer close(done); openJunkConnections(noiseCtx, r.Cluster) }()
 			err := fault.Restart(fault.Everyone).For(ctx, r.Env, time.Second)
-			end()
+			stopNoise()
 			<-done
 			return err
 		},
@@ -35,12 +35,13 @@ func abuse() *Scenario {
 	}
 }
 
-// annoy opens connections to every port until ctx ends: some say nothing, some talk nonsense.
-func annoy(ctx context.Context, c *cluster.Cluster) {
+// openJunkConnections opens connections to every port until ctx is done. Some stay idle, and the
+// others send random bytes.
+func openJunkConnections(ctx context.Context, c *cluster.Cluster) {
 	var open []net.Conn
 	defer func() {
 		for _, conn := range open {
-			_ = conn.Close() // nothing was said on it
+			_ = conn.Close() // junk connection; errors are irrelevant
 		}
 	}()
 	noise := make([]byte, 4096)

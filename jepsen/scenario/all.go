@@ -15,13 +15,13 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// mixed is the traffic of most scenarios.
+// mixed returns the workloads that most scenarios use.
 func mixed(*Run) []workload.Workload {
 	return []workload.Workload{workload.Appends(), workload.Counters(), workload.Registers()}
 }
 
-// every is all kinds of traffic.
-func every(r *Run) []workload.Workload {
+// allWorkloads returns mixed plus the other general-purpose workloads.
+func allWorkloads(r *Run) []workload.Workload {
 	return append(mixed(r), workload.OrderedAppends(), workload.UnregisteredAppends(), workload.Sets(),
 		workload.Transfers(), workload.Churn(r.Open), workload.Redeliveries{}.Workload())
 }
@@ -36,16 +36,16 @@ func atLeast(n int, kinds ...history.Kind) map[history.Kind]int {
 
 var common = atLeast(30, history.Append, history.List, history.Increment, history.Count)
 
-// All returns the scenarios of the short run, in order.
+// All returns the scenarios of the short test suite, in order.
 func All() []*Scenario {
 	return []*Scenario{
-		lostAnswers(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(), snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(),
+		droppedResponses(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(), snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(),
 		clocks(), diskFaults(), damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(), upgrade(), upgradeFrom020(), stranger(), changeInDoubt(), succession(), recovery(),
 		archiveDisks(), archiveDamage(), archiveTransfer(), watchResets(), pausedHolders(),
 	}
 }
 
-// Named returns a scenario by name, nil if there is none.
+// Named returns the scenario with the given name, or nil if there is none.
 func Named(name string) *Scenario {
 	for _, s := range append(All(), Swarm(time.Minute, 3, cluster.Auto), Retention(30*time.Minute, 3)) {
 		if s.Name == name {
@@ -55,7 +55,7 @@ func Named(name string) *Scenario {
 	return nil
 }
 
-func lostAnswers() *Scenario {
+func droppedResponses() *Scenario {
 	return &Scenario{
 		Name: "dropped-answers",
 		About: "30% of responses are dropped, then all arrive too late, while duplicates reach every node at once; " +
@@ -72,7 +72,7 @@ func killLeader() *Scenario {
 	return &Scenario{
 		Name:      "kill-leader",
 		About:     "the leader is killed repeatedly; no acknowledged write is lost or applied twice",
-		Workloads: every, Workers: 3, Rate: 60, Copiers: 1,
+		Workloads: allWorkloads, Workers: 3, Rate: 60, Copiers: 1,
 		Steps:  During(time.Second, time.Second, repeat(4, fault.Kill(fault.Leader))...),
 		Expect: check.Expect{Applied: atLeast(30, history.Append, history.List, history.Increment, history.Put, history.Balances, history.Transfer), LeaderChanges: 3, Replayed: 10, Kills: 4, FaultWindows: true},
 		Gap:    8 * time.Second,
@@ -139,7 +139,8 @@ func snapshotInstall() *Scenario {
 		About: "an isolated leader with uncommitted entries returns after log compaction; it catches up with one " +
 			"snapshot",
 		Flags: []string{"--snapshot-entries=64", "--trailing-entries=0"},
-		// What is deleted while a node is cut off must be gone from it when it has taken the snapshot.
+		// Keys that are deleted while a node is isolated must be gone from that node after it
+		// installs the snapshot.
 		Workloads: func(r *Run) []workload.Workload { return append(mixed(r), workload.Passing()) }, Copiers: 1, Rate: 200,
 		Steps: During(2*time.Second, 1500*time.Millisecond,
 			fault.BlackHole(fault.Leader),
@@ -163,9 +164,9 @@ func slowLink() *Scenario {
 	return &Scenario{
 		Name:      "slow-link",
 		About:     "a follower that missed many large values catches up over a slow link",
-		Flags:     []string{"--snapshot-entries=100000"}, // or a snapshot would come to the rescue
+		Flags:     []string{"--snapshot-entries=100000"}, // otherwise it would catch up from a snapshot
 		Workloads: mixed, Rate: 40,
-		Steps:  During(time.Second, 500*time.Millisecond, fault.SlowLink(carrying)),
+		Steps:  During(time.Second, 500*time.Millisecond, fault.SlowLink(slowLinkBandwidth)),
 		Expect: check.Expect{Applied: common, FaultWindows: true},
 	}
 }
@@ -184,8 +185,9 @@ func olderCopy() *Scenario {
 	}
 }
 
-// carrying is what a link carries that is slow and not too slow, in bytes per second.
-const carrying = 4 << 20
+// slowLinkBandwidth is the speed, in bytes per second, of a link that is slow but can still carry
+// the load.
+const slowLinkBandwidth = 4 << 20
 
 func restartAll() *Scenario {
 	return &Scenario{
@@ -194,24 +196,26 @@ func restartAll() *Scenario {
 		Workloads: func(r *Run) []workload.Workload { return append(mixed(r), workload.Sets()) }, Copiers: 2,
 		Steps: During(300*time.Millisecond, 1500*time.Millisecond,
 			fault.Snapshots(fault.Everyone),
-			unanswered(fault.Kill(fault.Everyone)),
+			withLostResponses(fault.Kill(fault.Everyone)),
 			fault.Snapshots(fault.Everyone),
-			unanswered(fault.Kill(fault.Everyone))),
+			withLostResponses(fault.Kill(fault.Everyone))),
 		Expect: check.Expect{Applied: common, Restores: 3, Replayed: 10, FaultWindows: true},
 	}
 }
 
-// unanswered loses all answers for a moment before the fault, so that there is something to ask for again.
-func unanswered(f fault.Fault) fault.Fault { return silenced(proxy.ToClient, f) }
+// withLostResponses drops all responses for a moment before f is injected, so that clients have
+// requests to retry.
+func withLostResponses(f fault.Fault) fault.Fault { return withDroppedTraffic(proxy.ToClient, f) }
 
-// unasked loses all requests for a moment before the fault, so that nothing follows the snapshots that it takes.
-func unasked(f fault.Fault) fault.Fault { return silenced(proxy.ToTarget, f) }
+// withLostRequests drops all requests for a moment before f is injected, so that no log entries
+// follow the snapshots that f takes.
+func withLostRequests(f fault.Fault) fault.Fault { return withDroppedTraffic(proxy.ToTarget, f) }
 
-func silenced(way proxy.Direction, f fault.Fault) fault.Fault {
+func withDroppedTraffic(direction proxy.Direction, f fault.Fault) fault.Fault {
 	inject := f.Inject
 	f.Inject = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {
 		for _, n := range e.Cluster.Nodes() {
-			if err := n.ClientProxy().Set(way, proxy.Flow{Cut: true}); err != nil {
+			if err := n.ClientProxy().Set(direction, proxy.Flow{Cut: true}); err != nil {
 				return err
 			}
 		}
@@ -249,15 +253,16 @@ func clocks() *Scenario {
 		Flags:     []string{"--setting=max_clients=60"},
 		Workloads: func(r *Run) []workload.Workload { return append(mixed(r), workload.Churn(r.Open)) }, Idlers: 8,
 		Steps: During(800*time.Millisecond, 200*time.Millisecond,
-			moving(fault.Clock(fault.Everyone, time.Hour, -time.Hour, 0), 5),
-			moving(fault.Drift(fault.Everyone, 10*time.Millisecond, -10*time.Millisecond, 500*time.Millisecond), 2)),
+			withLeaderTransfers(fault.Clock(fault.Everyone, time.Hour, -time.Hour, 0), 5),
+			withLeaderTransfers(fault.Drift(fault.Everyone, 10*time.Millisecond, -10*time.Millisecond, 500*time.Millisecond), 2)),
 		Expect: check.Expect{Applied: common, LeaderChanges: 3, FaultWindows: true},
 		Gap:    8 * time.Second,
 	}
 }
 
-// moving moves leadership before the fault is healed, so many times, so that each clock is the leader's in turn.
-func moving(f fault.Fault, times int) fault.Fault {
+// withLeaderTransfers transfers leadership the given number of times before f is healed, so that
+// each skewed clock gets to be the leader's.
+func withLeaderTransfers(f fault.Fault, times int) fault.Fault {
 	heal := f.Heal
 	f.Heal = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {
 		for range times {
@@ -265,7 +270,7 @@ func moving(f fault.Fault, times int) fault.Fault {
 			if err != nil {
 				return errors.Join(err, heal(ctx, e, nodes))
 			}
-			_ = leader[0].TransferLeader(ctx, "") // the run counts changes of leadership
+			_ = leader[0].TransferLeader(ctx, "") // the scenario checks the number of leader changes
 			workload.Sleep(ctx, 800*time.Millisecond)
 		}
 		return heal(ctx, e, nodes)
@@ -299,7 +304,7 @@ func damagedFiles() *Scenario {
 		NoBackground: true, // expiring keys would add entries after the last snapshots
 		Steps: During(200*time.Millisecond, 300*time.Millisecond,
 			append(append(repeat(3, fault.FlipBits(fault.Anyone)), repeat(2, fault.TruncateTail(fault.Anyone))...),
-				unasked(fault.FlipDescriptions(fault.Everyone)))...),
+				withLostRequests(fault.FlipDescriptions(fault.Everyone)))...),
 		Expect: check.Expect{Applied: common, Kills: 8, FaultWindows: true},
 		Gap:    8 * time.Second,
 	}
@@ -326,7 +331,7 @@ func powerCut() *Scenario {
 		About:     "all nodes lose power twice; unsynced writes are dropped or torn",
 		Disks:     true,
 		Workloads: mixed, Copiers: 1,
-		Steps:  During(300*time.Millisecond, 2*time.Second, repeat(2, unanswered(fault.PowerCut(fault.Everyone)))...),
+		Steps:  During(300*time.Millisecond, 2*time.Second, repeat(2, withLostResponses(fault.PowerCut(fault.Everyone)))...),
 		Expect: check.Expect{Applied: common, Replayed: 10, Kills: 6, FaultWindows: true},
 	}
 }

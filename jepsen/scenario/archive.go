@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// archived is the traffic of the archive's scenarios. They share the CPUs with other scenarios, so
-// it has little besides messages.
+// archived returns the workloads of the archive scenarios. These share the CPUs with other
+// scenarios, so there is little traffic other than inbox messages.
 func archived(*Run) []workload.Workload {
 	return []workload.Workload{workload.Counters(), workload.Redeliveries{LargeEvery: 150}.Workload()}
 }
@@ -23,8 +23,9 @@ const archivedRate = 60
 
 var delivered = atLeast(100, history.Deliver)
 
-// patientDisks is for scenarios in which no disk stalls on purpose, because a busy machine is slow.
-const patientDisks = "--disk-stall-timeout=1m"
+// longStallTimeout is a flag for scenarios that inject no disk stalls. It keeps nodes on a busy
+// machine from exiting because of a slow disk.
+const longStallTimeout = "--disk-stall-timeout=1m"
 
 func archiveDisks() *Scenario {
 	var faults []fault.Fault
@@ -38,7 +39,7 @@ func archiveDisks() *Scenario {
 		Name: "archive-disks",
 		About: "power cuts at each fault point of the archive and of all nodes; the archive's reads, fsyncs and " +
 			"writes fail; finished messages never look new",
-		Disks: true, Flags: []string{"--trailing-entries=0", patientDisks},
+		Disks: true, Flags: []string{"--trailing-entries=0", longStallTimeout},
 		Workloads: archived, Rate: archivedRate,
 		Steps:  During(100*time.Millisecond, 400*time.Millisecond, faults...),
 		Expect: check.Expect{Applied: delivered, Archived: 3, Kills: len(faults), FaultWindows: true},

@@ -15,14 +15,16 @@ import (
 // shortTTLs lets lock holders and the owners of ephemeral keys expire several times in a run.
 const shortTTLs = "--setting=client_ttl_min_ms=1000"
 
-// background is the watch and lock workloads, which run next to a scenario's own. It may be nil.
+// background holds the watch and lock workloads, which run alongside a scenario's own workloads. A
+// nil *background is valid.
 type background struct {
 	watches *workload.Watches
 	locks   *workload.Locks
 }
 
-// startBackground returns a value that must be closed once traffic is done, even after an error.
-func (m *machinery) startBackground(traffic context.Context) (*background, error) {
+// startBackground starts the watch and lock workloads. The result must be closed once traffic is
+// done, even after an error.
+func (m *harness) startBackground(traffic context.Context) (*background, error) {
 	if m.scenario.NoBackground {
 		return nil, nil
 	}
@@ -41,9 +43,10 @@ func (m *machinery) startBackground(traffic context.Context) (*background, error
 	return b, errors.Join(b.watches.Start(traffic), b.locks.Start(traffic))
 }
 
-// finish does nothing while a member runs a released version, as in a shrunk schedule. The checkers
-// are then undecided.
-func (b *background) finish(ctx context.Context, m *machinery) error {
+// finish runs the final checks of the watch and lock workloads. It skips them if a member still
+// runs a released version, as can happen with a shrunk schedule. The checkers then report an
+// undecided result.
+func (b *background) finish(ctx context.Context, m *harness) error {
 	released := func(n *cluster.Node) bool { return n.Binary() == m.old }
 	if b == nil || slices.ContainsFunc(m.environment.Members(), released) {
 		return nil

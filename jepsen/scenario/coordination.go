@@ -11,7 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// countersOnly leaves the CPUs to the watch and lock workloads.
+// countersOnly returns only the counter workload, which leaves the CPUs to the watch and lock
+// workloads.
 func countersOnly(*Run) []workload.Workload { return []workload.Workload{workload.Counters()} }
 
 func watchResets() *Scenario {
@@ -20,7 +21,7 @@ func watchResets() *Scenario {
 		About: "large values overflow a small watch history while nodes install snapshots and restart; watchers get " +
 			"every event or an explicit reset",
 		Flags:        []string{"--watch-history-bytes=262144", "--snapshot-entries=64", "--trailing-entries=0"},
-		PaddingBytes: 30_000, // two such values span frames
+		PaddingBytes: 30_000, // two such values do not fit into one frame
 		Workloads:    countersOnly, Workers: 1, Rate: 20,
 		Steps: During(500*time.Millisecond, time.Second,
 			fault.BlackHole(fault.Follower),
@@ -30,7 +31,8 @@ func watchResets() *Scenario {
 	}
 }
 
-// lateWrites is how many writes through a lost lock pausedHolders waits for, before and after its fault.
+// lateWrites is how many writes under an expired lock pausedHolders waits for, both before and
+// after its fault.
 const lateWrites = 2
 
 func pausedHolders() *Scenario {
@@ -57,6 +59,6 @@ func (r *Run) awaitLateWrites(ctx context.Context) {
 	defer cancel()
 	locks := r.background.locks
 	for wanted := locks.LateWrites() + lateWrites; ctx.Err() == nil && locks.LateWrites() < wanted; {
-		workload.Sleep(ctx, watchEvery)
+		workload.Sleep(ctx, pollInterval)
 	}
 }

@@ -22,59 +22,62 @@ func changeInDoubt() *Scenario {
 		About: "adding a member times out while no follower responds; the pending change is not reported as not " +
 			"applied",
 		Nodes: 4, Joining: 1, Workloads: mixed,
-		Flags:  timeouts(2 * doubts * patience), // the leader outlasts the most patient caller
+		// The leader must outlast the longest caller timeout.
+		Flags:  raftTimeoutFlags(2 * maxAddAttempts * addTimeoutStep),
 		Steps:  addInDoubt,
 		Expect: check.Expect{Applied: atLeast(10, history.Append, history.List, history.Increment, history.Count), FaultWindows: true},
 	}
 }
 
-// doubts is how often the change is tried until it was made after its caller had given up. The caller is more patient each time: its
-// request must have reached the leader.
+// maxAddAttempts limits how often addInDoubt tries to produce a membership change that commits
+// after its caller has timed out. The caller's timeout grows by addTimeoutStep with each attempt,
+// because its request must have reached the leader.
 const (
-	doubts   = 20
-	patience = 50 * time.Millisecond
+	maxAddAttempts = 20
+	addTimeoutStep = 50 * time.Millisecond
 )
 
 func addInDoubt(ctx context.Context, r *Run) error {
-	joins, late := r.Cluster.Node("n4"), false
-	for i := 0; i < doubts && !late; i++ {
+	joiner, committedLate := r.Cluster.Node("n4"), false
+	for i := 0; i < maxAddAttempts && !committedLate; i++ {
 		outcome := client.NotApplied
 		add := func(ctx context.Context, leader *cluster.Node) error {
-			c, err := r.Open(ctx, client.WithEndpoints(leader.ClientAddress())) // no other node would answer
+			c, err := r.Open(ctx, client.WithEndpoints(leader.ClientAddress())) // the other nodes are paused
 			if err != nil {
 				return err
 			}
 			defer func() { _ = c.Close(ctx) }()
-			brief, cancel := context.WithTimeout(ctx, time.Duration(i+1)*patience)
+			brief, cancel := context.WithTimeout(ctx, time.Duration(i+1)*addTimeoutStep)
 			defer cancel()
-			outcome = client.OutcomeOf(c.AddMember(brief, joins.ID(), joins.RaftAddress()))
+			outcome = client.OutcomeOf(c.AddMember(brief, joiner.ID(), joiner.RaftAddress()))
 			return nil
 		}
-		if err := followersSilent(joins, add).For(ctx, r.Env, 0); err != nil {
+		if err := pauseFollowers(joiner, add).For(ctx, r.Env, 0); err != nil {
 			return err
 		}
-		if i == 0 && outcome == client.Applied { // later it may be an earlier copy that has done it
+		if i == 0 && outcome == client.Applied { // later on, an earlier attempt may have applied it
 			return &fault.Misbehaviour{Text: "a change was called applied while no follower answered"}
 		}
-		late = fault.Until(ctx, 3*time.Second, func(ctx context.Context) error { return isMember(ctx, r.Cluster, joins) }) == nil
-		if late && outcome == client.NotApplied {
-			return &fault.Misbehaviour{Text: "a change was called not applied, and " + joins.ID() + " is a member"}
+		committedLate = fault.Until(ctx, 3*time.Second, func(ctx context.Context) error { return isMember(ctx, r.Cluster, joiner) }) == nil
+		if committedLate && outcome == client.NotApplied {
+			return &fault.Misbehaviour{Text: "a change was called not applied, and " + joiner.ID() + " is a member"}
 		}
-		if !late { // a node that waits to be added isn't ready, and the next fault begins with a whole cluster
-			if _, err := joins.Kill(ctx); err != nil {
+		if !committedLate { // a node waiting to join is not ready, which would block the next fault
+			if _, err := joiner.Kill(ctx); err != nil {
 				return err
 			}
 		}
 	}
-	if !late {
+	if !committedLate {
 		return errors.New("no change was made after its caller had given up")
 	}
-	delete(r.Retired, joins.ID())
+	delete(r.Retired, joiner.ID())
 	return nil
 }
 
-// followersSilent starts a node that waits to be added, pauses all followers, and does something once they are.
-func followersSilent(joins *cluster.Node, meanwhile func(ctx context.Context, leader *cluster.Node) error) fault.Fault {
+// pauseFollowers returns a fault that starts joiner, pauses all followers, and then calls
+// meanwhile.
+func pauseFollowers(joiner *cluster.Node, meanwhile func(ctx context.Context, leader *cluster.Node) error) fault.Fault {
 	var leader []*cluster.Node
 	f := fault.Pause(func(ctx context.Context, e *fault.Env) (_ []*cluster.Node, err error) {
 		leader, err = fault.Leader(ctx, e)
@@ -82,11 +85,11 @@ func followersSilent(joins *cluster.Node, meanwhile func(ctx context.Context, le
 	})
 	inject, confirm := f.Inject, f.Confirm
 	f.Inject = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {
-		if err := joins.Start(); err != nil {
+		if err := joiner.Start(); err != nil {
 			return err
 		}
-		waits := func(ctx context.Context) error { _, err := joins.Status(ctx); return err }
-		return errors.Join(fault.Until(ctx, settleTimeout, waits), inject(ctx, e, nodes))
+		responds := func(ctx context.Context) error { _, err := joiner.Status(ctx); return err }
+		return errors.Join(fault.Until(ctx, settleTimeout, responds), inject(ctx, e, nodes))
 	}
 	f.Confirm = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {
 		if err := confirm(ctx, e, nodes); err != nil {
@@ -97,7 +100,7 @@ func followersSilent(joins *cluster.Node, meanwhile func(ctx context.Context, le
 	return f
 }
 
-// isMember returns nil when the leader has the node among the members.
+// isMember returns nil if the leader lists n as a member.
 func isMember(ctx context.Context, c *cluster.Cluster, n *cluster.Node) error {
 	leader := c.Leader(ctx)
 	if leader == nil {

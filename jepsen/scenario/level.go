@@ -15,14 +15,14 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// What an upgrade must have come to.
+// History notes that an upgrade scenario must record.
 const (
 	levelRisen = "the feature level has risen at all nodes"
 	oldRefused = "a node of the released version was refused, and let in with today's"
 )
 
-// old lists the members of the released version.
-func (r *Run) old() (ids []string) {
+// oldMembers returns the IDs of the members that run the released version.
+func (r *Run) oldMembers() (ids []string) {
 	for _, n := range r.Cluster.Nodes() {
 		if n.Binary() == r.Old && !r.Retired[n.ID()] {
 			ids = append(ids, n.ID())
@@ -31,9 +31,10 @@ func (r *Run) old() (ids []string) {
 	return ids
 }
 
-// levelHeld checks that the feature level does not exceed what the remaining old nodes support.
-func (r upgrading) levelHeld(ctx context.Context) error {
-	old := r.old()
+// checkLevelHeld checks that the feature level does not exceed what the remaining old nodes
+// support.
+func (r upgrading) checkLevelHeld(ctx context.Context) error {
+	old := r.oldMembers()
 	for id, s := range r.Cluster.Survey(ctx) {
 		if len(old) > 0 && s.GetFeatureLevel() > r.oldLevel {
 			return &fault.Misbehaviour{Text: fmt.Sprintf("%s is at feature level %d while %v are of the released version", id, s.GetFeatureLevel(), old)}
@@ -42,9 +43,10 @@ func (r upgrading) levelHeld(ctx context.Context) error {
 	return nil
 }
 
-// oldNamed looks whether the nodes of today's version say who holds the feature level back.
-func (r upgrading) oldNamed(ctx context.Context) error {
-	old := r.old()
+// checkOldMembersReported checks that the upgraded nodes correctly report which members hold back
+// the feature level.
+func (r upgrading) checkOldMembersReported(ctx context.Context) error {
+	old := r.oldMembers()
 	for id, s := range r.Cluster.Survey(ctx) {
 		var named []string
 		for _, m := range s.GetMembers() {
@@ -59,8 +61,9 @@ func (r upgrading) oldNamed(ctx context.Context) error {
 	return nil
 }
 
-// rise waits until all nodes are at a higher feature level, which they must come to by themselves.
-func (r upgrading) rise(ctx context.Context) error {
+// awaitLevelIncrease waits until all nodes have raised their feature level, which must happen
+// automatically.
+func (r upgrading) awaitLevelIncrease(ctx context.Context) error {
 	err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error {
 		all := r.Cluster.Survey(ctx)
 		for _, n := range r.Cluster.Nodes() {
@@ -77,8 +80,10 @@ func (r upgrading) rise(ctx context.Context) error {
 	return nil
 }
 
-// join has a node of the released version refused, and lets it in when it is of today's: it was refused for nothing else.
-func (r *Run) join(ctx context.Context, n *cluster.Node) error {
+// joinAfterUpgrade checks that the cluster rejects n while it runs the released version, and
+// accepts it once it runs the current one. That shows that the version was the only reason for the
+// rejection.
+func (r *Run) joinAfterUpgrade(ctx context.Context, n *cluster.Node) error {
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
@@ -88,7 +93,7 @@ func (r *Run) join(ctx context.Context, n *cluster.Node) error {
 	if err := n.Start(); err != nil {
 		return err
 	}
-	if err := refused(ctx, n, add); err != nil {
+	if err := awaitRejection(ctx, n, add); err != nil {
 		return err
 	}
 	if _, err := n.Kill(ctx); err != nil {
@@ -107,8 +112,9 @@ func (r *Run) join(ctx context.Context, n *cluster.Node) error {
 	return nil
 }
 
-// refused waits until the cluster has refused to take in a node that serves.
-func refused(ctx context.Context, n *cluster.Node, add func(context.Context) error) error {
+// awaitRejection waits until n is running and the cluster has rejected it because of its feature
+// level.
+func awaitRejection(ctx context.Context, n *cluster.Node, add func(context.Context) error) error {
 	err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error {
 		if _, err := n.Status(ctx); err != nil {
 			return err
@@ -121,8 +127,8 @@ func refused(ctx context.Context, n *cluster.Node, add func(context.Context) err
 		}
 		return err
 	})
-	var wrong *fault.Misbehaviour
-	if err == nil || errors.As(err, &wrong) {
+	var violation *fault.Misbehaviour
+	if err == nil || errors.As(err, &violation) {
 		return err
 	}
 	return &fault.Misbehaviour{Text: "a node that knows too low a feature level isn't refused: " + err.Error()}

@@ -23,9 +23,10 @@ const (
 	lostChecked = 50
 )
 
-// recoverDuringTransfer recovers a follower that has received rows, but not the snapshot they belong
-// to. Their messages are part of the lost history and must not appear. The workloads' clients are
-// cut off meanwhile, so the follower has every write that the checkers know to be acknowledged.
+// recoverDuringTransfer recovers a follower that has received rows, but not the snapshot they
+// belong to. Their messages are part of the lost history and must not appear. The workloads'
+// clients are cut off meanwhile, so the follower has every write that the checkers know to be
+// acknowledged.
 func recoverDuringTransfer(ctx context.Context, r *Run) error {
 	if err := r.AwaitHealthy(ctx); err != nil {
 		return err
@@ -42,18 +43,19 @@ func recoverDuringTransfer(ctx context.Context, r *Run) error {
 		return err
 	}
 	for _, n := range r.Members() {
-		if err := lacksLostMessages(ctx, n); err != nil {
+		if err := checkLostMessagesAbsent(ctx, n); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// loseHistory ends with all nodes killed.
+// loseHistory kills survivor, writes messages that it misses, and kills all nodes while it is
+// receiving their archived rows.
 func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node) error {
 	settling, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	if err := errors.Join(compare(settling, r.Env), r.Kill(ctx, survivor)); err != nil {
+	if err := errors.Join(recordDigests(settling, r.Env), r.Kill(ctx, survivor)); err != nil {
 		return err
 	}
 	c, err := client.Open(ctx, client.WithEndpoints(r.Cluster.Endpoints()...), client.WithLogger(quiet))
@@ -79,8 +81,8 @@ func sendLostMessages(ctx context.Context, c *client.Client) {
 	}
 }
 
-// lacksLostMessages reads a node's own state.
-func lacksLostMessages(ctx context.Context, n *cluster.Node) error {
+// checkLostMessagesAbsent checks that a node's local state contains none of the lost messages.
+func checkLostMessagesAbsent(ctx context.Context, n *cluster.Node) error {
 	c, err := client.Open(ctx, client.WithPinnedEndpoints(n.ClientAddress()), client.WithLogger(quiet))
 	if err != nil {
 		return err

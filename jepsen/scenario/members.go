@@ -29,8 +29,8 @@ func membership() *Scenario {
 }
 
 func replaceEmptied(ctx context.Context, r *Run) error {
-	// A leader that has tried in vain to hand over, and is deposed, must not refuse writes when it leads again. With one node
-	// dead and one cut off there is no majority.
+	// A leader whose leadership transfer failed, and which is then deposed, must accept writes when
+	// it is elected again. With one node dead and one isolated, there is no quorum.
 	deposed := fault.Isolate(fault.Leader)
 	deposed.Stops = true
 	for _, f := range []fault.Fault{fault.Forever(fault.TransferToDead(fault.Follower)), deposed, fault.Empty(fault.Lost)} {
@@ -43,7 +43,7 @@ func replaceEmptied(ctx context.Context, r *Run) error {
 			return r.replace(ctx, n, r.Cluster.Node("n4"))
 		}
 	}
-	return nil // a schedule that is made again may do without the emptied node
+	return nil // a replayed schedule may omit the step that wipes a node
 }
 
 func rollingReplacement() *Scenario {
@@ -52,7 +52,7 @@ func rollingReplacement() *Scenario {
 		About: "all nodes are replaced one by one; Go clients see no errors, and HTTP retries are applied once",
 		Nodes: 6, Joining: 3, Flags: []string{"--trailing-entries=0"},
 		Workloads: mixedAndPosts,
-		Workers:   1, // every second one would stay with a node that goes
+		Workers:   1, // every second worker would be pinned to a node that is removed
 		Steps:     replaceAll,
 		Expect:    check.Expect{Applied: common, Restores: 3, Kills: 3, Archived: 3},
 		Gap:       5 * time.Second,
@@ -60,7 +60,7 @@ func rollingReplacement() *Scenario {
 	}
 }
 
-// mixedAndPosts is also sent over HTTP, through all nodes in turn.
+// mixedAndPosts returns the mixed workloads plus HTTP increments that are sent through all nodes.
 func mixedAndPosts(r *Run) []workload.Workload {
 	return append(mixed(r), workload.Posts(overHTTP(r.Cluster.Nodes()...)))
 }
@@ -79,7 +79,7 @@ func replaceAll(ctx context.Context, r *Run) error {
 			return err
 		}
 		r.Retired[old.ID()] = true
-		if err := fault.Until(ctx, settleTimeout, func(context.Context) error { return ended(old) }); err != nil {
+		if err := fault.Until(ctx, settleTimeout, func(context.Context) error { return checkExitedPermanently(old) }); err != nil {
 			return &fault.Misbehaviour{Text: err.Error()}
 		}
 		r.Recorder.Event(history.Event{Type: history.Exited, Node: old.ID(), Text: "it was removed"})
@@ -87,16 +87,17 @@ func replaceAll(ctx context.Context, r *Run) error {
 	return nil
 }
 
-// ended requires that a node that was removed has ended by itself, and says that it mustn't come back.
-func ended(n *cluster.Node) error {
-	if exit, over := n.Exit(); !over || exit.Code != 10 {
+// checkExitedPermanently checks that a removed node has exited on its own with code 10, which
+// forbids a restart.
+func checkExitedPermanently(n *cluster.Node) error {
+	if exit, exited := n.Exit(); !exited || exit.Code != 10 {
 		return fmt.Errorf("%s was removed, and goes on or would come back (exit code %d)", n.ID(), exit.Code)
 	}
 	return nil
 }
 
-// replace adds a node, promotes it and removes the one that was lost.
-func (r *Run) replace(ctx context.Context, lost, other *cluster.Node) error {
+// replace adds and promotes replacement, and then removes old.
+func (r *Run) replace(ctx context.Context, old, replacement *cluster.Node) error {
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
@@ -104,25 +105,26 @@ func (r *Run) replace(ctx context.Context, lost, other *cluster.Node) error {
 	defer func() { _ = c.Close(ctx) }()
 	for _, n := range r.Cluster.Nodes() {
 		if n.Running() {
-			err = errors.Join(err, n.Snapshot(ctx)) // so that what joins gets one, whoever leads then
+			err = errors.Join(err, n.Snapshot(ctx)) // so that any leader sends the new node a snapshot
 		}
 	}
-	if err := errors.Join(err, other.Start()); err != nil {
+	if err := errors.Join(err, replacement.Start()); err != nil {
 		return err
 	}
-	delete(r.Retired, other.ID())
-	r.Recorder.Event(history.Event{Type: history.Started, Node: other.ID(), Text: "takes the place of " + lost.ID()})
+	delete(r.Retired, replacement.ID())
+	r.Recorder.Event(history.Event{Type: history.Started, Node: replacement.ID(), Text: "takes the place of " + old.ID()})
 	err = changeMembers(ctx,
-		func(ctx context.Context) error { return c.AddMember(ctx, other.ID(), other.RaftAddress()) },
-		func(ctx context.Context) error { return c.PromoteMember(ctx, other.ID()) },
-		func(ctx context.Context) error { return c.RemoveMember(ctx, lost.ID()) })
+		func(ctx context.Context) error { return c.AddMember(ctx, replacement.ID(), replacement.RaftAddress()) },
+		func(ctx context.Context) error { return c.PromoteMember(ctx, replacement.ID()) },
+		func(ctx context.Context) error { return c.RemoveMember(ctx, old.ID()) })
 	if err == nil {
-		workload.Sleep(ctx, 2*time.Second) // the new members at work
+		workload.Sleep(ctx, 2*time.Second) // let the new membership serve traffic
 	}
 	return err
 }
 
-// changeMembers makes changes, each of which a whole cluster must come to accept.
+// changeMembers applies membership changes in order, retrying each. A healthy cluster must
+// eventually accept them all.
 func changeMembers(ctx context.Context, changes ...func(context.Context) error) error {
 	for _, change := range changes {
 		if err := fault.Until(ctx, 20*time.Second, change); err != nil {

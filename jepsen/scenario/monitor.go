@@ -21,24 +21,25 @@ import (
 )
 
 const (
-	// surveyEvery is how often the nodes are asked who leads, sampleEvery how often for digests.
-	surveyEvery  = 250 * time.Millisecond
-	samplesEvery = 4 // surveys
-	// moreFiles and moreGoroutines are what a node may hold at the end beyond what it held at the start: for the members and the
-	// clients that it knows by then, not for each request or connection that there was.
+	// surveyInterval is how often the nodes are polled for the current leader.
+	surveyInterval   = 250 * time.Millisecond
+	surveysPerDigest = 4 // digests are recorded on every 4th survey
+	// moreFiles and moreGoroutines are how many more open files and goroutines a node may have at
+	// the end than at the start. They allow for the members and clients that it knows by then, but
+	// not for a leak per request or connection.
 	moreFiles, moreGoroutines = 40, 80
 )
 
-// leakTimeout is how long a node may take to let go of what clients held.
+// leakTimeout is how long a node may take to release the resources of closed clients.
 const leakTimeout = 15 * time.Second
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// monitor records leaders, digests and restored snapshots until ctx ends.
-func (m *machinery) monitor(ctx context.Context) {
+// monitor records leaders, digests and snapshot restores until ctx is done.
+func (m *harness) monitor(ctx context.Context) {
 	leaders := map[string]uint64{}
 	restores := map[string]uint64{}
-	tick := time.NewTicker(surveyEvery)
+	tick := time.NewTicker(surveyInterval)
 	defer tick.Stop()
 	for i := 0; ; i++ {
 		select {
@@ -49,7 +50,7 @@ func (m *machinery) monitor(ctx context.Context) {
 		all := m.cluster.Survey(ctx)
 		for id, s := range all {
 			if len(s.GetIncarnation()) == 0 || m.cluster.Node(id).Alone() {
-				delete(all, id) // it has nothing to do with the others
+				delete(all, id) // not a member of this cluster
 				continue
 			}
 			if s.GetRole() == "leader" && leaders[id] != s.GetTerm() {
@@ -57,9 +58,9 @@ func (m *machinery) monitor(ctx context.Context) {
 				m.recorder.Event(history.Event{Type: history.Leader, Node: id, Term: s.GetTerm()})
 			}
 		}
-		if i%samplesEvery == 0 {
+		if i%surveysPerDigest == 0 {
 			for id, s := range all {
-				if !s.GetRestricted() { // who has no right sees no digest
+				if !s.GetRestricted() { // unauthenticated callers are not shown the digest
 					m.recorder.Event(digestOf(id, s))
 				}
 			}
@@ -73,13 +74,14 @@ func digestOf(id string, s *kvoncev1.StatusResponse) history.Event {
 		Cluster: fmt.Sprintf("%x", s.GetIncarnation())}
 }
 
-// countRestores finds snapshots that were restored since it last looked. Each process counts for itself, from 0.
-func (m *machinery) countRestores(ctx context.Context, restores map[string]uint64) {
+// countRestores records an event for each snapshot restored since the previous call. The node's
+// counter starts at 0 in each process.
+func (m *harness) countRestores(ctx context.Context, restores map[string]uint64) {
 	for _, n := range m.cluster.Nodes() {
 		if !n.Running() {
 			continue
 		}
-		brief, cancel := context.WithTimeout(ctx, time.Second) // leaders go unseen meanwhile
+		brief, cancel := context.WithTimeout(ctx, time.Second) // short, because leader polling waits for this
 		s, err := n.Details(brief)
 		cancel()
 		if err != nil {
@@ -92,9 +94,10 @@ func (m *machinery) countRestores(ctx context.Context, restores map[string]uint6
 	}
 }
 
-// compare waits until all nodes have applied the same entry, and records their digests there. One that ends is started again, as ever. Nobody writes any more,
-// but clients that were left may expire meanwhile.
-func compare(ctx context.Context, e *fault.Env) error {
+// recordDigests waits until all nodes have the same applied index, and records their digests at
+// that index. Nodes that exit are restarted as usual. Clients are no longer writing, but abandoned
+// clients may still expire in the meantime.
+func recordDigests(ctx context.Context, e *fault.Env) error {
 	for ctx.Err() == nil {
 		if err := fault.Supervise(ctx, e); err != nil {
 			return err
@@ -115,8 +118,8 @@ func compare(ctx context.Context, e *fault.Env) error {
 	return &fault.Misbehaviour{Text: "the nodes don't come to the same entry"}
 }
 
-// usage returns what each node that runs holds.
-func (m *machinery) usage(ctx context.Context) (map[string]cluster.Usage, error) {
+// usage returns the resource usage of each running node.
+func (m *harness) usage(ctx context.Context) (map[string]cluster.Usage, error) {
 	all := map[string]cluster.Usage{}
 	for _, n := range m.cluster.Nodes() {
 		if !n.Running() {
@@ -131,8 +134,9 @@ func (m *machinery) usage(ctx context.Context) (map[string]cluster.Usage, error)
 	return all, nil
 }
 
-// leaks waits until every node holds about as much as the first one did before the traffic.
-func (m *machinery) leaks(ctx context.Context, before map[string]cluster.Usage) {
+// checkLeaks waits until every node uses about as many resources as the first node did before the
+// traffic began. It records a violation if that times out.
+func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usage) {
 	base := before[m.cluster.Nodes()[0].ID()]
 	err := fault.Until(ctx, leakTimeout, func(ctx context.Context) error {
 		after, err := m.usage(ctx)
@@ -144,34 +148,34 @@ func (m *machinery) leaks(ctx context.Context, before map[string]cluster.Usage) 
 		return err
 	})
 	if err != nil {
-		m.trouble = append(m.trouble, err.Error())
+		m.violations = append(m.violations, err.Error())
 	}
 }
 
-var complaint = regexp.MustCompile(`^panic:|DATA RACE|^fatal error:|level=ERROR.*(?:ALARM|digest)|level=ERROR.*; every node skips`)
+var forbiddenLogLine = regexp.MustCompile(`^panic:|DATA RACE|^fatal error:|level=ERROR.*(?:ALARM|digest)|level=ERROR.*; every node skips`)
 
-// clockAlarm is right while clocks are off, and must not be there otherwise.
+// clockAlarm matches the clock skew alarm, which is expected only if a fault has skewed the clocks.
 // The second form is from released versions.
 var clockAlarm = regexp.MustCompile(`clock skew exceeds|the wall clock of this node is off`)
 
-// clocksWereOff tells whether a fault set clocks off.
-func (m *machinery) clocksWereOff() bool {
+// clocksWereSkewed reports whether the run injected a clock fault.
+func (m *harness) clocksWereSkewed() bool {
 	_, events := m.recorder.History()
 	return slices.ContainsFunc(events, func(e history.Event) bool { return e.Fault == "clock" || e.Fault == "drift" })
 }
 
-// complaints returns the lines of a log that must not be there.
-func (m *machinery) complaints(n *cluster.Node) (lines []string) {
-	off := m.clocksWereOff()
+// forbiddenLogLines returns the lines of a node's log that indicate a bug.
+func (m *harness) forbiddenLogLines(n *cluster.Node) (lines []string) {
+	skewed := m.clocksWereSkewed()
 	f, err := os.Open(n.LogPath())
 	if err != nil {
-		return nil // it never started
+		return nil // the node never started
 	}
-	defer func() { _ = f.Close() }() // it was only read
+	defer func() { _ = f.Close() }() // read-only
 	scanner := bufio.NewScanner(f)
 	scanner.Buffer(nil, 1<<20)
 	for scanner.Scan() {
-		if complaint.MatchString(scanner.Text()) && !(off && clockAlarm.MatchString(scanner.Text())) {
+		if forbiddenLogLine.MatchString(scanner.Text()) && !(skewed && clockAlarm.MatchString(scanner.Text())) {
 			lines = append(lines, n.ID()+": "+scanner.Text())
 		}
 	}

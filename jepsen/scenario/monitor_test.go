@@ -42,6 +42,6 @@ func TestMonitorMatchesReleasedLogMessages(t *testing.T) {
 func requireReported(t *testing.T, message string, clock bool) {
 	t.Helper()
 	line := "level=ERROR msg=" + message
-	require.Regexp(t, complaint, line)
+	require.Regexp(t, forbiddenLogLine, line)
 	require.Equal(t, clock, clockAlarm.MatchString(line), line)
 }

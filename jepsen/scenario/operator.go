@@ -20,9 +20,9 @@ import (
 type operator struct {
 	*Run
 	profile profile
-	spares  []*cluster.Node // that have never been members
-	backup  string          // the file, once there is one
-	token   string          // of the last restore of the cluster
+	spares  []*cluster.Node // nodes that have never been members
+	backup  string          // path of the backup; empty until one is taken
+	token   string          // cluster token of the most recent restore
 }
 
 // serve waits until the cluster is healthy and lets clients use it for a moment.
@@ -105,7 +105,7 @@ func (o *operator) takeBackup(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return save(ctx, leader, o.backup)
+		return saveBackup(ctx, leader, o.backup)
 	})
 }
 

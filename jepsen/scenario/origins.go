@@ -16,8 +16,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// makeHistory brings a new cluster to the state that the profile describes. No acknowledged write
-// is given up on the way, so the checkers apply to the whole round.
+// makeHistory brings a new cluster to the state that the profile describes. It loses no
+// acknowledged write, so the checkers apply to the whole round.
 func (o *operator) makeHistory(ctx context.Context) error {
 	change := map[origin]func(context.Context) error{
 		bootstrapped: o.serve, replaced: o.replaceFounders, upgraded: o.upgradeMembers,
@@ -77,7 +77,8 @@ func (o *operator) upgradeMembers(ctx context.Context) error {
 }
 
 // restoreCluster restores one backup once or twice. Clients are cut off meanwhile, so that the
-// backup has all their writes. Fencing tokens that it lacks must still never be undercut.
+// backup has all their writes. New fencing tokens must still exceed those that were issued after
+// the backup.
 func (o *operator) restoreCluster(ctx context.Context) error {
 	steps := []func(context.Context) error{o.takeBackup}
 	for range pick(o.Random, 1, 2) {
@@ -125,7 +126,7 @@ func (o *operator) recoverCluster(ctx context.Context) error {
 	if err := o.Kill(ctx, o.Members()...); err != nil {
 		return err
 	}
-	survivor, err := newest(ctx, o.Run)
+	survivor, err := newestLog(ctx, o.Run)
 	if err != nil {
 		return err
 	}
@@ -146,7 +147,8 @@ func (o *operator) recoverCluster(ctx context.Context) error {
 	return err
 }
 
-// restartSuperseded starts each old node next to its successor, and then all of them without it.
+// restartSuperseded starts each old node while its successor is running, and then all of them while
+// it is down.
 func (o *operator) restartSuperseded(ctx context.Context, successor *cluster.Node, old []*cluster.Node) error {
 	for _, n := range old {
 		if err := o.startSuperseded(ctx, n); err != nil {
@@ -160,7 +162,7 @@ func (o *operator) startSuperseded(ctx context.Context, nodes ...*cluster.Node) 
 	err := o.Start(ctx, nodes...)
 	for _, n := range nodes {
 		o.Note(n, "restarted although superseded")
-		exited := func(context.Context) error { return ended(n) }
+		exited := func(context.Context) error { return checkExitedPermanently(n) }
 		if err := fault.Eventually(ctx, "keep a superseded node out", exited); err != nil {
 			return err
 		}

@@ -29,13 +29,13 @@ func payments() *Scenario {
 	}
 }
 
-// strikePayments strikes payments in rounds, with other victims each time.
+// strikePayments runs rounds of payments, and kills a different set of victims in each round.
 func strikePayments(ctx context.Context, r *Run) error {
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close(context.WithoutCancel(ctx)) }() // all its calls have ended
+	defer func() { _ = c.Close(context.WithoutCancel(ctx)) }() // all its calls have returned
 	queue := payment.NewQueue(r.Recorder, c, r.Cluster.Endpoints())
 	rounds := max(len(payment.AllVictims), (r.Payments+payment.Round-1)/payment.Round)
 	for i := 0; i < rounds && err == nil; i++ {
@@ -44,14 +44,14 @@ func strikePayments(ctx context.Context, r *Run) error {
 			if victims == payment.Consumers {
 				return nil
 			}
-			return killAs(release).For(ctx, r.Env, 300*time.Millisecond)
+			return killLeaderAfter(release).For(ctx, r.Env, 300*time.Millisecond)
 		})
 	}
 	return errors.Join(err, queue.Close(ctx))
 }
 
-// killAs kills the leader right after a call.
-func killAs(call func()) fault.Fault {
+// killLeaderAfter returns a fault that runs call and then immediately kills the leader.
+func killLeaderAfter(call func()) fault.Fault {
 	f := fault.Kill(fault.Leader)
 	kill := f.Inject
 	f.Inject = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// origin is how a cluster came to be what it is when the faults begin.
+// origin is the history that a cluster has gone through before the faults begin.
 type origin string
 
 const (
@@ -22,13 +22,14 @@ const (
 
 var origins = []origin{bootstrapped, replaced, upgraded, restored, recovered}
 
-// profile is what a seed fixes for a whole round.
+// profile holds the parameters of a round, which are derived from its seed.
 type profile struct {
 	origin  origin
-	release string // that an upgraded cluster starts with
-	// snapshot has all members take one before the faults, and compacts has them take more often.
+	release string // the version that an upgraded cluster starts with
+	// snapshot makes all members take a snapshot before the faults. compacts makes them take
+	// frequent snapshots.
 	snapshot, compacts bool
-	valueBytes         int // of the largest value
+	valueBytes         int // size of the largest value
 	logMiB             int // written before anything else
 	slowLinks          bool
 	memoryMiB          int // 0 for no cap
@@ -58,7 +59,7 @@ func (p profile) String() string {
 }
 
 func (p profile) flags() []string {
-	flags := []string{"--disk-stall-timeout=1m"} // no disk stalls on purpose, but a busy machine is slow
+	flags := []string{"--disk-stall-timeout=1m"} // no stalls are injected, and a busy machine is slow
 	if p.compacts {
 		return append(flags, "--trailing-entries=50")
 	}

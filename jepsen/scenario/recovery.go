@@ -43,14 +43,15 @@ func recovery() *Scenario {
 	}
 }
 
-// loseMajority leaves the disk that has all that was acknowledged, so that the run is judged as any other.
+// loseMajority kills all nodes and recovers the cluster from one disk. It keeps the disk that has
+// all acknowledged writes, so that the usual checks apply.
 func loseMajority(ctx context.Context, r *Run) error {
 	for _, n := range r.Cluster.Nodes() {
 		if err := n.Snapshot(ctx); err != nil {
 			return err
 		}
 	}
-	workload.Sleep(ctx, time.Second) // so that a part of it all is in the log alone
+	workload.Sleep(ctx, time.Second) // so that some writes are only in the log
 	for _, n := range r.Cluster.Nodes() {
 		exit, err := n.Kill(ctx)
 		if err != nil {
@@ -58,29 +59,29 @@ func loseMajority(ctx context.Context, r *Run) error {
 		}
 		r.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
 	}
-	left, err := newest(ctx, r)
+	survivor, err := newestLog(ctx, r)
 	if err != nil {
 		return err
 	}
-	return r.rebuildFrom(ctx, left)
+	return r.rebuildFrom(ctx, survivor)
 }
 
 // rebuildFrom recovers one node of a stopped cluster, and has the others join it with empty disks.
-func (r *Run) rebuildFrom(ctx context.Context, left *cluster.Node) error {
-	if _, err := r.recover(ctx, left, "--confirm"); err != nil {
+func (r *Run) rebuildFrom(ctx context.Context, survivor *cluster.Node) error {
+	if _, err := r.recover(ctx, survivor, "--confirm"); err != nil {
 		return err
 	}
-	if err := left.Start(); err != nil {
+	if err := survivor.Start(); err != nil {
 		return err
 	}
-	r.Recorder.Event(history.Event{Type: history.Started, Node: left.ID(), Text: "goes on alone"})
+	r.Recorder.Event(history.Event{Type: history.Started, Node: survivor.ID(), Text: "goes on alone"})
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close(ctx) }()
 	for _, n := range r.Cluster.Nodes() {
-		if n == left {
+		if n == survivor {
 			continue
 		}
 		n.SetJoins()
@@ -95,25 +96,26 @@ func (r *Run) rebuildFrom(ctx context.Context, left *cluster.Node) error {
 			return err
 		}
 	}
-	workload.Sleep(ctx, time.Second) // all of them at work
-	return r.compareStill(ctx)
+	workload.Sleep(ctx, time.Second) // let all nodes serve traffic
+	return r.recordDigestsWhileIdle(ctx)
 }
 
-// loseAll makes a backup while no client can reach a node, so that it has all that was acknowledged, and restores it to empty folders.
+// loseAll takes a backup and restores it into empty data directories. Clients are cut off during
+// the backup, so that it has all acknowledged writes.
 func loseAll(ctx context.Context, r *Run) error {
 	leader, err := fault.Leader(ctx, r.Env)
 	if err != nil {
 		return err
 	}
 	for _, n := range r.Cluster.Nodes() {
-		for _, way := range []proxy.Direction{proxy.ToTarget, proxy.ToClient} {
-			if err := n.ClientProxy().Set(way, proxy.Flow{Cut: true}); err != nil {
+		for _, direction := range []proxy.Direction{proxy.ToTarget, proxy.ToClient} {
+			if err := n.ClientProxy().Set(direction, proxy.Flow{Cut: true}); err != nil {
 				return err
 			}
 		}
 	}
 	file := filepath.Join(leader[0].Dir(), "backup")
-	if err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error { return save(ctx, leader[0], file) }); err != nil {
+	if err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error { return saveBackup(ctx, leader[0], file) }); err != nil {
 		return err
 	}
 	var list []string
@@ -142,20 +144,20 @@ func loseAll(ctx context.Context, r *Run) error {
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	_, err = r.Cluster.WaitReady(starting)
-	workload.Sleep(ctx, 2*time.Second) // of traffic
+	workload.Sleep(ctx, 2*time.Second) // let the restored cluster serve traffic
 	return err
 }
 
-// save writes a backup that a node gives.
-func save(ctx context.Context, n *cluster.Node, file string) error {
+// saveBackup downloads a backup from a node into file.
+func saveBackup(ctx context.Context, n *cluster.Node, file string) error {
 	return n.Ask(func(c kvoncev1.ClusterClient) error {
-		pieces, err := c.SaveSnapshot(ctx, &kvoncev1.SaveSnapshotRequest{})
+		stream, err := c.SaveSnapshot(ctx, &kvoncev1.SaveSnapshotRequest{})
 		if err != nil {
 			return err
 		}
 		var all []byte
 		for {
-			p, err := pieces.Recv()
+			p, err := stream.Recv()
 			if errors.Is(err, io.EOF) {
 				return os.WriteFile(file, all, 0o600)
 			} else if err != nil {
@@ -168,8 +170,9 @@ func save(ctx context.Context, n *cluster.Node, file string) error {
 
 var lastEntry = regexp.MustCompile(`(?m)^last entry +term (\d+), index (\d+)`)
 
-// newest chooses as the manual says: the highest term, and then the highest index.
-func newest(ctx context.Context, r *Run) (left *cluster.Node, err error) {
+// newestLog returns the member with the newest log, chosen as the manual describes: by highest
+// term, and then by highest index.
+func newestLog(ctx context.Context, r *Run) (survivor *cluster.Node, err error) {
 	var best [2]uint64
 	for _, n := range r.Members() {
 		out, err := r.recover(ctx, n)
@@ -181,13 +184,13 @@ func newest(ctx context.Context, r *Run) (left *cluster.Node, err error) {
 			return nil, fmt.Errorf("%q: %w", out, err)
 		}
 		if last[0] > best[0] || last[0] == best[0] && last[1] > best[1] {
-			left, best = n, last
+			survivor, best = n, last
 		}
 	}
-	return left, nil
+	return survivor, nil
 }
 
-// recover runs kvnode recover on the data of a node.
+// recover runs "kvnode recover" on a node's data directory.
 func (r *Run) recover(ctx context.Context, n *cluster.Node, flags ...string) (string, error) {
 	if slices.Contains(flags, "--confirm") {
 		r.Recorder.Event(history.Event{Type: history.Rebuilt})

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// released builds kvnode as it was released, with the tag faults, for a scenario that asks for it. The error is ErrMissing
-// when the clone lacks the history.
+// released builds the released kvnode with the "faults" tag, if the scenario needs it. It returns
+// ErrMissing if the clone lacks the Git history.
 func (s *Scenario) released(ctx context.Context, dir string) (string, error) {
 	if !s.Released {
 		return "", nil

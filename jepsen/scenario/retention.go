@@ -19,12 +19,13 @@ const (
 	RetentionName = "retention"
 	// periods is how many retention periods a run spans.
 	periods = 10
-	// leastRetention outlasts the retries of the Messages workload.
+	// leastRetention is the minimum retention. It is longer than the Messages workload keeps
+	// retrying.
 	leastRetention = 10 * time.Second
 )
 
-// Retention is a soak of one cluster in which messages expire as fast as they arrive, so that memory
-// and disk use must be flat.
+// Retention returns a soak test of one cluster in which messages expire as fast as they arrive, so
+// that memory and disk use must stay flat.
 func Retention(d time.Duration, nodes int) *Scenario {
 	retention := max(d/periods, leastRetention).Round(time.Second)
 	return &Scenario{
@@ -40,7 +41,7 @@ func Retention(d time.Duration, nodes int) *Scenario {
 		NoBackground: true, // its ledgers grow
 		Steps: func(ctx context.Context, r *Run) error {
 			for until := time.Now().Add(d); r.GoesOn(until) && ctx.Err() == nil; {
-				// Leadership moves first, or it would stay with the node that is spared.
+				// Transfer leadership first, or it would stay with the node that is never killed.
 				if err := During(2*time.Second, 0, fault.Lead(anyButFirst), fault.Kill(anyButFirst))(ctx, r); err != nil {
 					return err
 				}
@@ -54,7 +55,8 @@ func Retention(d time.Duration, nodes int) *Scenario {
 	}
 }
 
-// anyButFirst spares one node, because restarts would hide a memory leak.
+// anyButFirst chooses any member except the first. That node is never restarted, because restarts
+// would hide a memory leak.
 func anyButFirst(_ context.Context, e *fault.Env) ([]*cluster.Node, error) {
 	return []*cluster.Node{pick(e.Random, e.Members()[1:]...)}, nil
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// rightsKept is how long the load goes on while the cluster keeps rights.
-const rightsKept = 3 * time.Second
+// authDuration is how long the load continues with authentication enabled.
+const authDuration = 3 * time.Second
 
-// keepRights has an administrator turn rights on while the load goes on, and off again. All nodes repeat the answers to requests from before there
-// were users.
-func (r *Run) keepRights(ctx context.Context) error {
+// toggleAuth enables authentication under load and then disables it again. All nodes must replay
+// their responses to requests that were made before there were any users.
+func (r *Run) toggleAuth(ctx context.Context) error {
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
@@ -46,13 +46,13 @@ func (r *Run) keepRights(ctx context.Context) error {
 			return errors.Join(fault.Until(ctx, settleTimeout, r.Askers[0].Ask), enable(ctx, e, nil))
 		},
 		Confirm: func(ctx context.Context, _ *fault.Env, _ []*cluster.Node) error {
-			for id, s := range r.Cluster.Survey(ctx) { // without a token
+			for id, s := range r.Cluster.Survey(ctx) { // Survey sends no token
 				if !s.GetRestricted() {
 					return fmt.Errorf("%s lets everybody in", id)
 				}
 			}
-			return r.repeated(ctx)
+			return r.checkReplayed(ctx)
 		},
 		Heal: change(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{}}),
-	}.For(ctx, r.Env, rightsKept)
+	}.For(ctx, r.Env, authDuration)
 }

@@ -27,29 +27,34 @@ import (
 )
 
 const (
-	// startTimeout bounds the start of the cluster, settleTimeout everything after the last fault was healed.
+	// startTimeout limits cluster startup. settleTimeout limits everything after the last fault is
+	// healed.
 	startTimeout  = 40 * time.Second
 	settleTimeout = 60 * time.Second
-	// aliveWithin is how soon after the last fault a write, a read and one of each kind of operation that is tried must succeed.
-	aliveWithin = 15 * time.Second
-	// afterwards is how long the traffic goes on when all is healed.
-	afterwards = 1500 * time.Millisecond
+	// recoveryTimeout is how soon after the last fault a write, a read and one operation of each
+	// attempted kind must succeed.
+	recoveryTimeout = 15 * time.Second
+	// cooldown is how long the traffic continues after all faults are healed.
+	cooldown = 1500 * time.Millisecond
 )
 
-// Options say how a scenario is run.
+// Options configures a run of a scenario.
 type Options struct {
-	// Binary is kvnode, built with the tag faults, and with the race detector if the scenario asks for it.
+	// Binary is the path of kvnode, built with the "faults" tag, and with the race detector if the
+	// scenario requires it.
 	Binary string
-	// Dir takes data, logs and the schedule.
+	// Dir is the directory for data, logs and the schedule.
 	Dir  string
 	Seed uint64
-	// Payments is how many the scenario payments strikes at least; 0 for one of each sort.
+	// Payments is the minimum number of payments that the "payments" scenario interrupts. Zero
+	// means one of each kind.
 	Payments int
-	// Again holds the steps of an earlier run with the same seed that are to be made again, and no others; nil for a new run.
+	// Again lists the steps to replay from an earlier run with the same seed. All other steps are
+	// skipped. It is nil for a new run.
 	Again []fault.Step
 }
 
-// Result is what a run has left.
+// Result holds the history and verdicts of a run.
 type Result struct {
 	Operations []history.Operation
 	Events     []history.Event
@@ -60,24 +65,25 @@ type Result struct {
 	Seconds    float64
 }
 
-// ErrMissing says that this machine can't run the scenario.
+// ErrMissing means that this machine lacks something that the scenario requires.
 var ErrMissing = errors.New("this machine cannot run the scenario")
 
-// Start runs a scenario from an empty folder. The error is of the harness, or ErrMissing; what the cluster did wrong is in the
-// verdicts. When ctx ends, everything is removed at once and nothing is judged.
+// Start runs a scenario in an empty directory. An error is either ErrMissing or a failure of the
+// harness; incorrect behavior of the cluster is reported in the verdicts. If ctx is cancelled,
+// Start tears everything down immediately and checks nothing.
 func (s *Scenario) Start(ctx context.Context, o Options) (*Result, error) {
 	old, err := s.released(ctx, o.Dir)
 	if err != nil {
 		return nil, err
 	}
 	if old != "" {
-		defer func() { _ = os.RemoveAll(filepath.Dir(old)) }() // a leftover spoils no run
+		defer func() { _ = os.RemoveAll(filepath.Dir(old)) }() // leftover files are harmless
 	}
-	m := &machinery{scenario: s, options: o, old: old, recorder: workload.NewRecorder()}
+	m := &harness{scenario: s, options: o, old: old, recorder: workload.NewRecorder()}
 	began := time.Now()
 	err = m.run(ctx)
 	if ctx.Err() != nil {
-		err = context.Cause(ctx) // what went wrong since then says nothing
+		err = context.Cause(ctx) // errors after cancellation are meaningless
 	}
 	if err := errors.Join(err, m.close()); err != nil {
 		return nil, err
@@ -88,25 +94,25 @@ func (s *Scenario) Start(ctx context.Context, o Options) (*Result, error) {
 	return result, nil
 }
 
-// machinery is what a run is made of.
-type machinery struct {
-	scenario    *Scenario
-	options     Options
-	recorder    *workload.Recorder
-	cluster     *cluster.Cluster
-	disks       map[string]*lossfs.FS
-	schedule    *os.File
-	old         string // kvnode of the released version, if the scenario asks for it
-	conns       []*grpc.ClientConn
-	environment *fault.Env
-	trouble     []string // what the cluster did that no operation shows
-	overCap     error    // the result of watchMemory
-	healed      int64    // when the last fault was healed
-	trafficA    int64    // when the traffic began and ended
-	trafficZ    int64
+// harness holds the cluster, recorder and other state of a run.
+type harness struct {
+	scenario     *Scenario
+	options      Options
+	recorder     *workload.Recorder
+	cluster      *cluster.Cluster
+	disks        map[string]*lossfs.FS
+	schedule     *os.File
+	old          string // path of the released kvnode, if the scenario needs it
+	conns        []*grpc.ClientConn
+	environment  *fault.Env
+	violations   []string // incorrect behavior that no operation shows
+	memoryErr    error    // the result of watchMemory
+	healedAt     int64    // when the last fault was healed
+	trafficStart int64
+	trafficEnd   int64
 }
 
-func (m *machinery) run(ctx context.Context) error {
+func (m *harness) run(ctx context.Context) error {
 	if err := m.start(ctx); err != nil {
 		return err
 	}
@@ -118,7 +124,7 @@ func (m *machinery) run(ctx context.Context) error {
 	watching, unwatch := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() { m.monitor(watching) })
-	watch.Go(func() { m.overCap = m.watchMemory(watching) })
+	watch.Go(func() { m.memoryErr = m.watchMemory(watching) })
 	watch.Go(func() { m.watchUsage(watching) })
 	for _, n := range m.cluster.Nodes() {
 		watch.Go(func() { m.watchReadiness(watching, n) })
@@ -135,29 +141,30 @@ func (m *machinery) run(ctx context.Context) error {
 		side.close()
 		return err
 	}
-	pool, err := m.disturb(ctx, traffic, halt, side)
+	pool, err := m.runFaults(ctx, traffic, halt, side)
 	if ctx.Err() != nil {
 		side.close()
 		return errors.Join(err, pool.Close())
 	}
 	settling, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	if err == nil && len(m.trouble) == 0 {
-		if unread := errors.Join(pool.Final(settling), side.finish(settling, m)); unread != nil {
-			m.trouble = append(m.trouble, unread.Error())
+	if err == nil && len(m.violations) == 0 {
+		if readErr := errors.Join(pool.Final(settling), side.finish(settling, m)); readErr != nil {
+			m.violations = append(m.violations, readErr.Error())
 		}
-		err = m.blame(compare(settling, m.environment))
+		err = m.recordViolation(recordDigests(settling, m.environment))
 	}
 	side.close()
-	err = errors.Join(err, pool.Close(), m.hangUp())
-	if err == nil && len(m.trouble) == 0 {
-		m.leaks(settling, before)
+	err = errors.Join(err, pool.Close(), m.closeConns())
+	if err == nil && len(m.violations) == 0 {
+		m.checkLeaks(settling, before)
 	}
 	return err
 }
 
-// disturb makes the traffic and the faults, heals everything, and lets the traffic go on for a while.
-func (m *machinery) disturb(ctx, traffic context.Context, halt func(), side *background) (*workload.Pool, error) {
+// runFaults starts the traffic, runs the scenario's faults, heals everything, and lets the traffic
+// continue for the cooldown.
+func (m *harness) runFaults(ctx, traffic context.Context, halt func(), side *background) (*workload.Pool, error) {
 	run := &Run{Env: m.environment, Scenario: m.scenario, Seed: m.options.Seed, Payments: m.options.Payments, Today: m.options.Binary, Old: m.old, open: m.open}
 	run.background = side
 	pool := &workload.Pool{Recorder: m.recorder, Seed: m.options.Seed, Workers: cmp.Or(m.scenario.Workers, 4), Rate: cmp.Or(m.scenario.Rate, 100),
@@ -167,33 +174,34 @@ func (m *machinery) disturb(ctx, traffic context.Context, halt func(), side *bac
 	}
 	workloads := append(m.scenario.Workloads(run), workload.CopyCounters(m.scenario.Copiers+m.scenario.Idlers+m.scenario.Askers))
 	done := make(chan error, 1)
-	m.trafficA = m.recorder.Now()
+	m.trafficStart = m.recorder.Now()
 	go func() { done <- pool.Run(traffic, workloads...) }()
-	copied := m.copiers(traffic, run)
+	copiers := m.startCopiers(traffic, run)
 	workload.Sleep(ctx, time.Second)
-	err := m.blame(m.scenario.Steps(ctx, run))
+	err := m.recordViolation(m.scenario.Steps(ctx, run))
 	if ctx.Err() == nil {
 		err = errors.Join(err, m.settle(ctx))
-		workload.Sleep(ctx, afterwards)
+		workload.Sleep(ctx, cooldown)
 	}
-	m.trafficZ = m.recorder.Now()
+	m.trafficEnd = m.recorder.Now()
 	halt()
 	err = errors.Join(err, <-done)
-	copied.Wait()
+	copiers.Wait()
 	return pool, err
 }
 
-// blame keeps an error that is the fault of the cluster for the verdict, and returns any other.
-func (m *machinery) blame(err error) error {
-	var wrong *fault.Misbehaviour
-	if !errors.As(err, &wrong) {
+// recordViolation saves err for the verdict and returns nil if it is a Misbehaviour. It returns any
+// other error unchanged.
+func (m *harness) recordViolation(err error) error {
+	var violation *fault.Misbehaviour
+	if !errors.As(err, &violation) {
 		return err
 	}
-	m.trouble = append(m.trouble, err.Error())
+	m.violations = append(m.violations, err.Error())
 	return nil
 }
 
-func (m *machinery) env() *fault.Env {
+func (m *harness) env() *fault.Env {
 	retired := map[string]bool{}
 	for _, n := range m.cluster.Nodes()[len(m.cluster.Founders()):] {
 		retired[n.ID()] = true
@@ -203,8 +211,8 @@ func (m *machinery) env() *fault.Env {
 		Schedule: func(s fault.Step) error { return json.NewEncoder(m.schedule).Encode(s) }}
 }
 
-// start makes folders, disks and network, and starts the nodes.
-func (m *machinery) start(ctx context.Context) (err error) {
+// start sets up the directories, disks and network, and starts the nodes.
+func (m *harness) start(ctx context.Context) (err error) {
 	if err := os.MkdirAll(m.options.Dir, 0o700); err != nil {
 		return err
 	}
@@ -216,10 +224,10 @@ func (m *machinery) start(ctx context.Context) (err error) {
 		flags = append([]string{"--disk-stall-timeout=" + fault.StallTimeout.String()}, flags...)
 	}
 	if d := m.scenario.Heartbeat; d > 0 {
-		flags = append(flags, timeouts(d)...)
+		flags = append(flags, raftTimeoutFlags(d)...)
 	}
 	first := m.options.Binary
-	// Both stores of the log go through all faults.
+	// Use BoltDB on some nodes, so that both log stores are exposed to all faults.
 	nodeFlags := map[string][]string{"n2": {"--log-store=boltdb"}, "n4": {"--log-store=boltdb"}}
 	if m.scenario.Released {
 		first, nodeFlags = m.old, nil
@@ -251,12 +259,13 @@ func (m *machinery) start(ctx context.Context) (err error) {
 	return err
 }
 
-// timeouts are the flags with which leaders and followers wait so long for each other.
-func timeouts(d time.Duration) []string {
+// raftTimeoutFlags returns the flags that set the heartbeat, election and leader lease timeouts to
+// d.
+func raftTimeoutFlags(d time.Duration) []string {
 	return []string{fmt.Sprintf("--heartbeat-timeout=%v", d), fmt.Sprintf("--election-timeout=%v", d), fmt.Sprintf("--leader-lease-timeout=%v", d)}
 }
 
-func (m *machinery) mount() error {
+func (m *harness) mount() error {
 	m.disks = map[string]*lossfs.FS{}
 	if !m.scenario.Disks {
 		return nil
@@ -277,8 +286,9 @@ func (m *machinery) mount() error {
 	return nil
 }
 
-// open opens a client, pinned to a node or free.
-func (m *machinery) open(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error) {
+// open opens a client that is pinned to the node with index pinned, or uses all nodes if pinned is
+// negative.
+func (m *harness) open(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error) {
 	all := append(m.cluster.ClientOptions(), client.WithLogger(quiet))
 	if pinned >= 0 && !m.scenario.Unpinned {
 		all = append(all, client.WithPinnedEndpoints(m.cluster.Nodes()[pinned].ClientAddress()))
@@ -286,15 +296,16 @@ func (m *machinery) open(ctx context.Context, pinned int, options ...client.Opti
 	return client.Open(ctx, append(all, options...)...)
 }
 
-// copiers starts the clients that speak the protocol themselves, and gives the steps theirs.
-func (m *machinery) copiers(ctx context.Context, run *Run) *sync.WaitGroup {
+// startCopiers starts the clients that use the raw protocol, and adds those that the steps control
+// to run.Askers.
+func (m *harness) startCopiers(ctx context.Context, run *Run) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for i := range m.scenario.Copiers + m.scenario.Idlers + m.scenario.Askers {
 		nodes := map[string]*grpc.ClientConn{}
 		for _, n := range m.cluster.Nodes() {
 			conn, err := grpc.NewClient(n.ProxyAddress(), grpc.WithTransportCredentials(insecure.NewCredentials()), cluster.WithToken())
 			if err != nil {
-				m.trouble = append(m.trouble, err.Error())
+				m.violations = append(m.violations, err.Error())
 				continue
 			}
 			m.conns = append(m.conns, conn)
@@ -313,8 +324,8 @@ func (m *machinery) copiers(ctx context.Context, run *Run) *sync.WaitGroup {
 	return &wg
 }
 
-// hangUp closes the connections of the copiers.
-func (m *machinery) hangUp() (err error) {
+// closeConns closes the connections of the copiers.
+func (m *harness) closeConns() (err error) {
 	for _, conn := range m.conns {
 		err = errors.Join(err, conn.Close())
 	}
@@ -322,31 +333,32 @@ func (m *machinery) hangUp() (err error) {
 	return err
 }
 
-// settle heals everything and waits until all nodes serve.
-func (m *machinery) settle(ctx context.Context) error {
+// settle heals all faults and waits until all nodes are ready.
+func (m *harness) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	err := m.blame(fault.HealAll(ctx, m.environment))
-	m.healed = m.recorder.Now()
+	err := m.recordViolation(fault.HealAll(ctx, m.environment))
+	m.healedAt = m.recorder.Now()
 	if err != nil {
 		return err
 	}
 	if _, err := m.cluster.WaitReady(ctx); err != nil {
-		m.trouble = append(m.trouble, "the cluster doesn't come back: "+err.Error())
+		m.violations = append(m.violations, "the cluster doesn't come back: "+err.Error())
 	}
 	return nil
 }
 
-// close ends everything and looks into the logs. Disks go before the network: that takes away whatever is mounted.
-func (m *machinery) close() (err error) {
-	err = m.hangUp()
-	if m.overCap != nil {
-		m.trouble = append(m.trouble, m.overCap.Error())
+// close stops everything and checks the logs. It unmounts the disks first, because tearing down the
+// network removes whatever is mounted.
+func (m *harness) close() (err error) {
+	err = m.closeConns()
+	if m.memoryErr != nil {
+		m.violations = append(m.violations, m.memoryErr.Error())
 	}
 	if m.cluster != nil {
 		err = errors.Join(err, m.unmount(), m.cluster.Close())
 		for _, n := range m.cluster.Nodes() {
-			m.trouble = append(m.trouble, m.complaints(n)...)
+			m.violations = append(m.violations, m.forbiddenLogLines(n)...)
 		}
 	}
 	if m.schedule != nil {
@@ -355,7 +367,7 @@ func (m *machinery) close() (err error) {
 	return err
 }
 
-func (m *machinery) unmount() (err error) {
+func (m *harness) unmount() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
 	for _, n := range m.cluster.Nodes() {
@@ -364,21 +376,21 @@ func (m *machinery) unmount() (err error) {
 			continue
 		}
 		d.DelaySync(0)
-		_, dead := n.Kill(ctx)
-		err = errors.Join(err, dead)
-		if gone := d.Unmount(); gone != nil && !errors.Is(gone, lossfs.ErrBusy) {
-			err = errors.Join(err, gone)
+		_, killErr := n.Kill(ctx)
+		err = errors.Join(err, killErr)
+		if unmountErr := d.Unmount(); unmountErr != nil && !errors.Is(unmountErr, lossfs.ErrBusy) {
+			err = errors.Join(err, unmountErr)
 		}
 	}
 	return err
 }
 
-// basis says what the run is judged by beside what was seen.
-func (m *machinery) basis() check.Basis {
-	windows := []check.Window{{Name: "after the last fault", From: m.healed, Recovery: aliveWithin}}
+// basis returns the inputs that the checkers need in addition to the history.
+func (m *harness) basis() check.Basis {
+	windows := []check.Window{{Name: "after the last fault", From: m.healedAt, Recovery: recoveryTimeout}}
 	if m.scenario.Gap > 0 {
-		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficA, To: m.trafficZ, Gap: m.scenario.Gap, Flawless: m.scenario.Flawless})
+		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficStart, To: m.trafficEnd, Gap: m.scenario.Gap, Flawless: m.scenario.Flawless})
 	}
-	return check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, Troubles: m.trouble,
+	return check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, Troubles: m.violations,
 		Steady: m.scenario.Steady}
 }

@@ -14,20 +14,20 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// Scenario is a run that can be made again.
+// Scenario describes a repeatable test run.
 type Scenario struct {
 	Name string
-	// About says in a sentence what it shows.
+	// About describes in one sentence what the scenario tests.
 	About string
-	// Nodes is how many there are; 0 means 3.
+	// Nodes is the number of nodes; 0 means 3.
 	Nodes int
-	// Joining is how many of them, the last ones, aren't members at first; steps start them.
+	// Joining is how many of the last nodes are not initial members. Steps must start them.
 	Joining int
 	// Backend is the kind of network; Auto when empty.
 	Backend cluster.Backend
-	// Disks puts a file system that can fail under each data folder.
+	// Disks mounts a fault-injecting file system under each data directory.
 	Disks bool
-	// Flags are those of the nodes.
+	// Flags are passed to every node.
 	Flags []string
 	// MemoryMiB caps the memory of each node; 0 for no cap.
 	MemoryMiB int
@@ -37,45 +37,52 @@ type Scenario struct {
 	Steady bool
 	// Unpinned lets all workers use all nodes, for runs in which any node may leave.
 	Unpinned bool
-	// Race asks for a binary with the race detector.
+	// Race requires a binary built with the race detector.
 	Race bool
-	// Released has the nodes begin with the released version.
+	// Released starts the nodes with a released version.
 	Released bool
 	// From selects that version among released.Versions; the oldest when empty.
 	From string
-	// Workloads make the traffic; Copiers is how many clients send every request to all nodes at once, Idlers how many ask again
-	// when they may have expired, Askers how many make no request but those that steps ask for.
+	// Workloads returns the workloads that generate the traffic. The three counts add raw-protocol
+	// clients: Copiers send every request to all nodes at once, Idlers retry a request around the
+	// time that they expire, and Askers send requests only when Steps tells them to.
 	Workloads               func(*Run) []workload.Workload
 	Copiers, Idlers, Askers int
 	// NoBackground omits the watch and lock workloads, which otherwise run next to Workloads.
 	NoBackground bool
 	// PaddingBytes makes some of the watched values large.
 	PaddingBytes int
-	// Workers and Rate are those of each workload; 4 and 100 when 0.
+	// Workers and Rate apply to each workload. They default to 4 workers and 100 operations per
+	// second.
 	Workers, Rate int
-	// Steps does what happens, while the traffic runs. Everything is healed afterwards, also when it fails.
+	// Steps injects the faults while the traffic runs. All faults are healed afterwards, even if it
+	// fails.
 	Steps func(context.Context, *Run) error
-	// Expect is what a run must have shown to say anything.
+	// Expect is the minimum activity that a run must show for its result to be meaningful.
 	Expect check.Expect
-	// Gap bounds the longest time without an acknowledged write, from the start of the traffic to its end; 0 for no bound.
+	// Gap is the longest allowed time without an acknowledged write while the traffic runs; 0 means
+	// no limit.
 	Gap time.Duration
-	// Flawless tells that no write may fail or stay unknown for callers who wait as long as Gap, which it needs.
+	// Flawless requires that no write fails or has an unknown outcome when callers wait for up to
+	// Gap, which must be set.
 	Flawless bool
-	// Heartbeat is how long the nodes wait for a leader before they elect another one by themselves, if the run is to show that they don't
-	// wait for that when the leader's process has ended, and elect none otherwise.
+	// Heartbeat, if not zero, sets the nodes' heartbeat and election timeouts. The run then checks
+	// that a leader whose process has exited is replaced without waiting for that timeout, and that
+	// no other elections occur.
 	Heartbeat time.Duration
 }
 
-// Run is a scenario that runs. Steps use it.
+// Run is a running scenario. It is passed to Scenario.Steps.
 type Run struct {
 	*fault.Env
 	Scenario *Scenario
 	Seed     uint64
-	// Payments is that of the options.
+	// Payments is copied from Options.
 	Payments int
-	// Today is kvnode as it is now, Old as it was released, if the scenario asks for that.
+	// Today is the path of the current kvnode. Old is the path of the released one, if the scenario
+	// needs it.
 	Today, Old string
-	// Askers are the clients that make the requests of steps.
+	// Askers are the clients through which Steps sends requests.
 	Askers     []*workload.Copier
 	background *background
 	open       func(context.Context, int, ...client.Option) (*client.Client, error)
@@ -86,11 +93,12 @@ func (r *Run) Open(ctx context.Context, options ...client.Option) (*client.Clien
 	return r.open(ctx, -1, options...)
 }
 
-// During makes faults one after the other, with pauses between them in which the cluster is whole.
-func During(each, pause time.Duration, faults ...fault.Fault) func(context.Context, *Run) error {
+// During returns steps that run the faults in order, each for the given duration and followed by a
+// pause without faults.
+func During(duration, pause time.Duration, faults ...fault.Fault) func(context.Context, *Run) error {
 	return func(ctx context.Context, r *Run) error {
 		for _, f := range faults {
-			if err := f.For(ctx, r.Env, each); err != nil {
+			if err := f.For(ctx, r.Env, duration); err != nil {
 				return err
 			}
 			workload.Sleep(ctx, pause)
@@ -99,7 +107,7 @@ func During(each, pause time.Duration, faults ...fault.Fault) func(context.Conte
 	}
 }
 
-// repeat makes a list of the same fault.
+// repeat returns a list of n copies of f.
 func repeat(n int, f fault.Fault) (list []fault.Fault) {
 	for range n {
 		list = append(list, f)

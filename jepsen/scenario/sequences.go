@@ -18,14 +18,16 @@ import (
 const (
 	// SequencesName is the name of the scenarios that Sequences returns.
 	SequencesName = "sequences"
-	// spares is how many nodes can replace members. With mostMembers, that is all that a cluster can have.
+	// spares is how many nodes can replace members. Together with mostMembers, it adds up to the
+	// maximum number of nodes.
 	spares, mostMembers = 4, 5
 	// slowLinkRate is 100 Mbit/s in bytes per second.
 	slowLinkRate = 12_500_000
 )
 
-// Sequences is a round of a soak in which a cluster with a history goes through random sequences of
-// overlapping faults. It must be run with the same seed.
+// Sequences returns one round of a soak test, in which a cluster with a random history goes through
+// random sequences of overlapping faults. The scenario must be run with the seed that is passed
+// here.
 func Sequences(d time.Duration, members int, network cluster.Backend, seed uint64) *Scenario {
 	p := drawProfile(seed)
 	return &Scenario{
@@ -55,11 +57,11 @@ func (o *operator) run(ctx context.Context, d time.Duration) error {
 			return err
 		}
 	}
-	// What a fault left only in the page cache goes unnoticed until the power fails.
+	// End with a power cut, which exposes any data that a fault left only in the page cache.
 	return blackout.Inject(ctx, o.Env, o.Members())
 }
 
-// episode is one step of the schedule. It begins and ends with a healthy cluster.
+// episode wraps do as one step of the schedule. It begins and ends with a healthy cluster.
 func (o *operator) episode(name string, do func(context.Context, *fault.Env) error) fault.Fault {
 	return fault.Forever(fault.Fault{
 		Name: name, Stops: true,
@@ -70,11 +72,11 @@ func (o *operator) episode(name string, do func(context.Context, *fault.Env) err
 			}
 			return o.serve(ctx)
 		},
-		Confirm: func(context.Context, *fault.Env, []*cluster.Node) error { return nil }, // by its own steps
+		Confirm: func(context.Context, *fault.Env, []*cluster.Node) error { return nil }, // do confirms its own faults
 	})
 }
 
-// outage makes a random outage and replaces the members that lost their disks in it.
+// outage runs a random outage and replaces the members that lost their disks in it.
 func (o *operator) outage(ctx context.Context, e *fault.Env) error {
 	if o.backup == "" {
 		if err := o.takeBackup(ctx); err != nil {

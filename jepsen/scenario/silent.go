@@ -14,11 +14,13 @@ import (
 )
 
 const (
-	// silence is how long a follower is cut off. What is under way then is sent again by the kernel after pauses that double: for the last time
-	// before the end of the silence, and next 9 s after it, unless somebody gives the connection up.
-	silence = 15500 * time.Millisecond
-	// backWithin is how soon the follower must then pass writes on. Its node gives up a connection after 5 s of silence.
-	backWithin = 8 * time.Second
+	// isolationTime is how long the follower is cut off. The kernel retransmits in-flight TCP data
+	// with exponential backoff. After the last retransmission during the partition, the next one
+	// comes 9 s after the partition ends, unless one side drops the connection.
+	isolationTime = 15500 * time.Millisecond
+	// forwardTimeout is how soon after that the follower must forward writes again. A node drops a
+	// connection after 5 s without traffic.
+	forwardTimeout = 8 * time.Second
 )
 
 func silentCut() *Scenario {
@@ -40,16 +42,16 @@ func cutOffAndBack(ctx context.Context, r *Run) error {
 	if err != nil {
 		return err
 	}
-	if err := fault.Isolate(fault.Only(follower[0])).For(ctx, r.Env, silence); err != nil {
+	if err := fault.Isolate(fault.Only(follower[0])).For(ctx, r.Env, isolationTime); err != nil {
 		return err
 	}
 	began := time.Now()
-	err = fault.Until(ctx, backWithin, func(ctx context.Context) error {
+	err = fault.Until(ctx, forwardTimeout, func(ctx context.Context) error {
 		_, err := overHTTP(follower[0])[0].Put(ctx, "back")
 		return err
 	})
 	if err != nil {
-		return &fault.Misbehaviour{Text: fmt.Sprintf("%s was cut off, has been back for %v, and passes no write on: %v", follower[0].ID(), backWithin, err)}
+		return &fault.Misbehaviour{Text: fmt.Sprintf("%s was cut off, has been back for %v, and passes no write on: %v", follower[0].ID(), forwardTimeout, err)}
 	}
 	r.Recorder.Event(history.Event{Type: history.Note, Text: fmt.Sprintf("%s passes writes on %v after it is back", follower[0].ID(), time.Since(began).Round(time.Millisecond))})
 	return nil

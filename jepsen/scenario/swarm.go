@@ -14,23 +14,24 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// Swarm is a round of a soak: a few kinds of faults, drawn from the seed, again and again, with all kinds of traffic. With
-// all kinds in each round the rare ones would drown.
+// Swarm returns one round of a soak test. It runs all workloads and repeatedly injects a few kinds
+// of faults, chosen by the seed. If every round used all kinds, the rare ones would get too little
+// coverage.
 func Swarm(d time.Duration, nodes int, network cluster.Backend) *Scenario {
 	return &Scenario{
 		Name:  "swarm",
 		About: "all workloads under a few kinds of faults chosen by the seed",
 		Nodes: nodes, Backend: network, Disks: true, Flags: []string{"--trailing-entries=50"},
-		Workloads: every, Copiers: 1, Idlers: 4, Workers: 3, Rate: 40,
+		Workloads: allWorkloads, Copiers: 1, Idlers: 4, Workers: 3, Rate: 40,
 		Steps: func(ctx context.Context, r *Run) error {
 			until := time.Now().Add(d)
-			chosen := draw(r)
+			chosen := chooseFaults(r)
 			for i := 0; r.GoesOn(until) && ctx.Err() == nil; i++ {
 				if err := fault.Supervise(ctx, r.Env); err != nil {
 					return err
 				}
-				all, own := kindsOfFaults(r)
-				f := append(all, own...)[chosen[i%len(chosen)]]
+				all, backendSpecific := kindsOfFaults(r)
+				f := append(all, backendSpecific...)[chosen[i%len(chosen)]]
 				if err := f.For(ctx, r.Env, time.Duration(300+r.Random.IntN(4000))*time.Millisecond); err != nil {
 					return err
 				}
@@ -43,24 +44,26 @@ func Swarm(d time.Duration, nodes int, network cluster.Backend) *Scenario {
 	}
 }
 
-// perRound is how many kinds of faults a round draws of those that every network can have.
+// perRound is how many kinds of backend-independent faults a round uses.
 const perRound = 3
 
-// draw chooses a few kinds of faults by their places, one of them such as only this network can have. Rounds whose seeds follow
-// each other go through all the others before one comes again.
-func draw(r *Run) (chosen []int) {
-	all, own := kindsOfFaults(r)
+// chooseFaults returns the indexes of a round's faults: one that is specific to the network
+// backend, and perRound others. Rounds with consecutive seeds cover all of the others before any is
+// repeated.
+func chooseFaults(r *Run) (chosen []int) {
+	all, backendSpecific := kindsOfFaults(r)
 	rounds := uint64(len(all)+perRound-1) / perRound
 	order := rand.New(rand.NewPCG(r.Seed/rounds, 11)).Perm(len(all))
-	chosen = []int{len(all) + r.Random.IntN(len(own))}
+	chosen = []int{len(all) + r.Random.IntN(len(backendSpecific))}
 	for i := range perRound {
 		chosen = append(chosen, order[(int(r.Seed%rounds)*perRound+i)%len(all)])
 	}
 	return chosen
 }
 
-// kindsOfFaults lists what can be done to this cluster, and apart from that what its network has to be of a kind for.
-func kindsOfFaults(r *Run) (all, own []fault.Fault) {
+// kindsOfFaults returns the faults that work with any network backend, and those that are specific
+// to this cluster's backend.
+func kindsOfFaults(r *Run) (all, backendSpecific []fault.Fault) {
 	points := append(fault.Points(), fault.ArchivePoints()...)
 	all = []fault.Fault{
 		fault.Kill(fault.Leader),
@@ -81,7 +84,7 @@ func kindsOfFaults(r *Run) (all, own []fault.Fault) {
 		fault.BlackHole(fault.Leader),
 		fault.BlackHole(fault.Follower),
 		fault.Snapshots(fault.Everyone),
-		fault.SlowLink(carrying),
+		fault.SlowLink(slowLinkBandwidth),
 		fault.TransferToDead(fault.Follower),
 		fault.DropAnswers(0.3),
 		fault.SlowClients(50*time.Millisecond, 10*time.Millisecond),
@@ -103,7 +106,7 @@ func kindsOfFaults(r *Run) (all, own []fault.Fault) {
 		fault.FlipBits(fault.Anyone),
 		fault.TruncateTail(fault.Anyone),
 		fault.OlderCopy(fault.Anyone),
-		unasked(fault.FlipDescriptions(fault.Everyone)),
+		withLostRequests(fault.FlipDescriptions(fault.Everyone)),
 	}
 	if len(r.Cluster.Nodes()) > 3 {
 		all = append(all, fault.Ring())

@@ -12,15 +12,16 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// watchEvery is short because a node that is ready too early soon catches up.
-const watchEvery = 50 * time.Millisecond
+// pollInterval is short because a node that reports ready too early soon catches up, which would
+// hide the bug.
+const pollInterval = 50 * time.Millisecond
 
 // watchReadiness records the applied index with which each process of a node first reports ready.
 // It ignores released versions, which report ready too early, and nodes of unrelated clusters.
-func (m *machinery) watchReadiness(ctx context.Context, n *cluster.Node) {
+func (m *harness) watchReadiness(ctx context.Context, n *cluster.Node) {
 	var polled, since int64
 	starts, pending := n.State().Starts, false
-	for ; ctx.Err() == nil; workload.Sleep(ctx, watchEvery) {
+	for ; ctx.Err() == nil; workload.Sleep(ctx, pollInterval) {
 		now := m.recorder.Now()
 		if current := n.State().Starts; current != starts {
 			starts, since, pending = current, polled, n.Binary() == m.options.Binary && !n.Alone()
@@ -40,7 +41,7 @@ func (m *machinery) watchReadiness(ctx context.Context, n *cluster.Node) {
 }
 
 // watchArchive records when a node first has archived records.
-func (m *machinery) watchArchive(ctx context.Context, n *cluster.Node) {
+func (m *harness) watchArchive(ctx context.Context, n *cluster.Node) {
 	for ; ctx.Err() == nil; workload.Sleep(ctx, time.Second) {
 		if n.Running() && n.HasArchived(ctx) {
 			m.recorder.Event(history.Event{Type: history.Archived, Node: n.ID()})
@@ -50,7 +51,7 @@ func (m *machinery) watchArchive(ctx context.Context, n *cluster.Node) {
 }
 
 // watchUsage samples the memory and disk use of the running nodes, if the scenario checks them.
-func (m *machinery) watchUsage(ctx context.Context) {
+func (m *harness) watchUsage(ctx context.Context) {
 	for ; m.scenario.Steady && ctx.Err() == nil; workload.Sleep(ctx, time.Second) {
 		for _, n := range m.cluster.Nodes() {
 			for resource, bytes := range map[string]int64{
@@ -64,10 +65,10 @@ func (m *machinery) watchUsage(ctx context.Context) {
 	}
 }
 
-// watchMemory returns an error as soon as a node has exceeded the memory cap, where a container
+// watchMemory returns an error as soon as a node exceeds the memory cap, at which point a container
 // runtime would have killed it. Unlike a cgroup, this needs no privileges.
-func (m *machinery) watchMemory(ctx context.Context) error {
-	for limit := m.scenario.MemoryMiB; limit > 0 && ctx.Err() == nil; workload.Sleep(ctx, surveyEvery) {
+func (m *harness) watchMemory(ctx context.Context) error {
+	for limit := m.scenario.MemoryMiB; limit > 0 && ctx.Err() == nil; workload.Sleep(ctx, surveyInterval) {
 		for _, n := range m.cluster.Nodes() {
 			if peak := n.PeakMemoryMiB(); peak > limit && n.Binary() == m.options.Binary {
 				return fmt.Errorf("%s used %d MiB of memory, more than its cap of %d MiB", n.ID(), peak, limit)
@@ -77,8 +78,8 @@ func (m *machinery) watchMemory(ctx context.Context) error {
 	return nil
 }
 
-// memoryLimit returns the environment that tells nodes of the cap. It leaves 20% for memory that
-// the Go runtime does not manage, such as mapped files.
+// memoryLimit returns the environment variables that pass the memory cap to the nodes. It leaves
+// 20% for memory that the Go runtime does not manage, such as mapped files.
 func (s *Scenario) memoryLimit() []string {
 	if s.MemoryMiB == 0 {
 		return nil

@@ -8,10 +8,12 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// ErrForgotten means that a node has executed a request and let go of its answer, which the client still wants.
+// ErrForgotten means that a node executed a request but discarded the response before the client
+// acknowledged it.
 var ErrForgotten = errors.New("an answer is gone")
 
-// Ask makes one request and sends it to all nodes until it is decided. The answers to the last few are kept for Again.
+// Ask sends a new request to all nodes until its outcome is known. The cluster retains the last few
+// responses, for Again.
 func (c *Copier) Ask(ctx context.Context) error {
 	if c.id == 0 && !c.register(ctx, 0) {
 		return fmt.Errorf("%s isn't registered", c.Process)
@@ -23,17 +25,17 @@ func (c *Copier) Ask(ctx context.Context) error {
 	return nil
 }
 
-// Again sends a node all requests whose answers are kept, and returns nil if it had them all. Whether they are the first answers is
-// for a checker to say.
+// Again resends to one node every request whose response is still retained, and returns nil if the
+// node replayed all of them. A checker later verifies that they match the original responses.
 func (c *Copier) Again(ctx context.Context, node string) error {
 	if len(c.sent) == 0 {
 		return fmt.Errorf("%s has asked nothing", c.Process)
 	}
-	for i := max(len(c.sent)-lag, 0); i < len(c.sent); i++ {
+	for i := max(len(c.sent)-ackLag, 0); i < len(c.sent); i++ {
 		op := c.operation(uint64(i) + 1)
-		a := c.toOne(ctx, c.sent[i], node)
+		a := c.sendTo(ctx, c.sent[i], node)
 		op.Attempts = []history.Attempt{a}
-		if settle(&op, &a); op.Outcome != history.Unknown {
+		if mergeOutcome(&op, &a); op.Outcome != history.Unknown {
 			c.record(op)
 		}
 		switch {

@@ -14,7 +14,8 @@ import (
 
 const (
 	blobKeys = 4
-	// blobRate limits the bytes per second that one worker writes, so that a small machine keeps up.
+	// blobRate limits the bytes per second that one worker writes, so that a small machine keeps
+	// up.
 	blobRate = 256 << 10
 )
 
@@ -47,7 +48,7 @@ func (w *Worker) putBlob(ctx context.Context, key string, value []byte) {
 	w.write(ctx, op, func(ctx context.Context) (client.Meta, int64, error) {
 		r, err := w.Client.Put(ctx, key, value)
 		return r.Meta, 0, err
-	}, none)
+	}, noNumber)
 }
 
 func (w *Worker) getBlob(ctx context.Context, key string) error {

@@ -13,7 +13,7 @@ import (
 const (
 	// All watched keys are in [watchedStart, watchedEnd).
 	watchedStart, watchedEnd = "watched/", "watched0"
-	// markerKey is in the range of every watcher that has to catch up.
+	// markerKey is within the key range of every watcher that has to catch up.
 	markerKey = watchedStart + "a/0"
 
 	padding = "."
@@ -87,7 +87,8 @@ func (c *changer) putEphemeral(ctx context.Context) history.Operation {
 	return c.commit(ctx, c.owner, c.transient(history.EditEphemeral))
 }
 
-// endOwner closes the owner, or lets it expire if it gets no time.
+// endOwner closes the owner with the given timeout. With a timeout of 0, the owner is left to
+// expire.
 func (c *changer) endOwner(within time.Duration) {
 	if c.owner != nil {
 		closeWithin(c.owner, within)

@@ -16,43 +16,45 @@ import (
 )
 
 const (
-	// copyTimeout bounds one copy of a request.
+	// copyTimeout is the timeout for one attempt of a request.
 	copyTimeout = time.Second
-	// copyPause lies between requests, and between rounds of copies of one.
-	copyPause = 20 * time.Millisecond
-	// lag is how far the first outstanding sequence stays behind the next one: so many answers are kept for late copies.
-	lag = 8
+	// requestPause is the delay between requests, and between rounds of attempts of one request.
+	requestPause = 20 * time.Millisecond
+	// ackLag is how far the first outstanding sequence number trails the next one. The cluster
+	// retains that many responses for late duplicates.
+	ackLag = 8
 )
 
-// Copier is a client that speaks the protocol itself: it sends each request to every node at the same moment, and again
-// long after it was answered. However many copies run into each other, there is one effect and one answer.
+// Copier is a client that uses the raw protocol. It sends each request to every node
+// simultaneously, and again long after it has received the response. However many duplicates race,
+// the request must have one effect and one response.
 type Copier struct {
 	Process  string
 	Key      string
 	Recorder *Recorder
-	// Nodes are connections to the client port of each node, by its id.
+	// Nodes holds a connection to each node's client port, by node ID.
 	Nodes map[string]*grpc.ClientConn
 
 	id     uint64
 	secret []byte
-	sent   []*kvoncev1.Request // all are decided but the last
+	sent   []*kvoncev1.Request // all but the last have a known outcome
 }
 
-// CopyKey is the counter of a copier.
+// CopyKey returns the key of the counter that copier i increments.
 func CopyKey(i int) string { return "copies/" + strconv.Itoa(i) }
 
-// Run increments until ctx ends.
+// Run increments the counter until ctx is done.
 func (c *Copier) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if c.id == 0 && !c.register(ctx, 0) {
 			continue
 		}
 		c.step(context.WithoutCancel(ctx))
-		Sleep(ctx, copyPause)
+		Sleep(ctx, requestPause)
 	}
 }
 
-// Sleep waits for d, or until ctx ends.
+// Sleep waits for d, or until ctx is done.
 func Sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
@@ -70,7 +72,8 @@ func (c *Copier) call(ctx context.Context, conn *grpc.ClientConn, hello *kvoncev
 	return out.GetResponse()
 }
 
-// register makes a new client, with a time to live or, for 0, that of the cluster.
+// register registers a new client with the given TTL, or with the cluster's default if ttl is 0. It
+// reports whether it succeeded.
 func (c *Copier) register(ctx context.Context, ttl time.Duration) bool {
 	c.secret = make([]byte, 16)
 	_, _ = rand.Read(c.secret) // never fails
@@ -83,15 +86,15 @@ func (c *Copier) register(ctx context.Context, ttl time.Duration) bool {
 			return true
 		}
 	}
-	Sleep(ctx, copyPause)
+	Sleep(ctx, requestPause)
 	return false
 }
 
-// next makes the next request.
+// next creates the next request and its history operation.
 func (c *Copier) next() (*kvoncev1.Request, history.Operation) {
 	sequence := uint64(len(c.sent)) + 1
 	r := &kvoncev1.Request{Kind: &kvoncev1.Request_Write{Write: &kvoncev1.Write{Sequence: sequence, Salt: fmt.Appendf(nil, "salt-%08d", sequence),
-		Progress: &kvoncev1.Progress{FirstOutstanding: max(sequence, lag) - lag + 1},
+		Progress: &kvoncev1.Progress{FirstOutstanding: max(sequence, ackLag) - ackLag + 1},
 		Command:  &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: &kvoncev1.Increment{Key: []byte(c.Key), Delta: 1}}}}}}
 	c.sent = append(c.sent, r)
 	return r, c.operation(sequence)
@@ -102,14 +105,16 @@ func (c *Copier) operation(sequence uint64) history.Operation {
 		Argument: "1", Outcome: history.Unknown, Start: c.Recorder.Now()}
 }
 
-// step sends one new request until it is decided, and two old ones: one whose answer is kept, and one whose answer isn't. A
-// client with a request that isn't decided in time is left, since no later request may declare that one resolved.
+// step retries a new request until its outcome is known. It then resends two old requests: one
+// whose response is still retained, and one whose response has been discarded. If the outcome is
+// still unknown after the timeout, step abandons the client, because no later request may
+// acknowledge that one.
 func (c *Copier) step(ctx context.Context) {
 	r, op := c.next()
 	for deadline := time.Now().Add(resolveTimeout); op.Outcome == history.Unknown && time.Now().Before(deadline); {
-		c.toAll(ctx, r, &op)
+		c.sendToAll(ctx, r, &op)
 		if op.Outcome == history.Unknown {
-			Sleep(ctx, copyPause)
+			Sleep(ctx, requestPause)
 		}
 	}
 	c.record(op)
@@ -117,10 +122,11 @@ func (c *Copier) step(ctx context.Context) {
 		c.id = 0
 		return
 	}
-	for _, ago := range []int{lag / 2, 2 * lag} {
+	for _, ago := range []int{ackLag / 2, 2 * ackLag} {
 		if i := len(c.sent) - 1 - ago; i >= 0 {
 			late := c.operation(uint64(i) + 1)
-			if c.toAll(ctx, c.sent[i], &late); late.Outcome != history.Unknown { // otherwise it is an old request that nobody knows any more
+			// Otherwise the cluster no longer knows this old request.
+			if c.sendToAll(ctx, c.sent[i], &late); late.Outcome != history.Unknown {
 				c.record(late)
 			}
 		}
@@ -134,34 +140,34 @@ func (c *Copier) record(op history.Operation) {
 	c.Recorder.Operation(op)
 }
 
-// toAll sends a copy to every node at once, and takes the answers down.
-func (c *Copier) toAll(ctx context.Context, r *kvoncev1.Request, op *history.Operation) {
+// sendToAll sends r to every node concurrently, and records the attempts in op.
+func (c *Copier) sendToAll(ctx context.Context, r *kvoncev1.Request, op *history.Operation) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for node := range c.Nodes {
 		wg.Go(func() {
-			a := c.toOne(ctx, r, node)
+			a := c.sendTo(ctx, r, node)
 			mu.Lock()
 			defer mu.Unlock()
 			op.Attempts = append(op.Attempts, a)
-			settle(op, &a)
+			mergeOutcome(op, &a)
 		})
 	}
 	wg.Wait()
 }
 
-func (c *Copier) toOne(ctx context.Context, r *kvoncev1.Request, node string) history.Attempt {
+func (c *Copier) sendTo(ctx context.Context, r *kvoncev1.Request, node string) history.Attempt {
 	a := history.Attempt{Node: node, Outcome: history.Unknown, Start: c.Recorder.Now()}
 	if out := c.call(ctx, c.Nodes[node], &kvoncev1.Hello{ClientId: c.id, Secret: c.secret}, r); out != nil {
-		take(&a, out)
+		fillAttempt(&a, out)
 		a.End = c.Recorder.Now()
 	}
 	return a
 }
 
-// take takes over an answer. A verdict on a client that has expired, and an answer that was dropped, tell the outcome alone: they
-// have a code.
-func take(a *history.Attempt, out *kvoncev1.Response) {
+// fillAttempt copies a response into a. If the client has expired or the stored response was
+// discarded, the response carries only the outcome and an error code.
+func fillAttempt(a *history.Attempt, out *kvoncev1.Response) {
 	a.Index, a.Term, a.Replayed = out.GetIndex(), out.GetTerm(), out.GetReplayed()
 	if out.GetCode() != kvoncev1.Code_OK {
 		a.Code = out.GetCode().String()
@@ -177,8 +183,9 @@ func take(a *history.Attempt, out *kvoncev1.Response) {
 	}
 }
 
-// settle takes over the outcome of the first copy that was decided, or that of a later one that tells more.
-func settle(op *history.Operation, a *history.Attempt) {
+// mergeOutcome copies an attempt's result into op if it is the first with a known outcome, or if it
+// has a full response where op has only an error code.
+func mergeOutcome(op *history.Operation, a *history.Attempt) {
 	if a.Outcome == history.Unknown || op.Outcome != history.Unknown && (op.Code == "" || a.Code != "") {
 		return
 	}

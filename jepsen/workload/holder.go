@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// lockTimeout bounds the wait for the lock, and longestPause the wait for a successor.
+	// lockTimeout limits the wait for the lock, and longestPause limits the wait for the next
+	// holder.
 	lockTimeout, longestPause = 3 * lockTTL, 5 * lockTTL
 	// longestWork bounds the time between the read and the write of a holder that is not paused.
 	longestWork = 60 * time.Millisecond
@@ -81,7 +82,8 @@ func (h *holder) turn(ctx context.Context, acquire acquireFunc, write writeFunc)
 	return nil
 }
 
-// sample notes that the lock's context is live. The time is taken first, so it is never too late.
+// sample records that the lock's context is still live. It reads the time before it checks the
+// context, so the recorded time is never too late.
 func (h *holder) sample(t *tenure) {
 	if now := h.Recorder.Now(); t.Context().Err() == nil {
 		t.record.LiveUntil = now
@@ -102,18 +104,19 @@ func (h *holder) workAndWrite(ctx context.Context, t *tenure) history.Operation 
 }
 
 func (h *holder) write(ctx context.Context, t *tenure) history.Operation {
-	return h.commit(ctx, t, &history.LockRecord{Token: t.Token()}, h.patience)
+	return h.commit(ctx, t, &history.LockRecord{Token: t.Token()}, h.writeTimeout)
 }
 
-func (h *holder) commit(ctx context.Context, t *tenure, record *history.LockRecord, patience time.Duration) history.Operation {
+func (h *holder) commit(ctx context.Context, t *tenure, record *history.LockRecord, timeout time.Duration) history.Operation {
 	w := h.Worker
-	w.patience = patience
+	w.writeTimeout = timeout
 	op := history.Operation{Kind: history.LockedWrite, Number: t.next, Lock: record}
 	return w.commitWithLedger(ctx, history.LockLedger, op, t.Txn().Then(client.OpPut(lockedCounter, strconv.AppendInt(nil, t.next, 10))))
 }
 
-// writeLate stops the holder's renewals until another holder has the lock. The write is issued either
-// before that, while the lock is still held, and then delayed; or afterwards, as by a resumed process.
+// writeLate stops the holder's renewals until another holder has the lock. The write is issued
+// either before that, while the lock is still held, and then delayed; or afterwards, as by a
+// resumed process.
 func (h *holder) writeLate(ctx context.Context, t *tenure) (op history.Operation) {
 	record := &history.LockRecord{Token: t.Token()}
 	write := sync.OnceFunc(func() { op = h.commit(ctx, t, record, longestPause) })

@@ -8,27 +8,28 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// idleTTL is the shortest life of an idle client.
+// idleTTL is the TTL of an idle client, which is its minimum lifetime.
 const idleTTL = 5 * time.Second
 
-// Idle makes one request at a time, each under a new client, to one node; then it says nothing for about as long as an idle
-// client lives, and sends copies to all nodes: some clients expire before, some while the copies are on their way. Whatever
-// is answered then, an answer or a verdict, says what has become of the request, and is the same for ever.
+// Idle repeatedly registers a new client and sends one request to one node. It then stays idle for
+// about the client's TTL, and resends the request to all nodes. Some clients expire before the
+// duplicates arrive, and some while they are in flight. Either way, every response must report the
+// request's outcome, and that outcome must never change.
 func (c *Copier) Idle(ctx context.Context) {
 	for ctx.Err() == nil {
 		if !c.register(ctx, idleTTL) {
 			continue
 		}
 		r, op := c.next()
-		for node := range c.Nodes { // any one
-			a := c.toOne(ctx, r, node)
+		for node := range c.Nodes { // pick an arbitrary node
+			a := c.sendTo(ctx, r, node)
 			op.Attempts = append(op.Attempts, a)
-			settle(&op, &a)
+			mergeOutcome(&op, &a)
 			break
 		}
 		Sleep(ctx, idleTTL-time.Second+rand.N(3*time.Second))
-		for deadline := time.Now().Add(resolveTimeout); time.Now().Before(deadline); Sleep(ctx, copyPause) {
-			c.toAll(context.WithoutCancel(ctx), r, &op)
+		for deadline := time.Now().Add(resolveTimeout); time.Now().Before(deadline); Sleep(ctx, requestPause) {
+			c.sendToAll(context.WithoutCancel(ctx), r, &op)
 			if op.Outcome != history.Unknown && len(op.Attempts) > 10*len(c.Nodes) {
 				break
 			}

@@ -2,7 +2,8 @@ package workload
 
 import "sync"
 
-// keys hands out numbers of keys in groups. A group is retired after so many uses.
+// keys hands out key numbers in groups of size group. After uses picks, it moves on to the next
+// group.
 type keys struct {
 	group, uses int
 
@@ -10,7 +11,7 @@ type keys struct {
 	used int
 }
 
-// pick returns the number of key i in the group that is in use.
+// pick returns the number of the i-th key in the current group.
 func (k *keys) pick(i int) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -18,7 +19,7 @@ func (k *keys) pick(i int) int {
 	return (k.used-1)/k.uses*k.group + i
 }
 
-// each calls f for all keys of the groups that were begun, in order, until it fails.
+// each calls f for every key of the groups used so far, in order, and stops at the first error.
 func (k *keys) each(f func(int) error) error {
 	k.mu.Lock()
 	n := (k.used + k.uses - 1) / k.uses * k.group

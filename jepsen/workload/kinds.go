@@ -14,18 +14,20 @@ import (
 // Workload is one kind of traffic.
 type Workload struct {
 	Name string
-	// Options are those of its clients.
+	// Options are passed to the workload's clients.
 	Options []client.Option
-	// Step makes one operation.
+	// Step performs one operation.
 	Step func(ctx context.Context, w *Worker)
-	// Final reads everything once more, after everybody has ended. It is tried until it gives no error.
+	// Final reads all data once more after all workers have stopped. It is retried until it
+	// succeeds.
 	Final func(ctx context.Context, w *Worker) error
 }
 
-// lists is how many lists Appends has, in turn: a new set of them every so many operations, so that they stay short.
+// Appends uses a group of lists at a time. It switches to a new group every opsPerListGroup
+// operations, so that the lists stay short.
 const (
-	lists    = 6
-	lifetime = 1200
+	lists           = 6
+	opsPerListGroup = 1200
 )
 
 // Appends appends unique elements to lists, and reads them.
@@ -33,20 +35,22 @@ func Appends() Workload {
 	return appends("append", func(w *Worker) client.Commands { return w.Client.Commands })
 }
 
-// OrderedAppends is Appends by clients whose requests run in the order in which they were sent.
+// OrderedAppends is like Appends, but its clients' requests are executed in the order in which they
+// were sent.
 func OrderedAppends() Workload {
 	w := appends("ordered-append", func(w *Worker) client.Commands { return w.Client.Commands })
 	w.Options = []client.Option{client.WithOrdered()}
 	return w
 }
 
-// UnregisteredAppends is Appends without a client: at most once, and what times out stays unknown.
+// UnregisteredAppends is like Appends, but uses unregistered writes. They apply at most once, and
+// their outcome stays unknown after a timeout.
 func UnregisteredAppends() Workload {
 	return appends("unregistered-append", func(w *Worker) client.Commands { return w.Client.Unregistered().Commands })
 }
 
 func appends(name string, commands func(*Worker) client.Commands) Workload {
-	used := &keys{group: lists, uses: lifetime}
+	used := &keys{group: lists, uses: opsPerListGroup}
 	return Workload{
 		Name: name,
 		Step: func(ctx context.Context, w *Worker) {
@@ -67,7 +71,7 @@ func appends(name string, commands func(*Worker) client.Commands) Workload {
 	}
 }
 
-// list reads a list. One in four is a local read, which may be old.
+// list reads a list. One in four reads is serializable, and may return stale data.
 func (w *Worker) list(ctx context.Context, key string) error {
 	op := history.Operation{Kind: history.List, Key: key}
 	var options []client.ReadOption
@@ -83,7 +87,7 @@ func (w *Worker) list(ctx context.Context, key string) error {
 	return err
 }
 
-// count reads a counter. A missing one is 0.
+// count reads a counter. A missing key counts as 0.
 func (w *Worker) count(ctx context.Context, key string) error {
 	_, err := w.read(ctx, history.Operation{Kind: history.Count, Key: key}, func(ctx context.Context, op *history.Operation) (client.Meta, error) {
 		r, err := w.Client.Get(ctx, key)
@@ -104,7 +108,7 @@ func Counters() Workload {
 		Step: func(ctx context.Context, w *Worker) {
 			k := key(used.pick(w.Random.IntN(3)))
 			if w.Random.IntN(5) == 0 {
-				_ = w.count(ctx, k) // what it saw is recorded
+				_ = w.count(ctx, k) // the result is recorded in the history
 				return
 			}
 			w.write(ctx, history.Operation{Kind: history.Increment, Key: k, Argument: "1"}, func(ctx context.Context) (client.Meta, int64, error) {
@@ -118,7 +122,8 @@ func Counters() Workload {
 	}
 }
 
-// CopyCounters reads the counters of so many copiers at the end. It makes no traffic itself.
+// CopyCounters reads the counters of the given number of copiers at the end of a run. It generates
+// no other traffic.
 func CopyCounters(copiers int) Workload {
 	return Workload{
 		Name: "copies",
@@ -134,10 +139,11 @@ func CopyCounters(copiers int) Workload {
 	}
 }
 
-// perRegister is how many operations one register gets: judging takes exponential time in those that overlap.
+// perRegister is the number of operations per register. It is small because checking takes time
+// exponential in the number of concurrent operations.
 const perRegister = 120
 
-// Registers puts, reads, deletes and compares few values under few keys.
+// Registers performs puts, gets, deletes and compare-and-swaps on a few keys.
 func Registers() Workload {
 	used := &keys{group: 4, uses: 4 * perRegister}
 	key := func(i int) string { return "register/" + strconv.Itoa(i) }
@@ -161,7 +167,7 @@ func (w *Worker) register(ctx context.Context, key string) {
 	case 3, 4:
 		w.compareAndSet(ctx, key)
 	default:
-		_, _ = w.get(ctx, history.Get, key) // what it saw is recorded
+		_, _ = w.get(ctx, history.Get, key) // the result is recorded in the history
 	}
 }
 
@@ -170,7 +176,7 @@ func (w *Worker) put(ctx context.Context, key string) {
 	w.write(ctx, history.Operation{Kind: history.Put, Key: key, Argument: value}, func(ctx context.Context) (client.Meta, int64, error) {
 		r, err := w.Client.Put(ctx, key, []byte(value))
 		return r.Meta, 0, err
-	}, none)
+	}, noNumber)
 }
 
 func (w *Worker) remove(ctx context.Context, key string) {
@@ -180,10 +186,11 @@ func (w *Worker) remove(ctx context.Context, key string) {
 	}, func(r client.Result) int64 { return int64(r.Ops[0].Deleted) })
 }
 
-// passing is how long a key of Passing is there.
-const passing = 300 * time.Millisecond
+// passingKeyLifetime is how long a key written by Passing exists.
+const passingKeyLifetime = 300 * time.Millisecond
 
-// Passing puts keys and deletes each after a moment, so that there are always some that soon won't be.
+// Passing writes keys and deletes each shortly afterwards, so that some keys are always about to be
+// deleted.
 func Passing() Workload {
 	used := &keys{group: 1, uses: 1}
 	key := func(i int) string { return "passing/" + strconv.Itoa(i) }
@@ -193,7 +200,7 @@ func Passing() Workload {
 			k := key(used.pick(0))
 			w.put(ctx, k)
 			select {
-			case <-time.After(passing):
+			case <-time.After(passingKeyLifetime):
 				w.remove(ctx, k)
 			case <-ctx.Done():
 			}
@@ -204,7 +211,7 @@ func Passing() Workload {
 	}
 }
 
-// compareAndSet reads first, so that the comparison has a chance.
+// compareAndSet reads the key first, so that the comparison is likely to succeed.
 func (w *Worker) compareAndSet(ctx context.Context, key string) {
 	value := w.unique()
 	seen, err := w.get(ctx, history.Get, key)
@@ -220,10 +227,10 @@ func (w *Worker) compareAndSet(ctx context.Context, key string) {
 	w.write(ctx, op, func(ctx context.Context) (client.Meta, int64, error) {
 		r, err := w.Client.CompareAndSwap(ctx, condition, []byte(value))
 		return r.Meta, 0, err
-	}, none)
+	}, noNumber)
 }
 
-// setSize is how many keys a set gets, below what one page of a scan holds.
+// setSize is the maximum number of keys in a set. It is small enough for one page of a scan.
 const setSize = 600
 
 // Sets puts unique keys and reads them by prefix.
@@ -232,11 +239,11 @@ func Sets() Workload {
 		w.write(ctx, history.Operation{Kind: history.Put, Key: key}, func(ctx context.Context) (client.Meta, int64, error) {
 			r, err := w.Client.Put(ctx, key, []byte("x"))
 			return r.Meta, 0, err
-		}, none)
+		}, noNumber)
 	})
 }
 
-// sets makes the traffic of Sets with another way to put a key.
+// sets returns a workload like Sets that writes each key with put.
 func sets(name string, put func(ctx context.Context, w *Worker, key string)) Workload {
 	used := &keys{group: 1, uses: setSize}
 	prefix := func(i int) string { return name + "/" + strconv.Itoa(i) + "/" }
@@ -245,7 +252,7 @@ func sets(name string, put func(ctx context.Context, w *Worker, key string)) Wor
 		Step: func(ctx context.Context, w *Worker) {
 			p := prefix(used.pick(0))
 			if w.Random.IntN(10) == 0 {
-				_ = w.scan(ctx, p) // what it saw is recorded
+				_ = w.scan(ctx, p) // the result is recorded in the history
 				return
 			}
 			put(ctx, w, p+w.unique())
@@ -256,7 +263,7 @@ func sets(name string, put func(ctx context.Context, w *Worker, key string)) Wor
 	}
 }
 
-// scan reads the names below a prefix, in one page.
+// scan reads the first page of keys under prefix.
 func (w *Worker) scan(ctx context.Context, prefix string) error {
 	_, err := w.read(ctx, history.Operation{Kind: history.Scan, Key: prefix}, func(ctx context.Context, op *history.Operation) (client.Meta, error) {
 		for page, err := range w.Client.Pages(ctx, prefix, prefixEnd(prefix)) {
@@ -275,17 +282,17 @@ func (w *Worker) scan(ctx context.Context, prefix string) error {
 	return err
 }
 
-// prefixEnd ends a prefix that ends with a slash.
+// prefixEnd returns the exclusive range end for a prefix that ends with a slash.
 func prefixEnd(prefix string) string { return strings.TrimSuffix(prefix, "/") + "0" }
 
-// Accounts and what they hold in all at the start.
+// The number of accounts, and the initial balance of each.
 const (
 	accounts = 5
 	balance  = 100
 )
 
-// Transfers moves money between accounts in transactions, each on condition that neither account has changed since both
-// were read, and reads all balances at once.
+// Transfers moves money between accounts, and reads all balances atomically. Each transfer is a
+// transaction that succeeds only if neither account has changed since it was read.
 func Transfers() Workload {
 	return Workload{
 		Name: "transfer",
@@ -306,21 +313,22 @@ func Transfers() Workload {
 				func(ctx context.Context) (client.Meta, int64, error) {
 					r, err := txn.Commit(ctx)
 					if err == nil {
-						err = compared(r)
+						err = compareError(r)
 					}
 					return r.Meta, 0, err
-				}, none)
+				}, noNumber)
 		},
 		Final: func(ctx context.Context, w *Worker) error { _, _, err := w.balances(ctx); return err },
 	}
 }
 
 func number(kv client.KeyValue) int64 {
-	n, _ := strconv.ParseInt(string(kv.Value), 10, 64) // what isn't a number can't be taken from
+	n, _ := strconv.ParseInt(string(kv.Value), 10, 64) // an invalid value counts as an empty account
 	return n
 }
 
-// balances reads all accounts in one page, which is the state at a revision, and opens them if there are none.
+// balances reads all accounts in one page, which is a consistent view at one revision. It creates
+// the accounts if they do not exist.
 func (w *Worker) balances(ctx context.Context) (held []client.KeyValue, revision uint64, err error) {
 	op := history.Operation{Kind: history.Balances, Key: "bank"}
 	op, err = w.read(ctx, op, func(ctx context.Context, op *history.Operation) (client.Meta, error) {
@@ -351,7 +359,8 @@ func (w *Worker) balances(ctx context.Context) (held []client.KeyValue, revision
 	return nil, 0, err
 }
 
-// Churn increments under clients that live for one or two operations: some are closed, some left to expire.
+// Churn increments counters through clients that live for one or two operations. Some are closed,
+// and the others are left to expire.
 func Churn(open func(context.Context, ...client.Option) (*client.Client, error)) Workload {
 	counters := Counters()
 	return Workload{
@@ -366,14 +375,14 @@ func Churn(open func(context.Context, ...client.Option) (*client.Client, error))
 			for range 1 + w.Random.IntN(2) {
 				counters.Step(ctx, &own)
 			}
-			w.made = own.made
-			end := time.Second
+			w.uniqueCount = own.uniqueCount
+			closeTimeout := time.Second
 			if w.Random.IntN(3) == 0 {
-				end = 0 // leaves without a word
+				closeTimeout = 0 // exit without notifying the cluster
 			}
-			closing, cancel := context.WithTimeout(ctx, end)
+			closing, cancel := context.WithTimeout(ctx, closeTimeout)
 			defer cancel()
-			_ = c.Close(closing) // what is unresolved is recorded as unknown
+			_ = c.Close(closing) // unresolved writes are recorded as unknown
 		},
 		Final: counters.Final,
 	}

@@ -13,7 +13,7 @@ import (
 // Opener opens a client that can reach all nodes.
 type Opener func(context.Context, ...client.Option) (*client.Client, error)
 
-// retryPause separates the attempts of the watch and lock workloads.
+// retryPause is the delay between attempts in the watch and lock workloads.
 const retryPause = 100 * time.Millisecond
 
 // commitWithLedger commits a transaction together with its ledger entry, and records it.
@@ -50,7 +50,8 @@ func (r *Recorder) recordLedger(ctx context.Context, prefix string, read func(*h
 	return nil
 }
 
-// closeWithin closes a client. If the time is too short to tell the cluster, the client expires.
+// closeWithin closes a client with timeout d. If that is too short to notify the cluster, the
+// client expires.
 func closeWithin(c *client.Client, d time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()

@@ -20,14 +20,16 @@ const (
 	lockName, lockedCounter = "locked/lock", "locked/counter"
 	lockTTL                 = 2 * time.Second
 	lockHolders             = 3
-	// holdPause separates the turns of one holder.
+	// holdPause is the delay between a holder's turns.
 	holdPause = 200 * time.Millisecond
-	// pauseOneIn is how many turns there are for each one with a pause.
+	// pauseOneIn sets the probability of a pause: a holder is paused in one of every pauseOneIn
+	// turns.
 	pauseOneIn = 10
 )
 
 // Locks increments a counter under a lock, by reading it and then writing through the lock. Some
-// holders are paused in between, until the lock has passed to another. Call Start, then Finish, then Close.
+// holders are paused in between, until the lock has passed to another. Call Start, then Finish,
+// then Close.
 type Locks struct {
 	Recorder *Recorder
 	Seed     uint64
@@ -46,7 +48,7 @@ type Locks struct {
 func (l *Locks) Start(traffic context.Context) error {
 	for i := range lockHolders {
 		h := &holder{locks: l, Worker: Worker{Process: fmt.Sprint("holder", i), Recorder: l.Recorder,
-			patience: callTimeout, Random: rand.New(rand.NewPCG(l.Seed, uint64(30+i)))}}
+			writeTimeout: callTimeout, Random: rand.New(rand.NewPCG(l.Seed, uint64(30+i)))}}
 		var err error
 		gated := client.WithDialOptions(grpc.WithContextDialer(h.gate.around(l.Dial)))
 		if h.Client, err = l.Open(traffic, client.WithName(h.Process), gated); err != nil {
@@ -58,7 +60,8 @@ func (l *Locks) Start(traffic context.Context) error {
 	return nil
 }
 
-// LateWrites returns how many writes the cluster has decided that were sent after a later grant.
+// LateWrites returns the number of writes that the cluster has processed although they were sent
+// after the lock had passed to another holder.
 func (l *Locks) LateWrites() int { return int(l.lateWrites.Load()) }
 
 // Finish requires that the lock still works, or is suspended after a restore. It then reads the

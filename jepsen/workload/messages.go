@@ -8,14 +8,15 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Messages increments a counter by messages, each delivered again until it is known to be done.
+// Messages increments a counter through inbox messages. Each message is redelivered until its
+// outcome is known.
 func Messages() Workload {
 	const key = "messages"
 	return Workload{
 		Name: "message",
 		Step: func(ctx context.Context, w *Worker) {
 			if w.Random.IntN(5) == 0 {
-				_ = w.count(ctx, key) // what it saw is recorded
+				_ = w.count(ctx, key) // the result is recorded in the history
 				return
 			}
 			w.message(ctx, key)
@@ -24,31 +25,32 @@ func Messages() Workload {
 	}
 }
 
-// message has one message increment a counter. A delivery after the one that did it gets the same number.
+// message processes one message that increments a counter. A redelivery returns the same counter
+// value as the delivery that took effect.
 func (w *Worker) message(ctx context.Context, key string) {
-	m := client.Message{Key: w.unique(), Body: []byte(strconv.FormatUint(w.made, 10))}
+	m := client.Message{Key: w.unique(), Body: []byte(strconv.FormatUint(w.uniqueCount, 10))}
 	op := history.Operation{ID: w.Recorder.NextID(), Process: w.Process, Kind: history.Increment, Key: key, Argument: "1", Start: w.Recorder.Now()}
-	patience, cancel := lingering(ctx)
+	retryCtx, cancel := lingering(ctx)
 	defer cancel()
 	r, err := w.deliver(ctx, m, key)
-	unsure := client.OutcomeOf(err) == client.Unknown // and stays so, whatever a later delivery is refused for
-	for unsure && err != nil && patience.Err() == nil {
-		Sleep(patience, copyPause)
-		r, err = w.deliver(patience, m, key)
+	unknown := client.OutcomeOf(err) == client.Unknown // a later rejection does not settle it
+	for unknown && err != nil && retryCtx.Err() == nil {
+		Sleep(retryCtx, requestPause)
+		r, err = w.deliver(retryCtx, m, key)
 	}
 	op.End = w.Recorder.Now()
 	if len(r.Txn.Ops) > 0 {
 		op.Number = r.Txn.Ops[0].Number
 	}
-	fill(&op, r.Txn.Meta, err)
-	if unsure && err != nil {
+	fillOutcome(&op, r.Txn.Meta, err)
+	if unknown && err != nil {
 		op.Outcome, op.End = history.Unknown, 0
 	}
 	op.Replayed = op.Replayed || r.Duplicate
 	w.Recorder.Operation(op)
 }
 
-// deliver is one delivery, for which its consumer has as much patience as any caller.
+// deliver delivers the message once, with the same timeout as any other call.
 func (w *Worker) deliver(ctx context.Context, m client.Message, key string) (client.Receipt, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -12,26 +12,30 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// Pool runs workloads at the same time, each with workers of its own.
+// Pool runs workloads concurrently, each with its own workers.
 type Pool struct {
 	Recorder *Recorder
 	Seed     uint64
-	// Workers is how many each workload has; every second one is pinned to one node.
+	// Workers is the number of workers per workload. Every second worker is pinned to one node.
 	Workers int
-	// Rate is how many operations a second all workers of a workload make together at most.
+	// Rate is the maximum number of operations per second for each workload, across all its
+	// workers.
 	Rate int
-	// Patience is how long callers wait for a write before they call its outcome unknown; half a second when 0.
+	// Patience is how long a caller waits for a write before it treats the outcome as unknown. The
+	// default is 500 ms.
 	Patience time.Duration
-	// Open opens a client. Pinned, from 0, is the node that it must stay with; -1 for none.
+	// Open opens a client. pinned is the index of the only node that the client may use, or -1 for
+	// all nodes.
 	Open func(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error)
-	// Nodes is how many nodes there are.
+	// Nodes is the number of nodes.
 	Nodes int
 
 	workers []*Worker
 	finals  []func(context.Context) error
 }
 
-// Run makes the traffic of the workloads until ctx ends, and returns when every worker has resolved its last call.
+// Run runs the workloads until ctx is done, and returns once every worker has finished its last
+// call.
 func (p *Pool) Run(ctx context.Context, workloads ...Workload) error {
 	var wg sync.WaitGroup
 	for i, l := range workloads {
@@ -59,7 +63,7 @@ func (p *Pool) worker(ctx context.Context, i, j int, l Workload) (*Worker, error
 	if err != nil {
 		return nil, err
 	}
-	w := &Worker{Process: fmt.Sprintf("%c%c", 'a'+i, 'a'+j), Client: c, Recorder: p.Recorder, patience: cmp.Or(p.Patience, callTimeout),
+	w := &Worker{Process: fmt.Sprintf("%c%c", 'a'+i, 'a'+j), Client: c, Recorder: p.Recorder, writeTimeout: cmp.Or(p.Patience, callTimeout),
 		Random: rand.New(rand.NewPCG(p.Seed, uint64(i*100+j)))}
 	p.workers = append(p.workers, w)
 	return w, nil
@@ -77,7 +81,8 @@ func (p *Pool) loop(ctx context.Context, w *Worker, l Workload) {
 	}
 }
 
-// Final makes the final reads, each until it succeeds or ctx ends; that is an error.
+// Final performs the final reads, retrying each until it succeeds. It returns an error if ctx is
+// done first.
 func (p *Pool) Final(ctx context.Context) error {
 	for _, f := range p.finals {
 		for err := f(ctx); err != nil; err = f(ctx) {
@@ -96,7 +101,7 @@ func (p *Pool) Close() error {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 			defer cancel()
-			_ = w.Client.Close(ctx) // what is unresolved was recorded as unknown
+			_ = w.Client.Close(ctx) // unresolved writes were recorded as unknown
 		})
 	}
 	wg.Wait()

@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Recorder collects the history of a run. It is safe for many goroutines.
+// Recorder collects the history of a run. It is safe for concurrent use.
 type Recorder struct {
 	began time.Time
 	last  atomic.Uint64
@@ -19,13 +19,14 @@ type Recorder struct {
 	events []history.Event
 }
 
-// NewRecorder starts the clock of a run.
+// NewRecorder returns a Recorder whose clock starts now.
 func NewRecorder() *Recorder { return &Recorder{began: time.Now()} }
 
-// Now returns the time on the clock of the run, in nanoseconds. It is never 0, which means that an operation hasn't ended.
+// Now returns the nanoseconds since the start of the run. It never returns 0, which marks an
+// unfinished operation.
 func (r *Recorder) Now() int64 { return max(1, int64(time.Since(r.began))) }
 
-// NextID returns an id for an operation.
+// NextID returns a unique operation ID.
 func (r *Recorder) NextID() uint64 { return r.last.Add(1) }
 
 // Operation records an operation.
@@ -35,7 +36,7 @@ func (r *Recorder) Operation(op history.Operation) {
 	r.ops = append(r.ops, op)
 }
 
-// Event records an event that happens now.
+// Event records an event with the current time.
 func (r *Recorder) Event(e history.Event) {
 	e.At = r.Now()
 	r.mu.Lock()
@@ -43,7 +44,7 @@ func (r *Recorder) Event(e history.Event) {
 	r.events = append(r.events, e)
 }
 
-// History returns what was recorded so far.
+// History returns a copy of the operations and events recorded so far.
 func (r *Recorder) History() ([]history.Operation, []history.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -23,9 +23,10 @@ const (
 // It uses three consumers: a lasting one, a brief one whose keys are reused after they expire, and
 // one whose retention periods keep changing.
 type Redeliveries struct {
-	// Retention is that of the lasting consumer. With 0, it stays undeclared and nothing expires.
+	// Retention is the retention of the lasting consumer. With 0, that consumer stays undeclared
+	// and nothing expires.
 	Retention time.Duration
-	// LargeEvery gives one in so many messages a result of 1 MiB; 0 gives none.
+	// LargeEvery gives one in every LargeEvery messages a result of 1 MiB; 0 gives none.
 	LargeEvery int
 }
 
@@ -33,11 +34,11 @@ type Redeliveries struct {
 func (r Redeliveries) Workload() Workload {
 	lasting := &stream{consumer: "lasting"}
 	if r.Retention > 0 {
-		lasting.horizon, lasting.spans = r.Retention*5/4, []client.Spans{retain(r.Retention, r.Retention)}
+		lasting.horizon, lasting.retentions = r.Retention*5/4, []client.Spans{retain(r.Retention, r.Retention)}
 	}
 	streams := []*stream{lasting, lasting,
-		{consumer: "brief", horizon: 4 * time.Second, spans: []client.Spans{retain(2*time.Second, time.Second)}},
-		{consumer: "changing", horizon: 10 * time.Second, spans: []client.Spans{
+		{consumer: "brief", horizon: 4 * time.Second, retentions: []client.Spans{retain(2*time.Second, time.Second)}},
+		{consumer: "changing", horizon: 10 * time.Second, retentions: []client.Spans{
 			retain(time.Hour, time.Hour), retain(time.Hour, time.Second), retain(time.Hour, time.Hour),
 			retain(3*time.Second, 3*time.Second),
 		}},
@@ -54,28 +55,28 @@ func retain(records, results time.Duration) client.Spans {
 }
 
 func (r Redeliveries) step(ctx context.Context, w *Worker, s *stream) {
-	if spans, due := s.beginDeclaration(); due {
-		s.endDeclaration(w.declare(ctx, s.consumer, spans))
+	if retention, due := s.beginDeclaration(); due {
+		s.endDeclaration(w.declare(ctx, s.consumer, retention))
 		return
 	}
 	from, to := s.old()
 	if draw := w.Random.Float64(); w.Random.IntN(2) == 0 && from < to {
-		_ = w.offer(ctx, s.consumer, from+int(draw*float64(to-from)), 0) // the outcome is recorded
+		_ = w.deliverUnique(ctx, s.consumer, from+int(draw*float64(to-from)), 0) // the outcome is recorded
 		return
 	}
 	number, padding := s.add(), 0
 	if r.LargeEvery > 0 && number%r.LargeEvery == 1 {
 		padding = largeResult
 	}
-	_ = w.offer(ctx, s.consumer, number, padding) // the outcome is recorded
+	_ = w.deliverUnique(ctx, s.consumer, number, padding) // the outcome is recorded
 }
 
 // sweep redelivers messages of all ages.
 func (s *stream) sweep(ctx context.Context, w *Worker) error {
 	from, to := s.old()
 	for number := from; number < to; number += 1 + (to-from)/finalRedeliveries {
-		for w.offer(ctx, s.consumer, number, 0) != nil {
-			if Sleep(ctx, copyPause); ctx.Err() != nil {
+		for w.deliverUnique(ctx, s.consumer, number, 0) != nil {
+			if Sleep(ctx, requestPause); ctx.Err() != nil {
 				return fmt.Errorf("redeliver message %d of %s: %w", number, s.consumer, ctx.Err())
 			}
 		}
@@ -83,19 +84,19 @@ func (s *stream) sweep(ctx context.Context, w *Worker) error {
 	return nil
 }
 
-// declare reports whether the consumer's retention periods were set.
+// declare sets a consumer's retention periods, and reports whether it succeeded.
 func (w *Worker) declare(ctx context.Context, consumer string, s client.Spans) bool {
 	op := history.Operation{Kind: history.Declare, Consumer: consumer,
 		Retention: s.Retention, ResultRetention: s.ResultRetention}
 	return w.write(ctx, op, func(ctx context.Context) (client.Meta, int64, error) {
 		meta, err := w.Client.Inbox().DeclareConsumer(ctx, consumer, s)
 		return meta, 0, err
-	}, none).Outcome == history.Applied
+	}, noNumber).Outcome == history.Applied
 }
 
-// offer delivers a message with a result that no other delivery has, so that the response shows
-// which delivery was processed.
-func (w *Worker) offer(ctx context.Context, consumer string, number, padding int) error {
+// deliverUnique delivers a message with a result that no other delivery has, so that the response
+// shows which delivery was processed.
+func (w *Worker) deliverUnique(ctx context.Context, consumer string, number, padding int) error {
 	key := strconv.Itoa(number)
 	op := history.Operation{ID: w.Recorder.NextID(), Process: w.Process, Kind: history.Deliver, Consumer: consumer, Key: key}
 	result := uniqueResult(op.ID, padding)
@@ -109,23 +110,24 @@ func (w *Worker) offer(ctx context.Context, consumer string, number, padding int
 	if len(r.Txn.Ops) > 0 {
 		op.Number = r.Txn.Ops[0].Number
 	}
-	fill(&op, r.Txn.Meta, err)
+	fillOutcome(&op, r.Txn.Meta, err)
 	w.Recorder.Operation(op)
 	return err
 }
 
-// uniqueResult pads with random bytes, which the archive cannot compress.
+// uniqueResult returns a result that is unique to id. A padded result consists of random bytes,
+// which the archive cannot compress.
 func uniqueResult(id uint64, padding int) []byte {
 	name := strconv.AppendUint(nil, id, 10)
 	if padding == 0 {
 		return name
 	}
 	result := make([]byte, padding)
-	_, _ = rand.NewChaCha8(sha256.Sum256(name)).Read(result) // it never fails
+	_, _ = rand.NewChaCha8(sha256.Sum256(name)).Read(result) // never fails
 	return result
 }
 
-// abridge keeps large results out of the history.
+// abridge replaces a large result with its size and hash, to keep the history small.
 func abridge(result []byte) string {
 	if len(result) <= sha256.Size {
 		return string(result)

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// oldAfter is the age at which redelivery begins. Tiny thresholds have archived it by then.
+	// oldAfter is the age at which a message becomes eligible for redelivery. With the tiny
+	// archiving thresholds used in tests, it has been archived by then.
 	oldAfter = 500 * time.Millisecond
 	// declareEvery is how long each of a stream's retention settings lasts.
 	declareEvery = 1500 * time.Millisecond
@@ -17,9 +18,9 @@ const (
 
 // stream tracks the numbered messages of one consumer for all workers.
 type stream struct {
-	consumer string
-	horizon  time.Duration  // the greatest age at which a message is redelivered; 0 for any
-	spans    []client.Spans // declared in rotation
+	consumer   string
+	horizon    time.Duration  // the greatest age at which a message is redelivered; 0 for any
+	retentions []client.Spans // declared in rotation
 
 	mu        sync.Mutex
 	sent      []time.Time // by message number
@@ -53,15 +54,15 @@ func (s *stream) olderThan(age time.Duration) int {
 
 // beginDeclaration returns the next retention periods if they are due. It does so for one caller at
 // a time, which must call endDeclaration.
-func (s *stream) beginDeclaration() (spans client.Spans, due bool) {
+func (s *stream) beginDeclaration() (retention client.Spans, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	settled := len(s.spans) <= 1 && s.declared == len(s.spans)
+	settled := len(s.retentions) <= 1 && s.declared == len(s.retentions)
 	if settled || s.declaring || time.Since(s.changed) < declareEvery {
 		return client.Spans{}, false
 	}
 	s.declaring = true
-	return s.spans[s.declared%len(s.spans)], true
+	return s.retentions[s.declared%len(s.retentions)], true
 }
 
 func (s *stream) endDeclaration(applied bool) {

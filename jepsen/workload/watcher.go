@@ -14,7 +14,7 @@ import (
 const (
 	// watchHeartbeat is short, so that progress reports are checked during faults too.
 	watchHeartbeat = 500 * time.Millisecond
-	// rewatchPause follows a watch that has failed.
+	// rewatchPause is the delay before a failed watch is restarted.
 	rewatchPause = 300 * time.Millisecond
 	// A slow watcher stalls for slowStall after every slowBatches batches.
 	slowStall, slowBatches = 2 * time.Second, 30
@@ -25,7 +25,8 @@ type watcher struct {
 	watches *Watches
 	name    string
 	client  *client.Client
-	// request is the next watch, and cluster is where its revision came from.
+	// request describes the next watch. cluster is the ID of the cluster that its revision belongs
+	// to.
 	request history.WatchRecord
 	cluster string
 	// quiet watchers get no batches without events.

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// changePause separates the writes to watched keys.
+	// changePause is the delay between writes to watched keys.
 	changePause = 50 * time.Millisecond
-	// visitLength is how long a short-lived watcher stays.
+	// visitLength is how long a short-lived watcher runs.
 	visitLength = 700 * time.Millisecond
 	// catchUpTimeout leaves time to read the ledger, so that the checker can name a stuck watcher.
 	catchUpTimeout = 40 * time.Second
@@ -27,7 +27,7 @@ type Watches struct {
 	Recorder *Recorder
 	Seed     uint64
 	Open     Opener
-	// Pinned maps the ID of each node to the options of a client that uses no other.
+	// Pinned maps each node ID to the options of a client that uses only that node.
 	Pinned map[string][]client.Option
 	// PaddingBytes makes some values large.
 	PaddingBytes int
@@ -54,7 +54,7 @@ func (w *Watches) Start(traffic context.Context) error {
 		return err
 	}
 	w.changer = &changer{open: w.Open, paddingBytes: w.PaddingBytes, Worker: Worker{Process: "chg", Client: shared,
-		Recorder: w.Recorder, patience: callTimeout, Random: rand.New(rand.NewPCG(w.Seed, 27))}}
+		Recorder: w.Recorder, writeTimeout: callTimeout, Random: rand.New(rand.NewPCG(w.Seed, 27))}}
 	all := history.WatchRecord{Start: watchedStart, End: watchedEnd, Listing: true}
 	w.standing = []*watcher{
 		{name: "roaming", client: shared, request: all, quiet: true},

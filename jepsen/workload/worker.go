@@ -11,89 +11,95 @@ import (
 )
 
 const (
-	// callTimeout is how long a caller waits before it calls an outcome unknown, unless its pool says otherwise.
+	// callTimeout is how long a caller waits before it treats an outcome as unknown, unless
+	// Pool.Patience is set.
 	callTimeout = 500 * time.Millisecond
-	// resolveTimeout is how long it then waits for the outcome of the same request.
+	// resolveTimeout is how long the caller then keeps waiting for the outcome of that request.
 	resolveTimeout = 6 * time.Second
-	// lingerTimeout is how long it waits when the traffic has ended.
+	// lingerTimeout is how much longer the caller waits once the traffic has stopped.
 	lingerTimeout = 1500 * time.Millisecond
-	// readTimeout bounds a read. One that isn't answered saw nothing.
+	// readTimeout is the timeout for a read. A read that times out has observed nothing.
 	readTimeout = time.Second
 )
 
-// Worker makes one call at a time. Its operations depend on its random numbers alone, so that a seed gives the same ones
-// again.
+// Worker makes one call at a time. Its operations depend only on its random source, so the same
+// seed reproduces them.
 type Worker struct {
-	Process  string
-	Random   *rand.Rand
-	Client   *client.Client
-	Recorder *Recorder
-	patience time.Duration
-	made     uint64 // unique elements
-	final    bool   // all others have ended: what is read now must be the newest state
+	Process      string
+	Random       *rand.Rand
+	Client       *client.Client
+	Recorder     *Recorder
+	writeTimeout time.Duration
+	uniqueCount  uint64 // number of calls to unique
+	final        bool   // all other workers have stopped; reads must see the latest state
 }
 
-// call is one write: it returns where it was decided, and its number if it has one.
+// call performs one write. It returns the response metadata and the numeric result, if there is
+// one.
 type call func(context.Context) (client.Meta, int64, error)
 
-// unit is what unique gives in each call: of fixed length, so that the length of a list tells how many there are.
+// unitLength is the length of the strings that unique returns. It is fixed, so that the number of
+// elements in a list follows from its length.
 const unitLength = 12
 
-// unique returns a name that no other call of the run gives.
+// unique returns a string that is unique within the run.
 func (w *Worker) unique() string {
-	w.made++
+	w.uniqueCount++
 	const digits = "0123456789abcdefghijklmnopqrstuvwxyz"
 	b := []byte("000000000000")
 	copy(b, w.Process)
-	for i, n := unitLength-1, w.made; n > 0; i, n = i-1, n/uint64(len(digits)) {
+	for i, n := unitLength-1, w.uniqueCount; n > 0; i, n = i-1, n/uint64(len(digits)) {
 		b[i] = digits[n%uint64(len(digits))]
 	}
 	return string(b)
 }
 
-// write makes a write and records it with its outcome. When the caller's patience ends, the request is resolved under its
-// own sequence: the operation spans all of its copies.
+// write performs a write and records it with its outcome. If the call times out, write keeps
+// waiting for the same request, under the same sequence number, so the recorded operation spans all
+// of its attempts.
 func (w *Worker) write(ctx context.Context, op history.Operation, c call, number func(client.Result) int64) history.Operation {
 	op.ID, op.Process, op.Client = w.Recorder.NextID(), w.Process, w.Client.ClientID()
 	op.Start = w.Recorder.Now()
-	patience, cancel := context.WithTimeout(ctx, w.patience)
-	meta, n, err := c(patience)
+	callCtx, cancel := context.WithTimeout(ctx, w.writeTimeout)
+	meta, n, err := c(callCtx)
 	cancel()
 	var unknown *client.UnknownError
 	if errors.As(err, &unknown) {
 		var result client.Result
-		patience, cancel = lingering(ctx)
-		if result, err = unknown.Wait(patience); err == nil {
+		callCtx, cancel = lingering(ctx)
+		if result, err = unknown.Wait(callCtx); err == nil {
 			meta, n = result.Meta, number(result)
 			if op.Kind != history.Declare { // it has no comparisons, and its Result leaves Succeeded unset
-				err = compared(result)
+				err = compareError(result)
 			}
 		}
 		cancel()
 	}
 	op.End, op.Number = w.Recorder.Now(), n
-	fill(&op, meta, err)
+	fillOutcome(&op, meta, err)
 	w.Recorder.Operation(op)
 	return op
 }
 
-// compared returns an error for a transaction whose comparisons didn't hold, as CompareAndSwap does: it had no effect.
-func compared(r client.Result) error {
+// compareError returns an error if a transaction's comparisons failed, as CompareAndSwap does,
+// because the transaction then had no effect.
+func compareError(r client.Result) error {
 	if r.Succeeded {
 		return nil
 	}
 	return &client.Error{Op: "txn", Code: client.CodeCompareFailed, Outcome: client.NotApplied, Meta: r.Meta}
 }
 
-// lingering returns a context for what outlives the traffic, whose end is that of ctx, by a little.
+// lingering returns a context for resolving an outcome. It is done after resolveTimeout, or
+// lingerTimeout after ctx is done, whichever comes first.
 func lingering(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), resolveTimeout)
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(lingerTimeout, cancel) })
 	return longer, func() { stop(); cancel() }
 }
 
-// fill takes over what is known of the outcome.
-func fill(op *history.Operation, meta client.Meta, err error) {
+// fillOutcome sets op's outcome and metadata from the result of a call.
+func fillOutcome(op *history.Operation, meta client.Meta, err error) {
 	var failed *client.Error
 	if errors.As(err, &failed) {
 		op.Code, meta = string(failed.Code), failed.Meta
@@ -102,7 +108,8 @@ func fill(op *history.Operation, meta client.Meta, err error) {
 	switch client.OutcomeOf(err) {
 	case client.Applied:
 		op.Outcome = history.Applied
-		if err != nil && op.Kind.Compares() { // it was executed, and the answer that is gone said whether it had an effect
+		// Executed, but only the discarded response showed whether it had an effect.
+		if err != nil && op.Kind.Compares() {
 			op.Outcome, op.End = history.Unknown, 0
 		}
 	case client.NotApplied:
@@ -112,7 +119,7 @@ func fill(op *history.Operation, meta client.Meta, err error) {
 	}
 }
 
-// read makes a read and records it, unless it failed: then it saw nothing.
+// read performs a read and records it with its outcome. A failed read has observed nothing.
 func (w *Worker) read(ctx context.Context, op history.Operation, c func(context.Context, *history.Operation) (client.Meta, error)) (history.Operation, error) {
 	op.ID, op.Process = w.Recorder.NextID(), w.Process
 	op.Start = w.Recorder.Now()
@@ -123,12 +130,12 @@ func (w *Worker) read(ctx context.Context, op history.Operation, c func(context.
 	if errors.Is(err, client.ErrNotFound) {
 		op.Absent, err = true, nil
 	}
-	fill(&op, meta, err)
+	fillOutcome(&op, meta, err)
 	w.Recorder.Operation(op)
 	return op, err
 }
 
-// get reads a key into the answer of an operation.
+// get reads a key and records its value as the operation's Answer.
 func (w *Worker) get(ctx context.Context, kind history.Kind, key string, options ...client.ReadOption) (history.Operation, error) {
 	op := history.Operation{Kind: kind, Key: key}
 	return w.read(ctx, op, func(ctx context.Context, op *history.Operation) (client.Meta, error) {
@@ -138,4 +145,4 @@ func (w *Worker) get(ctx context.Context, kind history.Kind, key string, options
 	})
 }
 
-func none(client.Result) int64 { return 0 }
+func noNumber(client.Result) int64 { return 0 }

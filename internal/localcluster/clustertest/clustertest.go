@@ -1,5 +1,5 @@
-// Package clustertest runs clusters of real processes in tests: it builds the binaries, and keeps
-// process tests of different packages apart.
+// Package clustertest runs clusters of real kvnode processes in tests. It builds the binaries and
+// serializes such tests across packages.
 package clustertest
 
 import (
@@ -24,23 +24,24 @@ import (
 
 const module = "github.com/kvonce/kvonce"
 
-// Bounds of waiting. They are generous: a machine that runs tests has other things to do.
+// These timeouts are generous because test machines are often heavily loaded.
 const (
-	// ReadyTimeout is how long a cluster may take to be ready.
+	// ReadyTimeout is how long a cluster may take to become ready.
 	ReadyTimeout = time.Minute
 	lockTimeout  = 20 * time.Minute
-	endTimeout   = time.Minute
+	stopTimeout  = time.Minute
 )
 
-// Steady returns the flags of nodes whose leader goes on also when the machine stands still for a moment: for tests that suppose
-// one. The first election takes some seconds.
+// Steady returns node flags with long Raft timeouts, so that the leader survives a brief stall of
+// the machine. Use them in tests that assume a stable leader. The first election then takes a few
+// seconds.
 func Steady() []string {
 	return []string{"--heartbeat-timeout=3s", "--election-timeout=3s", "--leader-lease-timeout=3s"}
 }
 
-// Exclusive waits until no other test, of whatever package, runs processes, and keeps the others waiting until the
-// test ends. Clusters that share two cores disturb each other's elections. A test calls it once, and not in its
-// subtests.
+// Exclusive takes a machine-wide lock and holds it until the test ends, so that only one test at a
+// time, in any package, runs a cluster. Clusters that share two cores disrupt each other's
+// elections. Call it once per test, and not in subtests.
 func Exclusive(t testing.TB) {
 	t.Helper()
 	lock := flock.New(filepath.Join(os.TempDir(), "kvonce-process-tests.lock"))
@@ -52,20 +53,20 @@ func Exclusive(t testing.TB) {
 	t.Cleanup(func() { require.NoError(t, lock.Unlock()) })
 }
 
-// binaries are those that this test binary has built.
+// binaries caches the paths of the binaries that this test process has built.
 var binaries struct {
 	sync.Mutex
 	built map[string]string
 }
 
-// Build builds kvnode, with flags for go build such as -tags, and returns the path of the binary. It is built once per
-// test binary and set of flags.
+// Build builds kvnode with the given go build flags, such as -tags, and returns the path of the
+// binary. It builds only once per test process and set of flags.
 func Build(t testing.TB, flags ...string) string {
 	t.Helper()
 	return build(t, "kvnode", flags)
 }
 
-// BuildClient builds kvclient likewise.
+// BuildClient is like Build, but builds kvclient.
 func BuildClient(t testing.TB, flags ...string) string {
 	t.Helper()
 	return build(t, "kvclient", flags)
@@ -82,18 +83,20 @@ func build(t testing.TB, command string, flags []string) string {
 	if path, ok := binaries.built[key]; ok {
 		return path
 	}
-	listed, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output() // the test may be another module's
+	// The test may be in another module.
+	listed, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	require.NoError(t, err)
 	source := strings.TrimSpace(string(listed))
 	testcache.DependsOn(t, source)
-	folder := filepath.Join(root(t), fmt.Sprint("build", len(binaries.built)))
-	require.NoError(t, os.Mkdir(folder, 0o700))
-	path := filepath.Join(folder, command)
-	// What go run has linked it keeps, for the next package too; go build links each time.
+	dir := filepath.Join(root(t), fmt.Sprint("build", len(binaries.built)))
+	require.NoError(t, os.Mkdir(dir, 0o700))
+	path := filepath.Join(dir, command)
+	// Use "go run -exec" to copy the binary. Unlike go build, go run caches the linked executable,
+	// so the tests of other packages can reuse it.
 	args := slices.Concat([]string{"run", "-C", source, "-exec", `sh -c 'cp "$1" "$0"' ` + path}, flags, []string{"./cmd/" + command})
 	cmd := exec.Command("go", args...)
 	if slices.Contains(flags, "-race") {
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=1") // it needs that
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=1") // the race detector requires cgo
 	}
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -101,18 +104,20 @@ func build(t testing.TB, command string, flags []string) string {
 	return path
 }
 
-// Start runs a cluster until the test ends, and waits until it is ready. What the configuration leaves empty is
-// filled: the binary, three nodes, free ports, a temporary data folder, and the log of the test.
+// Start runs a cluster until the test ends, and waits until it is ready. Unset fields of config
+// default to a freshly built binary, three nodes, free ports, a temporary data directory and the
+// test's log.
 func Start(t testing.TB, config localcluster.Config) *localcluster.Cluster {
 	t.Helper()
 	c, _ := StartUntil(t, config)
 	return c
 }
 
-// StartUntil is like Start, and also returns what stops the cluster before the test ends.
+// StartUntil is like Start, but also returns a function that stops the cluster before the test
+// ends.
 func StartUntil(t testing.TB, config localcluster.Config) (c *localcluster.Cluster, stop func()) {
 	t.Helper()
-	fill(t, &config)
+	setDefaults(t, &config)
 	c, err := localcluster.New(config)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -123,7 +128,7 @@ func StartUntil(t testing.TB, config localcluster.Config) (c *localcluster.Clust
 		select {
 		case err := <-ended:
 			require.NoError(t, err)
-		case <-time.After(endTimeout):
+		case <-time.After(stopTimeout):
 			require.Fail(t, "the cluster doesn't stop")
 		}
 	})
@@ -135,7 +140,7 @@ func StartUntil(t testing.TB, config localcluster.Config) (c *localcluster.Clust
 	return c, stop
 }
 
-// logTails shows what the nodes of a failed test logged last.
+// logTails logs the last lines of each node's log if the test has failed.
 func logTails(t testing.TB, c *localcluster.Cluster) {
 	if !t.Failed() {
 		return
@@ -145,7 +150,7 @@ func logTails(t testing.TB, c *localcluster.Cluster) {
 	}
 }
 
-func fill(t testing.TB, c *localcluster.Config) {
+func setDefaults(t testing.TB, c *localcluster.Config) {
 	if c.Binary == "" {
 		c.Binary = Build(t)
 	}

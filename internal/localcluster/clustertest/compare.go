@@ -9,26 +9,27 @@ import (
 
 const (
 	inFlight = 256
-	// turn is how many calls are made in one way before the next has its turn.
-	turn = 5000
+	// callsPerTurn is how many calls one Way makes before Compare switches to the next.
+	callsPerTurn = 5000
 )
 
-// Way is one of the ways to do something whose speeds are compared.
+// Way is one variant of an operation in a throughput comparison.
 type Way struct {
 	Name string
-	// Call is called with every number from 1 to b.N once, 256 at a time.
+	// Call is called once for each i from 1 to b.N, with 256 calls in flight.
 	Call func(i int64) error
 }
 
-// Compare makes b.N calls in each way and reports how many were made in a second, and the speed of each as a part of the first
-// one's. The ways take turns of 5,000 calls, so that a machine whose speed changes meanwhile is fair to all.
+// Compare makes b.N calls with each Way. It reports the calls per second of each, and its
+// throughput relative to the first. The ways alternate every 5,000 calls, so that changes in
+// machine load affect all of them equally.
 func Compare(b *testing.B, ways ...Way) {
 	spent := make([]time.Duration, len(ways))
 	b.ResetTimer()
-	for done := int64(0); done < int64(b.N); done += turn {
+	for done := int64(0); done < int64(b.N); done += callsPerTurn {
 		for i, w := range ways {
 			start := time.Now()
-			together(b, done, min(done+turn, int64(b.N)), w.Call)
+			callConcurrently(b, done, min(done+callsPerTurn, int64(b.N)), w.Call)
 			spent[i] += time.Since(start)
 		}
 	}
@@ -40,8 +41,8 @@ func Compare(b *testing.B, ways ...Way) {
 	}
 }
 
-// together makes the calls after one number up to another.
-func together(b *testing.B, after, last int64, call func(i int64) error) {
+// callConcurrently calls call for each i in (after, last], using inFlight goroutines.
+func callConcurrently(b *testing.B, after, last int64, call func(i int64) error) {
 	var started atomic.Int64
 	started.Store(after)
 	var wg sync.WaitGroup

@@ -15,40 +15,43 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// folder holds all that the tests of this process write, so that one removal is enough however they end.
-var folder string
+// tempRoot is the directory for all files that this process's tests write, so that cleanup is a
+// single removal no matter how the tests exit.
+var tempRoot string
 
-const folderPrefix = "kvonce-test-"
+const tempRootPrefix = "kvonce-test-"
 
-// Main runs the tests of a package that calls Build or TempDir: TestMain does os.Exit(clustertest.Main(m)). When a signal
-// ends the tests, such as that of Ctrl-C, it calls last and leaves nothing behind.
+// Main runs the tests of a package that uses Build or TempDir. Call it from TestMain as
+// os.Exit(clustertest.Main(m)). If a signal such as Ctrl-C interrupts the tests, Main calls the
+// functions in last and removes all temporary files.
 func Main(m *testing.M, last ...func() error) int {
-	if err := makeFolder(); err != nil {
+	if err := createTempRoot(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	end := OnSignal(append(last, removeFolder)...)
+	end := OnSignal(append(last, removeTempRoot)...)
 	code := m.Run()
 	end()
-	if err := removeFolder(); err != nil {
+	if err := removeTempRoot(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
 	return code
 }
 
-// OnSignal has SIGINT and SIGTERM call the functions, one after the other, before they end this process as they would have
-// without. Who is about to end the process calls end first: it returns only if no signal was before.
+// OnSignal installs a handler for SIGINT and SIGTERM that calls the given functions in order, and
+// then lets the signal terminate the process. Call the returned function before exiting normally.
+// If a signal is already being handled, it blocks forever so that the handler can finish.
 func OnSignal(last ...func() error) (end func()) {
 	signals := make(chan os.Signal, 1)
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGTERM} {
-		if !signal.Ignored(s) { // as a shell does for what runs in the background
+		if !signal.Ignored(s) { // shells make background jobs ignore SIGINT
 			signal.Notify(signals, s)
 		}
 	}
-	var ending sync.Mutex
+	var exiting sync.Mutex
 	go func() {
 		s := <-signals
-		ending.Lock() // for good
+		exiting.Lock() // never unlocked
 		for _, f := range last {
 			if err := f(); err != nil {
 				fmt.Fprintln(os.Stderr, err)
@@ -57,10 +60,11 @@ func OnSignal(last ...func() error) (end func()) {
 		signal.Reset()
 		raise(s)
 	}()
-	return ending.Lock
+	return exiting.Lock
 }
 
-// raise terminates this process with a signal, or with exit code 1 on Windows, which cannot send one.
+// raise terminates this process with a signal, or with exit code 1 on Windows, which cannot send
+// one.
 func raise(s os.Signal) {
 	if self, err := os.FindProcess(os.Getpid()); err != nil || self.Signal(s) != nil {
 		os.Exit(1)
@@ -77,32 +81,34 @@ func exited(pid int) bool {
 	return errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
-// makeFolder also removes the folders of processes that could not.
-func makeFolder() error {
-	old, err := filepath.Glob(filepath.Join(os.TempDir(), folderPrefix+"*"))
+// createTempRoot creates tempRoot. It also removes the directories left behind by test processes
+// that have exited.
+func createTempRoot() error {
+	old, err := filepath.Glob(filepath.Join(os.TempDir(), tempRootPrefix+"*"))
 	if err != nil {
 		return err
 	}
 	for _, dir := range old {
-		pid, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), folderPrefix))
+		pid, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), tempRootPrefix))
 		if err == nil && (pid == os.Getpid() || exited(pid)) {
-			_ = os.RemoveAll(dir) // it may be somebody else's
+			_ = os.RemoveAll(dir) // may belong to another user
 		}
 	}
-	folder = filepath.Join(os.TempDir(), folderPrefix+strconv.Itoa(os.Getpid()))
-	return os.Mkdir(folder, 0o700)
+	tempRoot = filepath.Join(os.TempDir(), tempRootPrefix+strconv.Itoa(os.Getpid()))
+	return os.Mkdir(tempRoot, 0o700)
 }
 
-func removeFolder() error { return os.RemoveAll(folder) }
+func removeTempRoot() error { return os.RemoveAll(tempRoot) }
 
-// root returns the folder of this process.
+// root returns this process's temporary directory.
 func root(t testing.TB) string {
 	t.Helper()
-	require.NotEmpty(t, folder, "TestMain must call clustertest.Main")
-	return folder
+	require.NotEmpty(t, tempRoot, "TestMain must call clustertest.Main")
+	return tempRoot
 }
 
-// TempDir is like that of t, for what is too large to be left behind when a signal ends the tests.
+// TempDir is like t.TempDir, but the directory is also removed if a signal interrupts the tests.
+// Use it for large data.
 func TempDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(root(t), "data")

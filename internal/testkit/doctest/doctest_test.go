@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBlocksAreFoundInsideLists(t *testing.T) {
+func TestCodeBlocksAreFoundInsideLists(t *testing.T) {
 	page := strings.ReplaceAll(`1. Start.
 
    <!-- test: start -->

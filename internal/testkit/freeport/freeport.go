@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Blocks lie below the ports that systems give to outgoing connections. The first port of a block is its lock.
+// The port blocks lie below the ephemeral port range. A listener on the first port of a block
+// serves as its lock.
 const (
 	first  = 11000
 	size   = 300
@@ -20,8 +21,8 @@ const (
 
 var errNone = errors.New("freeport: no block of ports is free")
 
-// Block reserves 299 ports until the test ends, also while nobody listens on them: those that follow the returned
-// one.
+// Block reserves the 299 ports that follow the returned port until the test ends. They stay
+// reserved even while nothing listens on them.
 func Block(t testing.TB) int {
 	t.Helper()
 	base, release, err := Reserve()
@@ -30,7 +31,7 @@ func Block(t testing.TB) int {
 	return base
 }
 
-// Reserve is Block where there is no test: what it returns ends the reservation.
+// Reserve is like Block, for use outside of tests. Call release to free the ports.
 func Reserve() (base int, release func(), err error) {
 	for _, i := range rand.Perm(blocks) {
 		base := first + i*size
@@ -38,7 +39,7 @@ func Reserve() (base int, release func(), err error) {
 		if err != nil {
 			continue
 		}
-		release := func() { _ = lock.Close() } // it has taken no connection
+		release := func() { _ = lock.Close() } // it has accepted no connections
 		if free(base) {
 			return base, release, nil
 		}
@@ -47,7 +48,8 @@ func Reserve() (base int, release func(), err error) {
 	return 0, nil, errNone
 }
 
-// free tells whether no program that knows nothing of the locks listens in a block.
+// free reports whether all ports of a block are unused. Other programs do not honor the lock and
+// may be listening on some of them.
 func free(base int) bool {
 	for port := base + 1; port < base+size; port++ {
 		l, err := net.Listen("tcp", Address(port))
@@ -58,5 +60,5 @@ func free(base int) bool {
 	return true
 }
 
-// Address returns the loopback's address with a port.
+// Address returns the loopback address with the given port.
 func Address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

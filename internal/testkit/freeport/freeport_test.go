@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBlocksDoNotOverlap(t *testing.T) {
+func TestPortBlocksDoNotOverlap(t *testing.T) {
 	seen := map[int]bool{}
 	for range 10 {
 		base := Block(t)
@@ -16,7 +16,7 @@ func TestBlocksDoNotOverlap(t *testing.T) {
 	}
 }
 
-func TestBlockWithAListenerIsNotGiven(t *testing.T) {
+func TestBlockWithListenerIsNotFree(t *testing.T) {
 	base, release, err := Reserve()
 	require.NoError(t, err)
 	l, err := net.Listen("tcp", Address(base+size-1))

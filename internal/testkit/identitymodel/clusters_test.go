@@ -6,9 +6,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The cluster model has three machines. On each, the operator may stop and start the node, and
-// restore it with the full member list or recover it. An old node may meet the successor at any
-// step or never, and reaches the other old nodes that are running.
+// The cluster model has three machines. On each, the operator may stop and start the node, restore
+// it with the full member list, or recover it. Restoring and recovering create a successor cluster.
+// A node of the old cluster may contact the successor at any step or never, and can reach the other
+// old nodes that are running.
 
 type machine struct {
 	up, successor bool
@@ -19,8 +20,8 @@ type machine struct {
 
 type site struct {
 	machines                [3]machine
-	recovered               bool // the successor has one member, not three
-	met, committed          bool // the successor
+	recovered               bool // the successor has one member instead of three
+	met, committed          bool // progress of the successor cluster
 	yieldedDespiteAnAlarm   bool
 	oldServesAfterAMajority bool
 }
@@ -85,18 +86,18 @@ func (s site) violation() string {
 	return ""
 }
 
-func TestSuccessionIsSafe(t *testing.T) {
+func TestClusterReplacementIsSafe(t *testing.T) {
 	yielded := false
 	states, trace := explore(site{}, clusterRules{}.next, func(s site) string {
 		yielded = yielded || s.count(func(m machine) bool { return m.superseded }) == 2
 		return s.violation()
 	})
 	require.Empty(t, trace)
-	require.True(t, yielded, "old nodes do yield")
+	require.True(t, yielded, "the model must reach a state in which old nodes yield")
 	t.Logf("%d states", states)
 }
 
-func TestEachClusterRuleIsNeeded(t *testing.T) {
+func TestDisablingAnyClusterRuleViolatesSafety(t *testing.T) {
 	for r, want := range map[clusterRules]string{
 		{yieldEarly: true}: "never worked", {forgetSuperseded: true}: "old cluster serves", {ignoreContest: true}: "a restart chose",
 	} {

@@ -7,10 +7,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The node model has up to three founders and one later member. Raft is reduced to its contract:
-// the log is one sequence, each node has a prefix of it, and an entry is committed on a quorum of
-// the leader's configuration. Any node may be unreachable at any step. An acknowledged write is
-// lost if a node that lacks it can win an election.
+// The node model has up to three founders (initial members) and one member that joins later. Raft
+// is reduced to its contract: the log is one sequence, each node has a prefix of it, and an entry
+// is committed on a quorum of the leader's configuration. Any node may be unreachable at any step.
+// An acknowledged write is lost if a node that lacks it can win an election.
 
 const (
 	size     = 4
@@ -18,13 +18,13 @@ const (
 	maxWipes = 2
 )
 
-// The log. Every entry counts as an acknowledged write.
+// The log entries, in order. Every entry counts as an acknowledged write.
 const (
 	firstWrite = iota + 1
 	recordJoiner
 	recordFounders
 	promoteJoiner
-	removeFounder // the last one, if there are several
+	removeFounder // removes the last founder, if there are several
 	lastWrite
 )
 
@@ -128,7 +128,7 @@ func (r nodeRules) next(c cluster, visit func(step, cluster)) {
 			f(&next, &next.disks[i])
 			visit(step{action, i}, next)
 		}
-		if r.pinsFromState { // otherwise no rule reads what a restart loses
+		if r.pinsFromState { // with other rules, a restart changes nothing relevant
 			change("snapshot", func(_ *cluster, d *disk) { d.snapshot = d.applied })
 			change("restart", func(_ *cluster, d *disk) { d.applied = d.snapshot })
 		}
@@ -147,8 +147,9 @@ func (r nodeRules) next(c cluster, visit func(step, cluster)) {
 	}
 }
 
-// mayWipe spares the last founder that has started. Without it, the founders can be restored or
-// bootstrapped anew, which is a deliberate new cluster.
+// mayWipe reports whether node i's disk may be wiped. It protects the last founder that has
+// started. Once that is gone, the founders can be restored or bootstrapped again, which
+// deliberately creates a new cluster.
 func (r nodeRules) mayWipe(c cluster, i int) bool {
 	for j, d := range c.disks[:r.founders] {
 		if c.log == 0 || j != i && (d.founders != pins{} || r.noMeeting) {
@@ -217,7 +218,7 @@ func TestNoAcknowledgedWriteIsLost(t *testing.T) {
 	}
 }
 
-func TestEachNodeRuleIsNeeded(t *testing.T) {
+func TestDisablingAnyNodeRuleViolatesSafety(t *testing.T) {
 	for _, r := range []nodeRules{
 		{founders: 3, pinsFromState: true}, {founders: 3, noMeeting: true}, {founders: 3, foundersUnrecorded: true},
 	} {

@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-func TestOnlyItsAdapterLinksABrokerLibrary(t *testing.T) {
+func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
 	libraries := map[string]string{
 		"broker/kvkafka":    "github.com/twmb/",
 		"broker/kvnats":     "github.com/nats-io/",

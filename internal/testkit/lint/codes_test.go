@@ -14,9 +14,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Every code that a program can see has one row in the table, and no row is of another: codes of the protocol, statuses of messages that
-// aren't done, and whatever stands in the source as a code of the Go client, of package idempotent, of the HTTP API or of an SDK.
-func TestEveryCodeHasOneRow(t *testing.T) {
+// The error code table has exactly one row for every code that a program can receive, and no other
+// rows. That covers protocol codes, the statuses of unfinished messages, and the codes in the
+// source of the Go client, package idempotent, the HTTP API and the SDKs.
+func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 	var seen []string
 	for number, name := range kvoncev1.Code_name {
 		if kvoncev1.Code(number) > kvoncev1.Code_OK {
@@ -64,7 +65,7 @@ func sdkCodes(t *testing.T, pattern string) (list []string) {
 	return list
 }
 
-// constants returns the texts of all constants that have one of some types.
+// constants returns the values of all string constants whose type is one of names.
 func constants(t *testing.T, names ...string) (list []string) {
 	for _, p := range load(t) {
 		for _, x := range p.TypesInfo.Types {

@@ -16,7 +16,7 @@ const architecture = "docs/internals/architecture.md"
 // method matches a method name, or a file name, in backticks.
 var method = regexp.MustCompile("`([A-Za-z]+\\.[A-Za-z]+)`")
 
-func TestArchitectureNamesFunctionsThatExist(t *testing.T) {
+func TestFunctionsInArchitectureDocExist(t *testing.T) {
 	require.NotEmpty(t, method.FindString(doctest.Paragraph(t, architecture, "write-path")))
 	exist := map[string]bool{}
 	for _, p := range load(t) {
@@ -40,24 +40,24 @@ func TestArchitectureNamesFunctionsThatExist(t *testing.T) {
 // layer matches a row of the package table, with one package or two.
 var layer = regexp.MustCompile("(?m)^\\| `([a-z/]+?)/?`(?:, `([a-z/]+?)/?`)? \\|")
 
-func TestRoomsStandInOrder(t *testing.T) {
+func TestImportsFollowDocumentedLayerOrder(t *testing.T) {
 	table := doctest.Paragraph(t, architecture, "layers")
-	place := map[string]int{}
+	layerIndex := map[string]int{}
 	for i, row := range layer.FindAllStringSubmatch(table, -1) {
-		place[module+row[1]], place[module+row[2]] = i, i
+		layerIndex[module+row[1]], layerIndex[module+row[2]] = i, i
 	}
-	require.Greater(t, len(place), 10)
+	require.Greater(t, len(layerIndex), 10)
 	for _, p := range load(t) {
 		for path := range p.Imports {
-			from, known := place[p.PkgPath]
-			if to, ours := place[path]; known && ours && to <= from {
-				t.Errorf("%s imports %s, which doesn't stand below it", p.PkgPath, path)
+			from, known := layerIndex[p.PkgPath]
+			if to, ours := layerIndex[path]; known && ours && to <= from {
+				t.Errorf("%s imports %s, which is not in a lower layer", p.PkgPath, path)
 			}
 		}
 	}
 }
 
-// receiver returns the name of the type that a method belongs to.
+// receiver returns the type name of a method receiver.
 func receiver(e ast.Expr) string {
 	if p, ok := e.(*ast.StarExpr); ok {
 		e = p.X

@@ -20,10 +20,10 @@ var (
 	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
-// Every link of a Markdown page to another file, or to a heading, leads there.
-func TestLinksLeadSomewhere(t *testing.T) {
+// Every Markdown link to another file or to a heading has an existing target.
+func TestMarkdownLinksResolve(t *testing.T) {
 	followed := 0
-	for _, page := range markdown(t, "../../..") {
+	for _, page := range markdownFiles(t, "../../..") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, l := range link.FindAllStringSubmatch(string(text), -1) {
@@ -56,8 +56,9 @@ func isLocalDirectory(name string) bool {
 	return strings.HasPrefix(name, ".") || strings.HasPrefix(name, "kvonce-") || name == "node_modules"
 }
 
-// markdown lists the pages under a folder, without those in hidden folders and in data of clusters.
-func markdown(t *testing.T, root string) (pages []string) {
+// markdownFiles lists the Markdown files under root. It skips hidden directories and local cluster
+// data.
+func markdownFiles(t *testing.T, root string) (pages []string) {
 	require.NoError(t, filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -72,7 +73,7 @@ func markdown(t *testing.T, root string) (pages []string) {
 	return pages
 }
 
-// anchors returns the names that GitHub gives to the headings of a page.
+// anchors returns the anchor names that GitHub generates for the headings of a page.
 func anchors(t *testing.T, page string) (names []string) {
 	text, err := os.ReadFile(page)
 	require.NoError(t, err)

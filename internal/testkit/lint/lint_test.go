@@ -18,9 +18,9 @@ import (
 
 const module = "github.com/kvonce/kvonce/"
 
-// arrows says what a package may import of ours; "*" is anything. A package that isn't named here fails the test,
-// so that a new room gets its arrows when it is made.
-var arrows = map[string][]string{
+// allowedImports lists the packages of this module that each package may import; "*" allows all.
+// The test fails for an unlisted package, so every new package must be added here.
+var allowedImports = map[string][]string{
 	"registry":                            {"internal/canon", "internal/cow"},
 	"inbox":                               {"internal/canon", "internal/cow"},
 	"fsm":                                 {"registry", "inbox", "internal/access", "internal/canon", "internal/cow"},
@@ -106,13 +106,13 @@ var arrows = map[string][]string{
 	"cmd/kvclient":                        {"*"},
 }
 
-// pure lists the packages whose results may depend on their arguments alone.
+// pure lists the packages that must be deterministic: their results depend only on their arguments.
 var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow"}
 
-// impure lists what a pure package must not import directly.
+// impure lists the packages that a pure package must not import directly.
 var impure = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "sync", "sync/atomic", "context", "log", "log/slog"}
 
-// loaded is the tree, which all rules share.
+// loaded loads all packages of the module once, for all tests.
 var loaded = sync.OnceValues(func() ([]*packages.Package, error) {
 	mode := packages.NeedName | packages.NeedImports | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo | packages.NeedFiles
 	return packages.Load(&packages.Config{Mode: mode, Dir: "../../.."}, "./...")
@@ -123,21 +123,21 @@ func load(t *testing.T) []*packages.Package {
 	testcache.DependsOn(t, "../../..")
 	pkgs, err := loaded()
 	require.NoError(t, err)
-	require.Greater(t, len(pkgs), 8, "the tree has more packages than that")
+	require.Greater(t, len(pkgs), 8, "too few packages were loaded")
 	for _, p := range pkgs {
 		require.Empty(t, p.Errors, p.PkgPath)
 	}
 	return pkgs
 }
 
-func TestImportArrows(t *testing.T) {
-	gone := maps.Clone(arrows)
+func TestPackagesImportOnlyAllowedPackages(t *testing.T) {
+	stale := maps.Clone(allowedImports)
 	for _, p := range load(t) {
 		name := strings.TrimPrefix(p.PkgPath, module)
-		delete(gone, name)
-		allowed, known := arrows[name]
+		delete(stale, name)
+		allowed, known := allowedImports[name]
 		if !known {
-			t.Errorf("package %s has no arrows: add it to the table", name)
+			t.Errorf("package %s is missing from allowedImports", name)
 			continue
 		}
 		for path := range p.Imports {
@@ -147,10 +147,10 @@ func TestImportArrows(t *testing.T) {
 			}
 		}
 	}
-	require.Empty(t, gone, "arrows of packages that don't exist")
+	require.Empty(t, stale, "allowedImports lists packages that do not exist")
 }
 
-func TestPureCore(t *testing.T) {
+func TestCorePackagesAreDeterministic(t *testing.T) {
 	seen := 0
 	for _, p := range load(t) {
 		if !slices.Contains(pure, strings.TrimPrefix(p.PkgPath, module)) {
@@ -174,7 +174,7 @@ func TestPureCore(t *testing.T) {
 	require.Equal(t, len(pure), seen)
 }
 
-// impurity says what makes a syntax node impure, if anything.
+// impurity returns the nondeterministic construct that n represents, or "" if there is none.
 func impurity(info *types.Info, n ast.Node) string {
 	switch n := n.(type) {
 	case *ast.GoStmt:

@@ -58,7 +58,7 @@ func TestReadmeTranslationHasTheSameCommandsAndLinks(t *testing.T) {
 	require.Equal(t, links("README.md"), links("README.pt-BR.md"), "apart from the link to each other")
 }
 
-func TestNamedSourceFilesExist(t *testing.T) {
+func TestSourceFilesNamedInDocsExist(t *testing.T) {
 	file := regexp.MustCompile("`([a-z0-9_]+/[a-z0-9_/]+\\.(?:go|proto))`")
 	for _, page := range append(doctest.Pages(t), "CONTRIBUTING.md") {
 		for _, m := range file.FindAllStringSubmatch(doctest.Read(t, page), -1) {

@@ -15,7 +15,8 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// What the Go examples of the docs may suppose: each is in a function of its own, in a package that imports all that they need.
+// Templates for compiling the Go examples in the docs. Each example is wrapped in its own function,
+// in a package that provides the imports and variables that examples may assume.
 const (
 	header = `package snippets
 
@@ -74,10 +75,10 @@ func _(ctx context.Context, t *testing.T, c *client.Client, mux *http.ServeMux, 
 
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 
-// The Go examples of the docs compile, but for variables that they don't use.
-func TestExamplesOfTheDocsCompile(t *testing.T) {
+// The Go examples in the docs compile. Unused variables are allowed.
+func TestDocExamplesCompile(t *testing.T) {
 	source, found := header, 0
-	for _, page := range markdown(t, "../../../docs") {
+	for _, page := range markdownFiles(t, "../../../docs") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, at := range goBlock.FindAllSubmatchIndex(text, -1) {
@@ -90,7 +91,7 @@ func TestExamplesOfTheDocsCompile(t *testing.T) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, "snippets.go", source, 0)
 	require.NoError(t, err)
-	compiler := types.Config{Importer: tree(load(t)), Error: func(err error) {
+	compiler := types.Config{Importer: moduleImporter(load(t)), Error: func(err error) {
 		if !err.(types.Error).Soft {
 			t.Error(err)
 		}
@@ -98,10 +99,10 @@ func TestExamplesOfTheDocsCompile(t *testing.T) {
 	_, _ = compiler.Check("snippets", files, []*ast.File{file}, nil)
 }
 
-// tree imports what our packages import, and themselves.
-type tree []*packages.Package
+// moduleImporter is a types.Importer for this module's packages and their direct imports.
+type moduleImporter []*packages.Package
 
-func (t tree) Import(path string) (*types.Package, error) {
+func (t moduleImporter) Import(path string) (*types.Package, error) {
 	for _, p := range t {
 		if p.PkgPath == path {
 			return p.Types, nil

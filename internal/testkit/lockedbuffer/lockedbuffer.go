@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Buffer collects what is written to it. The zero Buffer is empty.
+// Buffer collects written data and is safe for concurrent use. The zero value is an empty buffer.
 type Buffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -19,7 +19,7 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return b.b.Write(p)
 }
 
-// String returns all that was written.
+// String returns everything written so far.
 func (b *Buffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -10,10 +10,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Client is a registered client that keeps nothing but its identity: the tests choose sequences.
+// Client is a registered client that holds only its identity. Tests choose the sequence numbers.
 type Client struct{ transport.Caller }
 
-// RegisterRequest asks for a client with a secret made from name.
+// RegisterRequest returns a registration request and its verifier, which is derived from name.
 func RegisterRequest(name string, ttlMs uint64) (*kvoncev1.Request, [32]byte) {
 	v := sha256.Sum256([]byte(name))
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Register{Register: &kvoncev1.Register{Verifier: v[:], Name: name, TtlMs: ttlMs}}}, v
@@ -28,33 +28,34 @@ func Register(t testing.TB, m *Node, name string, ttlMs uint64) Client {
 	return Client{transport.Caller{ClientID: out.GetRegistered().ClientId, Verifier: v}}
 }
 
-// Increment is request seq of a client. Every copy of it is the same.
+// Increment returns an increment request with sequence number seq. The same arguments yield an
+// identical request, which tests use as a retry.
 func Increment(seq uint64, key string) *kvoncev1.Request { return IncrementFrom(seq, 1, key) }
 
-// IncrementFrom is the same with the first outstanding sequence.
+// IncrementFrom is like Increment, but also sets the first outstanding sequence number.
 func IncrementFrom(seq, first uint64, key string) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Write{Write: &kvoncev1.Write{
 		Sequence: seq, Progress: &kvoncev1.Progress{FirstOutstanding: first}, Salt: []byte("salt of it"),
 		Command: &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: &kvoncev1.Increment{Key: []byte(key), Delta: 1}}}}}}
 }
 
-// Touch says that a client lives, and what it has received.
+// Touch returns a keepalive request that acknowledges all responses before sequence number first.
 func Touch(first uint64) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: &kvoncev1.Progress{FirstOutstanding: first}}}}
 }
 
-// Put is a write of a caller without a client.
+// Put returns a put request from an unregistered caller.
 func Put(key, value string) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{
 		Put: &kvoncev1.Put{Key: []byte(key), Value: []byte(value)}}}}}
 }
 
-// Get is a linearizable read.
+// Get returns a linearizable read request.
 func Get(key string) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(key)}}}}}
 }
 
-// Value reads a key, linearizably.
+// Value performs a linearizable read of key. It returns "" if the key does not exist.
 func Value(t testing.TB, m *Node, key string) string {
 	t.Helper()
 	out := m.Do(transport.Caller{}, Get(key))
@@ -65,7 +66,8 @@ func Value(t testing.TB, m *Node, key string) string {
 	return string(out.GetRead().Kvs[0].Value)
 }
 
-// SameAnswer requires that again repeats first: all of it but what belongs to the envelope (G3).
+// SameAnswer checks that again is a replay of first, and is identical apart from envelope fields
+// (G3).
 func SameAnswer(t testing.TB, first, again *kvoncev1.Response) {
 	t.Helper()
 	require.Equal(t, kvoncev1.Code_OK, first.Code, first.Message)

@@ -21,17 +21,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Cluster is a cluster in one process.
+// Cluster is an in-process cluster.
 type Cluster struct {
 	Nodes []*Node
-	// Starting tells that a node which was started again still reads its log: it answers others, but not what they ask about its lead.
+	// Starting simulates a restarted node that is still replaying its log. While it is set, a node
+	// handles other peer requests but fails Succession requests about its own leadership.
 	Starting atomic.Bool
 	t        testing.TB
-	level    atomic.Uint64 // that nodes have said they know
-	mu       sync.Mutex    // guards which replica a node has, for goroutines other than the test
+	level    atomic.Uint64 // feature level that the nodes advertise
+	mu       sync.Mutex    // guards each node's Replica against concurrent reads by remotes
 }
 
-// New starts a cluster of n nodes, after change has made of each what the test needs, if it isn't nil.
+// New starts a cluster of n nodes. If change is not nil, it is called to configure each node first.
 func New(t testing.TB, n int, change func(*Node)) *Cluster {
 	c := &Cluster{t: t}
 	for i := range n {
@@ -48,7 +49,7 @@ func New(t testing.TB, n int, change func(*Node)) *Cluster {
 	return c
 }
 
-// Replay runs a test on a cluster in a bubble of its own.
+// Replay runs test against a new cluster in its own synctest bubble.
 func Replay(t *testing.T, nodes int, change func(*Node), test func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -58,7 +59,7 @@ func Replay(t *testing.T, nodes int, change func(*Node), test func(t *testing.T,
 	})
 }
 
-// bootstrap writes the first configuration to the disk of a node.
+// bootstrap writes the initial Raft configuration to a node's disk.
 func (c *Cluster) bootstrap(m *Node) {
 	var members raft.Configuration
 	for _, o := range c.Nodes {
@@ -70,13 +71,14 @@ func (c *Cluster) bootstrap(m *Node) {
 	require.NoError(c.t, raft.BootstrapCluster(conf, m.Disk, m.Disk, m.Snapshots, unused, members))
 }
 
-// Wipe gives a node that is down the disk of just after the first start: it lags as far as a node can.
+// Wipe resets the disk of a stopped node to its bootstrap state, so that it lags as far as
+// possible.
 func (c *Cluster) Wipe(m *Node) {
 	m.Disk, m.Snapshots = raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 	c.bootstrap(m)
 }
 
-// records are those that nodes would have learned from each other's hellos.
+// records returns the node records that real nodes would exchange in their peer handshakes.
 func (c *Cluster) records() (list []fsm.Node) {
 	for _, m := range c.Nodes {
 		if !m.Unheard.Load() {
@@ -86,7 +88,7 @@ func (c *Cluster) records() (list []fsm.Node) {
 	return list
 }
 
-// Rise has the nodes say that they know the newest feature level, and waits until the cluster is there.
+// Rise makes the nodes advertise the latest feature level, and waits until the cluster reaches it.
 func (c *Cluster) Rise() {
 	c.t.Helper()
 	c.level.Store(fsm.FeatureLevel)
@@ -110,26 +112,26 @@ func (c *Cluster) WaitRecords() {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-// Connect lets two nodes talk again.
+// Connect restores the Raft connection between two nodes.
 func (c *Cluster) Connect(a, b *Node) {
 	a.Net.Connect(raft.ServerAddress(b.ID), b.Net)
 	b.Net.Connect(raft.ServerAddress(a.ID), a.Net)
 }
 
-// Cut ends that.
+// Cut breaks the Raft connection between two nodes.
 func (c *Cluster) Cut(a, b *Node) {
 	a.Net.Disconnect(raft.ServerAddress(b.ID))
 	b.Net.Disconnect(raft.ServerAddress(a.ID))
 }
 
-// Isolate cuts a node from all others.
+// Isolate disconnects a node from all others.
 func (c *Cluster) Isolate(m *Node) {
 	for _, o := range c.Others(m) {
 		c.Cut(m, o)
 	}
 }
 
-// Heal connects a node to all others that run.
+// Heal connects a node to all other running nodes.
 func (c *Cluster) Heal(m *Node) {
 	for _, o := range c.Others(m) {
 		if o.Replica != nil {
@@ -138,18 +140,18 @@ func (c *Cluster) Heal(m *Node) {
 	}
 }
 
-// Others returns all nodes but one.
+// Others returns all nodes except m.
 func (c *Cluster) Others(m *Node) []*Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(o *Node) bool { return o == m })
 }
 
-// Restart crashes a node and starts it again on what it has stored.
+// Restart crashes a node and restarts it from its stored data.
 func (c *Cluster) Restart(m *Node) {
 	c.Crash(m)
 	c.Start(m)
 }
 
-// Close ends all nodes.
+// Close stops all nodes.
 func (c *Cluster) Close() {
 	for _, m := range c.Nodes {
 		if m.Replica != nil {
@@ -158,7 +160,8 @@ func (c *Cluster) Close() {
 	}
 }
 
-// Leader waits for a node that leads a cluster that is born, among all if none is named.
+// Leader waits until one of the given nodes, or any node if none are given, is the leader of an
+// initialized cluster, and returns it.
 func (c *Cluster) Leader(among ...*Node) *Node {
 	c.t.Helper()
 	if len(among) == 0 {
@@ -177,14 +180,14 @@ func (c *Cluster) Leader(among ...*Node) *Node {
 	return found
 }
 
-// Applied waits until a node has all that l has.
+// Applied waits until m has applied every entry that l has applied.
 func (c *Cluster) Applied(m, l *Node) {
 	c.t.Helper()
 	want := l.View().Index()
 	require.Eventually(c.t, func() bool { return m.View().Index() >= want }, time.Minute, time.Millisecond)
 }
 
-// SnapshotAll has all nodes take a snapshot once they have all that l has.
+// SnapshotAll makes every node take a snapshot once it has caught up with l.
 func (c *Cluster) SnapshotAll(l *Node) {
 	c.t.Helper()
 	for _, m := range c.Nodes {
@@ -193,7 +196,8 @@ func (c *Cluster) SnapshotAll(l *Node) {
 	}
 }
 
-// Settled sends copies of a request to all nodes that run until one of them tells its outcome.
+// Settled retries a request on all running nodes until one responds with OK, and returns that
+// response.
 func (c *Cluster) Settled(caller transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
 	for {
 		for _, m := range c.Nodes {
@@ -208,7 +212,7 @@ func (c *Cluster) Settled(caller transport.Caller, r *kvoncev1.Request) *kvoncev
 	}
 }
 
-// Tuning has short timeouts: in memory nothing is slow.
+// Tuning returns Raft settings with short timeouts, which suffice for an in-memory cluster.
 func Tuning() replica.Tuning {
 	t := replica.DefaultTuning()
 	t.HeartbeatTimeout, t.ElectionTimeout, t.LeaderLeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 250*time.Millisecond

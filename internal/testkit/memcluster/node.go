@@ -18,33 +18,33 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Node is one node of a cluster. Its disk outlives the replica, as a disk outlives a process.
+// Node is one node of a cluster. Its disk survives a crash of its replica, as a real disk does.
 type Node struct {
 	ID        string
 	Net       *raft.InmemTransport
 	Disk      *raft.InmemStore
 	Snapshots raft.SnapshotStore
 	Tuning    replica.Tuning
-	Ahead     atomic.Int64  // how far its clock is ahead, in nanoseconds
-	Slow      time.Duration // how long a write to its log takes
-	Lookups   atomic.Int64  // of entries in its log
-	Reading   atomic.Bool   // whether it still reads what nodes have sent that have ended
-	Audit     *audit.Log    // nil for none
+	Ahead     atomic.Int64  // clock skew in nanoseconds
+	Slow      time.Duration // latency of each log write
+	Lookups   atomic.Int64  // number of log entries read
+	Reading   atomic.Bool   // simulates unread messages from exited peers
+	Audit     *audit.Log    // nil disables auditing
 	Joins     bool          // see replica.Config
-	Unheard   atomic.Bool   // no leader knows its record yet
+	Unheard   atomic.Bool   // leaders have not received its node record yet
 	// Replica is nil while the node is down.
 	*replica.Replica
 	Service *service.Service
-	// Fatal has what would have ended the process.
+	// Fatal receives the errors that would terminate a real process.
 	Fatal chan error
 	stop  context.CancelFunc
 	done  chan struct{}
 }
 
-// Slowly is a change that makes disks slow.
+// Slowly gives a node a slow disk. Pass it as the change argument of New or Replay.
 func Slowly(m *Node) { m.Slow = 100 * time.Millisecond }
 
-// Start starts a node on its disk and connects it to all others.
+// Start starts a node from its stored data and connects it to all others.
 func (c *Cluster) Start(m *Node) {
 	_, m.Net = raft.NewInmemTransportWithTimeout(raft.ServerAddress(m.ID), time.Second)
 	m.Fatal = make(chan error, 16)
@@ -63,7 +63,7 @@ func (c *Cluster) Start(m *Node) {
 	require.NoError(c.t, err)
 	s := service.New(service.Identity{ID: m.ID, ClusterName: "test"}, m.Audit)
 	s.Start(r, others)
-	c.put(m, r, s)
+	c.setReplica(m, r, s)
 	c.Heal(m)
 	ctx, cancel := context.WithCancel(context.Background())
 	m.stop, m.done = cancel, make(chan struct{})
@@ -77,8 +77,9 @@ func (m *Node) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", m.ID)
 }
 
-// Crash ends a node without any farewell; what it has stored stays. Raft first takes what it was given: a future that it never
-// looked at when it stops never resolves, and in a bubble nobody may be left waiting.
+// Crash stops a node without notifying its peers. Its stored data is kept. Crash first gives Raft
+// time to pick up queued operations: a future that is still queued at shutdown never resolves, and
+// a synctest bubble must not end with blocked goroutines.
 func (c *Cluster) Crash(m *Node) {
 	c.Isolate(m)
 	m.stop()
@@ -87,26 +88,27 @@ func (c *Cluster) Crash(m *Node) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	require.NoError(c.t, m.Shutdown(ctx))
-	c.put(m, nil, nil)
+	c.setReplica(m, nil, nil)
 }
 
-// put sets the replica of a node; others' goroutines look it up in remotes.at.
-func (c *Cluster) put(m *Node, r *replica.Replica, s *service.Service) {
+// setReplica sets a node's replica and service under the lock, because other nodes' goroutines read
+// them in remotes.at.
+func (c *Cluster) setReplica(m *Node, r *replica.Replica, s *service.Service) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m.Replica, m.Service = r, s
 }
 
-// Do sends one request to a node and waits for the answer.
+// Do sends one request to a node and waits for the response.
 func (m *Node) Do(caller transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
-	answer := make(chan *kvoncev1.Response, 1)
-	m.Service.Do(caller, r, func(out *kvoncev1.Response) { answer <- out })
-	return <-answer
+	response := make(chan *kvoncev1.Response, 1)
+	m.Service.Do(caller, r, func(out *kvoncev1.Response) { response <- out })
+	return <-response
 }
 
 func (m *Node) log() raft.LogStore { return &disk{m.Disk, m} }
 
-// disk counts lookups, and takes its time for every write if it is slow.
+// disk is a log store that counts reads and delays every write by Node.Slow.
 type disk struct {
 	*raft.InmemStore
 	node *Node

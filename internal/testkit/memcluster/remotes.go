@@ -11,10 +11,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// remotes asks other nodes of the cluster directly, also those that are cut off from raft.
+// remotes calls other nodes of the cluster directly, even those whose Raft connections are cut.
 type remotes struct{ c *Cluster }
 
-// at returns what runs at an address, of which port is the part behind the id: nothing for the raft port.
+// at returns the replica and service at an address. An address is a node ID followed by port, which
+// is "" for the Raft port.
 func (r *remotes) at(address, port string) (*replica.Replica, *service.Service, error) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
@@ -90,23 +91,23 @@ func (r *remotes) PeerStatus(_ context.Context, id string) (*kvoncev1.StatusResp
 	return s.Describe(), nil
 }
 
-// Call implements service.Remotes: the client port passes nothing on.
+// Call implements service.Remotes. Like a real client port, it does not forward the request.
 func (r *remotes) Call(ctx context.Context, address string, m *kvoncev1.Request) (*kvoncev1.Response, error) {
 	_, s, err := r.at(address, ":client")
 	if err != nil {
 		return nil, err
 	}
-	answer := make(chan *kvoncev1.Response, 1)
-	s.Do(transport.Caller{}, m, func(out *kvoncev1.Response) { answer <- out })
+	response := make(chan *kvoncev1.Response, 1)
+	s.Do(transport.Caller{}, m, func(out *kvoncev1.Response) { response <- out })
 	select {
-	case out := <-answer:
+	case out := <-response:
 		return out, nil
 	case <-ctx.Done():
 		return nil, replica.ErrTimeout
 	}
 }
 
-// Uncertified implements service.Remotes. Nothing here has a port.
+// Uncertified implements service.Remotes. It returns nil because in-memory nodes have no ports.
 func (r *remotes) Uncertified([]string) []string { return nil }
 
 // CallFor implements service.Remotes.

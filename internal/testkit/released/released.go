@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// Versions are the commits that were released, oldest first. What was written against one of them, and the data that it has
-// written, are good for every later version.
+// Versions lists the released commits, oldest first. Every later version must stay compatible with
+// programs written for them and with the data that they wrote.
 var Versions = []string{V010, V020}
 
 // The commits of releases 0.1.0 and 0.2.0.
@@ -25,14 +25,15 @@ const (
 // Levels maps each of Versions to the highest feature level that it supports.
 var Levels = map[string]uint32{V010: 1, V020: 2}
 
-// ErrNoHistory means that a released commit is unavailable, as in a shallow clone or a source archive.
+// ErrNoHistory means that a released commit is unavailable, as in a shallow clone or a source
+// archive.
 var ErrNoHistory = errors.New("released versions need the Git history: clone the repository, or run 'git fetch --unshallow'")
 
-// Programs are the paths of the binaries of one version.
+// Programs holds the paths of one version's binaries.
 type Programs struct{ Node, Client string }
 
-// Build builds kvnode and kvclient of a version into a folder, with flags for go build such as -tags. It must be called from within
-// a clone of the repository.
+// Build builds a version's kvnode and kvclient into dir, with the given go build flags, such as
+// -tags. The working directory must be inside a clone of the repository.
 func Build(ctx context.Context, version, dir string, flags ...string) (p Programs, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return Programs{}, err
@@ -46,13 +47,13 @@ func Build(ctx context.Context, version, dir string, flags ...string) (p Program
 		return Programs{}, err
 	}
 	p = Programs{Node: filepath.Join(dir, "kvnode"), Client: filepath.Join(dir, "kvclient")}
-	// Without paths in them, packages that were built once come out of the cache, whatever folder the source is in.
+	// With -trimpath, the build cache is reused even though the source directory differs each time.
 	args := append([]string{"build", "-C", source, "-trimpath", "-o", dir + string(filepath.Separator)}, flags...)
 	_, err = run(ctx, "go", append(args, "./cmd/kvnode", "./cmd/kvclient")...)
 	return p, err
 }
 
-// Source writes the source of a version into an empty folder.
+// Source extracts a version's source code into the empty directory dir.
 func Source(ctx context.Context, version, dir string) (err error) {
 	top, err := run(ctx, "git", "rev-parse", "--show-toplevel")
 	if err != nil {
@@ -73,12 +74,13 @@ func Source(ctx context.Context, version, dir string) (err error) {
 	return os.CopyFS(dir, z)
 }
 
-// run runs a command and returns what it printed. The error has what it complained of.
+// run runs a command and returns its standard output. On failure, the error includes its standard
+// error.
 func run(ctx context.Context, name string, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, name, args...).Output()
-	var failed *exec.ExitError
-	if errors.As(err, &failed) {
-		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(string(failed.Stderr)))
+	var exitErr *exec.ExitError
+	if errors.As(err, &exitErr) {
+		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(string(exitErr.Stderr)))
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s %s: %w", name, args[0], err)

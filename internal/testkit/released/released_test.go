@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSource(t *testing.T) {
+func TestSourceExtractsEveryRelease(t *testing.T) {
 	for _, version := range Versions {
 		dir := t.TempDir()
 		err := Source(t.Context(), version, dir)
@@ -23,8 +23,8 @@ func TestSource(t *testing.T) {
 	}
 }
 
-// A clone without the history says how to get it.
-func TestShallowClone(t *testing.T) {
+// In a shallow clone, the error explains how to fetch the history.
+func TestBuildInShallowCloneSuggestsUnshallow(t *testing.T) {
 	top, err := run(t.Context(), "git", "rev-parse", "--show-toplevel")
 	if err != nil {
 		t.Skip("this is not a Git clone: ", err)

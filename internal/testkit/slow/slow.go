@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// Variable is what has to be set in the environment for slow tests to run.
+// Variable is the environment variable that enables slow tests.
 const Variable = "KVONCE_SLOW_TESTS"
 
-// Test says that a test is slow. It goes on only if slow tests are wanted, and is skipped otherwise.
+// Test marks a test as slow. It skips the test unless slow tests are enabled.
 func Test(t testing.TB) {
 	t.Helper()
 	if os.Getenv(Variable) == "" {
@@ -18,7 +18,8 @@ func Test(t testing.TB) {
 	}
 }
 
-// Cases returns how many of its n random cases a test tries: all of them if slow tests are wanted, and a tenth otherwise.
+// Cases returns how many of its n random cases a test should run: all if slow tests are enabled,
+// and 10% otherwise.
 func Cases(n int) int {
 	if os.Getenv(Variable) == "" {
 		return n / 10

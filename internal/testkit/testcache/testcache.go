@@ -9,14 +9,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// DependsOn has go test run a test again after a file below a folder has changed. By itself go test notices what the test
-// imports or opens, and not what processes read that it starts: a compiler, for one.
-func DependsOn(t testing.TB, folder string) {
+// DependsOn invalidates the test's cached result when any file under dir changes. go test tracks
+// only the files that a test imports or opens, not those read by its subprocesses, such as the
+// compiler.
+func DependsOn(t testing.TB, dir string) {
 	t.Helper()
-	require.NoError(t, filepath.WalkDir(folder, func(_ string, d fs.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.Name() == ".git" && d.IsDir() {
 			return fs.SkipDir
 		}
-		return err // to list a folder is to open it, with the times of its files
+		return err // listing a directory makes go test track its files' modification times
 	}))
 }

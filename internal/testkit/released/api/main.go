@@ -26,19 +26,19 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	today, err := load(ctx, ".")
+	current, err := load(ctx, ".")
 	if err != nil {
 		return err
 	}
 	for _, version := range released.Versions {
-		was, err := loadReleased(ctx, version)
+		old, err := loadReleased(ctx, version)
 		if err != nil {
 			return err
 		}
-		if breaks := broken(was, today); len(breaks) > 0 {
+		if breaks := breakingChanges(old, current); len(breaks) > 0 {
 			return fmt.Errorf("incompatible API changes since %s:\n%s", version, strings.Join(breaks, "\n"))
 		}
-		fmt.Printf("%d packages are compatible with %s\n", len(was.Packages), version)
+		fmt.Printf("%d packages are compatible with %s\n", len(old.Packages), version)
 	}
 	return nil
 }
@@ -55,7 +55,7 @@ func loadReleased(ctx context.Context, version string) (m *apidiff.Module, err e
 	return load(ctx, dir)
 }
 
-// load reads the packages of the module in a folder that others may import.
+// load loads the public packages of the module in dir.
 func load(ctx context.Context, dir string) (*apidiff.Module, error) {
 	pkgs, err := packages.Load(&packages.Config{Context: ctx, Dir: dir, BuildFlags: []string{"-trimpath"},
 		Mode: packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedModule}, "./...")
@@ -78,25 +78,26 @@ func load(ctx context.Context, dir string) (*apidiff.Module, error) {
 	return m, nil
 }
 
-// importable tells whether a package is for others. Those of jepsen are for the tests of this module.
+// importable reports whether a package is public API. The jepsen packages are not, because they
+// exist only to test this module.
 func importable(path string) bool {
 	elements := strings.Split(path, "/")
 	return elements[0] != "jepsen" && !slices.Contains(elements, "internal")
 }
 
-// broken lists the changes that programs notice.
-func broken(was, today *apidiff.Module) (list []string) {
-	now := map[string]*types.Package{}
-	for _, p := range today.Packages {
-		now[p.Path()] = p
+// breakingChanges lists the API changes that could break existing programs.
+func breakingChanges(old, current *apidiff.Module) (list []string) {
+	byPath := map[string]*types.Package{}
+	for _, p := range current.Packages {
+		byPath[p.Path()] = p
 	}
-	for _, p := range was.Packages {
-		if now[p.Path()] == nil {
+	for _, p := range old.Packages {
+		if byPath[p.Path()] == nil {
 			list = append(list, p.Path()+": removed")
 			continue
 		}
-		for _, c := range apidiff.Changes(p, now[p.Path()]).Changes {
-			if !c.Compatible && !grown(c.Message) {
+		for _, c := range apidiff.Changes(p, byPath[p.Path()]).Changes {
+			if !c.Compatible && !allowedGrowth(c.Message) {
 				list = append(list, p.Path()+"."+c.Message)
 			}
 		}
@@ -104,18 +105,20 @@ func broken(was, today *apidiff.Module) (list []string) {
 	return list
 }
 
-// stubMethod is a new call in the interface that a client of a service is generated with. Nobody else implements it.
+// stubMethod matches a method added to a generated gRPC client interface. That is compatible
+// because only generated code implements these interfaces.
 var stubMethod = regexp.MustCompile(`^(KV|Cluster|Peer|Admin)Client\.\w+: added$`)
 
-// grown tells of what may increase, though apidiff counts it as a break.
-func grown(message string) bool {
-	var was, is int
+// allowedGrowth reports whether message describes an increase or addition that is allowed, although
+// apidiff considers it incompatible.
+func allowedGrowth(message string) bool {
+	var from, to int
 	for _, format := range []string{
 		"Settings: changed from [%d]uint64 to [%d]uint64",
 		"FeatureLevel: value changed from %d to %d",
 	} {
-		if _, err := fmt.Sscanf(message, format, &was, &is); err == nil {
-			return is > was
+		if _, err := fmt.Sscanf(message, format, &from, &to); err == nil {
+			return to > from
 		}
 	}
 	return stubMethod.MatchString(message)

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// module writes a module of one package, and one that nobody may import, and loads it.
+// module writes and loads a module with one public package, which contains source, and one internal
+// package.
 func module(t *testing.T, source string) *apidiff.Module {
 	dir := t.TempDir()
 	for name, content := range map[string]string{"go.mod": "module example.com/m\n\ngo 1.26\n", "p/p.go": "package p\n\n" + source, "internal/q/q.go": "package q\n"} {
@@ -23,7 +24,7 @@ func module(t *testing.T, source string) *apidiff.Module {
 	return m
 }
 
-func TestBroken(t *testing.T) {
+func TestBreakingChangesAreDetected(t *testing.T) {
 	const source = "type Settings [2]uint64\n\nfunc Default() (s Settings) { return s }\n\ntype KVClient interface{ Call() }\n\nfunc F(any) {}\n\nfunc G() {}\n"
 	was := module(t, source)
 	for today, want := range map[string][]string{
@@ -33,9 +34,9 @@ func TestBroken(t *testing.T) {
 			"example.com/m/p.F: changed from func(any) to func(string)", "example.com/m/p.G: removed",
 			"example.com/m/p.KVClient.Call: removed", "example.com/m/p.Settings: changed from [2]uint64 to [1]uint64"},
 	} {
-		require.Equal(t, want, broken(was, module(t, today)))
+		require.Equal(t, want, breakingChanges(was, module(t, today)))
 	}
-	require.Equal(t, []string{"example.com/m/p: removed"}, broken(was, &apidiff.Module{Path: was.Path}))
+	require.Equal(t, []string{"example.com/m/p: removed"}, breakingChanges(was, &apidiff.Module{Path: was.Path}))
 }
 
 func TestOnlyFeatureLevelMayIncrease(t *testing.T) {
@@ -45,6 +46,6 @@ func TestOnlyFeatureLevelMayIncrease(t *testing.T) {
 		"1, 2":  {"example.com/m/p.FeatureLevel: value changed from 2 to 1"},
 		"2, 3":  {"example.com/m/p.MaxFeatureLevel: value changed from 2 to 3"},
 	} {
-		require.Equal(t, want, broken(was, module(t, "const FeatureLevel, MaxFeatureLevel = "+values)))
+		require.Equal(t, want, breakingChanges(was, module(t, "const FeatureLevel, MaxFeatureLevel = "+values)))
 	}
 }

@@ -38,7 +38,7 @@ func (w worker) handle(key, behaviour string) string {
 	return string(out)
 }
 
-func TestReleasedLibraries(t *testing.T) {
+func TestReleasedClientsWorkWithCurrentNodes(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, version string) {
 		path := buildWorker(t, version)
 		cluster := clustertest.Start(t, localcluster.Config{Nodes: 1})
@@ -55,7 +55,8 @@ func TestReleasedLibraries(t *testing.T) {
 	})
 }
 
-// requirePaused also checks that an external handler does not run, as it would print a line.
+// requirePaused checks that key is retried because the consumer is paused. It also checks that an
+// external handler does not run, as it would print a line.
 func (w worker) requirePaused(key string) {
 	require.Equal(w.t, "retry INBOX_FULL", w.handle(key, "succeed"))
 	for _, behaviour := range []string{"fail", "reject"} {
@@ -114,7 +115,8 @@ func testReadmittedKey(t *testing.T, w worker) {
 	require.Empty(t, w.deadLetters())
 }
 
-// A current worker timed out, so a released worker must reuse its key and must not reject the message.
+// A current worker timed out, so a released worker must reuse its key and must not reject the
+// message.
 func testPossiblySent(t *testing.T, w worker) {
 	for key, c := range map[string]struct{ behaviour, want string }{
 		"completed": {"succeed", "ack"},

@@ -20,8 +20,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// The same checks pass before, during and after a rolling upgrade, and work in progress survives it.
-func TestReleasedNodes(t *testing.T) {
+// The same checks pass before, during and after a rolling upgrade, and work in progress survives
+// it.
+func TestCurrentClientWorksWithReleasedNodes(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, version string) {
 		old, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 		requireRelease(t, err)
@@ -71,8 +72,8 @@ func startLongJob(f *fixture) (finish func()) {
 	}
 }
 
-// startFailingMessage starts a message whose first attempt may have been sent. It must therefore
-// outlast the attempt limit, although the later attempts send nothing.
+// startFailingMessage starts a message whose first attempt may have reached the downstream system.
+// It must therefore be retried past the attempt limit, although the later attempts send nothing.
 func startFailingMessage(f *fixture) (finish func()) {
 	var attempts atomic.Int64
 	var repaired atomic.Bool
@@ -111,7 +112,8 @@ func checkConsumers(t *testing.T, stage string, cluster *localcluster.Cluster) {
 	}
 }
 
-// An interrupted external handler is retried, and the record never forgets that it may have sent.
+// An interrupted external handler is retried, and the message record stays marked as external,
+// because the handler may have sent its request.
 func checkShutdown(t *testing.T, f *fixture) {
 	consumer := f.Consumer(f.name, client.WithExternal(window), client.WithLease(2*time.Second))
 	ctx, shutDown := context.WithCancel(f.ctx)

@@ -18,11 +18,11 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// withBackups omits release 0.1.0, which has none.
+// withBackups lists the releases that support backups, which excludes 0.1.0.
 var withBackups = released.Versions[1:]
 
-func TestBackupMatchesTheLog(t *testing.T) {
-	eachOf(t, withBackups, func(t *testing.T, data string, s *said) {
+func TestReleasedBackupMatchesReplayedLog(t *testing.T) {
+	forEachVersion(t, withBackups, func(t *testing.T, data string, s *recordedState) {
 		content, err := os.ReadFile(filepath.Join(data, backupFile))
 		require.NoError(t, err)
 		saved, _, err := backup.Read(bytes.NewReader(content))
@@ -35,16 +35,16 @@ func TestBackupMatchesTheLog(t *testing.T) {
 	})
 }
 
-func TestBackupIsRestored(t *testing.T) {
+func TestReleasedBackupCanBeRestored(t *testing.T) {
 	slow.Test(t)
-	eachOf(t, withBackups, func(t *testing.T, data string, s *said) {
+	forEachVersion(t, withBackups, func(t *testing.T, data string, s *recordedState) {
 		dir := filepath.Join(data, "restored")
 		restore := exec.Command(clustertest.Build(t), "restore", filepath.Join(data, backupFile), "--id=n1",
 			"--data-dir="+dir, "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+2))
-		restore.Env = slices.DeleteFunc(os.Environ(), ours)
+		restore.Env = slices.DeleteFunc(os.Environ(), isKvonceEnv)
 		out, err := restore.CombinedOutput()
 		require.NoError(t, err, "%s", out)
-		n := today(t, dir)
+		n := startCurrent(t, dir)
 		n.tokens = s.Tokens
 		requireSameResponses(t, n, s, "revision") // a restore advances the current revision
 	})

@@ -18,15 +18,17 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// said is what a version says of the data that it leaves.
-type said struct {
-	// Snapshot and Last are states on the way: that of the snapshot, and a later one that needs the log too.
+// recordedState is what a release reported about the data that it wrote.
+type recordedState struct {
+	// Snapshot is the state at the snapshot. Last is a later state that also requires replaying the
+	// log.
 	Snapshot state `json:"snapshot"`
 	Last     state `json:"last"`
-	// Answered and Lost are the first answers to two labeled increments of a client with a journal. The client never got the second.
+	// Answered and Lost are the original results of two labeled increments by a client with a
+	// journal. The client never received the second one.
 	Answered int64 `json:"answered"`
 	Lost     int64 `json:"lost"`
-	// Answers are those to reads, and to writes that get them again.
+	// Answers holds the responses to reads and to retries of idempotent writes.
 	Answers []exchange `json:"answers"`
 	// Tokens are those of the recorded cluster, by user. Release 0.1.0 has no users.
 	Tokens map[string]string `json:"tokens,omitempty"`
@@ -34,10 +36,10 @@ type said struct {
 
 type exchange struct {
 	step
-	answer
+	result
 }
 
-// state is what 'kvnode admin state' says.
+// state is the output of "kvnode admin state".
 type state struct {
 	Applied    uint64 `json:"applied_index"`
 	Digest     string `json:"digest"`
@@ -45,30 +47,31 @@ type state struct {
 	Stored     uint64 `json:"answers"`
 }
 
-// labels of the increments, which are the keys too.
+// The labels of the two increments, which are also their keys, and the delta of the second one.
 const (
-	answered = "answered"
-	lost     = "lost"
-	lostBy   = 10
+	labelReceived = "answered"
+	labelLost     = "lost"
+	lostDelta     = 10
 )
 
-// leave makes the rest of the data, after the session: what clients leave that don't end as they should, and a snapshot with a log
-// after it. It also enables authentication and saves a backup.
-func (n *node) leave(ctx context.Context, dir string) (s *said, err error) {
-	if err := n.expire(ctx); err != nil {
+// writeRemainingData runs after the session. It creates the state that crashed clients leave
+// behind, and a snapshot followed by more log entries. It also enables authentication and saves a
+// backup.
+func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedState, err error) {
+	if err := n.createTombstone(ctx); err != nil {
 		return nil, err
 	}
 	if err := n.enableAuthentication(ctx); err != nil {
 		return nil, err
 	}
-	s = &said{Lost: lostBy, Tokens: n.tokens}
-	if s.Answered, err = n.interrupt(ctx, filepath.Join(dir, "journal")); err != nil {
+	s = &recordedState{Lost: lostDelta, Tokens: n.tokens}
+	if s.Answered, err = n.createInterruptedJournal(ctx, filepath.Join(dir, "journal")); err != nil {
 		return nil, err
 	}
 	if err := n.snapshot(ctx, s); err != nil {
 		return nil, err
 	}
-	if _, err := n.do(ctx, step{Request: "kvclient incr " + lost}); err != nil {
+	if _, err := n.do(ctx, step{Request: "kvclient incr " + labelLost}); err != nil {
 		return nil, err
 	}
 	for _, r := range slices.Concat(reads, userReads, retries()) {
@@ -85,14 +88,15 @@ func (n *node) leave(ctx context.Context, dir string) (s *said, err error) {
 	return s, err
 }
 
-// retries are the writes of the session that get their first answers again.
+// retries returns the session's writes that have an Idempotency-Key. Repeating them returns the
+// original responses.
 func retries() []step {
 	return slices.DeleteFunc(slices.Concat(session, levelTwo, authenticated), func(s step) bool { return s.Key == "" })
 }
 
-// expire leaves a tombstone: of a client that wrote and was never heard of again.
-func (n *node) expire(ctx context.Context) error {
-	var l line
+// createTombstone lets a client write and then go silent, and waits until it has expired.
+func (n *node) createTombstone(ctx context.Context) error {
+	var l lossyDialer
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(time.Second), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
 		return err
@@ -100,38 +104,39 @@ func (n *node) expire(ctx context.Context) error {
 	if _, err := c.Put(ctx, "last", []byte("words")); err != nil {
 		return err
 	}
-	l.mute.Store(true)
-	return n.await(ctx, "kvnode admin state", func(a answer) bool {
+	l.dropWrites.Store(true)
+	return n.await(ctx, "kvnode admin state", func(a result) bool {
 		var s state
 		return json.Unmarshal([]byte(a.Text), &s) == nil && s.Tombstones > 0
 	})
 }
 
-// interrupt leaves the journal of a client that was killed before it got the answer to its second request. The cluster keeps that
-// answer. The client isn't closed: it ends with this process.
-func (n *node) interrupt(ctx context.Context, journal string) (first int64, err error) {
-	var l line
+// createInterruptedJournal saves the journal of a client that crashed before it received the
+// response to its second request. The cluster retains that response. The client is deliberately not
+// closed, and runs until this process exits.
+func (n *node) createInterruptedJournal(ctx context.Context, journal string) (first int64, err error) {
+	var l lossyDialer
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(24*time.Hour), client.WithJournal(journal+".open"),
 		client.WithToken(n.tokens[administrator]), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
 		return 0, err
 	}
-	r, err := c.Labeled(answered).Increment(ctx, answered, 1)
+	r, err := c.Labeled(labelReceived).Increment(ctx, labelReceived, 1)
 	if err != nil {
 		return 0, err
 	}
-	l.deaf.Store(true)
-	go func() { _, _ = c.Labeled(lost).Increment(ctx, lost, lostBy) }() // nobody answers
-	if err := n.await(ctx, "kvclient get "+lost, func(a answer) bool { return a.Code == 0 }); err != nil {
+	l.dropReads.Store(true)
+	go func() { _, _ = c.Labeled(labelLost).Increment(ctx, labelLost, lostDelta) }() // the response is dropped
+	if err := n.await(ctx, "kvclient get "+labelLost, func(a result) bool { return a.Code == 0 }); err != nil {
 		return 0, err
 	}
 	content, err := os.ReadFile(journal + ".open")
 	return r.Value, errors.Join(err, os.WriteFile(journal, content, 0o600))
 }
 
-// snapshot takes one of a state whose digest is known.
-func (n *node) snapshot(ctx context.Context, s *said) error {
-	return n.await(ctx, "kvnode admin snapshot", func(a answer) bool {
+// snapshot takes a snapshot and records the matching state, including its digest, in s.
+func (n *node) snapshot(ctx context.Context, s *recordedState) error {
+	return n.await(ctx, "kvnode admin snapshot", func(a result) bool {
 		var taken struct {
 			Index uint64 `json:"snapshot_index"`
 		}
@@ -152,30 +157,30 @@ func (n *node) state(ctx context.Context) (s state, err error) {
 	return s, nil
 }
 
-// line makes connections that can be made to lose all that is received, or sent.
-type line struct{ deaf, mute atomic.Bool }
+// lossyDialer creates connections that can be set to drop all incoming or outgoing data.
+type lossyDialer struct{ dropReads, dropWrites atomic.Bool }
 
-func (l *line) dial(ctx context.Context, address string) (net.Conn, error) {
+func (l *lossyDialer) dial(ctx context.Context, address string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	return &conn{c, l}, err
 }
 
 type conn struct {
 	net.Conn
-	line *line
+	dialer *lossyDialer
 }
 
 func (c *conn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
-		if err != nil || !c.line.deaf.Load() {
+		if err != nil || !c.dialer.dropReads.Load() {
 			return n, err
 		}
 	}
 }
 
 func (c *conn) Write(b []byte) (int, error) {
-	if c.line.mute.Load() {
+	if c.dialer.dropWrites.Load() {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)

@@ -20,22 +20,22 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// Names within the records of a version.
+// File names in the directory of a recorded version.
 const (
 	promisesFile = "promises.txt"
-	saidFile     = "said.json"
+	stateFile    = "said.json"
 	dataFile     = "data.zip"
 	backupFile   = "backup" // within dataFile
 )
 
-// folder is where the records of a version are, from this package.
-func folder(version string) string { return filepath.Join("testdata", version[:7]) }
+// recordDir returns the directory of a version's records, relative to this package.
+func recordDir(version string) string { return filepath.Join("testdata", version[:7]) }
 
 func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
 	var err error
-	if len(os.Args) == 4 { // within the source of a released version, see recordVersion
+	if len(os.Args) == 4 { // started by recordVersion in a release's source tree
 		err = record(ctx, released.Programs{Node: os.Args[1], Client: os.Args[2]}, os.Args[3])
 	} else {
 		err = recordAll(ctx)
@@ -47,25 +47,26 @@ func main() {
 }
 
 func recordAll(ctx context.Context) error {
-	here, err := filepath.Abs("internal/testkit/released")
+	releasedDir, err := filepath.Abs("internal/testkit/released")
 	if err != nil {
 		return err
 	}
 	for _, version := range released.Versions {
 		// Existing records are final: an older release lacks commands that this program uses.
-		if _, err := os.Stat(filepath.Join(here, "record", folder(version), dataFile)); err == nil {
+		if _, err := os.Stat(filepath.Join(releasedDir, "record", recordDir(version), dataFile)); err == nil {
 			continue
 		}
-		if err := recordVersion(ctx, version, here); err != nil {
+		if err := recordVersion(ctx, version, releasedDir); err != nil {
 			return fmt.Errorf("%s: %w", version, err)
 		}
 	}
 	return nil
 }
 
-// recordVersion runs this program within the source of a version, so that it is the client library of that version that writes, and
-// its protocol that is listed. Here is the folder with this program.
-func recordVersion(ctx context.Context, version, here string) (err error) {
+// recordVersion runs this program inside the source tree of a version, so that the data is written
+// by that version's client library and the listed protocol is that version's. releasedDir is the
+// current internal/testkit/released directory, which contains this program.
+func recordVersion(ctx context.Context, version, releasedDir string) (err error) {
 	dir, err := os.MkdirTemp("", "kvonce-record-")
 	if err != nil {
 		return err
@@ -82,11 +83,11 @@ func recordVersion(ctx context.Context, version, here string) (err error) {
 	if err := released.Source(ctx, version, source); err != nil {
 		return err
 	}
-	place := filepath.Join(source, "internal", "testkit", "released")
-	if err := errors.Join(os.RemoveAll(place), os.CopyFS(place, os.DirFS(here))); err != nil {
+	target := filepath.Join(source, "internal", "testkit", "released")
+	if err := errors.Join(os.RemoveAll(target), os.CopyFS(target, os.DirFS(releasedDir))); err != nil {
 		return err
 	}
-	out := filepath.Join(here, "record", folder(version))
+	out := filepath.Join(releasedDir, "record", recordDir(version))
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
@@ -95,7 +96,8 @@ func recordVersion(ctx context.Context, version, here string) (err error) {
 	return cmd.Run()
 }
 
-// record has programs write their promises and their data into a folder.
+// record runs the given programs, and saves their public interface and sample data in the directory
+// out.
 func record(ctx context.Context, programs released.Programs, out string) (err error) {
 	dir, err := os.MkdirTemp("", "kvonce-record-")
 	if err != nil {
@@ -106,15 +108,15 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	if err != nil {
 		return err
 	}
-	defer func() { _ = n.stop() }() // it has stopped, unless something failed before
+	defer func() { _ = n.stop() }() // already stopped, unless an earlier step failed
 	if err := n.await(ctx, "GET /metrics", atCurrentLevel); err != nil {
 		return err
 	}
-	promises, err := n.promises(ctx)
+	promises, err := n.publicInterface(ctx)
 	if err != nil {
 		return err
 	}
-	s, err := n.leave(ctx, dir)
+	s, err := n.writeRemainingData(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -122,11 +124,11 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	if err != nil {
 		return err
 	}
-	return errors.Join(n.stop(), pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, saidFile), append(text, '\n'), 0o644),
+	return errors.Join(n.stop(), pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644),
 		os.WriteFile(filepath.Join(out, promisesFile), []byte(strings.Join(promises, "\n")+"\n"), 0o644))
 }
 
 // atCurrentLevel reports whether the feature level has risen. Release 0.2.0 is ready before that.
-func atCurrentLevel(metrics answer) bool {
+func atCurrentLevel(metrics result) bool {
 	return strings.Contains(metrics.Text, fmt.Sprintf("\nkvonce_feature_level %d\n", fsm.FeatureLevel))
 }

@@ -20,35 +20,36 @@ import (
 )
 
 const (
-	pollEvery   = 20 * time.Millisecond
-	stopTimeout = time.Minute
+	pollInterval = 20 * time.Millisecond
+	stopTimeout  = time.Minute
 )
 
-// node is a cluster of one kvnode of whatever version. It is configured by the environment and reached as users do.
+// node is a single-node cluster of any kvnode version. It is configured through environment
+// variables and accessed only through its public interfaces.
 type node struct {
-	env           []string
-	programs      released.Programs
-	clients, http string            // addresses
-	log           bytes.Buffer      // to be read when the process has ended
-	tokens        map[string]string // by user; empty without authentication
-	ended         chan struct{}
-	end, release  func() // of the process, and of its ports
+	env                []string
+	programs           released.Programs
+	clients, http      string            // listen addresses
+	log                bytes.Buffer      // read only after the process has exited
+	tokens             map[string]string // by user; empty without authentication
+	exited             chan struct{}
+	terminate, release func() // stop the process; free its ports
 }
 
-// start starts a node on a data folder, new or old, and waits until it serves.
+// start starts a node on a new or existing data directory and waits until it is ready.
 func start(ctx context.Context, programs released.Programs, dir string) (*node, error) {
 	port, release, err := freeport.Reserve()
 	if err != nil {
 		return nil, err
 	}
-	n := &node{programs: programs, clients: freeport.Address(port + 1), http: freeport.Address(port + 3), ended: make(chan struct{}), release: release}
+	n := &node{programs: programs, clients: freeport.Address(port + 1), http: freeport.Address(port + 3), exited: make(chan struct{}), release: release}
 	raft := freeport.Address(port + 2)
-	n.env = append(slices.DeleteFunc(os.Environ(), ours), "KVNODE_ID=n1", "KVNODE_DATA_DIR="+dir, "KVNODE_INITIAL_CLUSTER=n1="+raft, "KVNODE_LISTEN_RAFT="+raft,
+	n.env = append(slices.DeleteFunc(os.Environ(), isKvonceEnv), "KVNODE_ID=n1", "KVNODE_DATA_DIR="+dir, "KVNODE_INITIAL_CLUSTER=n1="+raft, "KVNODE_LISTEN_RAFT="+raft,
 		"KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
 		"KVCLIENT_ENDPOINTS="+n.clients, "KVCLIENT_OUTPUT=json", "KVCLIENT_TIMEOUT=1m")
 	inner, cancel := context.WithCancel(ctx)
-	n.end = cancel
-	cmd := exec.CommandContext(inner, programs.Node, "--parent-pipe") // so that it doesn't outlive this process
+	n.terminate = cancel
+	cmd := exec.CommandContext(inner, programs.Node, "--parent-pipe") // exits when this process does
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = n.env, &n.log, stopTimeout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if _, err = cmd.StdinPipe(); err == nil {
@@ -60,24 +61,24 @@ func start(ctx context.Context, programs released.Programs, dir string) (*node, 
 		return nil, err
 	}
 	go func() {
-		_ = cmd.Wait() // how it ended is in its log
-		close(n.ended)
+		_ = cmd.Wait() // stop checks the log for a clean exit
+		close(n.exited)
 	}()
-	if err := n.await(ctx, "GET /readyz", func(a answer) bool { return a.Code == http.StatusOK }); err != nil {
+	if err := n.await(ctx, "GET /readyz", func(a result) bool { return a.Code == http.StatusOK }); err != nil {
 		return nil, errors.Join(err, n.stop())
 	}
 	return n, nil
 }
 
-// ours tells whether a variable would configure the programs.
-func ours(variable string) bool {
+// isKvonceEnv reports whether an environment variable configures kvnode or kvclient.
+func isKvonceEnv(variable string) bool {
 	return strings.HasPrefix(variable, "KVNODE_") || strings.HasPrefix(variable, "KVCLIENT_")
 }
 
 // stop stops the node gracefully.
 func (n *node) stop() error {
-	n.end()
-	<-n.ended
+	n.terminate()
+	<-n.exited
 	n.release()
 	if !strings.Contains(n.log.String(), "msg=stopped") {
 		return fmt.Errorf("the node didn't stop as it should:\n%s", &n.log)
@@ -85,12 +86,12 @@ func (n *node) stop() error {
 	return nil
 }
 
-// step is one request of a user: the command line of a program, or the method and the path of a request to the HTTP port.
+// step is one user request: either a command line, or the method and path of an HTTP request.
 type step struct {
 	Request string `json:"request"`
-	// Input is the standard input of the program, or the body.
+	// Input is the command's standard input or the HTTP request body.
 	Input string `json:"input,omitempty"`
-	// Key is the Idempotency-Key.
+	// Key is the value of the Idempotency-Key header.
 	Key string `json:"key,omitempty"`
 	// User is the caller if authentication is enabled; the administrator when empty.
 	User string `json:"user,omitempty"`
@@ -98,13 +99,13 @@ type step struct {
 
 func (n *node) token(s step) string { return n.tokens[cmp.Or(s.User, administrator)] }
 
-// answer is what a user sees: the exit code or the HTTP status, and what was printed.
-type answer struct {
+// result is the outcome of a step: the exit code or HTTP status, and the output or response body.
+type result struct {
 	Code int    `json:"code"`
 	Text string `json:"text"`
 }
 
-func (n *node) do(ctx context.Context, s step) (answer, error) {
+func (n *node) do(ctx context.Context, s step) (result, error) {
 	name, rest, _ := strings.Cut(s.Request, " ")
 	switch name {
 	case "kvclient":
@@ -114,7 +115,7 @@ func (n *node) do(ctx context.Context, s step) (answer, error) {
 	}
 	r, err := http.NewRequestWithContext(ctx, name, "http://"+n.http+rest, strings.NewReader(s.Input))
 	if err != nil {
-		return answer{}, err
+		return result{}, err
 	}
 	if s.Key != "" {
 		r.Header.Set("Idempotency-Key", s.Key)
@@ -124,10 +125,10 @@ func (n *node) do(ctx context.Context, s step) (answer, error) {
 	}
 	response, err := http.DefaultClient.Do(r)
 	if err != nil {
-		return answer{}, err
+		return result{}, err
 	}
 	text, err := io.ReadAll(response.Body)
-	return answer{response.StatusCode, string(text)}, errors.Join(err, response.Body.Close())
+	return result{response.StatusCode, string(text)}, errors.Join(err, response.Body.Close())
 }
 
 // must runs a step that has to succeed and returns its output.
@@ -139,23 +140,23 @@ func (n *node) must(ctx context.Context, s step) (string, error) {
 	return a.Text, err
 }
 
-func (n *node) run(ctx context.Context, program string, s step, args ...string) (answer, error) {
+func (n *node) run(ctx context.Context, program string, s step, args ...string) (result, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env, cmd.Stdin = n.env, strings.NewReader(s.Input)
 	if token := n.token(s); token != "" {
 		cmd.Env = append(slices.Clip(n.env), "KVCLIENT_TOKEN="+token)
 	}
 	out, err := cmd.CombinedOutput()
-	var failed *exec.ExitError
-	if err != nil && !errors.As(err, &failed) {
-		return answer{}, err
+	var exitErr *exec.ExitError
+	if err != nil && !errors.As(err, &exitErr) {
+		return result{}, err
 	}
-	return answer{cmd.ProcessState.ExitCode(), string(out)}, nil
+	return result{cmd.ProcessState.ExitCode(), string(out)}, nil
 }
 
-// await makes a request until the answer is as it should be.
-func (n *node) await(ctx context.Context, request string, good func(answer) bool) error {
-	tick := time.NewTicker(pollEvery)
+// await repeats a request until its result satisfies good.
+func (n *node) await(ctx context.Context, request string, good func(result) bool) error {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		a, err := n.do(ctx, step{Request: request})
@@ -164,7 +165,7 @@ func (n *node) await(ctx context.Context, request string, good func(answer) bool
 		}
 		select {
 		case <-tick.C:
-		case <-n.ended:
+		case <-n.exited:
 			return errors.New("the node has ended")
 		case <-ctx.Done():
 			return errors.Join(context.Cause(ctx), err, fmt.Errorf("%s: %d %s", request, a.Code, a.Text))

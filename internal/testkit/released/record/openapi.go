@@ -8,7 +8,8 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 )
 
-// openAPI lists what the description of the HTTP interface promises. Its own tests hold it against the handlers.
+// openAPI lists the operations, parameters and responses in the node's OpenAPI document. Other
+// tests check that document against the handlers.
 func (n *node) openAPI(ctx context.Context) (list []string, err error) {
 	text, err := n.do(ctx, step{Request: "GET /v1/openapi.json"})
 	if err != nil {
@@ -47,8 +48,8 @@ func content(name string, c openapi3.Content) (list []string) {
 	return list
 }
 
-// schema lists the fields of a JSON value and the values that a field may have. The names and the nesting of schemas are nobody's
-// business.
+// schema lists the fields of a JSON value and their allowed values. It omits the names and nesting
+// of schemas, which are not part of the compatibility guarantee.
 func schema(path string, s *openapi3.SchemaRef) (list []string) {
 	if s == nil {
 		return nil

@@ -17,14 +17,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// promises lists what others rely on, one fact a line, out of what the programs say themselves: commands, flags, settings, exit
-// codes, HTTP, JSON, metrics and the protocol. It fills a new node with the session.
-func (n *node) promises(ctx context.Context) ([]string, error) {
+// publicInterface lists everything that users may depend on, one item per line, as reported by the
+// programs themselves: commands, flags, settings, exit codes, HTTP, JSON, metrics and the protocol.
+// As a side effect it runs the session, so the node must be new.
+func (n *node) publicInterface(ctx context.Context) ([]string, error) {
 	list := protocol()
 	for _, s := range fsm.SettingInfos() {
 		list = append(list, "setting "+s.Name)
 	}
-	for _, f := range []func(context.Context) ([]string, error){n.nodeHelp, n.clientCommands, n.answers, n.openAPI, n.metrics} {
+	for _, f := range []func(context.Context) ([]string, error){n.nodeHelp, n.clientCommands, n.sessionResponses, n.openAPI, n.metrics} {
 		more, err := f(ctx)
 		if err != nil {
 			return nil, err
@@ -35,9 +36,10 @@ func (n *node) promises(ctx context.Context) ([]string, error) {
 	return slices.Compact(list), nil
 }
 
-// answers runs the session and lists the codes and the JSON fields of its answers.
-func (n *node) answers(ctx context.Context) (list []string, err error) {
-	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithEagerRegistration()) // to be listed
+// sessionResponses runs the session and lists the status code and JSON fields of each response.
+func (n *node) sessionResponses(ctx context.Context) (list []string, err error) {
+	// So that "kvclient clients" has a client to list.
+	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithEagerRegistration())
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +84,7 @@ var (
 	codeLine = regexp.MustCompile(`(?m)^  (\d+) +\w`)
 )
 
-// nodeHelp lists flags and exit codes of kvnode.
+// nodeHelp lists the flags and exit codes in kvnode's help text.
 func (n *node) nodeHelp(ctx context.Context) (list []string, err error) {
 	for _, command := range []string{"", " local", " admin", " certs", " config", " restore", " recover"} {
 		help, err := n.do(ctx, step{Request: "kvnode help" + command})
@@ -99,7 +101,8 @@ func (n *node) nodeHelp(ctx context.Context) (list []string, err error) {
 	return list, nil
 }
 
-// clientCommands lists commands and flags of kvclient, as it completes them in a shell, and its exit codes.
+// clientCommands lists kvclient's commands and flags, taken from its shell completion, and its exit
+// codes.
 func (n *node) clientCommands(ctx context.Context) (list []string, err error) {
 	help, err := n.do(ctx, step{Request: "kvclient help"})
 	if err != nil {
@@ -110,14 +113,14 @@ func (n *node) clientCommands(ctx context.Context) (list []string, err error) {
 	}
 	commands, err := n.complete(ctx, "")
 	for _, command := range commands {
-		words, failed := n.complete(ctx, command, "")
-		err = errors.Join(err, failed)
-		if command == "help" { // what follows are the commands again
+		words, completeErr := n.complete(ctx, command, "")
+		err = errors.Join(err, completeErr)
+		if command == "help" { // its completions only repeat the command list
 			words = nil
 		}
 		for _, c := range append([]string{""}, words...) {
-			flags, failed := n.complete(ctx, append(strings.Fields(command+" "+c), "--")...)
-			err = errors.Join(err, failed)
+			flags, completeErr := n.complete(ctx, append(strings.Fields(command+" "+c), "--")...)
+			err = errors.Join(err, completeErr)
 			name := strings.TrimSpace("kvclient " + command + " " + c)
 			list = append(list, name)
 			for _, f := range flags {
@@ -138,7 +141,8 @@ var (
 	metricLabel = regexp.MustCompile(`(?m)^(kvonce_\w+)\{(\w+)=`)
 )
 
-// metrics lists the metrics but for those of the raft library, which appear when something happens to it.
+// metrics lists the node's metrics. It omits those of the Raft library, which appear only after
+// certain events.
 func (n *node) metrics(ctx context.Context) (list []string, err error) {
 	page, err := n.do(ctx, step{Request: "GET /metrics"})
 	for _, m := range slices.Concat(metricType.FindAllStringSubmatch(page.Text, -1), metricLabel.FindAllStringSubmatch(page.Text, -1)) {
@@ -149,7 +153,7 @@ func (n *node) metrics(ctx context.Context) (list []string, err error) {
 	return list, err
 }
 
-// protocol lists messages, enumerations and services.
+// protocol lists the protobuf messages, enums and services.
 func protocol() (list []string) {
 	protoregistry.GlobalFiles.RangeFilesByPackage(kvoncev1.Code_OK.Descriptor().ParentFile().Package(), func(f protoreflect.FileDescriptor) bool {
 		list = append(list, enums(f.Enums())...)

@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-// today starts a node of today's version on a data folder.
-func today(t *testing.T, dir string) *node {
+// startCurrent starts a node of the current version on the given data directory.
+func startCurrent(t *testing.T, dir string) *node {
 	t.Helper()
 	slow.Test(t)
 	programs := released.Programs{Node: clustertest.Build(t), Client: clustertest.BuildClient(t)}
@@ -35,24 +35,27 @@ func today(t *testing.T, dir string) *node {
 	return n
 }
 
-// within returns a context that outlasts the cleanup of the test, though not for ever.
+// within returns a context with a long timeout. Unlike t.Context, it stays valid while
+// later-registered cleanups run.
 func within(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*clustertest.ReadyTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// each runs a test with the records of each released version, on a copy of its data.
-func each(t *testing.T, f func(t *testing.T, data string, s *said)) { eachOf(t, released.Versions, f) }
+// forEachRelease runs f for each released version, with its recorded state and a copy of its data.
+func forEachRelease(t *testing.T, f func(t *testing.T, data string, s *recordedState)) {
+	forEachVersion(t, released.Versions, f)
+}
 
-func eachOf(t *testing.T, versions []string, f func(t *testing.T, data string, s *said)) {
+func forEachVersion(t *testing.T, versions []string, f func(t *testing.T, data string, s *recordedState)) {
 	for _, version := range versions {
 		t.Run(version, func(t *testing.T) {
-			text, err := os.ReadFile(filepath.Join(folder(version), saidFile))
+			text, err := os.ReadFile(filepath.Join(recordDir(version), stateFile))
 			require.NoError(t, err)
-			var s said
+			var s recordedState
 			require.NoError(t, json.Unmarshal(text, &s))
-			z, err := zip.OpenReader(filepath.Join(folder(version), dataFile))
+			z, err := zip.OpenReader(filepath.Join(recordDir(version), dataFile))
 			require.NoError(t, err)
 			defer func() { require.NoError(t, z.Close()) }()
 			data := clustertest.TempDir(t)
@@ -62,26 +65,27 @@ func eachOf(t *testing.T, versions []string, f func(t *testing.T, data string, s
 	}
 }
 
-// What was promised is still there. New promises are fine.
-func TestPromisesAreKept(t *testing.T) {
-	now, err := today(t, clustertest.TempDir(t)).promises(within(t))
+// Everything in a release's public interface still exists. Additions are allowed.
+func TestReleasedInterfacesStillExist(t *testing.T) {
+	now, err := startCurrent(t, clustertest.TempDir(t)).publicInterface(within(t))
 	require.NoError(t, err)
 	for _, version := range released.Versions {
-		text, err := os.ReadFile(filepath.Join(folder(version), promisesFile))
+		text, err := os.ReadFile(filepath.Join(recordDir(version), promisesFile))
 		require.NoError(t, err)
 		was := strings.Split(strings.TrimSpace(string(text)), "\n")
-		require.Empty(t, gone(was, now), "programs, scripts and dashboards that were written for %s may need this", version)
+		require.Empty(t, missing(was, now), "programs, scripts and dashboards that were written for %s may need this", version)
 	}
 }
 
-// gone lists the promises that aren't made any more.
-func gone(was, now []string) []string {
+// missing returns the elements of was that are not in now.
+func missing(was, now []string) []string {
 	return slices.DeleteFunc(slices.Clone(was), func(p string) bool { return slices.Contains(now, p) })
 }
 
-// A snapshot restores to the state that it was made of, and the log after it leads to the same state again.
-func TestSnapshotAndLogGiveTheSameDigest(t *testing.T) {
-	each(t, func(t *testing.T, data string, s *said) {
+// A release's snapshot restores to the recorded digest, and replaying the rest of its log gives the
+// recorded final digest.
+func TestReleasedSnapshotAndLogMatchRecordedDigests(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		snapshots, err := filepath.Glob(filepath.Join(data, "node", "raft", "snapshots", fmt.Sprintf("*-%d-*", s.Snapshot.Applied), "state.bin"))
 		require.NoError(t, err)
 		require.Len(t, snapshots, 1)
@@ -98,19 +102,20 @@ func TestSnapshotAndLogGiveTheSameDigest(t *testing.T) {
 	})
 }
 
-// What a node has can be read without its cluster, and is the same.
-func TestDataCanBeRecovered(t *testing.T) {
-	each(t, func(t *testing.T, data string, s *said) {
+// Offline recovery of a release's data directory yields the recorded state.
+func TestReleasedDataCanBeRecovered(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		left, err := datadir.Recover(filepath.Join(data, "node"), "", false)
 		require.NoError(t, err)
 		require.Equal(t, s.Last.Digest, fmt.Sprintf("%016x", left.State.Digest()))
 	})
 }
 
-// A node goes on from the folder, and gives reads and retries the answers that the old one gave. The retries change nothing.
-func TestNodeGoesOn(t *testing.T) {
-	each(t, func(t *testing.T, data string, s *said) {
-		n := today(t, filepath.Join(data, "node"))
+// A current node starts on a release's data directory and returns the recorded responses to reads
+// and retries. The retries change nothing.
+func TestCurrentNodeServesReleasedData(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
+		n := startCurrent(t, filepath.Join(data, "node"))
 		n.tokens = s.Tokens
 		requireSameResponses(t, n, s)
 		state, err := n.state(within(t))
@@ -121,22 +126,23 @@ func TestNodeGoesOn(t *testing.T) {
 }
 
 // requireSameResponses repeats the recorded requests twice, which shows that they change nothing.
-func requireSameResponses(t *testing.T, n *node, s *said, ignored ...string) {
+func requireSameResponses(t *testing.T, n *node, s *recordedState, ignored ...string) {
 	t.Helper()
 	for range 2 {
 		for _, e := range s.Answers {
 			a, err := n.do(within(t), e.step)
 			require.NoError(t, err)
 			require.Equal(t, e.Code, a.Code, "%s: %s", e.Request, a.Text)
-			require.True(t, holds(decoded(a.Text), expected(e.Text, ignored)), "%s:\n%s\nwas\n%s", e.Request, a.Text, e.Text)
+			require.True(t, containsJSON(decoded(a.Text), expected(e.Text, ignored)), "%s:\n%s\nwas\n%s", e.Request, a.Text, e.Text)
 		}
 	}
 }
 
-// The client of a journal goes on: it gets its first answers, the one that it never received too, and then new ones.
-func TestJournalGoesOn(t *testing.T) {
-	each(t, func(t *testing.T, data string, s *said) {
-		n, ctx := today(t, filepath.Join(data, "node")), within(t)
+// The current client resumes a journal written by a release. It gets the original responses,
+// including the one that was lost, and can then make new requests.
+func TestCurrentClientResumesReleasedJournal(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
+		n, ctx := startCurrent(t, filepath.Join(data, "node")), within(t)
 		options := []client.Option{client.WithEndpoints(n.clients), client.WithTTL(24 * time.Hour),
 			client.WithJournal(filepath.Join(data, "journal"))}
 		if token := s.Tokens[administrator]; token != "" {
@@ -145,23 +151,24 @@ func TestJournalGoesOn(t *testing.T) {
 		c, err := client.Open(ctx, options...)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(ctx)) }()
-		first, err := c.Labeled(answered).Increment(ctx, answered, 1)
+		first, err := c.Labeled(labelReceived).Increment(ctx, labelReceived, 1)
 		require.NoError(t, err)
 		require.Equal(t, s.Answered, first.Value)
-		second, err := c.Labeled(lost).Increment(ctx, lost, lostBy)
+		second, err := c.Labeled(labelLost).Increment(ctx, labelLost, lostDelta)
 		require.NoError(t, err)
 		require.Equal(t, s.Lost, second.Value)
 		require.True(t, second.Replayed)
-		next, err := c.Increment(ctx, lost, 1)
+		next, err := c.Increment(ctx, labelLost, 1)
 		require.NoError(t, err)
 		require.Equal(t, s.Lost+2, next.Value, "another client had added one")
 	})
 }
 
-// passing are the fields that are different each time, or that say what today's version thinks of a setting.
-var passing = []string{"index", "term", "age_ms", "known_ms", "lease_ms", "ttl_ms", "first_ms", "last_ms", "description", "default", "min", "max"}
+// volatileFields are not compared, because they differ on every run or hold setting metadata that
+// may change between versions.
+var volatileFields = []string{"index", "term", "age_ms", "known_ms", "lease_ms", "ttl_ms", "first_ms", "last_ms", "description", "default", "min", "max"}
 
-// decoded returns what a text means, itself if it isn't JSON.
+// decoded parses text as JSON. It returns text itself if it is not valid JSON.
 func decoded(text string) any {
 	var v any
 	if json.Unmarshal([]byte(text), &v) != nil {
@@ -183,29 +190,30 @@ func expected(text string, ignored []string) any {
 	return v
 }
 
-// holds tells whether a JSON value has everything that another has, beside new fields and, at the end of lists, new elements.
-func holds(now, was any) bool {
+// containsJSON reports whether the JSON value now contains everything in was. New fields, and new
+// elements at the end of arrays, are allowed.
+func containsJSON(now, was any) bool {
 	switch was := was.(type) {
 	case map[string]any:
 		now, ok := now.(map[string]any)
 		for name, v := range was {
-			ok = ok && (slices.Contains(passing, name) || holds(now[name], v))
+			ok = ok && (slices.Contains(volatileFields, name) || containsJSON(now[name], v))
 		}
 		return ok
 	case []any:
 		now, ok := now.([]any)
 		ok = ok && len(now) >= len(was)
 		for i := range was {
-			ok = ok && holds(now[i], was[i])
+			ok = ok && containsJSON(now[i], was[i])
 		}
 		return ok
 	}
 	return now == was
 }
 
-// The comparisons are tested: what is missing is found.
-func TestWhatIsMissingIsFound(t *testing.T) {
-	require.Equal(t, []string{"b"}, gone([]string{"a", "b"}, []string{"a", "c"}))
+// The comparison helpers themselves detect missing or changed items.
+func TestComparisonsDetectMissingItems(t *testing.T) {
+	require.Equal(t, []string{"b"}, missing([]string{"a", "b"}, []string{"a", "c"}))
 	was := decoded(`{"keys":[{"key":"a","version":1,"index":3}]}`)
 	for text, want := range map[string]bool{
 		`{"keys":[{"key":"a","version":1,"index":4,"new":1},{}],"new":2}`: true,
@@ -215,6 +223,6 @@ func TestWhatIsMissingIsFound(t *testing.T) {
 		`{}`:                                                              false,
 		`OK`:                                                              false,
 	} {
-		require.Equal(t, want, holds(decoded(text), was), text)
+		require.Equal(t, want, containsJSON(decoded(text), was), text)
 	}
 }

@@ -46,7 +46,7 @@ func replay(t *testing.T, logs raft.LogStore, state *fsm.State, last uint64) {
 // Replaying a release's whole log gives the digests that the release reported.
 func TestReleasedFeatureLevelsAreFrozen(t *testing.T) {
 	for _, version := range released.Versions {
-		eachOf(t, []string{version}, func(t *testing.T, data string, s *said) {
+		forEachVersion(t, []string{version}, func(t *testing.T, data string, s *recordedState) {
 			logs, replayed := openLog(t, data), fsm.New()
 			for _, want := range []state{s.Snapshot, s.Last} {
 				replay(t, logs, replayed, want.Applied)

@@ -1,6 +1,8 @@
 package main
 
-// session has something of everything that a cluster keeps, and of what its users see. The fences count all messages that were begun.
+// session is a sequence of requests that creates every kind of stored state and every kind of
+// user-visible output. The fencing tokens in it are hard-coded, and increase by one with each
+// message that is begun.
 var session = []step{
 	{Request: "kvclient settings set client_ttl_min_ms=1000 max_value_bytes=2097152"},
 	{Request: "kvclient settings set max_value_bytes=1"},
@@ -64,7 +66,7 @@ var session = []step{
 	{Request: "GET /nothing"},
 }
 
-// reads show all that the session has left.
+// reads are requests that return all state created by the session.
 var reads = []step{
 	{Request: "kvclient list --values"},
 	{Request: "kvclient get session/7"},
@@ -85,7 +87,7 @@ var reads = []step{
 	{Request: "GET /v1/kv/greeting"},
 }
 
-// levelTwo uses what release 0.2.0 added.
+// levelTwo exercises the features that release 0.2.0 added (feature level 2).
 var levelTwo = []step{
 	{Request: "kvclient incr stock --by 5 --min 0"},
 	{Request: "kvclient incr stock --by -6 --min 0"},

@@ -6,7 +6,7 @@ import (
 	"regexp"
 )
 
-// administrator is the user of every step that names no other, once authentication is enabled.
+// administrator is the default user of a step once authentication is enabled.
 const administrator = "root"
 
 // authenticated runs with authentication enabled. It includes the commands whose effect changes at

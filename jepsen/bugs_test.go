@@ -13,12 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// leastReplayed is the number of reports that must have a Go test of their
-// own; the others may be left to a scenario or to a reason.
-const leastReplayed = 60
+// minReplayed is the minimum number of bug reports in BUGS.md that must name a Go test. The others
+// may name a scenario, or give a reason why they are not replayed.
+const minReplayed = 60
 
-// scenarios are the names that a row may give instead of a Go test: the fault
-// schedules that run against real processes.
+// scenarios holds the names that a row may list instead of a Go test. Scenarios are fault schedules
+// that run against real processes.
 var scenarios = map[string]bool{
 	"dropped-answers": true, "kill-leader": true, "pause-leader": true,
 	"partitions": true, "silent-cut": true, "snapshot-install": true,
@@ -33,30 +33,31 @@ var (
 	reason  = regexp.MustCompile(`^not replayed: \S`)
 )
 
-// A row is one line of BUGS.md.
+// A row is one row of the table in BUGS.md.
 type row struct {
 	name, issues, replay, proof string
 }
 
-// TestBugTable requires that each row of BUGS.md names tests that exist or
-// says why it has none, and that most rows have one.
+// TestBugTable checks that each row of BUGS.md either names existing tests or explains why it has
+// none, and that at least minReplayed rows name a Go test.
 func TestBugTable(t *testing.T) {
 	known := map[string]map[string]bool{}
 	replayed, seen := 0, map[string]bool{}
-	for _, r := range table(t) {
-		require.False(t, seen[r.name], "row %s stands twice", r.name)
+	for _, r := range readBugTable(t) {
+		require.False(t, seen[r.name], "row %s appears twice", r.name)
 		seen[r.name] = true
-		require.NotEmpty(t, r.issues, "row %s names no report", r.name)
+		require.NotEmpty(t, r.issues, "row %s links to no bug report", r.name)
 		require.NotEmpty(t, r.replay, "row %s", r.name)
 		if checkRow(t, known, r) {
 			replayed++
 		}
 	}
-	require.GreaterOrEqual(t, replayed, leastReplayed, "rows with a test that exists")
+	require.GreaterOrEqual(t, replayed, minReplayed, "rows with a test that exists")
 	t.Logf("%d rows, %d with a Go test", len(seen), replayed)
 }
 
-// checkRow reports whether a row names a Go test; all that it names exists.
+// checkRow checks that every test and scenario named in r exists, and reports whether r names a Go
+// test.
 func checkRow(t *testing.T, known map[string]map[string]bool, r row) bool {
 	t.Helper()
 	names := proof.FindAllStringSubmatch(r.proof, -1)
@@ -71,9 +72,9 @@ func checkRow(t *testing.T, known map[string]map[string]bool, r row) bool {
 			continue
 		}
 		dir, test, ok := strings.Cut(n[1], ".")
-		require.True(t, ok, "row %s: %q is no package.TestName", r.name, n[1])
+		require.True(t, ok, "row %s: %q is not of the form package.TestName", r.name, n[1])
 		if known[dir] == nil {
-			known[dir] = testsOf(t, dir)
+			known[dir] = testNames(t, dir)
 		}
 		require.True(t, known[dir][test], "row %s: %s has no %s", r.name, dir, test)
 		tested = true
@@ -81,8 +82,8 @@ func checkRow(t *testing.T, known map[string]map[string]bool, r row) bool {
 	return tested
 }
 
-// table reads the rows of BUGS.md.
-func table(t *testing.T) []row {
+// readBugTable returns the rows of BUGS.md.
+func readBugTable(t *testing.T) []row {
 	t.Helper()
 	text, err := os.ReadFile("BUGS.md")
 	require.NoError(t, err)
@@ -101,9 +102,9 @@ func table(t *testing.T) []row {
 	return rows
 }
 
-// testsOf names the test functions in the _test.go files of one package,
-// whose path is relative to the module.
-func testsOf(t *testing.T, dir string) map[string]bool {
+// testNames returns the names of the test functions in the package at dir, which is relative to the
+// module root.
+func testNames(t *testing.T, dir string) map[string]bool {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join("..", filepath.FromSlash(dir), "*_test.go"))
 	require.NoError(t, err)

@@ -22,11 +22,13 @@ func TestMain(m *testing.M) {
 	os.Exit(clustertest.Main(m, cluster.CloseAll))
 }
 
-// tries is how often a scenario is run until it shows something. A run that shows nothing is no pass.
-const tries = 3
+// maxAttempts limits how often a scenario is run while its result is undecided. An undecided run
+// does not count as a pass.
+const maxAttempts = 3
 
-// TestScenarios runs every scenario, as many at a time as there are processors: most of the time they wait. What this
-// machine lacks is shown as skipped, with the reason. The faults are the same each time; a soak draws others.
+// TestScenarios runs every scenario. Scenarios spend most of their time waiting, so one runs per
+// CPU. A scenario that this machine cannot run is skipped with the reason. The seeds are fixed, so
+// the faults are the same each time; soak runs use other seeds.
 func TestScenarios(t *testing.T) {
 	slow.Test(t)
 	binaries := map[bool]string{false: clustertest.Build(t, "-tags", "faults"), true: clustertest.Build(t, "-race", "-tags", "faults")}
@@ -36,7 +38,7 @@ func TestScenarios(t *testing.T) {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			verdicts := run(t, s, binary, 1)
-			for seed := uint64(2); seed <= tries && history.Worst(verdicts) == history.Undecided; seed++ {
+			for seed := uint64(2); seed <= maxAttempts && history.Worst(verdicts) == history.Undecided; seed++ {
 				verdicts = run(t, s, binary, seed)
 			}
 			require.Equal(t, history.Pass, history.Worst(verdicts))
@@ -44,7 +46,7 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// run runs a scenario once and logs what the checkers say.
+// run runs a scenario once and logs the verdicts of the checkers.
 func run(t *testing.T, s *scenario.Scenario, binary string, seed uint64) []history.Verdict {
 	t.Helper()
 	r, err := s.Start(t.Context(), scenario.Options{Binary: binary, Dir: clustertest.TempDir(t), Seed: seed})

@@ -7,57 +7,60 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// registerTimeout bounds the judging of registers.
+// registerTimeout limits the time spent checking registers for linearizability.
 const registerTimeout = 30 * time.Second
 
-// Basis is what a run is judged by beside its operations and events. It is saved with them, so that a history that is
-// judged again can't pass where the run didn't.
+// Basis holds the inputs that the checkers need in addition to a run's operations and events. It is
+// saved with the history, so that rechecking a saved history cannot pass if the original run did
+// not.
 type Basis struct {
 	Windows []Window `json:"windows"`
 	Expect  Expect   `json:"expect"`
-	// Heartbeat is the time-out of the nodes, if leaders are judged by it; see Succession.
+	// Heartbeat is the heartbeat timeout of the nodes. If it is set, leader changes are checked
+	// against it; see Succession.
 	Heartbeat time.Duration `json:"heartbeat,omitempty"`
 	// Steady requires flat memory and disk use; see the function Steady.
 	Steady bool `json:"steady,omitempty"`
-	// Troubles are what the processes did wrong and no operation shows.
+	// Troubles lists process failures that no client operation reveals, such as a panic in a node's
+	// log.
 	Troubles []string `json:"troubles,omitempty"`
 }
 
-// All asks all checkers for which there is something to check. Writes alone are something: a checker that finds no read
-// that could show an error is undecided.
+// All runs every checker that applies to the history. A checker runs even if the history has only
+// writes of its kind; without a read that could reveal an error, its verdict is undecided.
 func All(ops []history.Operation, events []history.Event, b Basis) []history.Verdict {
 	verdicts := []history.Verdict{Indices(ops), Replicas(events), Restores(events), Local(ops, events)}
 	if slices.ContainsFunc(ops, func(op history.Operation) bool { return op.Sequence > 0 }) {
 		verdicts = append(verdicts, Answers(ops))
 	}
-	made := map[history.Kind]bool{}
+	present := map[history.Kind]bool{}
 	for _, op := range ops {
-		made[op.Kind] = true
+		present[op.Kind] = true
 	}
 	for _, c := range []struct {
 		kinds []history.Kind
-		judge func([]history.Operation) history.Verdict
+		check func([]history.Operation) history.Verdict
 	}{
 		{[]history.Kind{history.Append, history.List}, Append},
 		{[]history.Kind{history.Increment, history.Count}, Counter},
 		{[]history.Kind{history.Transfer, history.Balances}, Transfers},
-		{[]history.Kind{history.Scan}, Set}, // puts that no scan reads are those of registers
+		{[]history.Kind{history.Scan}, Set}, // puts without a scan belong to registers
 		{[]history.Kind{history.Grant}, Fences},
 		{[]history.Kind{history.Deliver}, func(ops []history.Operation) history.Verdict { return Redeliveries(ops, events) }},
 		{registerKinds, func(ops []history.Operation) history.Verdict { return Register(ops, registerTimeout) }},
 		{paymentKinds, func(ops []history.Operation) history.Verdict { return Payments(ops, events) }},
 	} {
-		if slices.ContainsFunc(c.kinds, func(k history.Kind) bool { return made[k] }) {
-			verdicts = append(verdicts, c.judge(ops))
+		if slices.ContainsFunc(c.kinds, func(k history.Kind) bool { return present[k] }) {
+			verdicts = append(verdicts, c.check(ops))
 		}
 	}
-	if made[history.Watch] {
+	if present[history.Watch] {
 		verdicts = append(verdicts, Watches(ops, b.Expect))
 	}
-	if made[history.Hold] {
+	if present[history.Hold] {
 		verdicts = append(verdicts, Locks(ops, events, b.Expect))
 	}
-	if count(events, history.Ready) > 0 {
+	if countEvents(events, history.Ready) > 0 {
 		verdicts = append(verdicts, Ready(ops, events))
 	}
 	if b.Steady {
@@ -70,8 +73,8 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	return append(verdicts, Liveness(traffic, b.Windows), Vacuous(traffic, events, b.Expect), Processes(b.Troubles))
 }
 
-// isBackground reports whether an operation belongs to the watch or lock workload. Those block or
-// fail on purpose, so they say nothing about availability.
+// isBackground reports whether an operation belongs to the watch or lock workload. Those operations
+// block or fail on purpose, so they are not used to measure availability.
 func isBackground(op history.Operation) bool {
 	switch op.Kind {
 	case history.Change, history.Watch, history.Ledger, history.Hold, history.LockedWrite:
@@ -80,7 +83,8 @@ func isBackground(op history.Operation) bool {
 	return false
 }
 
-// Processes judges what the nodes did wrong and no operation shows.
+// Processes reports a violation for each process failure in troubles. These are failures that no
+// client operation reveals.
 func Processes(troubles []string) history.Verdict {
 	f := &findings{checker: "processes"}
 	for _, t := range troubles {

@@ -11,8 +11,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// sound is a history that passes: a write of each kind and a read that shows it.
-func sound() ([]history.Operation, []history.Event, check.Basis) {
+// validHistory returns a history that passes all checkers. For each data type it has a write and a
+// read that observes it.
+func validHistory() ([]history.Operation, []history.Event, check.Basis) {
 	ops := []history.Operation{
 		appended(1, "a", 1, 10, 20), listed(2, "a", 50, 60),
 		incremented(3, 1, 10, 20), counted(4, 1, 50, 60),
@@ -29,10 +30,10 @@ func sound() ([]history.Operation, []history.Event, check.Basis) {
 	return ops, events, check.Basis{Windows: []check.Window{{Name: "all", Recovery: time.Second}}}
 }
 
-// TestAll proves that a pass needs all that the run was judged by, and a read that could show an error for each kind of
-// write.
-func TestAll(t *testing.T) {
-	ops, events, basis := sound()
+// All passes only if the history meets every requirement in its Basis, and each kind of write has a
+// read that could reveal an error.
+func TestAllPassesOnlyWithReadsAndFullBasis(t *testing.T) {
+	ops, events, basis := validHistory()
 	require.Equal(t, history.Pass, history.Worst(check.All(ops, events, basis)), "%+v", check.All(ops, events, basis))
 	for _, kind := range []history.Kind{history.List, history.Count, history.Get, history.Scan, history.Balances} {
 		unread := slices.DeleteFunc(slices.Clone(ops), func(op history.Operation) bool { return op.Kind == kind })
@@ -49,8 +50,8 @@ func TestAll(t *testing.T) {
 	}
 }
 
-// TestProcesses proves that the text doesn't say that all is well when it isn't.
-func TestProcesses(t *testing.T) {
+// The verdict text claims "no panic" only if no process failed.
+func TestProcessesVerdictTextReflectsFailures(t *testing.T) {
 	require.Contains(t, check.Processes(nil).Text, "no panic")
 	v := check.Processes([]string{"n1: panic: oh"})
 	require.Equal(t, history.Fail, v.Result)
@@ -59,7 +60,7 @@ func TestProcesses(t *testing.T) {
 }
 
 func TestAllChecksReadinessAndFencingTokens(t *testing.T) {
-	ops, events, basis := sound()
+	ops, events, basis := validHistory()
 	decreasing := slices.Concat(ops, grants([3]int64{2, 10, 20}, [3]int64{1, 30, 40}))
 	require.Equal(t, history.Fail, history.Worst(check.All(decreasing, events, basis)))
 	ops[0].Index = 1

@@ -6,15 +6,18 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Answers checks that a request has one answer for ever: all copies that were answered, in one operation or in several
-// with the same client and sequence, got the same answer, number, index, term and revision, and none was told that the
-// request is applied when another was told that it never will be. Reads have no identity
-// and aren't looked at. A copy that was merely refused tells nothing; it must
-// not be recorded as not_applied. An applied one with a code has no answer to compare (its answer is gone).
+// Answers checks that the response to a request never changes. All attempts that got a response,
+// whether in one operation or in several with the same client and sequence number, must have the
+// same value, number, index, term and revision. No request may be reported both as applied and as
+// never to be applied.
+//
+// Reads have no request identity and are ignored. An attempt that was only refused does not
+// determine the outcome, so it must not be recorded as not_applied. An applied attempt with an
+// error code has lost its stored response, so there is nothing to compare.
 func Answers(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "answers"}
-	first := map[request]*answers{}
-	copies, repeated := 0, 0
+	first := map[request]*requestState{}
+	attempts, replays := 0, 0
 	for i := range ops {
 		op := &ops[i]
 		if !op.Kind.Writes() || op.Sequence == 0 && len(op.Attempts) == 0 {
@@ -22,42 +25,42 @@ func Answers(ops []history.Operation) history.Verdict {
 		}
 		a := first[request{op.Client, op.Sequence}]
 		if a == nil || op.Sequence == 0 {
-			a = &answers{findings: f}
+			a = &requestState{findings: f}
 			first[request{op.Client, op.Sequence}] = a
 		}
 		for _, c := range observations(op) {
 			a.observe(op, c)
 		}
-		copies, repeated = copies+len(op.Attempts), repeated+boolean(replayed(op))
+		attempts, replays = attempts+len(op.Attempts), replays+boolToInt(replayed(op))
 	}
-	return f.verdict("%d requests, %d copies recorded, %d answers replayed", len(first), copies, repeated)
+	return f.verdict("%d requests, %d copies recorded, %d answers replayed", len(first), attempts, replays)
 }
 
-func boolean(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// answers is what is known of one request.
-type answers struct {
+// requestState holds the first outcome and the first response seen for one request.
+type requestState struct {
 	*findings
-	outcome   history.Outcome // Applied, Failed, or empty
-	outcomeBy uint64
-	answer    *history.Attempt
-	answerBy  uint64
+	outcome    history.Outcome // Applied, Failed, or empty
+	outcomeBy  uint64
+	response   *history.Attempt
+	responseBy uint64
 }
 
-// observations lists the attempts of an operation and, as one more, its own answer.
+// observations returns the attempts of op, followed by op's own final response as one more attempt.
 func observations(op *history.Operation) []history.Attempt {
 	own := history.Attempt{Node: op.Node, Outcome: op.Outcome, Code: op.Code, Answer: op.Answer, Number: op.Number,
 		Index: op.Index, Term: op.Term, Revision: op.Revision}
 	return append(op.Attempts[:len(op.Attempts):len(op.Attempts)], own)
 }
 
-// observe compares one more answer with what is known.
-func (a *answers) observe(op *history.Operation, c history.Attempt) {
+// observe compares attempt c with the outcome and response seen so far for the same request.
+func (a *requestState) observe(op *history.Operation, c history.Attempt) {
 	if c.Outcome != history.Applied && c.Outcome != history.Failed {
 		return
 	}
@@ -70,16 +73,16 @@ func (a *answers) observe(op *history.Operation, c history.Attempt) {
 	if c.Outcome != history.Applied || c.Code != "" {
 		return
 	}
-	if a.answer == nil {
-		a.answer, a.answerBy = &c, op.ID
+	if a.response == nil {
+		a.response, a.responseBy = &c, op.ID
 		return
 	}
-	if what := difference(a.answer, &c); what != "" {
-		a.add(WrongAnswer, op.Key, ids(a.answerBy, op.ID), "client %d sequence %d got two answers: %s", op.Client, op.Sequence, what)
+	if diff := difference(a.response, &c); diff != "" {
+		a.add(WrongAnswer, op.Key, ids(a.responseBy, op.ID), "client %d sequence %d got two answers: %s", op.Client, op.Sequence, diff)
 	}
 }
 
-// ids lists one or two ids.
+// ids returns the operation IDs a and b, or only one if they are equal.
 func ids(a, b uint64) []uint64 {
 	if a == b {
 		return []uint64{a}
@@ -87,7 +90,7 @@ func ids(a, b uint64) []uint64 {
 	return []uint64{a, b}
 }
 
-// difference says in what two answers differ.
+// difference describes the first field in which two responses differ. It returns "" if they match.
 func difference(a, b *history.Attempt) string {
 	switch {
 	case a.Answer != b.Answer:

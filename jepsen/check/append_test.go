@@ -13,15 +13,15 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Short ways to write a history by hand; times are in the order that the tests give.
+// These helpers build histories by hand. Only the relative order of the times matters.
 
 func appended(id uint64, element string, number, start, end int64) history.Operation {
 	return history.Operation{ID: id, Client: 1, Sequence: id, Kind: history.Append, Key: "k", Argument: element,
 		Outcome: history.Applied, Number: number, Start: start, End: end}
 }
 
-func listed(id uint64, answer string, start, end int64) history.Operation {
-	return history.Operation{ID: id, Kind: history.List, Key: "k", Answer: answer, Absent: answer == "",
+func listed(id uint64, list string, start, end int64) history.Operation {
+	return history.Operation{ID: id, Kind: history.List, Key: "k", Answer: list, Absent: list == "",
 		Outcome: history.Applied, Start: start, End: end}
 }
 
@@ -38,7 +38,7 @@ func failed(op *history.Operation) { op.Outcome, op.Number = history.Failed, 0 }
 
 func serializable(op *history.Operation) { op.Consistency = "serializable" }
 
-// kinds lists the kinds of a verdict's violations, each once.
+// kinds returns the distinct kinds of violations in a verdict, sorted.
 func kinds(v history.Verdict) (all []string) {
 	for _, violation := range v.Violations {
 		all = append(all, violation.Kind)
@@ -47,15 +47,16 @@ func kinds(v history.Verdict) (all []string) {
 	return slices.Compact(all)
 }
 
-// handmade is a history with the kinds of violations that it has, and no others.
-type handmade struct {
+// historyCase is a handwritten history and the exact kinds of violations that a checker must find
+// in it.
+type historyCase struct {
 	name   string
 	ops    []history.Operation
 	kinds  []string
 	result history.Result
 }
 
-func judge(t *testing.T, cases []handmade, check func([]history.Operation) history.Verdict) {
+func runCases(t *testing.T, cases []historyCase, check func([]history.Operation) history.Verdict) {
 	t.Helper()
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -73,31 +74,31 @@ func judge(t *testing.T, cases []handmade, check func([]history.Operation) histo
 	}
 }
 
-// TestAppendNamesViolations proves G1 and G2 to be judged: each broken promise is found and named.
-func TestAppendNamesViolations(t *testing.T) {
+// Append detects each kind of violation of G1 and G2 and reports it under the right name.
+func TestAppendDetectsViolations(t *testing.T) {
 	a, b := appended(1, "a", 1, 10, 20), appended(2, "b", 2, 30, 40)
-	judge(t, []handmade{
+	runCases(t, []historyCase{
 		{name: "correct", ops: []history.Operation{a, b, listed(3, "a,b", 50, 60)}},
 		{name: "empty", ops: nil},
-		{name: "unknown that happened", ops: []history.Operation{with(a, unknown), b, listed(3, "a,b", 50, 60)}},
-		{name: "unknown that did not", ops: []history.Operation{with(a, unknown), appended(2, "b", 1, 30, 40), listed(3, "b", 50, 60)}},
-		{name: "unknown that happened after the final read", ops: []history.Operation{with(a, unknown), listed(3, "", 50, 60), with(listed(4, "a", 55, 70), serializable)}},
-		{name: "old serializable read", ops: []history.Operation{a, b, with(listed(3, "", 50, 60), serializable), listed(4, "a,b", 50, 60)}},
-		{name: "answer gone", ops: []history.Operation{appended(1, "a", 0, 10, 20), listed(3, "a", 50, 60)}},
+		{name: "unknown append was applied", ops: []history.Operation{with(a, unknown), b, listed(3, "a,b", 50, 60)}},
+		{name: "unknown append was not applied", ops: []history.Operation{with(a, unknown), appended(2, "b", 1, 30, 40), listed(3, "b", 50, 60)}},
+		{name: "unknown append applied after the final read", ops: []history.Operation{with(a, unknown), listed(3, "", 50, 60), with(listed(4, "a", 55, 70), serializable)}},
+		{name: "stale serializable read", ops: []history.Operation{a, b, with(listed(3, "", 50, 60), serializable), listed(4, "a,b", 50, 60)}},
+		{name: "stored response gone", ops: []history.Operation{appended(1, "a", 0, 10, 20), listed(3, "a", 50, 60)}},
 		{name: "no final read", ops: []history.Operation{a, b, listed(3, "a,b", 39, 60)}, result: history.Undecided},
-		{name: "final read as the last append ends", ops: []history.Operation{a, listed(3, "a", 20, 60)}, result: history.Undecided},
-		{name: "element of two requests", ops: []history.Operation{a, appended(2, "a", 2, 30, 40), listed(3, "a", 50, 60)}, result: history.Undecided},
+		{name: "read starts exactly when the last append ends", ops: []history.Operation{a, listed(3, "a", 20, 60)}, result: history.Undecided},
+		{name: "same element appended by two requests", ops: []history.Operation{a, appended(2, "a", 2, 30, 40), listed(3, "a", 50, 60)}, result: history.Undecided},
 		{name: "duplicate effect", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{a, b, listed(3, "a,b,a", 50, 60)}},
 		{name: "duplicate effect in one read", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{a, b, listed(3, "a,a", 50, 60), listed(4, "a,b", 70, 80)}},
 		{name: "lost", kinds: []string{check.LostWrite}, ops: []history.Operation{a, b, listed(3, "a", 50, 60)}},
-		{name: "lost, once seen", kinds: []string{check.LostWrite, check.NonPrefixRead}, ops: []history.Operation{appended(2, "b", 1, 1, 2), appended(1, "a", 1, 10, 20), listed(4, "b", 3, 4), listed(3, "a", 50, 60)}},
+		{name: "lost after being read", kinds: []string{check.LostWrite, check.NonPrefixRead}, ops: []history.Operation{appended(2, "b", 1, 1, 2), appended(1, "a", 1, 10, 20), listed(4, "b", 3, 4), listed(3, "a", 50, 60)}},
 		{name: "failed but executed", kinds: []string{check.FailedButExecuted}, ops: []history.Operation{a, with(b, failed), listed(3, "a,b", 50, 60)}},
 		{name: "failed but seen once", kinds: []string{check.FailedButExecuted}, ops: []history.Operation{a, with(b, failed), listed(3, "b", 5, 6), listed(4, "a", 50, 60)}},
 		{name: "never sent", kinds: []string{check.NeverSent}, ops: []history.Operation{a, listed(3, "a,x", 50, 60)}},
 		{name: "never sent, seen once", kinds: []string{check.NeverSent}, ops: []history.Operation{a, listed(2, "x", 1, 5), listed(3, "a", 50, 60)}},
 		{name: "element of another key", kinds: []string{check.NeverSent}, ops: []history.Operation{a, listed(3, "a,b", 50, 60), with(b, func(op *history.Operation) { op.Key = "other" }), with(listed(4, "", 35, 60), func(op *history.Operation) { op.Key = "other" })}},
-		{name: "wrong answer", kinds: []string{check.WrongAnswer}, ops: []history.Operation{a, appended(2, "b", 3, 30, 40), listed(3, "a,b", 50, 60)}},
-		{name: "wrong answer of a copy", kinds: []string{check.WrongAnswer}, ops: []history.Operation{with(a, func(op *history.Operation) {
+		{name: "wrong response", kinds: []string{check.WrongAnswer}, ops: []history.Operation{a, appended(2, "b", 3, 30, 40), listed(3, "a,b", 50, 60)}},
+		{name: "wrong response to one attempt", kinds: []string{check.WrongAnswer}, ops: []history.Operation{with(a, func(op *history.Operation) {
 			op.Attempts = []history.Attempt{{Outcome: history.Applied, Number: 1, End: 20}, {Outcome: history.Applied, Number: 2, End: 25}}
 		}), listed(3, "a", 50, 60)}},
 		{name: "stale read", kinds: []string{check.StaleRead}, ops: []history.Operation{a, b, listed(3, "a", 41, 45), listed(4, "a,b", 50, 60)}},
@@ -106,35 +107,37 @@ func TestAppendNamesViolations(t *testing.T) {
 		{name: "non-prefix read", kinds: []string{check.NonPrefixRead}, ops: []history.Operation{appended(1, "a", 1, 10, 45), appended(2, "b", 2, 10, 45), listed(3, "b", 41, 45), listed(4, "a,b", 50, 60)}},
 		{name: "non-prefix serializable read", kinds: []string{check.NonPrefixRead}, ops: []history.Operation{a, b, with(listed(3, "b", 50, 55), serializable), listed(4, "a,b", 50, 60)}},
 		{name: "order", kinds: []string{check.Order}, ops: []history.Operation{appended(1, "a", 2, 10, 20), appended(2, "b", 1, 30, 40), listed(3, "b,a", 50, 60)}},
-		{name: "copy acknowledged earlier", kinds: []string{check.StaleRead}, ops: []history.Operation{with(appended(1, "a", 1, 10, 40), func(op *history.Operation) {
+		{name: "stale read after an earlier attempt was acknowledged", kinds: []string{check.StaleRead}, ops: []history.Operation{with(appended(1, "a", 1, 10, 40), func(op *history.Operation) {
 			op.Attempts = []history.Attempt{{Outcome: history.Applied, Number: 1, Start: 10, End: 20}}
 		}), listed(2, "", 25, 30), listed(3, "a", 50, 60)}},
 	}, check.Append)
 }
 
-// TestAppendCopies proves that copies of one request count as one, whose effect was sure when the first one was answered.
-func TestAppendCopies(t *testing.T) {
+// Attempts of one request count as a single append, which has taken effect by the time of the first
+// response.
+func TestAppendMergesAttemptsOfOneRequest(t *testing.T) {
 	one, two := appended(1, "a", 1, 30, 40), with(appended(2, "a", 1, 10, 20), func(op *history.Operation) { op.Sequence = 1 })
 	require.Equal(t, history.Pass, check.Append([]history.Operation{one, two, listed(3, "a", 50, 60)}).Result)
 	v := check.Append([]history.Operation{one, with(two, unknown), listed(3, "a", 15, 20), listed(4, "a", 50, 60)})
 	require.Equal(t, history.Pass, v.Result, "%+v", v)
 	v = check.Append([]history.Operation{with(two, unknown), one, listed(4, "", 50, 60)})
-	require.Equal(t, []string{check.LostWrite}, kinds(v), "the copy that was answered counts")
+	require.Equal(t, []string{check.LostWrite}, kinds(v), "the attempt that got a response determines the outcome")
 	v = check.Append([]history.Operation{one, two, listed(3, "", 25, 28), listed(4, "a", 50, 60)})
 	require.Equal(t, []string{check.StaleRead}, kinds(v))
 }
 
-// TestAppendRandomCorrect proves that what a sequential model did is never blamed.
-func TestAppendRandomCorrect(t *testing.T) {
+// Histories generated by a correct sequential model never produce a violation.
+func TestAppendAcceptsRandomValidHistories(t *testing.T) {
 	for seed := range uint64(slow.Cases(2000)) {
-		v := check.Append(listRun(newWorld(seed), 60, 3))
+		v := check.Append(listRun(newSimulator(seed), 60, 3))
 		require.Equal(t, history.Pass, v.Result, "seed %d: %+v", seed, v)
 	}
 }
 
-// listMutations break a correct history of one list, or return "" when they find nothing to break.
-var listMutations = map[string]func(w *world) (kind string){
-	"change an answer": func(w *world) string {
+// listMutations holds functions that corrupt a valid history of one list. Each returns the expected
+// violation kind, or "" if the history has nothing suitable to corrupt.
+var listMutations = map[string]func(w *simulator) (kind string){
+	"change a response": func(w *simulator) string {
 		op := pick(w, func(op *history.Operation) bool { return op.Kind == history.Append && op.Number > 0 })
 		if op == nil {
 			return ""
@@ -142,8 +145,8 @@ var listMutations = map[string]func(w *world) (kind string){
 		op.Number, op.Attempts = op.Number+1, nil
 		return check.WrongAnswer
 	},
-	"forget an append": func(w *world) string {
-		op := pick(w, func(op *history.Operation) bool { return op.Kind == history.Append && w.moment[op.ID] > 0 })
+	"remove an append": func(w *simulator) string {
+		op := pick(w, func(op *history.Operation) bool { return op.Kind == history.Append && w.effectTime[op.ID] > 0 })
 		if op == nil {
 			return ""
 		}
@@ -151,15 +154,15 @@ var listMutations = map[string]func(w *world) (kind string){
 		w.ops = slices.DeleteFunc(w.ops, func(op history.Operation) bool { return op.ID == id })
 		return check.NeverSent
 	},
-	"call it failed": func(w *world) string {
-		op := pick(w, func(op *history.Operation) bool { return op.Kind == history.Append && w.moment[op.ID] > 0 })
+	"mark an append as failed": func(w *simulator) string {
+		op := pick(w, func(op *history.Operation) bool { return op.Kind == history.Append && w.effectTime[op.ID] > 0 })
 		if op == nil {
 			return ""
 		}
 		op.Outcome = history.Failed
 		return check.FailedButExecuted
 	},
-	"swap in the final list": func(w *world) string {
+	"swap in the final list": func(w *simulator) string {
 		final := w.finalRead()
 		elements := strings.Split(final.Answer, ",")
 		if len(elements) < 2 {
@@ -173,7 +176,7 @@ var listMutations = map[string]func(w *world) (kind string){
 		final.Answer = strings.Join(elements, ",")
 		return "any"
 	},
-	"cut a read": func(w *world) string {
+	"truncate the final read": func(w *simulator) string {
 		final := w.finalRead()
 		i := strings.LastIndexByte(final.Answer, ',')
 		last := final.Answer[i+1:]
@@ -183,20 +186,20 @@ var listMutations = map[string]func(w *world) (kind string){
 		final.Answer = final.Answer[:i]
 		return "any"
 	},
-	"move an append to the end": func(w *world) string {
+	"move an append to the end": func(w *simulator) string {
 		return w.delay(history.Append)
 	},
 }
 
-// acknowledged tells whether the append of an element was.
-func (w *world) acknowledged(element string) bool {
+// acknowledged reports whether the append of element was acknowledged.
+func (w *simulator) acknowledged(element string) bool {
 	return slices.ContainsFunc(w.ops, func(op history.Operation) bool {
 		return op.Argument == element && op.Outcome == history.Applied
 	})
 }
 
-// pick returns one of the operations for which ok holds.
-func pick(w *world, ok func(*history.Operation) bool) *history.Operation {
+// pick returns a random operation that satisfies ok, or nil if there is none.
+func pick(w *simulator, ok func(*history.Operation) bool) *history.Operation {
 	for _, i := range w.Perm(len(w.ops)) {
 		if ok(&w.ops[i]) {
 			return &w.ops[i]
@@ -206,7 +209,7 @@ func pick(w *world, ok func(*history.Operation) bool) *history.Operation {
 }
 
 // finalRead returns the read that began last.
-func (w *world) finalRead() *history.Operation {
+func (w *simulator) finalRead() *history.Operation {
 	last := &w.ops[0]
 	for i := range w.ops {
 		if !w.ops[i].Kind.Writes() && w.ops[i].Start > last.Start {
@@ -216,15 +219,16 @@ func (w *world) finalRead() *history.Operation {
 	return last
 }
 
-// delay moves the times of an acknowledged write behind those of one that took effect later.
-func (w *world) delay(kind history.Kind) string {
+// delay moves an acknowledged write so that it starts after the end of a write that took effect
+// later.
+func (w *simulator) delay(kind history.Kind) string {
 	acknowledged := func(op *history.Operation) bool { return op.Kind == kind && op.Outcome == history.Applied }
 	early := pick(w, acknowledged)
 	if early == nil {
 		return ""
 	}
 	late := pick(w, func(op *history.Operation) bool {
-		return acknowledged(op) && w.moment[op.ID] > w.moment[early.ID]
+		return acknowledged(op) && w.effectTime[op.ID] > w.effectTime[early.ID]
 	})
 	if late == nil {
 		return ""
@@ -233,13 +237,13 @@ func (w *world) delay(kind history.Kind) string {
 	return "any"
 }
 
-// TestAppendRandomMutations proves that a broken history is found, whatever else happens in it.
-func TestAppendRandomMutations(t *testing.T) {
+// Append detects a corrupted history regardless of the random operations around the corruption.
+func TestAppendDetectsRandomMutations(t *testing.T) {
 	for name, mutate := range listMutations {
 		t.Run(name, func(t *testing.T) {
 			found := 0
 			for seed := range uint64(slow.Cases(500)) {
-				w := newWorld(seed)
+				w := newSimulator(seed)
 				listRun(w, 20, 1)
 				kind := mutate(w)
 				if kind == "" {
@@ -257,12 +261,13 @@ func TestAppendRandomMutations(t *testing.T) {
 	}
 }
 
-// TestAppendBrokenModels proves G1 and G2 to be judged when the state itself is wrong and all answers agree with it.
-func TestAppendBrokenModels(t *testing.T) {
+// Append detects violations of G1 and G2 when the state itself is wrong and all responses are
+// consistent with that state.
+func TestAppendDetectsDuplicatedAndLostWrites(t *testing.T) {
 	for name, kind := range map[string]string{"twice": check.DuplicateEffect, "forgets": check.LostWrite} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(slow.Cases(500)) {
-				w := newWorld(seed)
+				w := newSimulator(seed)
 				done := false
 				once := func(op *history.Operation) bool {
 					hit := !done && op.Outcome == history.Applied && w.chance(0.2)
@@ -270,9 +275,9 @@ func TestAppendBrokenModels(t *testing.T) {
 					return hit
 				}
 				if name == "twice" {
-					w.twice = once
+					w.applyTwice = once
 				} else {
-					w.forgets = once
+					w.loseWrite = once
 				}
 				v := check.Append(listRun(w, 30, 1))
 				if done {
@@ -283,9 +288,10 @@ func TestAppendBrokenModels(t *testing.T) {
 	}
 }
 
-// many is a history of lists that are capped, as the suite's workload makes it.
-func many(n int) []history.Operation {
-	w := newWorld(7)
+// longListHistory returns a history of n appends to lists of limited length, like the harness's
+// append workload.
+func longListHistory(n int) []history.Operation {
+	w := newSimulator(7)
 	w.serial = 0
 	for i := range n {
 		key := "k" + string(rune('a'+i/500%26)) + string(rune('a'+i/500/26))
@@ -300,16 +306,16 @@ func many(n int) []history.Operation {
 	return w.ops
 }
 
-// TestAppendIsFast keeps the judging of a long run short.
-func TestAppendIsFast(t *testing.T) {
-	ops := many(50_000)
-	start := processorTime(t)
+// Checking the history of a long run takes little CPU time.
+func TestAppendChecksLongHistoryQuickly(t *testing.T) {
+	ops := longListHistory(50_000)
+	start := cpuTime(t)
 	require.Equal(t, history.Pass, check.Append(ops).Result)
-	require.Less(t, processorTime(t)-start, 10*time.Second, "it takes about a tenth of a second")
+	require.Less(t, cpuTime(t)-start, 10*time.Second, "the check normally takes about 100 ms")
 }
 
 func BenchmarkAppend(b *testing.B) {
-	ops := many(50_000)
+	ops := longListHistory(50_000)
 	for b.Loop() {
 		if v := check.Append(ops); v.Result != history.Pass {
 			b.Fatal(v)

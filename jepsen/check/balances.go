@@ -10,13 +10,13 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// balances are amounts by account.
+// balances maps account names to amounts.
 type balances map[string]int64
 
-// parseBalances reads "a=10,b=90".
-func parseBalances(answer string) (balances, error) {
+// parseBalances parses a string of the form "a=10,b=90".
+func parseBalances(text string) (balances, error) {
 	all := balances{}
-	for _, account := range split(answer) {
+	for _, account := range split(text) {
 		name, balance, ok := strings.Cut(account, "=")
 		n, err := strconv.ParseInt(balance, 10, 64)
 		if !ok || err != nil {
@@ -34,17 +34,17 @@ func (b balances) sum() (total int64) {
 	return total
 }
 
-// minus returns what b has more than other, account by account, without those that are equal.
+// minus returns b - other for each account, omitting accounts whose balances are equal.
 func (b balances) minus(other balances) balances {
-	more := balances{}
+	diff := balances{}
 	for name := range b {
-		more[name] = b[name] - other[name]
+		diff[name] = b[name] - other[name]
 	}
 	for name := range other {
-		more[name] = b[name] - other[name]
+		diff[name] = b[name] - other[name]
 	}
-	maps.DeleteFunc(more, func(_ string, n int64) bool { return n == 0 })
-	return more
+	maps.DeleteFunc(diff, func(_ string, n int64) bool { return n == 0 })
+	return diff
 }
 
 func (b balances) String() string {
@@ -55,15 +55,15 @@ func (b balances) String() string {
 	return strings.Join(all, ",")
 }
 
-// transfer is what an operation moves.
+// transfer is a parsed Transfer operation.
 type transfer struct {
 	op       *history.Operation
 	from, to string
 	amount   int64
-	since    uint64 // the revision of the read that it is conditional on
+	since    uint64 // revision of the read that the transfer is conditional on
 }
 
-// newTransfer reads "from>to:amount", and the revision that the operation expects.
+// newTransfer parses the argument of op, "from>to:amount", and its expected revision.
 func newTransfer(op *history.Operation) (*transfer, error) {
 	accounts, amount, _ := strings.Cut(op.Argument, ":")
 	from, to, _ := strings.Cut(accounts, ">")
@@ -78,12 +78,13 @@ func newTransfer(op *history.Operation) (*transfer, error) {
 	return &transfer{op: op, from: from, to: to, amount: n, since: since}, nil
 }
 
-// explains tells whether the balances of both accounts differ by so many times the transfer.
+// explains reports whether applying t the given number of times accounts for the difference in the
+// balances of its two accounts.
 func (t *transfer) explains(difference balances, times int64) bool {
 	return difference[t.from] == -times*t.amount && difference[t.to] == times*t.amount
 }
 
-// only tells whether nothing else differs.
-func (t *transfer) only(difference balances, times int64) bool {
+// explainsAll is like explains, but also requires that no other account differs.
+func (t *transfer) explainsAll(difference balances, times int64) bool {
 	return len(difference) == 2 && t.explains(difference, times)
 }

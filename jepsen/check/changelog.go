@@ -50,9 +50,9 @@ func (s keyState) eventsOf(edit history.Edit, revision uint64) (events []history
 		edit.End = edit.Key + "\x00"
 	case history.EditDeleteRange:
 	default:
-		was := s[edit.Key]
+		previous := s[edit.Key]
 		return []history.KeyEvent{{Type: history.KeyPut, Key: edit.Key, Revision: revision, Value: edit.Value,
-			Created: cmp.Or(was.Created, revision), Version: was.Version + 1}}
+			Created: cmp.Or(previous.Created, revision), Version: previous.Version + 1}}
 	}
 	for _, key := range s.between(edit.Key, edit.End) {
 		events = append(events, history.KeyEvent{Type: history.KeyDeleted, Key: key, Revision: revision})
@@ -79,7 +79,8 @@ func newChangelog(writes []history.Operation) *changelog {
 	return log
 }
 
-// append adds events. Consecutive puts of one key in one transaction are reported as the last of them.
+// append adds events. Consecutive puts of one key in one transaction are reported as the last of
+// them.
 func (l *changelog) append(events []history.KeyEvent) {
 	if n := len(l.events); n > 0 && len(events) == 1 {
 		last, e := l.events[n-1], events[0]

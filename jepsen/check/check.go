@@ -10,112 +10,123 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// The kinds of violations, as they stand in history.Violation.Kind.
+// Values of history.Violation.Kind.
 const (
-	// DuplicateEffect is one request that took effect twice.
+	// DuplicateEffect means that one request took effect twice.
 	DuplicateEffect = "duplicate effect"
-	// LostWrite is an acknowledged write that the final read doesn't show.
+	// LostWrite means that an acknowledged write is missing from the final read.
 	LostWrite = "lost acknowledged write"
-	// FailedButExecuted is the effect of a request that was reported as never executed.
+	// FailedButExecuted means that a request took effect although it was reported as not applied.
 	FailedButExecuted = "failed but executed"
-	// NeverSent is an effect that nobody asked for.
+	// NeverSent means that a read returned data that no client wrote.
 	NeverSent = "never sent"
-	// ReadBeforeSent is an effect that was seen before its request was sent.
+	// ReadBeforeSent means that a read observed a write before that write was sent.
 	ReadBeforeSent = "read before sent"
-	// WrongAnswer is an answer that doesn't fit the effect, or that differs between two copies of a request.
+	// WrongAnswer means that a response does not match the request's effect, or differs between two
+	// attempts of the request.
 	WrongAnswer = "wrong stored answer"
-	// RepeatedAnswer is one value of a counter that two requests got.
+	// RepeatedAnswer means that two increments returned the same counter value.
 	RepeatedAnswer = "repeated answer"
-	// StaleRead is a read that lacks what was acknowledged, or read, before it began.
+	// StaleRead means that a read missed a write that had been acknowledged or observed before the
+	// read began.
 	StaleRead = "stale read"
-	// WentBack is a local read that lacks what the same node had shown before.
+	// WentBack means that a local read returned older state than the same node had returned
+	// earlier.
 	WentBack = "node went back"
-	// NonPrefixRead is a list that isn't a beginning of the final list.
+	// NonPrefixRead means that a read returned a list that is not a prefix of the final list.
 	NonPrefixRead = "non-prefix read"
-	// TornRead is a scan of a state that never was.
+	// TornRead means that a scan returned a state that never existed.
 	TornRead = "torn read"
-	// Order is an effect that stands before one that was acknowledged before its request was sent.
+	// Order means that a write is ordered before another write that had been acknowledged before it
+	// was sent.
 	Order = "order"
-	// IndexOrder is a log index that contradicts real time.
+	// IndexOrder means that the log indexes of two writes contradict their real-time order.
 	IndexOrder = "index order"
-	// NotLinearizable is a register for which no order of its operations explains all answers.
+	// NotLinearizable means that no order of a register's operations explains all responses.
 	NotLinearizable = "not linearizable"
-	// SumChanged is money that came from nowhere, or went there.
+	// SumChanged means that the total of all account balances changed.
 	SumChanged = "sum changed"
-	// WrongBalance is a balance that no transfer explains.
+	// WrongBalance means that the transfers do not explain an account's balance.
 	WrongBalance = "wrong balance"
-	// ConditionIgnored is a transaction that ran though what it was conditional on had changed.
+	// ConditionIgnored means that a transaction ran although a key that it compared had changed.
 	ConditionIgnored = "condition ignored"
-	// ConditionDenied is a transaction that was turned down though nothing that it was conditional on had changed.
+	// ConditionDenied means that a transaction's comparison failed although none of the compared
+	// keys had changed.
 	ConditionDenied = "condition denied"
-	// ContradictedVerdict is a request that was reported both as applied and as never executed.
+	// ContradictedVerdict means that a request was reported both as applied and as not applied.
 	ContradictedVerdict = "contradicted verdict"
-	// DoubleCharge is a payment for which money was taken twice.
+	// DoubleCharge means that a payment was charged twice.
 	DoubleCharge = "double charge"
-	// LostPayment is one for which no money was taken, though its message was acknowledged.
+	// LostPayment means that a payment was never charged although its message was acknowledged.
 	LostPayment = "lost payment"
-	// ChargeWithoutRecord is money that was taken for a payment that isn't recorded as done.
+	// ChargeWithoutRecord means that a payment was charged but is not recorded as completed.
 	ChargeWithoutRecord = "charge without record"
-	// ReRun is an uncertain payment that was begun again before an operator had looked.
+	// ReRun means that an uncertain payment was started again before an operator resolved it.
 	ReRun = "re-run of an uncertain payment"
-	// FenceReused is a fence that two grants have.
+	// FenceReused means that two grants have the same fencing token.
 	FenceReused = "fence reused"
-	// FenceDecreased is a fencing token that is lower than an earlier one.
+	// FenceDecreased means that a fencing token is lower than an earlier one.
 	FenceDecreased = "fencing token decreased"
-	// ReadyTooEarly is a node that reports ready before it has caught up.
+	// ReadyTooEarly means that a node reported ready before it had caught up.
 	ReadyTooEarly = "ready too early"
-	// LoserAccepted is a payment that was finished or given back by a consumer that had lost it to another one.
+	// LoserAccepted means that a consumer completed or abandoned a payment after another consumer
+	// had taken it over.
 	LoserAccepted = "loser accepted"
-	// LookedNew is a finished message that was processed again within its retention.
+	// LookedNew means that a finished message was processed again within its retention.
 	LookedNew = "finished message looked new"
-	// ResultLost is a result that was reported as expired within its retention.
+	// ResultLost means that a result was reported as expired within its retention.
 	ResultLost = "result expired early"
-	// Resurrected is a record or result that was returned after it had been replaced or had expired.
+	// Resurrected means that a record or result was returned after it had been replaced or had
+	// expired.
 	Resurrected = "expired record returned"
-	// Growth is memory or disk use that keeps rising under a constant load.
+	// Growth means that memory or disk use keeps rising under a constant load.
 	Growth = "growing resource use"
-	// DivergedState is a digest that differs from another node's at the same index.
+	// DivergedState means that two nodes have different state digests at the same log index.
 	DivergedState = "diverged state"
-	// RestoreLoop is a node that restores snapshots again and again.
+	// RestoreLoop means that a node keeps restoring snapshots.
 	RestoreLoop = "restore loop"
-	// NoRecovery is a healed cluster that doesn't work.
+	// NoRecovery means that the cluster did not resume serving requests after its faults were
+	// healed.
 	NoRecovery = "no recovery"
-	// WriteGap is a time without acknowledged writes that is longer than allowed.
+	// WriteGap means that no write was acknowledged for longer than the allowed time.
 	WriteGap = "write gap"
-	// CallerFailed is a write whose caller didn't hear that it was applied, where nothing should get in its way.
+	// CallerFailed means that a write failed or had an unknown outcome in a window in which every
+	// write must succeed.
 	CallerFailed = "caller got an error"
-	// Deposed is a leader that another one has replaced though its process lived.
+	// Deposed means that a leader was replaced while its process was still running.
 	Deposed = "deposed though it lived"
-	// LateSuccessor is a leader that was elected by time-outs though the process of the one before had ended.
+	// LateSuccessor means that after a leader's process exited, the followers waited for a timeout
+	// instead of electing a new leader promptly.
 	LateSuccessor = "late successor"
-	// Trouble is what a process did wrong, as its log or its end tells.
+	// Trouble means that a node's log or exit status shows a failure, such as a panic.
 	Trouble = "process"
 )
 
 const (
-	// maxViolations is how many violations a verdict keeps; the text counts them all.
+	// maxViolations limits how many violations a verdict stores. Its text still counts all of them.
 	maxViolations = 50
-	// maxMissing is how many reasons for no pass stand in its text.
-	maxMissing = 5
+	// maxReasons limits how many reasons for an undecided result a verdict's text lists.
+	maxReasons = 5
 )
 
-// forever is the end of an operation that may still take effect.
+// forever is the end time of an operation that may still take effect.
 const forever = math.MaxInt64
 
-// moment is a time on the clock of the run, in nanoseconds, for people.
-type moment int64
+// runTime is a time on the run's clock, in nanoseconds. It prints as seconds.
+type runTime int64
 
-func (m moment) String() string { return fmt.Sprintf("%.3f s", float64(m)/1e9) }
+func (m runTime) String() string { return fmt.Sprintf("%.3f s", float64(m)/1e9) }
 
-// findings collects what one checker finds.
+// findings collects the violations that one checker finds, and the reasons why its result is
+// undecided.
 type findings struct {
-	checker    string
-	violations []history.Violation
-	total      int
-	missing    []string
+	checker          string
+	violations       []history.Violation
+	total            int
+	undecidedReasons []string
 }
 
-// add notes a violation.
+// add records a violation.
 func (f *findings) add(kind, key string, ids []uint64, format string, args ...any) {
 	f.total++
 	if len(f.violations) < maxViolations {
@@ -123,18 +134,18 @@ func (f *findings) add(kind, key string, ids []uint64, format string, args ...an
 	}
 }
 
-// lacks notes why a pass would say too much.
-func (f *findings) lacks(format string, args ...any) {
-	f.missing = append(f.missing, fmt.Sprintf(format, args...))
+// undecided records a reason why the history is not sufficient for a pass.
+func (f *findings) undecided(format string, args ...any) {
+	f.undecidedReasons = append(f.undecidedReasons, fmt.Sprintf(format, args...))
 }
 
-// verdict sums up. The text says what was checked.
+// verdict returns the checker's verdict. The format and args describe what was checked.
 func (f *findings) verdict(format string, args ...any) history.Verdict {
 	v := history.Verdict{Checker: f.checker, Result: history.Pass, Text: fmt.Sprintf(format, args...), Violations: f.violations}
-	if len(f.missing) > 0 {
+	if len(f.undecidedReasons) > 0 {
 		v.Result = history.Undecided
-		v.Text += "; undecided: " + strings.Join(f.missing[:min(len(f.missing), maxMissing)], "; ")
-		if more := len(f.missing) - maxMissing; more > 0 {
+		v.Text += "; undecided: " + strings.Join(f.undecidedReasons[:min(len(f.undecidedReasons), maxReasons)], "; ")
+		if more := len(f.undecidedReasons) - maxReasons; more > 0 {
 			v.Text += fmt.Sprintf("; and %d more", more)
 		}
 	}
@@ -145,7 +156,7 @@ func (f *findings) verdict(format string, args ...any) history.Verdict {
 	return v
 }
 
-// split returns the parts of a value that joins them with commas.
+// split splits a comma-separated list. It returns nil for an empty string.
 func split(value string) []string {
 	if value == "" {
 		return nil
@@ -153,7 +164,7 @@ func split(value string) []string {
 	return strings.Split(value, ",")
 }
 
-// linearizable tells whether an operation is a read that may not be stale and that was answered.
+// linearizable reports whether op is a linearizable read that got a response.
 func linearizable(op *history.Operation) bool {
 	return !op.Kind.Writes() && op.Outcome == history.Applied && (op.Consistency == "" || op.Consistency == "linearizable")
 }

@@ -18,7 +18,7 @@ func Fences(ops []history.Operation) history.Verdict {
 		}
 	}
 	slices.SortStableFunc(grants, func(a, b *history.Operation) int { return cmp.Compare(b.Number, a.Number) })
-	var earliest *history.Operation // the first to be acknowledged among those with a higher token
+	var earliest *history.Operation // the earliest acknowledged grant with a higher token
 	for i, op := range grants {
 		switch {
 		case i == 0:
@@ -27,12 +27,12 @@ func Fences(ops []history.Operation) history.Verdict {
 		case earliest.End < op.Start:
 			f.add(FenceDecreased, op.Key, []uint64{op.ID, earliest.ID},
 				"a grant requested at %v has token %d, but token %d was granted at %v",
-				moment(op.Start), op.Number, earliest.Number, moment(earliest.End))
+				runTime(op.Start), op.Number, earliest.Number, runTime(earliest.End))
 		}
 		if i == 0 || op.End < earliest.End {
 			earliest = op
 		}
 	}
-	f.least("grants", len(grants), 2)
+	f.needAtLeast("grants", len(grants), 2)
 	return f.verdict("%d grants", len(grants))
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// grants makes operations from triples of token, start and end.
+// grants builds Grant operations from triples of token, start time and end time.
 func grants(triples ...[3]int64) (ops []history.Operation) {
 	for i, g := range triples {
 		ops = append(ops, history.Operation{ID: uint64(i + 1), Kind: history.Grant, Key: "m", Outcome: history.Applied,
@@ -21,7 +21,7 @@ func grants(triples ...[3]int64) (ops []history.Operation) {
 func TestFencingTokensNeverDecrease(t *testing.T) {
 	type g = [3]int64
 	decreased := []string{check.FenceDecreased}
-	judge(t, []handmade{
+	runCases(t, []historyCase{
 		{name: "increasing", ops: grants(g{1, 10, 20}, g{2, 30, 40}, g{1 << 50, 50, 60})},
 		{name: "concurrent", ops: grants(g{2, 10, 30}, g{1, 20, 40})},
 		{name: "decreasing", kinds: decreased, ops: grants(g{2, 10, 20}, g{1, 30, 40})},

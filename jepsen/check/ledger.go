@@ -18,8 +18,9 @@ func ledgerOf(ops []history.Operation, prefix string) *history.Operation {
 	return &ops[i]
 }
 
-// committed returns the writes of a kind that a ledger shows, in order and with their revisions. It
-// reports the writes whose responses contradict the ledger.
+// committed returns the writes of the given kind that appear in the ledger, with their revisions
+// and in revision order. It records a violation for each write whose response contradicts the
+// ledger.
 func (f *findings) committed(ops []history.Operation, kind history.Kind, ledger *history.Operation) (writes []history.Operation) {
 	for _, op := range ops {
 		if op.Kind != kind {

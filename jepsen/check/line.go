@@ -7,44 +7,47 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// step is an operation and its place in the only order that the answers allow. Steps of one place may stand in any order:
-// the place of the p-th write is 2p, that of a read that saw p writes is 2p+1.
+// step is an operation and its place in the only order that the responses allow. The p-th write has
+// place 2p, and a read that saw p writes has place 2p+1. Steps with the same place may occur in any
+// order.
 type step struct {
 	op    *history.Operation
 	place int
 }
 
-// writePlace and readPlace number the places.
+// writePlace and readPlace compute the place of a step.
 func writePlace(position int) int { return 2 * position }
 func readPlace(length int) int    { return 2*length + 1 }
 
 // value returns the position of a write, or the length that a read saw.
 func (s step) value() int64 { return int64(s.place / 2) }
 
-// contradiction is a step that stands before one that had ended when it began.
+// contradiction is a pair of steps whose order contradicts real time: early has the lower place,
+// but began after late had ended.
 type contradiction struct {
-	early step // stands first, began last
+	early step // ordered first, but began after late ended
 	late  step
 }
 
-// scan walks the steps from the last place to the first and returns, for each, the earliest ended one of a later place
-// when that had ended before the step began. None means that the order fits real time. The steps are sorted.
-func scan(steps []step) (found []contradiction) {
+// findContradictions sorts steps by place and returns the pairs that contradict real time. Going
+// from the last place to the first, it compares each step with the earliest-ending step at any
+// later place. An empty result means that the order is consistent with real time.
+func findContradictions(steps []step) (found []contradiction) {
 	slices.SortStableFunc(steps, func(a, b step) int { return cmp.Compare(a.place, b.place) })
-	var first *step // of all later places the one that ended first
+	var earliest *step // the earliest-ending step at any later place
 	for end := len(steps); end > 0; {
 		begin := end - 1
 		for begin > 0 && steps[begin-1].place == steps[begin].place {
 			begin--
 		}
 		for _, s := range steps[begin:end] {
-			if first != nil && first.op.End < s.op.Start {
-				found = append(found, contradiction{early: s, late: *first})
+			if earliest != nil && earliest.op.End < s.op.Start {
+				found = append(found, contradiction{early: s, late: *earliest})
 			}
 		}
 		for i := begin; i < end; i++ {
-			if first == nil || steps[i].op.End < first.op.End {
-				first = &steps[i]
+			if earliest == nil || steps[i].op.End < earliest.op.End {
+				earliest = &steps[i]
 			}
 		}
 		end = begin
@@ -53,7 +56,7 @@ func scan(steps []step) (found []contradiction) {
 	return found
 }
 
-// kind names a contradiction; final is the compulsory last read.
+// kind returns the violation kind for c. The argument is the key's final read.
 func (c contradiction) kind(final *history.Operation) string {
 	early, late := c.early.op, c.late.op
 	switch {
@@ -67,9 +70,9 @@ func (c contradiction) kind(final *history.Operation) string {
 	return Order
 }
 
-// report notes a contradiction as a violation.
+// report records c as a violation.
 func (c contradiction) report(f *findings, final *history.Operation) {
 	early, late := c.early.op, c.late.op
 	f.add(c.kind(final), early.Key, []uint64{early.ID, late.ID},
-		"%s %d began at %v, after %s %d had ended at %v, but stands before it", early.Kind, early.ID, moment(early.Start), late.Kind, late.ID, moment(late.End))
+		"%s %d began at %v, after %s %d had ended at %v, but stands before it", early.Kind, early.ID, runTime(early.Start), late.Kind, late.ID, runTime(late.End))
 }

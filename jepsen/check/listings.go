@@ -17,7 +17,7 @@ type listing struct {
 // checkListings compares each listing with the state at its revision.
 func (c *watchCheck) checkListings() {
 	slices.SortStableFunc(c.listings, func(a, b listing) int { return cmp.Compare(a.revision, b.revision) })
-	slices.SortFunc(c.spans, func(a, b span) int { return cmp.Compare(a.after, b.after) })
+	slices.SortFunc(c.ranges, func(a, b revisionRange) int { return cmp.Compare(a.after, b.after) })
 	state, revision := keyState{}, uint64(0)
 	listedAt := map[string]uint64{}
 	for _, l := range c.listings {
@@ -44,10 +44,11 @@ func (c *watchCheck) checkListings() {
 	}
 }
 
-// checkUnseenRemoval handles a transient key that existed at a revision and is missing from a
-// listing. No watcher saw its removal, so some revision in between must have had no watcher.
+// checkUnseenRemoval handles a transient key that existed at the given revision but is missing from
+// listing l. No watcher saw its removal, which is valid only if some revision in between had no
+// watcher.
 func (c *watchCheck) checkUnseenRemoval(key string, existed uint64, l listing) {
-	for _, s := range c.spans {
+	for _, s := range c.ranges {
 		if s.after <= existed && s.op.Watch.Contains(key) {
 			existed = max(existed, s.upTo)
 		}

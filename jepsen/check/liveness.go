@@ -9,130 +9,140 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Window is a time in which the cluster is expected to work.
+// Window is a period in which the cluster is expected to be available.
 type Window struct {
 	Name string `json:"name"`
-	// From and To are nanoseconds on the clock of the run; a To of 0 is the end of the history.
+	// From and To are nanoseconds on the run's clock. If To is 0, the window extends to the end of
+	// the history.
 	From int64 `json:"from"`
 	To   int64 `json:"to,omitempty"`
-	// Recovery is the time within which a write and a linearizable read must be applied, and one of each kind that was tried
-	// often enough. It counts from the first try in the window: before that there was nothing to apply. 0 expects nothing.
+	// Recovery is the time within which a write and a linearizable read must succeed, as must one
+	// operation of each kind that was tried often enough. It is measured from the first attempt in
+	// the window, because nothing can succeed earlier. Zero disables the check.
 	Recovery time.Duration `json:"recovery,omitempty"`
-	// Gap is the longest time without an acknowledged write; 0 allows any.
+	// Gap is the longest allowed time without an acknowledged write. Zero disables the check.
 	Gap time.Duration `json:"gap,omitempty"`
-	// Flawless allows no write that failed or stayed unknown.
+	// Flawless requires that no write fails or has an unknown outcome.
 	Flawless bool `json:"flawless,omitempty"`
 }
 
-// enoughTries is how often a kind of operation must have been tried to blame the cluster that none was applied. One or two
-// may all have met the election that a node's return can bring.
-const enoughTries = 5
+// minTriesPerKind is how often a kind of operation must have been tried before it is a violation
+// that none succeeded. One or two tries could all fail during the leader election that a returning
+// node can trigger.
+const minTriesPerKind = 5
 
-// Liveness checks that the cluster works in each window. A window in which nothing was tried is undecided.
+// Liveness checks that the cluster is available in each window. A window in which no operation was
+// tried is undecided.
 func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 	f := &findings{checker: "liveness"}
 	if len(windows) == 0 {
-		f.lacks("no window")
+		f.undecided("no window")
 	}
 	var longest time.Duration
 	for _, w := range windows {
 		if w.To == 0 {
-			w.To = last(ops)
+			w.To = lastTime(ops)
 		}
 		if w.Recovery > 0 {
-			f.recoveries(ops, w)
+			f.checkRecoveries(ops, w)
 		}
 		if w.Gap > 0 {
-			longest = max(longest, f.gap(ops, w))
+			longest = max(longest, f.checkWriteGaps(ops, w))
 		}
 		if w.Flawless {
-			f.failures(ops, w)
+			f.checkNoFailedWrites(ops, w)
 		}
 	}
 	return f.verdict("%d windows, at most %v without an acknowledged write where that is bounded", len(windows), longest.Round(time.Millisecond))
 }
 
-// last returns the latest time in the history.
-func last(ops []history.Operation) (t int64) {
+// lastTime returns the latest time in the history.
+func lastTime(ops []history.Operation) (t int64) {
 	for i := range ops {
 		t = max(t, ops[i].Start, ops[i].End)
 	}
 	return t
 }
 
-// answered tells whether an operation was decided by the state machine.
-func answered(op *history.Operation) bool {
+// executed reports whether the state machine executed op, that is, whether op was applied or its
+// comparison failed.
+func executed(op *history.Operation) bool {
 	return op.End > 0 && (op.Outcome == history.Applied || compareFailed(op))
 }
 
-// attempt is what became of one sort of operations in a window.
-type attempt struct {
-	least   int // fewer tries say nothing
-	tries   int
-	first   int64 // the start of the first one
-	success int64 // the first end of an applied one
+// recoveryStats summarizes one class of operations in a window.
+type recoveryStats struct {
+	minTries int // the class is not checked with fewer tries
+	tries    int
+	first    int64 // start time of the first try
+	success  int64 // earliest end time of a successful try
 }
 
-// recoveries looks for the first success of writes, of linearizable reads, and of each kind.
-func (f *findings) recoveries(ops []history.Operation, w Window) {
-	sorts := map[string]*attempt{"write": newAttempt(1), "linearizable read": newAttempt(1)}
+// checkRecoveries checks the time to the first success for writes, for linearizable reads, and for
+// each kind of operation.
+func (f *findings) checkRecoveries(ops []history.Operation, w Window) {
+	classes := map[string]*recoveryStats{"write": newRecoveryStats(1), "linearizable read": newRecoveryStats(1)}
 	for i := range ops {
 		op := &ops[i]
 		if op.Start < w.From || op.Start > w.To || op.Consistency == "serializable" {
 			continue
 		}
-		sort := "linearizable read"
+		class := "linearizable read"
 		if op.Kind.Writes() {
-			sort = "write"
+			class = "write"
 		}
-		sorts[sort].add(op)
+		classes[class].add(op)
 		if slices.Contains(paymentKinds, op.Kind) {
-			continue // it may rightly be turned down each time, such as when others have the payment
+			continue // every try may correctly be rejected, e.g. if another consumer holds the payment
 		}
-		if sorts[string(op.Kind)] == nil {
-			sorts[string(op.Kind)] = newAttempt(enoughTries)
+		if classes[string(op.Kind)] == nil {
+			classes[string(op.Kind)] = newRecoveryStats(minTriesPerKind)
 		}
-		sorts[string(op.Kind)].add(op)
+		classes[string(op.Kind)].add(op)
 	}
-	for _, sort := range slices.Sorted(maps.Keys(sorts)) {
-		f.recovery(w, sort, sorts[sort])
+	for _, class := range slices.Sorted(maps.Keys(classes)) {
+		f.checkRecovery(w, class, classes[class])
 	}
 }
 
-func newAttempt(least int) *attempt { return &attempt{least: least, first: forever, success: forever} }
+func newRecoveryStats(least int) *recoveryStats {
+	return &recoveryStats{minTries: least, first: forever, success: forever}
+}
 
-func (a *attempt) add(op *history.Operation) {
+func (a *recoveryStats) add(op *history.Operation) {
 	a.tries++
 	a.first = min(a.first, op.Start)
-	if answered(op) {
+	if executed(op) {
 		a.success = min(a.success, op.End)
 	}
 }
 
-// recovery judges one sort of operations.
-func (f *findings) recovery(w Window, sort string, a *attempt) {
+// checkRecovery checks that one class of operations succeeded within w.Recovery.
+func (f *findings) checkRecovery(w Window, class string, a *recoveryStats) {
 	switch {
 	case a.tries == 0:
-		f.lacks("%s: no %s was tried", w.Name, sort)
-	case a.tries < a.least:
+		f.undecided("%s: no %s was tried", w.Name, class)
+	case a.tries < a.minTries:
 	case a.success == forever:
-		f.add(NoRecovery, "", nil, "%s: none of %d operations of the sort %s from %v on was applied", w.Name, a.tries, sort, moment(w.From))
+		f.add(NoRecovery, "", nil, "%s: none of %d operations of the sort %s from %v on was applied", w.Name, a.tries, class, runTime(w.From))
 	case a.success-a.first > int64(w.Recovery):
-		f.add(NoRecovery, "", nil, "%s: the first %s was applied %v after the first try, not %v", w.Name, sort, time.Duration(a.success-a.first), w.Recovery)
+		f.add(NoRecovery, "", nil, "%s: the first %s was applied %v after the first try, not %v", w.Name, class, time.Duration(a.success-a.first), w.Recovery)
 	}
 }
 
-// failures finds the writes that weren't decided by the state machine.
-func (f *findings) failures(ops []history.Operation, w Window) {
-	for i := range ops { // who gave up as the window ended has nothing to say
-		if op := &ops[i]; op.Kind.Writes() && op.Start >= w.From && op.Start <= w.To && op.End <= w.To && !answered(op) {
+// checkNoFailedWrites records a violation for each write in w that the state machine did not
+// execute.
+func (f *findings) checkNoFailedWrites(ops []history.Operation, w Window) {
+	for i := range ops { // writes that ended after the window are ignored
+		if op := &ops[i]; op.Kind.Writes() && op.Start >= w.From && op.Start <= w.To && op.End <= w.To && !executed(op) {
 			f.add(CallerFailed, op.Key, []uint64{op.ID}, "%s: a caller was told %s (%s)", w.Name, op.Outcome, op.Code)
 		}
 	}
 }
 
-// gap returns the longest time without an acknowledged write.
-func (f *findings) gap(ops []history.Operation, w Window) (longest time.Duration) {
+// checkWriteGaps records a violation for each period in w that has no acknowledged write and is
+// longer than w.Gap. It returns the longest period without one.
+func (f *findings) checkWriteGaps(ops []history.Operation, w Window) (longest time.Duration) {
 	tried := false
 	times := []int64{w.From, w.To}
 	for i := range ops {
@@ -141,12 +151,12 @@ func (f *findings) gap(ops []history.Operation, w Window) (longest time.Duration
 			continue
 		}
 		tried = tried || op.Start <= w.To && (op.End == 0 || op.End >= w.From)
-		if answered(op) && op.End >= w.From && op.End <= w.To {
+		if executed(op) && op.End >= w.From && op.End <= w.To {
 			times = append(times, op.End)
 		}
 	}
 	if !tried || w.To <= w.From {
-		f.lacks("%s: no write was tried", w.Name)
+		f.undecided("%s: no write was tried", w.Name)
 		return 0
 	}
 	slices.SortFunc(times, cmp.Compare[int64])
@@ -154,7 +164,7 @@ func (f *findings) gap(ops []history.Operation, w Window) (longest time.Duration
 		gap := time.Duration(times[i] - times[i-1])
 		longest = max(longest, gap)
 		if gap > w.Gap {
-			f.add(WriteGap, "", nil, "%s: no write was acknowledged for %v from %v on; %v are allowed", w.Name, gap, moment(times[i-1]), w.Gap)
+			f.add(WriteGap, "", nil, "%s: no write was acknowledged for %v from %v on; %v are allowed", w.Name, gap, runTime(times[i-1]), w.Gap)
 		}
 	}
 	return longest

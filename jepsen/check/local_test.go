@@ -7,43 +7,43 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// on says which node answered an operation, and with which index.
-func on(node string, index uint64, op history.Operation) history.Operation {
+// servedBy returns op with the node that served it and the log index of the response.
+func servedBy(node string, index uint64, op history.Operation) history.Operation {
 	op.Node, op.Index = node, index
 	return op
 }
 
-// localRead is a read from what one node had applied.
+// localRead returns a serializable read, which one node serves from its own state.
 func localRead(id uint64, from, to int64) history.Operation {
 	return with(got(id, "a", from, to), serializable)
 }
 
-// TestLocalNamesViolations proves that a node that goes back is found, and one that is merely behind isn't blamed.
-func TestLocalNamesViolations(t *testing.T) {
+// A node whose state goes backward is a violation. A node that only lags behind the others is not.
+func TestLocalDetectsNodeStateGoingBackward(t *testing.T) {
 	restarted := []history.Event{{Type: history.Exited, Node: "n1", At: 45}, {Type: history.Started, Node: "n1", At: 48}}
 	back := []string{check.WentBack}
-	first := on("n1", 7, localRead(1, 10, 20))
+	first := servedBy("n1", 7, localRead(1, 10, 20))
 	for name, c := range map[string]struct {
 		events []history.Event
-		cases  []handmade
+		cases  []historyCase
 	}{
-		"one process": {nil, []handmade{
-			{name: "forward", ops: []history.Operation{first, on("n1", 7, localRead(2, 30, 40)), on("n1", 9, localRead(3, 50, 60))}},
-			{name: "another node is behind", ops: []history.Operation{first, on("n2", 5, localRead(2, 30, 40))}},
-			{name: "at the same time", ops: []history.Operation{first, on("n1", 5, localRead(2, 15, 40))}},
-			{name: "back", kinds: back, ops: []history.Operation{first, on("n1", 6, localRead(2, 30, 40))}},
-			{name: "back after a write", kinds: back, ops: []history.Operation{on("n1", 7, put(1, "a", 10, 20)), on("n1", 6, localRead(2, 30, 40))}},
-			{name: "back, and forward again", kinds: back, ops: []history.Operation{first, on("n1", 6, localRead(2, 30, 40)), on("n1", 8, localRead(3, 50, 60))}},
+		"one process": {nil, []historyCase{
+			{name: "forward", ops: []history.Operation{first, servedBy("n1", 7, localRead(2, 30, 40)), servedBy("n1", 9, localRead(3, 50, 60))}},
+			{name: "another node is behind", ops: []history.Operation{first, servedBy("n2", 5, localRead(2, 30, 40))}},
+			{name: "at the same time", ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 15, 40))}},
+			{name: "back", kinds: back, ops: []history.Operation{first, servedBy("n1", 6, localRead(2, 30, 40))}},
+			{name: "back after a write", kinds: back, ops: []history.Operation{servedBy("n1", 7, put(1, "a", 10, 20)), servedBy("n1", 6, localRead(2, 30, 40))}},
+			{name: "back, and forward again", kinds: back, ops: []history.Operation{first, servedBy("n1", 6, localRead(2, 30, 40)), servedBy("n1", 8, localRead(3, 50, 60))}},
 		}},
-		"two processes": {restarted, []handmade{
-			{name: "the second one begins behind", ops: []history.Operation{first, on("n1", 5, localRead(2, 50, 60))}},
-			{name: "the first one goes back", kinds: back, ops: []history.Operation{first, on("n1", 5, localRead(2, 30, 40))}},
-			{name: "the second one goes back", kinds: back, ops: []history.Operation{first, on("n1", 5, localRead(2, 50, 60)), on("n1", 4, localRead(3, 70, 80))}},
-			{name: "a read of nobody knows which", ops: []history.Operation{first, on("n1", 5, localRead(2, 30, 60))}},
+		"two processes": {restarted, []historyCase{
+			{name: "the second one begins behind", ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 50, 60))}},
+			{name: "the first one goes back", kinds: back, ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 30, 40))}},
+			{name: "the second one goes back", kinds: back, ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 50, 60)), servedBy("n1", 4, localRead(3, 70, 80))}},
+			{name: "read that overlaps the restart", ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 30, 60))}},
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			judge(t, c.cases, func(ops []history.Operation) history.Verdict { return check.Local(ops, c.events) })
+			runCases(t, c.cases, func(ops []history.Operation) history.Verdict { return check.Local(ops, c.events) })
 		})
 	}
 }

@@ -8,15 +8,17 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// The violations of locks, in addition to FenceReused and FenceDecreased.
+// Violation kinds for locks, in addition to FenceReused and FenceDecreased.
 const (
-	// TwoHolders is a lock that was granted while the context of another holder was live.
+	// TwoHolders means that a lock was granted while the context of another holder was live.
 	TwoHolders = "two lock holders"
-	// LateWriteApplied is a write through a lock that had passed to another holder.
+	// LateWriteApplied means that a write was applied through a lock that had passed to another
+	// holder.
 	LateWriteApplied = "write through a lost lock"
-	// WrongCount is a counter that differs from the number of its increments.
+	// WrongCount means that the counter differs from the number of its increments.
 	WrongCount = "wrong count"
-	// GrantedAfterRestore is a lock that was granted while a holder from before a restore could be active.
+	// GrantedAfterRestore means that a lock was granted while a holder from before a restore could
+	// still be active.
 	GrantedAfterRestore = "lock granted after a restore"
 )
 
@@ -33,7 +35,7 @@ func Locks(ops []history.Operation, events []history.Event, expect Expect) histo
 	f := &findings{checker: "locks"}
 	ledger := ledgerOf(ops, history.LockLedger)
 	if ledger == nil {
-		f.lacks("the ledger was not read")
+		f.undecided("the ledger was not read")
 		return f.verdict("nothing checked")
 	}
 	holds := slices.DeleteFunc(slices.Clone(ops), func(op history.Operation) bool {
@@ -41,22 +43,23 @@ func Locks(ops []history.Operation, events []history.Event, expect Expect) histo
 	})
 	slices.SortStableFunc(holds, func(a, b history.Operation) int { return cmp.Compare(a.Lock.Token, b.Lock.Token) })
 	writes := f.committed(ops, history.LockedWrite, ledger)
-	f.exclusive(holds)
-	f.lockedCount(writes, ledger)
-	late := f.lateWrites(ops, holds, ledger)
-	suspended := f.suspensions(ops, events)
+	f.checkExclusive(holds)
+	f.checkLockedCount(writes, ledger)
+	late := f.checkLateWrites(ops, holds, ledger)
+	suspended := f.checkSuspensions(ops, events)
 
 	if suspended == 0 { // a cluster that is restored early in a run may never grant a lock
-		f.least("increments", len(writes), 1)
+		f.needAtLeast("increments", len(writes), 1)
 	}
-	f.least("late writes rejected by the cluster", late, expect.LateWrites)
+	f.needAtLeast("late writes rejected by the cluster", late, expect.LateWrites)
 	return f.verdict("%d grants, %d increments, %d late writes rejected by the cluster, %d requests rejected after a restore",
 		len(holds), len(writes), late, suspended)
 }
 
-// exclusive checks holds in the order of their tokens. Each must be over before the next is granted.
-func (f *findings) exclusive(holds []history.Operation) {
-	var latest *history.Operation // the lower token that was live last
+// checkExclusive checks that each hold ended before the next was granted. The holds must be sorted
+// by token.
+func (f *findings) checkExclusive(holds []history.Operation) {
+	var latest *history.Operation // of the holds with a lower token, the one that was live last
 	for i := range holds {
 		h := &holds[i]
 		switch {
@@ -65,10 +68,10 @@ func (f *findings) exclusive(holds []history.Operation) {
 			f.add(FenceReused, h.Key, ids(holds[i-1].ID, h.ID), "two holders have token %d", h.Lock.Token)
 		case h.End < latest.Start:
 			f.add(FenceDecreased, h.Key, ids(latest.ID, h.ID), "token %d was requested at %v, after token %d was granted at %v",
-				latest.Lock.Token, moment(latest.Start), h.Lock.Token, moment(h.End))
+				latest.Lock.Token, runTime(latest.Start), h.Lock.Token, runTime(h.End))
 		case h.End < latest.Lock.LiveUntil:
 			f.add(TwoHolders, h.Key, ids(latest.ID, h.ID), "token %d was granted at %v, but the context of token %d was live at %v",
-				h.Lock.Token, moment(h.End), latest.Lock.Token, moment(latest.Lock.LiveUntil))
+				h.Lock.Token, runTime(h.End), latest.Lock.Token, runTime(latest.Lock.LiveUntil))
 		}
 		if i == 0 || max(h.Start, h.Lock.LiveUntil) > max(latest.Start, latest.Lock.LiveUntil) {
 			latest = h
@@ -76,8 +79,9 @@ func (f *findings) exclusive(holds []history.Operation) {
 	}
 }
 
-// lockedCount checks the applied writes in the order of their revisions.
-func (f *findings) lockedCount(writes []history.Operation, ledger *history.Operation) {
+// checkLockedCount checks that tokens never decrease and that each write increments the counter by
+// 1. The writes must be sorted by revision.
+func (f *findings) checkLockedCount(writes []history.Operation, ledger *history.Operation) {
 	previous := history.Operation{Lock: &history.LockRecord{}}
 	for _, w := range writes {
 		if w.Lock.Token < previous.Lock.Token {
@@ -94,9 +98,9 @@ func (f *findings) lockedCount(writes []history.Operation, ledger *history.Opera
 	}
 }
 
-// lateWrites checks the writes that left their client after a higher token had been granted. It
-// returns how many of them were rejected in the log, as opposed to by the client library.
-func (f *findings) lateWrites(ops, holds []history.Operation, ledger *history.Operation) (rejected int) {
+// checkLateWrites checks the writes that left their client after a higher token had been granted.
+// It returns how many of them were rejected in the log, as opposed to by the client library.
+func (f *findings) checkLateWrites(ops, holds []history.Operation, ledger *history.Operation) (rejected int) {
 	for _, w := range ops {
 		if w.Kind != history.LockedWrite {
 			continue
@@ -108,16 +112,16 @@ func (f *findings) lateWrites(ops, holds []history.Operation, ledger *history.Op
 		}
 		if _, applied := ledger.Revisions[w.Key]; applied {
 			f.add(LateWriteApplied, w.Key, ids(holds[i].ID, w.ID), "a write with token %d was sent at %v and applied, but token %d was granted at %v",
-				w.Lock.Token, moment(sent), holds[i].Lock.Token, moment(holds[i].End))
+				w.Lock.Token, runTime(sent), holds[i].Lock.Token, runTime(holds[i].End))
 		}
-		rejected += boolean(w.Code == codeLockLost && w.Index > 0)
+		rejected += boolToInt(w.Code == codeLockLost && w.Index > 0)
 	}
 	return rejected
 }
 
-// suspensions checks the requests that followed a restore or recovery, and returns how many of them
-// were rejected for that reason.
-func (f *findings) suspensions(ops []history.Operation, events []history.Event) (rejected int) {
+// checkSuspensions checks that no lock was granted within lockSuspension of a restore or recovery.
+// It returns how many lock requests were rejected for that reason.
+func (f *findings) checkSuspensions(ops []history.Operation, events []history.Event) (rejected int) {
 	for _, h := range ops {
 		if h.Kind != history.Hold {
 			continue
@@ -127,9 +131,9 @@ func (f *findings) suspensions(ops []history.Operation, events []history.Event) 
 		})
 		if i >= 0 && h.Outcome == history.Applied {
 			f.add(GrantedAfterRestore, h.Key, []uint64{h.ID}, "token %d was granted at %v, but the cluster was rebuilt at %v",
-				h.Lock.Token, moment(h.End), moment(events[i].At))
+				h.Lock.Token, runTime(h.End), runTime(events[i].At))
 		}
-		rejected += boolean(h.Code == codeLocksSuspended && count(events, history.Rebuilt) > 0)
+		rejected += boolToInt(h.Code == codeLocksSuspended && countEvents(events, history.Rebuilt) > 0)
 	}
 	return rejected
 }

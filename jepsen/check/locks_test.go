@@ -48,7 +48,7 @@ func TestLocksAcceptCorrectHistories(t *testing.T) {
 	require.Equal(t, history.Pass, r.verdict().Result, "the suspension is over")
 }
 
-func TestLocksNeedLateWritesThatReachedTheLog(t *testing.T) {
+func TestLocksUndecidedUnlessClusterRejectsLateWrite(t *testing.T) {
 	for name, weaken := range map[string]func(*lockRun){
 		"rejected by the library": func(r *lockRun) { r.writes[1].Index = 0 },
 		"not late":                func(r *lockRun) { r.writes[1].Lock.DelayedUntil = 0 },

@@ -2,11 +2,12 @@ package check
 
 import "github.com/kvonce/kvonce/jepsen/history"
 
-// request names what takes effect once at most.
+// request identifies a write that must take effect at most once.
 type request struct{ client, sequence uint64 }
 
-// merged returns the operations of the given kinds, in which those that are copies of one request have become one. The
-// ends are those by which the effect was certain: the first applied answer of any copy, or forever.
+// merged returns the operations of the given kinds, combining those that are attempts of the same
+// request. The End of each is the time by which it had certainly taken effect: the first applied
+// response to any attempt, or forever.
 func merged(ops []history.Operation, kinds ...history.Kind) []*history.Operation {
 	wanted := map[history.Kind]bool{}
 	for _, k := range kinds {
@@ -18,7 +19,7 @@ func merged(ops []history.Operation, kinds ...history.Kind) []*history.Operation
 		if len(kinds) > 0 && !wanted[ops[i].Kind] {
 			continue
 		}
-		op := settled(ops[i])
+		op := withEffectiveEnd(ops[i])
 		name := request{op.Client, op.Sequence}
 		if first := byRequest[name]; first != nil && op.Sequence != 0 {
 			merge(first, op)
@@ -30,8 +31,9 @@ func merged(ops []history.Operation, kinds ...history.Kind) []*history.Operation
 	return all
 }
 
-// settled returns a copy of the operation with the end by which its effect was certain.
-func settled(op history.Operation) *history.Operation {
+// withEffectiveEnd returns a copy of op whose End is the time by which it had certainly taken
+// effect.
+func withEffectiveEnd(op history.Operation) *history.Operation {
 	if op.Outcome == history.Unknown || op.End == 0 {
 		op.End = forever
 	}
@@ -44,7 +46,8 @@ func settled(op history.Operation) *history.Operation {
 	return &op
 }
 
-// merge folds a copy into the first one. Applied wins, since an effect can't be taken back; an answer wins over none.
+// merge merges other into first. Both are attempts of the same request. An applied outcome takes
+// precedence, because an effect cannot be undone, and any response takes precedence over none.
 func merge(first, other *history.Operation) {
 	start, end := min(first.Start, other.Start), min(first.End, other.End)
 	attempts := append(first.Attempts[:len(first.Attempts):len(first.Attempts)], other.Attempts...)
@@ -56,7 +59,7 @@ func merge(first, other *history.Operation) {
 	first.Start, first.End, first.Attempts = start, end, attempts
 }
 
-// rank orders what copies of one request know of it.
+// rank scores how much an attempt reveals about its request. A higher rank takes precedence.
 func rank(op *history.Operation) int {
 	switch {
 	case op.Outcome == history.Applied && op.Code == "":
@@ -69,7 +72,7 @@ func rank(op *history.Operation) int {
 	return 0
 }
 
-// byKey groups operations by key, and lists the keys in order of their first use.
+// byKey groups operations by key, and returns the keys in order of first use.
 func byKey(ops []*history.Operation) (keys []string, groups map[string][]*history.Operation) {
 	groups = map[string][]*history.Operation{}
 	for _, op := range ops {
@@ -81,7 +84,8 @@ func byKey(ops []*history.Operation) (keys []string, groups map[string][]*histor
 	return keys, groups
 }
 
-// finalRead returns the last linearizable read that began after every acknowledged write had ended, nil when there is none.
+// finalRead returns the last linearizable read that began after every acknowledged write had ended,
+// or nil if there is none.
 func finalRead(ops []*history.Operation) *history.Operation {
 	var acknowledged int64 = -1
 	for _, op := range ops {

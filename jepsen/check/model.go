@@ -8,57 +8,59 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// CompareFailed is the code of a compare-and-set or put-if-absent that found another state than it wanted. Whatever its
-// outcome, it is a read of that other state.
+// CompareFailed is the error code of a compare-and-set or put-if-absent whose condition did not
+// hold. Whichever outcome is recorded with it, the operation counts as a read of a state that fails
+// the condition.
 const CompareFailed = "COMPARE_FAILED"
 
-// cell is the state of one key.
-type cell struct {
+// registerState is the state of one key.
+type registerState struct {
 	value   string
 	present bool
 }
 
-// call is an operation on a cell. An open one may take effect at any time or never; since nothing waits for it, "never"
-// is the same as "after all others".
+// call is an operation on a register. An open call has an unknown outcome: it may take effect at
+// any time or never. It has no end time, so "never" is equivalent to "after all other calls".
 type call struct {
 	op   *history.Operation
 	open bool
 }
 
-// compareFailed tells whether the operation is answered, and only as a read.
+// compareFailed reports whether op got a response that its comparison failed, which makes it a
+// read.
 func compareFailed(op *history.Operation) bool {
 	return op.Code == CompareFailed && op.Outcome != history.Unknown
 }
 
-// step tells whether the call fits the state, and what the state is afterwards.
-func (c call) step(s cell) (bool, cell) {
+// step reports whether the call is valid in state s, and returns the resulting state.
+func (c call) step(s registerState) (bool, registerState) {
 	op := c.op
 	switch op.Kind {
 	case history.Get:
 		return s.present != op.Absent && s.value == op.Answer, s
 	case history.Put:
-		return true, cell{op.Argument, true}
+		return true, registerState{op.Argument, true}
 	case history.Delete:
-		return true, cell{}
+		return true, registerState{}
 	}
-	wanted := s == cell{op.Expect, true}
+	matches := s == registerState{op.Expect, true}
 	if op.Kind == history.PutIfAbsent {
-		wanted = !s.present
+		matches = !s.present
 	}
 	after := s
-	if wanted && !compareFailed(op) {
-		after = cell{op.Argument, true}
+	if matches && !compareFailed(op) {
+		after = registerState{op.Argument, true}
 	}
-	return c.open || wanted != compareFailed(op), after
+	return c.open || matches != compareFailed(op), after
 }
 
-// model is the register for porcupine.
+// model returns the Porcupine model of a register.
 func model() porcupine.Model {
 	return porcupine.Model{
-		Init:              func() any { return cell{} },
-		Step:              func(state, input, _ any) (bool, any) { return input.(call).step(state.(cell)) },
+		Init:              func() any { return registerState{} },
+		Step:              func(state, input, _ any) (bool, any) { return input.(call).step(state.(registerState)) },
 		DescribeOperation: func(input, _ any) string { return input.(call).describe() },
-		DescribeState:     func(state any) string { return state.(cell).describe() },
+		DescribeState:     func(state any) string { return state.(registerState).describe() },
 	}
 }
 
@@ -72,18 +74,19 @@ func (c call) describe() string {
 	case op.Code != "":
 		result += " " + op.Code
 	}
-	return fmt.Sprintf("%d %s(%s%s) %s", op.ID, op.Kind, expected(op), op.Argument, result)
+	return fmt.Sprintf("%d %s(%s%s) %s", op.ID, op.Kind, describeExpected(op), op.Argument, result)
 }
 
-// expected describes what a compare-and-set compares with.
-func expected(op *history.Operation) string {
+// describeExpected formats the expected value of a compare-and-set. It returns "" for other
+// operations.
+func describeExpected(op *history.Operation) string {
 	if op.Kind != history.CompareAndSet {
 		return ""
 	}
 	return op.Expect + " -> "
 }
 
-func (s cell) describe() string {
+func (s registerState) describe() string {
 	if !s.present {
 		return "absent"
 	}

@@ -2,16 +2,17 @@ package check
 
 import "github.com/kvonce/kvonce/jepsen/history"
 
-// observed is what the answers of a register's operations tell about its unknown writes.
+// observed summarizes what the responses on a register reveal about its writes with unknown
+// outcomes.
 type observed struct {
-	writers map[string]int   // how many may have written a value
-	seenBy  map[string]int64 // the first end of an operation that saw a value
-	wanted  map[string]bool  // by a compare-and-set that may have found it
-	others  bool             // some operation tells only that the state was another one
+	writers          map[string]int   // number of operations that may have written each value
+	seenBy           map[string]int64 // earliest end time of an operation that saw each value
+	expected         map[string]bool  // values that a compare-and-set may have matched
+	anyCompareFailed bool             // some operation showed only that the value was not the expected one
 }
 
-// read returns the value that an operation saw.
-func read(op *history.Operation) (value string, ok bool) {
+// valueSeen returns the value that op observed, if any.
+func valueSeen(op *history.Operation) (value string, ok bool) {
 	if op.Outcome != history.Applied || compareFailed(op) {
 		return "", false
 	}
@@ -25,16 +26,16 @@ func read(op *history.Operation) (value string, ok bool) {
 }
 
 func observe(ops []*history.Operation) observed {
-	o := observed{writers: map[string]int{}, seenBy: map[string]int64{}, wanted: map[string]bool{}}
+	o := observed{writers: map[string]int{}, seenBy: map[string]int64{}, expected: map[string]bool{}}
 	for _, op := range ops {
 		if op.Kind.Writes() && op.Outcome != history.Failed && !compareFailed(op) && op.Kind != history.Delete {
 			o.writers[op.Argument]++
 		}
 		if op.Kind == history.CompareAndSet && op.Outcome != history.Failed {
-			o.wanted[op.Expect] = true
+			o.expected[op.Expect] = true
 		}
-		o.others = o.others || compareFailed(op)
-		if value, ok := read(op); ok {
+		o.anyCompareFailed = o.anyCompareFailed || compareFailed(op)
+		if value, ok := valueSeen(op); ok {
 			end, seen := o.seenBy[value]
 			if !seen {
 				end = forever
@@ -45,15 +46,17 @@ func observe(ops []*history.Operation) observed {
 	return o
 }
 
-// droppable tells that an unknown write may be left out: nobody saw its value, or may have, and nobody learned
-// merely that some other value was gone. Then an order with it is an order without it.
+// droppable reports whether a write with an unknown outcome can be left out of the search. It can
+// if no operation saw or may have matched its value, and no comparison failed, since the write
+// could be the cause. In that case a valid order with the write is also valid without it.
 func (o observed) droppable(op *history.Operation) bool {
 	_, seen := o.seenBy[op.Argument]
-	return op.Kind != history.Delete && !seen && !o.wanted[op.Argument] && !o.others
+	return op.Kind != history.Delete && !seen && !o.expected[op.Argument] && !o.anyCompareFailed
 }
 
-// end returns the time by which an unknown write must have taken effect: when its value was seen and nobody else may
-// have written it. Otherwise it is forever.
+// end returns the time by which a write with an unknown outcome must have taken effect. If it is
+// the only possible writer of its value, that is when the value was first seen. Otherwise it is
+// forever.
 func (o observed) end(op *history.Operation) int64 {
 	end, seen := o.seenBy[op.Argument]
 	if op.Kind == history.Delete || !seen || o.writers[op.Argument] != 1 {

@@ -5,17 +5,18 @@ import (
 	"slices"
 )
 
-// pairing chooses, among transfers each of which explains the balances of its two accounts, as many as possible of which no
-// two have a common account. An account either pays or is paid, so this is a maximum matching in a bipartite graph. It is
-// found by augmenting paths, in polynomial time, where trying all subsets would take exponential time.
-type pairing struct {
-	byPayer map[string][]*transfer // all of them
-	byPayee map[string]*transfer   // those chosen so far
+// matching selects as many transfers as possible such that no two share an account. Each candidate
+// explains the balances of its two accounts. An account is either a payer or a payee, so this is a
+// maximum matching in a bipartite graph. Augmenting paths find it in polynomial time, whereas
+// trying all subsets would take exponential time.
+type matching struct {
+	byPayer map[string][]*transfer // all candidates
+	byPayee map[string]*transfer   // the transfers selected so far
 }
 
-func (p *pairing) choose() (chosen []*transfer) {
+func (p *matching) choose() (chosen []*transfer) {
 	for _, payer := range slices.Sorted(maps.Keys(p.byPayer)) {
-		p.pay(payer, map[string]bool{})
+		p.augment(payer, map[string]bool{})
 	}
 	for _, payee := range slices.Sorted(maps.Keys(p.byPayee)) {
 		chosen = append(chosen, p.byPayee[payee])
@@ -23,14 +24,15 @@ func (p *pairing) choose() (chosen []*transfer) {
 	return chosen
 }
 
-// pay chooses a transfer of a payer. If another one has paid the payee already, that one must find a payee that wasn't tried.
-func (p *pairing) pay(payer string, tried map[string]bool) bool {
+// augment tries to select a transfer from payer, and reports whether it succeeded. If the payee is
+// already matched, its current payer must be rematched to a payee that has not been tried.
+func (p *matching) augment(payer string, tried map[string]bool) bool {
 	for _, t := range p.byPayer[payer] {
 		if tried[t.to] {
 			continue
 		}
 		tried[t.to] = true
-		if other := p.byPayee[t.to]; other == nil || p.pay(other.from, tried) {
+		if other := p.byPayee[t.to]; other == nil || p.augment(other.from, tried) {
 			p.byPayee[t.to] = t
 			return true
 		}

@@ -8,25 +8,28 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// paymentKinds are the calls about payments, and the look at what became of them.
+// paymentKinds lists the operations on payments, including the final read of a payment's state.
 var paymentKinds = []history.Kind{history.Process, history.Begin, history.Complete, history.Abandon, history.Resolve, history.Settled}
 
-// payment is all that is known of one: the calls about it by what came of them, and the money taken outside the cluster.
+// payment holds the operations on one payment, grouped by result, and the number of charges made
+// outside the cluster.
 type payment struct {
 	*findings
 	key string
-	// granted are in the order of their fences; ended are those that finished the payment or gave it back.
+	// granted is sorted by fencing token. ended holds the operations that completed or abandoned
+	// the payment.
 	granted, ended, uncertain, resolved []*history.Operation
 	charged                             int
 	settled                             *history.Operation
 }
 
-// Payments checks that money was taken once for each payment and that it is recorded as done, and that no consumer did
-// what it had no right to. It is undecided when no message was a duplicate, none was taken over and none uncertain.
+// Payments checks that each payment was charged exactly once and is recorded as completed, and that
+// no consumer acted on a payment without holding it. The verdict is undecided unless the run had a
+// duplicate message, a takeover and an uncertain payment.
 func Payments(ops []history.Operation, events []history.Event) history.Verdict {
 	f := &findings{checker: "payments"}
 	all := map[string]*payment{}
-	of := func(key string) *payment {
+	paymentFor := func(key string) *payment {
 		if all[key] == nil {
 			all[key] = &payment{findings: f, key: key}
 		}
@@ -35,31 +38,31 @@ func Payments(ops []history.Operation, events []history.Event) history.Verdict {
 	duplicates, takenOver, uncertain := 0, 0, 0
 	for i := range ops {
 		if op := &ops[i]; slices.Contains(paymentKinds, op.Kind) {
-			of(op.Key).sort(op)
-			duplicates += boolean(op.Replayed)
+			paymentFor(op.Key).classify(op)
+			duplicates += boolToInt(op.Replayed)
 		}
 	}
 	for _, e := range events {
 		if e.Type == history.Charged {
-			of(e.Text).charged++
+			paymentFor(e.Text).charged++
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		p := all[key]
-		p.checkMoney()
+		p.checkCharges()
 		p.checkGrants()
 		p.checkUncertain()
 		takenOver += p.takenOver()
-		uncertain += boolean(len(p.uncertain) > 0)
+		uncertain += boolToInt(len(p.uncertain) > 0)
 	}
-	f.least("duplicates", duplicates, 1)
-	f.least("payments taken over", takenOver, 1)
-	f.least("uncertain payments", uncertain, 1)
+	f.needAtLeast("duplicates", duplicates, 1)
+	f.needAtLeast("payments taken over", takenOver, 1)
+	f.needAtLeast("uncertain payments", uncertain, 1)
 	return f.verdict("%d payments, %d duplicates, %d taken over, %d uncertain", len(all), duplicates, takenOver, uncertain)
 }
 
-// sort sorts a call by what came of it.
-func (p *payment) sort(op *history.Operation) {
+// classify files op under its result.
+func (p *payment) classify(op *history.Operation) {
 	switch {
 	case op.Kind == history.Settled:
 		p.settled = op
@@ -75,25 +78,25 @@ func (p *payment) sort(op *history.Operation) {
 	}
 }
 
-// checkMoney compares what was taken with what is recorded.
-func (p *payment) checkMoney() {
+// checkCharges checks that the payment was charged once and is recorded as completed.
+func (p *payment) checkCharges() {
 	if p.settled == nil {
-		p.lacks("nobody looked what became of %s", p.key)
+		p.undecided("nobody looked what became of %s", p.key)
 		return
 	}
-	taken, ids := p.charged+int(p.settled.Number), []uint64{p.settled.ID}
+	charges, ids := p.charged+int(p.settled.Number), []uint64{p.settled.ID}
 	switch {
-	case taken > 1:
-		p.add(DoubleCharge, p.key, ids, "money was taken %d times", taken)
-	case taken == 0:
+	case charges > 1:
+		p.add(DoubleCharge, p.key, ids, "money was taken %d times", charges)
+	case charges == 0:
 		p.add(LostPayment, p.key, ids, "no money was taken; the message is %q", p.settled.Code)
 	case p.settled.Code != "completed":
 		p.add(ChargeWithoutRecord, p.key, ids, "money was taken; the message is %q", p.settled.Code)
 	}
 }
 
-// checkGrants looks for fences that were given twice, and for calls that were accepted although another consumer had the
-// payment before they were made.
+// checkGrants checks that no fencing token was issued twice, and that no operation was accepted
+// from a consumer that had already lost the payment to another one.
 func (p *payment) checkGrants() {
 	for i, g := range p.granted {
 		if i > 0 && g.Number == p.granted[i-1].Number {
@@ -107,24 +110,25 @@ func (p *payment) checkGrants() {
 	}
 }
 
-// checkUncertain looks for grants of an uncertain payment that nobody had resolved.
+// checkUncertain checks that an uncertain payment was not granted again before it was resolved.
 func (p *payment) checkUncertain() {
 	for _, u := range p.uncertain {
 		for _, g := range p.granted {
 			between := func(r *history.Operation) bool { return r.End > u.End && r.Start < g.End }
 			if g.Start > u.End && !slices.ContainsFunc(p.resolved, between) {
-				p.add(ReRun, p.key, []uint64{u.ID, g.ID}, "it was uncertain at %v and granted at %v", moment(u.End), moment(g.End))
+				p.add(ReRun, p.key, []uint64{u.ID, g.ID}, "it was uncertain at %v and granted at %v", runTime(u.End), runTime(g.End))
 				return
 			}
 		}
 	}
 }
 
-// takenOver counts the grants after one that was neither given back nor finished, as far as its consumer lived to tell.
+// takenOver counts the grants whose preceding grant was neither completed nor abandoned. This
+// includes cases in which the earlier consumer died before it could record the result.
 func (p *payment) takenOver() (n int) {
 	for i := 1; i < len(p.granted); i++ {
 		before := p.granted[i-1].Number
-		n += boolean(!slices.ContainsFunc(p.ended, func(op *history.Operation) bool { return op.Number == before }))
+		n += boolToInt(!slices.ContainsFunc(p.ended, func(op *history.Operation) bool { return op.Number == before }))
 	}
 	return n
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// secondOpinion judges a small history of one key without failed operations and without copies by a search.
-func secondOpinion(ops []history.Operation, step func(state string, op history.Operation) (bool, string)) bool {
+// porcupineAccepts reports whether Porcupine's search finds a history linearizable. The history
+// must be small, use one key, and have no failed operations or retries.
+func porcupineAccepts(ops []history.Operation, step func(state string, op history.Operation) (bool, string)) bool {
 	var all []porcupine.Operation
 	for _, op := range ops {
 		end := op.End
@@ -39,7 +40,7 @@ func listStep(state string, op history.Operation) (bool, string) {
 	return op.Outcome == history.Unknown || int64(strings.Count(after, ",")+1) == op.Number, after
 }
 
-// counterStep keeps the counter in unary.
+// counterStep is the step function of a counter. Its state is the count in unary.
 func counterStep(state string, op history.Operation) (bool, string) {
 	if op.Kind == history.Count {
 		return int(op.Number) == len(state), state
@@ -47,8 +48,8 @@ func counterStep(state string, op history.Operation) (bool, string) {
 	return op.Outcome == history.Unknown || int(op.Number) == len(state)+1, state + "1"
 }
 
-// perturb changes one thing of a history, which may or may not break it.
-func perturb(w *world) {
+// perturb makes one random change to a history, which may or may not make it invalid.
+func perturb(w *simulator) {
 	op := &w.ops[w.IntN(len(w.ops))]
 	if op == w.finalRead() {
 		return
@@ -62,7 +63,7 @@ func perturb(w *world) {
 			op.End = max(op.End+move, op.Start)
 		}
 	case n == 2:
-		w.moveOther(op)
+		w.swapTimes(op)
 	case n == 3 && op.Number > 1:
 		op.Number--
 	case n == 4 && op.Kind == history.Append && op.Number > 0, n == 4 && op.Kind == history.Count:
@@ -76,8 +77,8 @@ func perturb(w *world) {
 	}
 }
 
-// moveOther exchanges the times of two operations.
-func (w *world) moveOther(op *history.Operation) {
+// swapTimes swaps the start and end times of op with those of a random other operation.
+func (w *simulator) swapTimes(op *history.Operation) {
 	final := w.finalRead()
 	other := &w.ops[w.IntN(len(w.ops))]
 	if other == final || op.End == 0 || other.End == 0 {
@@ -86,8 +87,8 @@ func (w *world) moveOther(op *history.Operation) {
 	op.Start, op.End, other.Start, other.End = other.Start, other.End, op.Start, op.End
 }
 
-// closeFinal lets the final read begin after all others have ended.
-func (w *world) closeFinal() {
+// moveFinalReadLast makes the final read begin after all other operations have ended.
+func (w *simulator) moveFinalReadLast() {
 	final := w.finalRead()
 	for _, op := range w.ops {
 		if op.ID != final.ID {
@@ -97,21 +98,22 @@ func (w *world) closeFinal() {
 	final.End = max(final.End, final.Start)
 }
 
-// agree compares a checker with a search on many small histories, of which a part is broken.
-func agree(t *testing.T, histories int, run func(*world, int, int) []history.Operation,
-	judge func([]history.Operation) history.Verdict, step func(string, history.Operation) (bool, string)) {
+// requireAgreesWithSearch checks that a checker agrees with Porcupine's search on many small
+// histories, some of which are invalid.
+func requireAgreesWithSearch(t *testing.T, histories int, run func(*simulator, int, int) []history.Operation,
+	checker func([]history.Operation) history.Verdict, step func(string, history.Operation) (bool, string)) {
 	t.Helper()
 	count := map[bool]int{}
 	for seed := range uint64(slow.Cases(histories)) {
-		w := newWorld(seed)
+		w := newSimulator(seed)
 		w.failed, w.serial, w.attempts, w.unknown = 0, 0, false, 0.3
 		run(w, 4+w.IntN(6), 1)
 		for range w.IntN(4) {
 			perturb(w)
 		}
-		w.closeFinal()
-		want := secondOpinion(w.ops, step)
-		v := judge(w.ops)
+		w.moveFinalReadLast()
+		want := porcupineAccepts(w.ops, step)
+		v := checker(w.ops)
 		require.NotEqual(t, history.Undecided, v.Result, "seed %d: %+v", seed, v)
 		require.Equal(t, want, v.Result == history.Pass, "seed %d: %+v\n%s", seed, v, describe(w.ops))
 		count[want]++
@@ -120,7 +122,7 @@ func agree(t *testing.T, histories int, run func(*world, int, int) []history.Ope
 	require.Greater(t, count[false], slow.Cases(histories/10))
 }
 
-// describe shows a history in order of the starts.
+// describe formats a history, sorted by start time.
 func describe(ops []history.Operation) string {
 	ops = slices.Clone(ops)
 	slices.SortFunc(ops, func(a, b history.Operation) int { return int(a.Start - b.Start) })
@@ -131,47 +133,51 @@ func describe(ops []history.Operation) string {
 	return b.String()
 }
 
-// TestAppendAgreesWithSearch proves that the linear scan of lists is exact.
-func TestAppendAgreesWithSearch(t *testing.T) { agree(t, 3000, listRun, check.Append, listStep) }
-
-// TestCounterAgreesWithSearch proves that the linear scan of counters is exact.
-func TestCounterAgreesWithSearch(t *testing.T) {
-	agree(t, 3000, counterRun, check.Counter, counterStep)
+// The linear-time list checker gives the same verdicts as an exhaustive search.
+func TestAppendAgreesWithSearch(t *testing.T) {
+	requireAgreesWithSearch(t, 3000, listRun, check.Append, listStep)
 }
 
-// registerStep keeps the value, empty when absent.
+// The linear-time counter checker gives the same verdicts as an exhaustive search.
+func TestCounterAgreesWithSearch(t *testing.T) {
+	requireAgreesWithSearch(t, 3000, counterRun, check.Counter, counterStep)
+}
+
+// registerStep is the step function of a register. Its state is the value, or "" if the key is
+// absent.
 func registerStep(state string, op history.Operation) (bool, string) {
-	wanted := true
+	matches := true
 	switch op.Kind {
 	case history.Get:
 		return op.Answer == state, state
 	case history.Delete:
 		return true, ""
 	case history.CompareAndSet:
-		wanted = op.Expect == state && state != ""
+		matches = op.Expect == state && state != ""
 	case history.PutIfAbsent:
-		wanted = state == ""
+		matches = state == ""
 	}
 	switch {
 	case op.Code == check.CompareFailed:
-		return !wanted, state
-	case wanted:
+		return !matches, state
+	case matches:
 		return true, op.Argument
 	}
 	return op.Outcome == history.Unknown, state
 }
 
-// TestRegisterAgreesWithSearch proves that dropping and closing unknown writes changes no verdict.
+// Register drops some writes with unknown outcomes and gives others an end time. Those
+// optimizations never change the verdict.
 func TestRegisterAgreesWithSearch(t *testing.T) {
 	count := map[bool]int{}
 	for seed := range uint64(slow.Cases(3000)) {
-		w := newWorld(seed)
+		w := newSimulator(seed)
 		w.failed, w.attempts, w.unknown = 0, false, 0.3
 		registerRun(w, 3+w.IntN(7))
 		for range w.IntN(4) {
 			perturbRegister(w)
 		}
-		want := secondOpinion(w.ops, registerStep)
+		want := porcupineAccepts(w.ops, registerStep)
 		v := registers(w.ops)
 		require.Equal(t, want, v.Result != history.Fail, "seed %d: %+v\n%s", seed, v, describe(w.ops))
 		count[want]++
@@ -180,8 +186,9 @@ func TestRegisterAgreesWithSearch(t *testing.T) {
 	require.Greater(t, count[false], slow.Cases(300))
 }
 
-// perturbRegister changes a value or a time, which may or may not break the history. Values then have several writers.
-func perturbRegister(w *world) {
+// perturbRegister changes a value or a time, which may or may not make the history invalid.
+// Afterward, several operations may write the same value.
+func perturbRegister(w *simulator) {
 	op, other := &w.ops[w.IntN(len(w.ops))], &w.ops[w.IntN(len(w.ops))]
 	switch {
 	case w.chance(0.4) || other.Argument == "" || op.Kind == history.Delete:

@@ -13,10 +13,10 @@ func Ready(ops []history.Operation, events []history.Event) history.Verdict {
 		if op := lastAcknowledged(ops, e.Since); op != nil && e.Index < op.Index {
 			f.add(ReadyTooEarly, op.Key, []uint64{op.ID},
 				"%s was ready at %v with index %d, but index %d was acknowledged at %v, before the node started",
-				e.Node, moment(e.At), e.Index, op.Index, moment(op.End))
+				e.Node, runTime(e.At), e.Index, op.Index, runTime(op.End))
 		}
 	}
-	return f.verdict("%d processes became ready", count(events, history.Ready))
+	return f.verdict("%d processes became ready", countEvents(events, history.Ready))
 }
 
 // lastAcknowledged returns the write with the highest index among those acknowledged before a time.

@@ -9,11 +9,13 @@ import (
 
 func TestReadyNodeHasAllWritesFromBeforeItsStart(t *testing.T) {
 	events := []history.Event{{Type: history.Ready, Node: "n2", Index: 7, Since: 50, At: 90}}
-	write := func(index uint64, end int64) history.Operation { return on("n1", index, put(index, "a", 10, end)) }
+	write := func(index uint64, end int64) history.Operation {
+		return servedBy("n1", index, put(index, "a", 10, end))
+	}
 	unacknowledged := write(8, 0)
 	unacknowledged.Outcome = history.Unknown
 	early := []string{check.ReadyTooEarly}
-	judge(t, []handmade{
+	runCases(t, []historyCase{
 		{name: "caught up", ops: []history.Operation{write(7, 20)}},
 		{name: "acknowledged after the start", ops: []history.Operation{write(7, 20), write(8, 60)}},
 		{name: "never acknowledged", ops: []history.Operation{unacknowledged}},

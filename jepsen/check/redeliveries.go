@@ -9,12 +9,13 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// leastDuplicates is how many duplicates must follow the first archived record.
-const leastDuplicates = 20
+// minDuplicates is how many duplicate deliveries a run needs after the first record was archived.
+const minDuplicates = 20
 
 // Redeliveries checks that a finished message is a duplicate with its original result until its
-// retention periods have passed, and that an expired record or result never returns. It is
-// undecided unless duplicates met an archive, a result expired and a key was reused.
+// retention periods have passed, and that an expired record or result never reappears. The verdict
+// is undecided unless duplicates were delivered after archiving began, a result expired and a key
+// was reused.
 func Redeliveries(ops []history.Operation, events []history.Event) history.Verdict {
 	f := &findings{checker: "redeliveries"}
 	messages, reused := messagesOf(f, ops), 0
@@ -24,9 +25,9 @@ func Redeliveries(ops []history.Operation, events []history.Event) history.Verdi
 		reused += max(len(m.executions)-1, 0)
 	}
 	duplicates, expired := duplicatesSince(ops, firstArchived(events))
-	f.least("duplicates after archiving began", duplicates, leastDuplicates)
-	f.least("expired results", expired, 1)
-	f.least("reused keys", reused, 1)
+	f.needAtLeast("duplicates after archiving began", duplicates, minDuplicates)
+	f.needAtLeast("expired results", expired, 1)
+	f.needAtLeast("reused keys", reused, 1)
 	return f.verdict("%d messages, %d reused keys; after archiving began, %d duplicates, %d with an expired result",
 		len(messages), reused, duplicates, expired)
 }
@@ -44,7 +45,7 @@ func firstArchived(events []history.Event) int64 {
 func duplicatesSince(ops []history.Operation, since int64) (duplicates, expired int) {
 	for i := range ops {
 		if op := &ops[i]; op.Kind == history.Deliver && op.Duplicate && op.Start > since {
-			duplicates, expired = duplicates+1, expired+boolean(op.Absent)
+			duplicates, expired = duplicates+1, expired+boolToInt(op.Absent)
 		}
 	}
 	return duplicates, expired
@@ -59,7 +60,8 @@ type message struct {
 	executions []execution // in log order
 }
 
-// execution is one run of a message's transaction. The counter value that it returned identifies it.
+// execution is one run of a message's transaction. The counter value that it returned identifies
+// it.
 type execution struct {
 	origin *history.Operation // the delivery whose result it stored
 	seen   *history.Operation // the first response that showed it
@@ -83,7 +85,7 @@ func messagesOf(f *findings, ops []history.Operation) map[string]*message {
 
 func (m *message) check() {
 	responses := slices.DeleteFunc(slices.Clone(m.deliveries), func(op *history.Operation) bool {
-		return !answered(op) || op.Code != ""
+		return !executed(op) || op.Code != ""
 	})
 	slices.SortFunc(responses, func(a, b *history.Operation) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.End, b.End))
@@ -135,7 +137,8 @@ func (m *message) latestBefore(op *history.Operation) (execution, bool) {
 	return execution{}, false
 }
 
-// checkExpired checks a response without a result, of the latest known execution or a later one.
+// checkExpired checks a response that reports its result as expired. The response belongs to the
+// latest known execution or to a later one.
 func (m *message) checkExpired(op *history.Operation, responses []*history.Operation) {
 	x, known := m.latestBefore(op)
 	if !known {

@@ -11,14 +11,16 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// processed is a delivery at second at, which is also its id, its result and its counter value.
+// processed returns a delivery that executed at the given second. That number is also its ID,
+// result and counter value.
 func processed(at int64) history.Operation {
 	result := strconv.FormatInt(at, 10)
 	return history.Operation{ID: uint64(at), Kind: history.Deliver, Consumer: "c", Key: "k", Outcome: history.Applied,
 		Argument: result, Answer: result, Number: at, Start: at * 1e9, End: at*1e9 + 1e6}
 }
 
-// duplicate is a delivery that receives the result of the one at second of.
+// duplicate returns a delivery at the given second that receives the stored result of
+// processed(of).
 func duplicate(at, of int64) history.Operation {
 	op := processed(at)
 	op.Duplicate, op.Answer, op.Number = true, processed(of).Answer, of
@@ -36,7 +38,7 @@ func declared(at int64, records, results time.Duration) history.Operation {
 		Retention: records * time.Second, ResultRetention: results * time.Second, Start: at * 1e9, End: at*1e9 + 1e6}
 }
 
-// conclusive is the history of another consumer, with all that a pass requires.
+// conclusive returns the history of another consumer, with all the activity that a pass requires.
 func conclusive() []history.Operation {
 	ops := []history.Operation{declared(1000, 100, 50), processed(1001), withoutResult(1060), processed(1110)}
 	for at := range int64(20) {
@@ -48,18 +50,18 @@ func conclusive() []history.Operation {
 	return ops
 }
 
-func TestRedeliveries(t *testing.T) {
+func TestRedeliveriesDetectsViolations(t *testing.T) {
 	type ops = []history.Operation
 	short, long := declared(1, 20, 10), declared(1, 500, 500)
 	lookedNew, wrong := []string{check.LookedNew}, []string{check.WrongAnswer}
 	lost, resurrected := []string{check.ResultLost}, []string{check.Resurrected}
-	unanswered := with(processed(2), unknown)
-	judge(t, []handmade{
+	noResponse := with(processed(2), unknown)
+	runCases(t, []historyCase{
 		{name: "whole life",
 			ops: ops{short, processed(2), duplicate(5, 2), withoutResult(13), processed(23), duplicate(24, 23)}},
 		{name: "kept beyond its retention", ops: ops{short, processed(2), duplicate(99, 2)}},
-		{name: "duplicate of an unanswered delivery", ops: ops{unanswered, duplicate(5, 2)}},
-		{name: "unanswered delivery had no effect", ops: ops{unanswered, processed(5)}},
+		{name: "duplicate of a delivery without a response", ops: ops{noResponse, duplicate(5, 2)}},
+		{name: "delivery without a response had no effect", ops: ops{noResponse, processed(5)}},
 		{name: "shortened", ops: ops{long, processed(2), declared(30, 20, 20), processed(31)}},
 		{name: "expired before it was extended", ops: ops{short, processed(2), declared(30, 500, 500), processed(31)}},
 		{name: "perhaps shortened", ops: ops{with(short, unknown), declared(2, 500, 500), processed(3), processed(31)}},
@@ -71,14 +73,14 @@ func TestRedeliveries(t *testing.T) {
 		{name: "shortened later", kinds: lookedNew, ops: ops{long, processed(2), processed(31), declared(40, 20, 20)}},
 		{name: "never shortened", kinds: lookedNew,
 			ops: ops{long, processed(2), with(declared(3, 5, 5), failed), processed(31)}},
-		{name: "seen only as a duplicate", kinds: lookedNew, ops: ops{unanswered, duplicate(5, 2), processed(6)}},
+		{name: "seen only as a duplicate", kinds: lookedNew, ops: ops{noResponse, duplicate(5, 2), processed(6)}},
 		{name: "foreign result", kinds: wrong, ops: ops{processed(2), duplicate(5, 3)}},
 		{name: "changed result", kinds: wrong,
 			ops: ops{processed(2), with(duplicate(5, 2), func(op *history.Operation) { op.Answer = "5" })}},
 		{name: "result expired early", kinds: lost, ops: ops{short, processed(2), withoutResult(11)}},
 		{name: "result of a reused key expired early", kinds: lost,
 			ops: ops{short, processed(2), processed(23), withoutResult(25)}},
-		{name: "unseen result expired early", kinds: lost, ops: ops{short, unanswered, withoutResult(5)}},
+		{name: "unseen result expired early", kinds: lost, ops: ops{short, noResponse, withoutResult(5)}},
 		{name: "result returned", kinds: resurrected, ops: ops{short, processed(2), withoutResult(13), duplicate(14, 2)}},
 		{name: "record returned", kinds: resurrected, ops: ops{short, processed(2), processed(23), duplicate(24, 2)}},
 	}, func(all []history.Operation) history.Verdict {
@@ -86,7 +88,7 @@ func TestRedeliveries(t *testing.T) {
 	})
 }
 
-func TestRedeliveriesNeedAnArchive(t *testing.T) {
+func TestRedeliveriesUndecidedWithoutArchivedRecords(t *testing.T) {
 	require.Equal(t, history.Undecided, check.Redeliveries(conclusive(), nil).Result)
 	late := []history.Event{{Type: history.Archived, At: 2000e9}}
 	require.Equal(t, history.Undecided, check.Redeliveries(conclusive(), late).Result)

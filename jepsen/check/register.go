@@ -12,27 +12,30 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// registerKinds are the operations on registers.
+// registerKinds lists the operations on registers.
 var registerKinds = []history.Kind{history.Put, history.Get, history.Delete, history.CompareAndSet, history.PutIfAbsent}
 
-// Register searches, key by key, an order of all operations on registers that fits real time and explains every answer
-// (with porcupine). The search may take very long when many writes are unknown; what isn't decided after the timeout, for
-// all keys together, is undecided, and so is a key that was written but has no final read. Keys below a prefix that is
-// scanned are left to Set. VisualizeRegister draws a key that failed.
+// Register uses Porcupine to check that each register is linearizable: some order of its operations
+// must be consistent with real time and explain every response.
+//
+// The search can take very long if many writes have unknown outcomes. The timeout covers all keys
+// together, and keys that are not finished by then are undecided. So is a key that was written but
+// has no final read. Keys under a scanned prefix are checked by Set instead. Use VisualizeRegister
+// to inspect a key that failed.
 func Register(ops []history.Operation, timeout time.Duration) history.Verdict {
 	f := &findings{checker: "register"}
 	deadline := time.Now().Add(timeout)
 	keys, groups := byKey(unscanned(ops, merged(ops, registerKinds...)))
-	judged := 0
+	checked := 0
 	for _, key := range keys {
 		r := newRegister(f, key, groups[key], deadline)
-		judged += len(r.calls)
+		checked += len(r.calls)
 		r.check()
 	}
-	return f.verdict("%d operations on %d registers", judged, len(keys))
+	return f.verdict("%d operations on %d registers", checked, len(keys))
 }
 
-// unscanned returns the operations on keys that no scan reads.
+// unscanned returns the operations in all whose keys are not under a prefix scanned in ops.
 func unscanned(ops []history.Operation, all []*history.Operation) []*history.Operation {
 	prefixes := map[string]bool{}
 	for i := range ops {
@@ -50,8 +53,8 @@ func unscanned(ops []history.Operation, all []*history.Operation) []*history.Ope
 	})
 }
 
-// VisualizeRegister writes porcupine's picture of one key, an HTML page, with as much of an order as was found within
-// the timeout.
+// VisualizeRegister writes Porcupine's HTML visualization of one key to w. It shows the longest
+// partial linearization found within the timeout.
 func VisualizeRegister(ops []history.Operation, key string, timeout time.Duration, w io.Writer) error {
 	_, groups := byKey(merged(ops, registerKinds...))
 	r := newRegister(&findings{}, key, groups[key], time.Now())
@@ -62,13 +65,13 @@ func VisualizeRegister(ops []history.Operation, key string, timeout time.Duratio
 	return porcupine.Visualize(model(), info, w)
 }
 
-// register is one key of Register.
+// register holds the operations on one key checked by Register.
 type register struct {
 	*findings
 	key      string
 	deadline time.Time
 	ops      []*history.Operation
-	calls    []call // that may have had an effect, or an answer
+	calls    []call // operations that got a response or may have had an effect
 }
 
 func newRegister(f *findings, key string, ops []*history.Operation, deadline time.Time) *register {
@@ -94,17 +97,18 @@ func (r *register) check() {
 		return
 	}
 	if finalRead(r.ops) == nil && slices.ContainsFunc(r.ops, func(op *history.Operation) bool { return op.Kind.Writes() }) {
-		r.lacks("register %s has no final read", r.key)
+		r.undecided("register %s has no final read", r.key)
 	}
 	switch r.search(r.calls) {
 	case porcupine.Unknown:
-		r.lacks("no answer in time for register %s with %d operations", r.key, len(r.calls))
+		r.undecided("no answer in time for register %s with %d operations", r.key, len(r.calls))
 	case porcupine.Illegal:
 		r.reportIllegal()
 	}
 }
 
-// checkSources looks for values that were read but that nothing has written; then no search is needed.
+// checkSources checks that every value read was written by a request that did not fail. It reports
+// whether it found a violation, in which case the search is unnecessary.
 func (r *register) checkSources() (found bool) {
 	writers := map[string]*history.Operation{}
 	for _, op := range r.ops {
@@ -113,7 +117,7 @@ func (r *register) checkSources() (found bool) {
 		}
 	}
 	for _, op := range r.ops {
-		value, ok := read(op)
+		value, ok := valueSeen(op)
 		if !ok {
 			continue
 		}
@@ -130,24 +134,25 @@ func (r *register) checkSources() (found bool) {
 	return found
 }
 
-// reportIllegal names the operation whose answer made an order impossible.
+// reportIllegal records a NotLinearizable violation, naming the operation that caused it if that
+// can be determined.
 func (r *register) reportIllegal() {
 	culprit, ids := r.culprit(), []uint64(nil)
 	text := fmt.Sprintf("no order explains the answers of %d operations", len(r.calls))
 	if culprit != nil {
 		ids = []uint64{culprit.ID}
-		text += fmt.Sprintf("; until %s %d answered at %v there is one", culprit.Kind, culprit.ID, moment(culprit.End))
+		text += fmt.Sprintf("; until %s %d answered at %v there is one", culprit.Kind, culprit.ID, runTime(culprit.End))
 	}
 	r.add(NotLinearizable, r.key, ids, "%s", text)
 }
 
-// culprit returns the first operation, in order of the ends, whose answer leaves no order. It is nil when that can't be
-// found out in time.
+// culprit returns the first operation, by end time, whose response makes the history
+// non-linearizable. It returns nil if the deadline passes first.
 func (r *register) culprit() *history.Operation {
 	ends := slices.Clone(r.calls)
 	ends = slices.DeleteFunc(ends, func(c call) bool { return c.open })
 	slices.SortStableFunc(ends, func(a, b call) int { return int(min(max(a.op.End-b.op.End, -1), 1)) })
-	low, high := 0, len(ends) // with the first low answers there is an order, with the first high ones there is none
+	low, high := 0, len(ends) // the first low responses are linearizable; the first high are not
 	for high-low > 1 {
 		middle := (low + high) / 2
 		switch r.search(r.until(ends[middle-1].op.End)) {
@@ -165,7 +170,7 @@ func (r *register) culprit() *history.Operation {
 	return ends[high-1].op
 }
 
-// until returns what had been called at a time, with what hadn't ended left open.
+// until returns the history as of time t. Writes that were still in flight at t become open calls.
 func (r *register) until(t int64) (calls []call) {
 	for _, c := range r.calls {
 		switch {
@@ -181,16 +186,17 @@ func (r *register) until(t int64) (calls []call) {
 	return calls
 }
 
-// search asks porcupine, until the deadline.
+// search runs Porcupine on calls. It gives up at r.deadline.
 func (r *register) search(calls []call) porcupine.CheckResult {
-	left := time.Until(r.deadline)
-	if left <= 0 {
+	remaining := time.Until(r.deadline)
+	if remaining <= 0 {
 		return porcupine.Unknown
 	}
-	return porcupine.CheckOperationsTimeout(model(), r.operations(calls), left)
+	return porcupine.CheckOperationsTimeout(model(), r.operations(calls), remaining)
 }
 
-// operations translates the calls; each process is a row of the picture.
+// operations converts calls to Porcupine operations. Each process becomes one row of the
+// visualization.
 func (r *register) operations(calls []call) (ops []porcupine.Operation) {
 	rows := map[string]int{}
 	for _, c := range calls {

@@ -34,15 +34,15 @@ func compareFailed(op *history.Operation) { op.Code = check.CompareFailed }
 
 func registers(ops []history.Operation) history.Verdict { return check.Register(ops, 10*time.Second) }
 
-// TestRegisterNamesViolations proves G1, G2 and G5 to be judged on registers.
-func TestRegisterNamesViolations(t *testing.T) {
+// Register detects each kind of violation of G1, G2 and G5 and reports it under the right name.
+func TestRegisterDetectsViolations(t *testing.T) {
 	a, b := put(1, "a", 10, 20), put(2, "b", 30, 40)
-	judge(t, []handmade{
+	runCases(t, []historyCase{
 		{name: "correct", ops: []history.Operation{got(9, "", 1, 5), a, got(3, "a", 21, 29), b, got(4, "b", 41, 50)}},
 		{name: "empty"},
 		{name: "unknown put seen", ops: []history.Operation{with(a, unknown), b, got(3, "b", 41, 50), got(4, "a", 51, 60)}},
-		{name: "unknown put by two, seen twice", ops: []history.Operation{with(a, unknown), with(put(2, "a", 10, 0), unknown), got(3, "a", 21, 29), put(4, "b", 30, 40), got(5, "b", 41, 50), got(6, "a", 51, 60)}},
-		{name: "unknown put wanted by an unknown cas", ops: []history.Operation{with(a, unknown), with(cas(2, "a", "c", 10, 0), unknown), got(3, "c", 41, 50)}},
+		{name: "two unknown puts of one value, seen twice", ops: []history.Operation{with(a, unknown), with(put(2, "a", 10, 0), unknown), got(3, "a", 21, 29), put(4, "b", 30, 40), got(5, "b", 41, 50), got(6, "a", 51, 60)}},
+		{name: "unknown put matched by an unknown cas", ops: []history.Operation{with(a, unknown), with(cas(2, "a", "c", 10, 0), unknown), got(3, "c", 41, 50)}},
 		{name: "unknown put never seen", ops: []history.Operation{with(a, unknown), b, got(3, "b", 41, 50)}},
 		{name: "unseen put explains a failed compare", ops: []history.Operation{a, with(put(2, "b", 30, 0), unknown), with(cas(3, "a", "c", 41, 50), compareFailed)}, result: history.Undecided},
 		{name: "failed compare with outcome not_applied", ops: []history.Operation{a, with(with(cas(3, "x", "c", 41, 50), failed), compareFailed), got(4, "a", 60, 70)}},
@@ -53,35 +53,35 @@ func TestRegisterNamesViolations(t *testing.T) {
 		{name: "failed read", ops: []history.Operation{a, with(got(3, "x", 51, 60), failed), with(got(4, "x", 51, 0), unknown)}, result: history.Undecided},
 		{name: "never read", ops: []history.Operation{a, b}, result: history.Undecided},
 		{name: "never read after the last put", ops: []history.Operation{a, got(3, "a", 21, 29), b}, result: history.Undecided},
-		{name: "left to the scan", ops: []history.Operation{a, with(scanned(3, "r", 21, 29), func(op *history.Operation) { op.Key = "" })}},
+		{name: "scanned key is skipped", ops: []history.Operation{a, with(scanned(3, "r", 21, 29), func(op *history.Operation) { op.Key = "" })}},
 		{name: "stale read", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, b, got(3, "a", 41, 50)}},
 		{name: "read goes back", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, with(put(2, "b", 15, 0), unknown), got(3, "b", 21, 30), got(4, "a", 31, 40)}},
 		{name: "read before sent", kinds: []string{check.NotLinearizable}, ops: []history.Operation{got(3, "a", 1, 5), with(a, unknown)}},
 		{name: "lost", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, got(3, "", 41, 50)}},
 		{name: "cas without its value", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, b, cas(3, "a", "c", 41, 50)}},
-		{name: "compare failed in vain", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, with(cas(3, "a", "c", 41, 50), compareFailed)}},
-		{name: "two were absent", kinds: []string{check.NotLinearizable}, ops: []history.Operation{with(a, kind(history.PutIfAbsent)), with(b, kind(history.PutIfAbsent))}},
+		{name: "compare failed although the value matched", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, with(cas(3, "a", "c", 41, 50), compareFailed)}},
+		{name: "two put-if-absent calls succeeded", kinds: []string{check.NotLinearizable}, ops: []history.Operation{with(a, kind(history.PutIfAbsent)), with(b, kind(history.PutIfAbsent))}},
 		{name: "never sent", kinds: []string{check.NeverSent}, ops: []history.Operation{a, got(3, "x", 41, 50)}},
 		{name: "failed but executed", kinds: []string{check.FailedButExecuted}, ops: []history.Operation{a, with(b, failed), got(3, "b", 41, 50)}},
 	}, registers)
 }
 
-// TestRegisterCulprit proves that the answer that leaves no order is named.
-func TestRegisterCulprit(t *testing.T) {
+// The violation names the first operation whose response makes the history non-linearizable.
+func TestRegisterNamesFirstInvalidOperation(t *testing.T) {
 	v := registers([]history.Operation{put(1, "a", 10, 20), put(2, "b", 30, 40), got(3, "b", 41, 50), got(4, "a", 51, 60), got(5, "b", 61, 70), put(6, "c", 62, 80)})
 	require.Len(t, v.Violations, 1)
 	require.Equal(t, []uint64{4}, v.Violations[0].Operations)
 }
 
-// TestRegisterTimeout proves that a search that doesn't end is no pass.
-func TestRegisterTimeout(t *testing.T) {
+// A search that times out does not count as a pass.
+func TestRegisterTimeoutIsUndecided(t *testing.T) {
 	v := check.Register([]history.Operation{put(1, "a", 10, 20)}, 0)
 	require.Equal(t, history.Undecided, v.Result)
 	require.Contains(t, v.Text, "register r")
 }
 
-// TestRegisterPicture proves that a key can be drawn, and that one without operations is an error.
-func TestRegisterPicture(t *testing.T) {
+// VisualizeRegister renders the operations on a key, and returns an error for a key that has none.
+func TestVisualizeRegister(t *testing.T) {
 	var page bytes.Buffer
 	ops := []history.Operation{put(1, "a", 10, 20), with(cas(7, "a", "z", 11, 0), unknown), put(2, "b", 30, 40), got(3, "a", 41, 50)}
 	require.NoError(t, check.VisualizeRegister(ops, "r", time.Second, &page))
@@ -89,8 +89,8 @@ func TestRegisterPicture(t *testing.T) {
 	require.Error(t, check.VisualizeRegister(ops, "nothing", time.Second, &page))
 }
 
-// registerRun is a history of one register with unique values, and a final read.
-func registerRun(w *world, operations int) []history.Operation {
+// registerRun generates a history of one register with unique values and a final read.
+func registerRun(w *simulator, operations int) []history.Operation {
 	value, present := "", false
 	for range operations {
 		if w.chance(0.4) {
@@ -111,21 +111,21 @@ func registerRun(w *world, operations int) []history.Operation {
 	return w.ops
 }
 
-// compareAndWrite runs one write on the register.
-func (w *world) compareAndWrite(op history.Operation, value *string, present *bool) {
-	wanted := true
+// compareAndWrite applies one write to the model of the register and records it.
+func (w *simulator) compareAndWrite(op history.Operation, value *string, present *bool) {
+	matches := true
 	switch op.Kind {
 	case history.CompareAndSet:
 		op.Expect = "v0"
 		if w.chance(0.7) {
 			op.Expect = *value
 		}
-		wanted = *present && *value == op.Expect
+		matches = *present && *value == op.Expect
 	case history.PutIfAbsent:
-		wanted = !*present
+		matches = !*present
 	}
 	w.write(op, func() int64 {
-		if wanted {
+		if matches {
 			*value, *present = op.Argument, op.Kind != history.Delete
 		}
 		if !*present {
@@ -133,17 +133,17 @@ func (w *world) compareAndWrite(op history.Operation, value *string, present *bo
 		}
 		return 0
 	})
-	if last := &w.ops[len(w.ops)-1]; !wanted && last.Outcome == history.Applied {
+	if last := &w.ops[len(w.ops)-1]; !matches && last.Outcome == history.Applied {
 		last.Code = check.CompareFailed
 	}
 }
 
-// TestRegisterRandom proves that what a sequential model did is never blamed, and that a read of a value that was
-// overwritten long ago always is.
-func TestRegisterRandom(t *testing.T) {
+// Histories generated by a correct sequential model pass. They fail once a read returns a value
+// that was overwritten long before.
+func TestRegisterDetectsStaleReadInRandomHistories(t *testing.T) {
 	broken := 0
 	for seed := range uint64(slow.Cases(1000)) {
-		w := newWorld(seed)
+		w := newSimulator(seed)
 		w.failed = 0
 		registerRun(w, 25)
 		v := registers(w.ops)

@@ -8,8 +8,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Replicas checks that nodes at the same index have the same digest. When no two nodes were seen at one index it is
-// undecided.
+// Replicas checks that nodes at the same log index have the same state digest. The verdict is
+// undecided if no two nodes were sampled at the same index.
 func Replicas(events []history.Event) history.Verdict {
 	f := &findings{checker: "replicas"}
 	type position struct {
@@ -36,12 +36,13 @@ func Replicas(events []history.Event) history.Verdict {
 		}
 	}
 	if compared == 0 {
-		f.lacks("no two nodes were seen at one index")
+		f.undecided("no two nodes were seen at one index")
 	}
 	return f.verdict("%d digests, %d pairs compared", samples, compared)
 }
 
-// maxRestores is how many snapshots a node may restore within a minute; more is a loop.
+// maxRestores is the number of snapshot restores within a minute at which a node is considered to
+// be in a restore loop.
 const maxRestores = 20
 
 // Restores checks that no node restores 20 snapshots or more within a minute.
@@ -65,7 +66,7 @@ func Restores(events []history.Event) history.Verdict {
 		slices.SortFunc(at, cmp.Compare[int64])
 		for i := maxRestores - 1; i < len(at); i++ {
 			if from := at[i-maxRestores+1]; at[i]-from < int64(time.Minute) {
-				f.add(RestoreLoop, "", nil, "%s restored %d snapshots between %v and %v", node, maxRestores, moment(from), moment(at[i]))
+				f.add(RestoreLoop, "", nil, "%s restored %d snapshots between %v and %v", node, maxRestores, runTime(from), runTime(at[i]))
 				break
 			}
 		}

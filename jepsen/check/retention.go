@@ -6,20 +6,23 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Cluster time may run slightly ahead of the harness's clock: it advances in steps, and clock faults
-// add a step or drift. A period counts as over this much earlier.
+// Cluster time may run slightly ahead of the harness's clock: it advances in steps, and clock
+// faults add a step or drift. The checker therefore allows a retention period to end early by these
+// margins.
 const (
 	clockSlack        = 500 * time.Millisecond
 	clockDriftPercent = 2
 )
 
-// declaration is a consumer's retention periods, with the time in which they may have applied.
+// declaration is an operation that set a consumer's retention periods, and the latest time at which
+// they may still have been in effect.
 type declaration struct {
 	*history.Operation
 	until int64
 }
 
-// declarations lists those of each consumer. An unresolved one may take effect at any later time.
+// declarations returns the declarations of each consumer. A declaration with an unknown outcome may
+// take effect at any later time.
 func declarations(ops []history.Operation) map[string][]declaration {
 	all := map[string][]declaration{}
 	for _, op := range merged(ops, history.Declare) {
@@ -39,8 +42,8 @@ func declarations(ops []history.Operation) map[string][]declaration {
 	return all
 }
 
-// mayExpire reports whether something stored after from may have expired by to. The default
-// retention outlasts any run, so only a declaration allows that.
+// mayExpire reports whether a record or result stored after time from may have expired by time to.
+// The default retention outlasts any run, so that is possible only if a declaration shortened it.
 func mayExpire(list []declaration, period func(declaration) time.Duration, from, to int64) bool {
 	for _, d := range list {
 		age := time.Duration(min(to, d.until) - from)

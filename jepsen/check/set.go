@@ -8,10 +8,12 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Set checks sets that only grow: each put adds its own key, each scan of a prefix answers with all keys under it in
-// order. Every scan is a state that existed, so of two scans one has all that the other one has; a linearizable one has
-// all that was acknowledged before it began, and nothing that was sent after it ended. A prefix without a final scan is
-// undecided.
+// Set checks grow-only sets. Each put adds a unique key, and each scan returns all keys under a
+// prefix in sorted order.
+//
+// Every scan must return a state that existed, so of any two scans one must be a subset of the
+// other. A linearizable scan must include every key acknowledged before it began, and no key that
+// was sent after it ended. A prefix without a final scan is undecided.
 func Set(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "set"}
 	all := merged(ops, history.Put, history.Scan)
@@ -24,23 +26,23 @@ func Set(ops []history.Operation) history.Verdict {
 		puts += len(s.puts)
 	}
 	if len(prefixes) == 0 {
-		f.lacks("no scan")
+		f.undecided("no scan")
 	}
 	return f.verdict("%d puts and %d scans of %d sets", puts, len(scans), len(prefixes))
 }
 
-// set is one prefix of Set.
+// set holds the operations on one prefix checked by Set.
 type set struct {
 	*findings
 	prefix string
 	puts   map[string]*history.Operation // by key
-	added  []*history.Operation          // the acknowledged puts, by their end
-	scans  []scanned
+	added  []*history.Operation          // acknowledged puts, sorted by end time
+	scans  []scanResult
 	final  *history.Operation
 }
 
-// scanned is an answered scan.
-type scanned struct {
+// scanResult is a successful scan and the keys that it returned.
+type scanResult struct {
 	op   *history.Operation
 	keys []string
 	has  map[string]bool
@@ -64,15 +66,15 @@ func newSet(f *findings, prefix string, all, scans []*history.Operation) *set {
 	slices.SortStableFunc(s.added, func(a, b *history.Operation) int { return cmp.Compare(a.End, b.End) })
 	for _, op := range scans {
 		if op.Outcome == history.Applied {
-			s.scans = append(s.scans, newScanned(op))
+			s.scans = append(s.scans, newScanResult(op))
 		}
 	}
 	s.final = finalRead(append(relevant, scans...))
 	return s
 }
 
-func newScanned(op *history.Operation) scanned {
-	n := scanned{op: op, keys: split(op.Answer), has: map[string]bool{}}
+func newScanResult(op *history.Operation) scanResult {
+	n := scanResult{op: op, keys: split(op.Answer), has: map[string]bool{}}
 	for _, key := range n.keys {
 		n.has[key] = true
 	}
@@ -81,7 +83,7 @@ func newScanned(op *history.Operation) scanned {
 
 func (s *set) check() {
 	if s.final == nil && len(s.puts) > 0 {
-		s.lacks("%s has no final scan", s.prefix)
+		s.undecided("%s has no final scan", s.prefix)
 	}
 	for _, n := range s.scans {
 		s.checkOrder(n)
@@ -91,8 +93,8 @@ func (s *set) check() {
 	s.checkStates()
 }
 
-// checkOrder looks for keys that stand twice or out of order in one scan.
-func (s *set) checkOrder(n scanned) {
+// checkOrder checks that the keys of a scan are unique and sorted.
+func (s *set) checkOrder(n scanResult) {
 	for i := 1; i < len(n.keys); i++ {
 		switch cmp.Compare(n.keys[i-1], n.keys[i]) {
 		case 0:
@@ -103,8 +105,9 @@ func (s *set) checkOrder(n scanned) {
 	}
 }
 
-// checkSources looks for keys that nobody had put when the scan ended.
-func (s *set) checkSources(n scanned) {
+// checkSources checks that each key of a scan comes from a put that did not fail and began before
+// the scan ended.
+func (s *set) checkSources(n scanResult) {
 	for _, key := range n.keys {
 		switch put := s.puts[key]; {
 		case put == nil:
@@ -112,13 +115,14 @@ func (s *set) checkSources(n scanned) {
 		case put.Outcome == history.Failed:
 			s.add(FailedButExecuted, s.prefix, []uint64{n.op.ID, put.ID}, "scan %d has key %q of put %d, which was reported as never executed", n.op.ID, key, put.ID)
 		case put.Start > n.op.End:
-			s.add(ReadBeforeSent, s.prefix, []uint64{n.op.ID, put.ID}, "scan %d ended at %v with key %q of put %d, which began at %v", n.op.ID, moment(n.op.End), key, put.ID, moment(put.Start))
+			s.add(ReadBeforeSent, s.prefix, []uint64{n.op.ID, put.ID}, "scan %d ended at %v with key %q of put %d, which began at %v", n.op.ID, runTime(n.op.End), key, put.ID, runTime(put.Start))
 		}
 	}
 }
 
-// checkAcknowledged looks for keys that a linearizable scan lacks.
-func (s *set) checkAcknowledged(n scanned) {
+// checkAcknowledged checks that a linearizable scan includes every key acknowledged before it
+// began.
+func (s *set) checkAcknowledged(n scanResult) {
 	if !linearizable(n.op) {
 		return
 	}
@@ -131,16 +135,16 @@ func (s *set) checkAcknowledged(n scanned) {
 			return
 		}
 		if !n.has[put.Key] {
-			s.add(kind, s.prefix, []uint64{n.op.ID, put.ID}, "scan %d began at %v without key %q of put %d, acknowledged at %v", n.op.ID, moment(n.op.Start), put.Key, put.ID, moment(put.End))
+			s.add(kind, s.prefix, []uint64{n.op.ID, put.ID}, "scan %d began at %v without key %q of put %d, acknowledged at %v", n.op.ID, runTime(n.op.Start), put.Key, put.ID, runTime(put.End))
 		}
 	}
 }
 
-// checkStates orders the scans by size and looks for one that isn't a part of the next; then one of them is no state
-// that existed. Of two scans, a linearizable one that began after the other had ended isn't the smaller.
+// checkStates sorts the scans by size and checks that each is a subset of the next. If not, one of
+// the two returned a state that never existed. It then calls checkMonotonic.
 func (s *set) checkStates() {
 	bySize := slices.Clone(s.scans)
-	slices.SortStableFunc(bySize, func(a, b scanned) int { return cmp.Compare(len(a.has), len(b.has)) })
+	slices.SortStableFunc(bySize, func(a, b scanResult) int { return cmp.Compare(len(a.has), len(b.has)) })
 	for i := 1; i < len(bySize); i++ {
 		small, large := bySize[i-1], bySize[i]
 		for _, key := range small.keys {
@@ -153,8 +157,9 @@ func (s *set) checkStates() {
 	s.checkMonotonic(bySize)
 }
 
-// checkMonotonic looks for a linearizable scan that lacks what an earlier scan had.
-func (s *set) checkMonotonic(bySize []scanned) {
+// checkMonotonic checks that a linearizable scan is not smaller than any scan that ended before it
+// began.
+func (s *set) checkMonotonic(bySize []scanResult) {
 	for i, small := range bySize {
 		if !linearizable(small.op) {
 			continue

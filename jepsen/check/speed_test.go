@@ -10,8 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// processorTime is what this process has used. What else the machine does counts little.
-func processorTime(t *testing.T) time.Duration {
+// cpuTime returns the CPU time that this process has used. Unlike wall time, it barely depends on
+// other load on the machine.
+func cpuTime(t *testing.T) time.Duration {
 	t.Helper()
 	var used syscall.Rusage
 	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &used))

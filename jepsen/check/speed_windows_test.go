@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func processorTime(t *testing.T) time.Duration {
+func cpuTime(t *testing.T) time.Duration {
 	t.Skip("measuring CPU time needs getrusage, which Windows lacks")
 	return 0
 }

@@ -15,7 +15,7 @@ const (
 	warmUpPercent, windowPercent = 30, 25
 	// growthPercent is the tolerated growth, in addition to a resource's slack.
 	growthPercent = 15
-	leastSamples  = 10
+	minSamples    = 10
 )
 
 // slack is the tolerated growth in bytes. It covers the timing of garbage collection, snapshots and
@@ -32,24 +32,24 @@ func Steady(events []history.Event) history.Verdict {
 			byNode[e.Node], end = append(byNode[e.Node], e), max(end, e.At)
 		}
 	}
-	f.least("nodes with samples", len(byNode), 1)
+	f.needAtLeast("nodes with samples", len(byNode), 1)
 	var figures []string
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		for _, resource := range slices.Sorted(maps.Keys(slack)) {
-			figures = append(figures, f.growth(byNode[node], resource, end))
+			figures = append(figures, f.checkGrowth(byNode[node], resource, end))
 		}
 	}
 	return f.verdict("medians after the warm-up and at the end: %s", strings.Join(figures, ", "))
 }
 
-// growth checks one resource of one node, and describes it.
-func (f *findings) growth(samples []history.Event, resource string, end int64) string {
+// checkGrowth checks one node's use of one resource, and returns a summary of the measurements.
+func (f *findings) checkGrowth(samples []history.Event, resource string, end int64) string {
 	name, percent := samples[0].Node+" "+resource, end/100
 	early, enoughEarly := medianUsage(samples, resource, warmUpPercent*percent, (warmUpPercent+windowPercent)*percent)
 	late, enoughLate := medianUsage(samples, resource, end-windowPercent*percent, end)
 	text := fmt.Sprintf("%s %.1f to %.1f MiB", name, float64(early)/(1<<20), float64(late)/(1<<20))
 	if !enoughEarly || !enoughLate {
-		f.lacks("too few samples of %s", name)
+		f.undecided("too few samples of %s", name)
 	} else if late > early+early*growthPercent/100+slack[resource] {
 		f.add(Growth, name, nil, "%s", text)
 	}
@@ -63,7 +63,7 @@ func medianUsage(samples []history.Event, resource string, from, to int64) (medi
 			values = append(values, e.Bytes)
 		}
 	}
-	if len(values) < leastSamples {
+	if len(values) < minSamples {
 		return 0, false
 	}
 	slices.Sort(values)

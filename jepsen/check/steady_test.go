@@ -23,7 +23,7 @@ func usage(resource string, mebibytes func(second int64) int64) (events []histor
 	return events
 }
 
-func TestSteady(t *testing.T) {
+func TestSteadyDetectsLeaks(t *testing.T) {
 	for name, c := range map[string]struct {
 		mebibytes func(int64) int64
 		want      history.Result
@@ -39,7 +39,7 @@ func TestSteady(t *testing.T) {
 	}
 }
 
-func TestSteadyNeedsSamples(t *testing.T) {
+func TestSteadyUndecidedWithTooFewSamples(t *testing.T) {
 	require.Equal(t, history.Undecided, check.Steady(nil).Result)
 	require.Equal(t, history.Undecided, check.Steady(usage("", nil)[:30]).Result)
 }

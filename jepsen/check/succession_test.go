@@ -11,21 +11,23 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// kills are n leaders that are killed ten seconds apart, and the next ones, so much later.
-func kills(n int, later int64) []history.Event {
+// kills returns the events of a run in which n leaders are killed 10 s apart. Each successor is
+// seen failover nanoseconds after the kill.
+func kills(n int, failover int64) []history.Event {
 	nodes := []string{"n1", "n2"}
 	events := []history.Event{{Type: history.Leader, Node: "n1", Term: 1, At: second}}
 	for i := range n {
 		at := int64(i+1) * 10 * second
 		events = append(events,
 			history.Event{Type: history.FaultInjected, Fault: "kill", At: at},
-			history.Event{Type: history.Leader, Node: nodes[(i+1)%2], Term: uint64(i + 2), At: at + later},
-			history.Event{Type: history.Exited, Node: nodes[i%2], At: at + second/5}) // maybe recorded after the next leader was seen
+			history.Event{Type: history.Leader, Node: nodes[(i+1)%2], Term: uint64(i + 2), At: at + failover},
+			// The exit may be recorded after the next leader is seen.
+			history.Event{Type: history.Exited, Node: nodes[i%2], At: at + second/5})
 	}
 	return events
 }
 
-func TestSuccession(t *testing.T) {
+func TestSuccessionDetectsSlowFailoverAndDeposedLeaders(t *testing.T) {
 	const heartbeat = 4 * time.Second
 	deposed := append(kills(4, second/10), history.Event{Type: history.FaultInjected, Fault: "refuse", At: 50 * second},
 		history.Event{Type: history.Leader, Node: "n2", Term: 6, At: 51 * second})

@@ -7,70 +7,74 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Transfers checks a bank. Each transfer moves money between two accounts in one transaction, which runs only if neither
-// has changed since its client read them. The transfers are replayed in the order of their revisions, and every read
-// must show what they have left, be it linearizable or not: Indices says whether it was old.
+// Transfers checks the bank workload. Each transfer moves money between two accounts in one
+// transaction, which runs only if neither account has changed since the client read them. Transfers
+// are replayed in revision order, and every read must match the replayed balances. This includes
+// serializable reads; staleness is checked by Indices.
 //
-// Between one read and the next no account changes twice, because the second transfer would be conditional on a read after
-// the first one. So the accounts that changed are those whose balances differ, and each was changed by one transfer. That
-// tells which accounts the transfers of unknown outcome have changed, even when it doesn't tell which transfers ran.
+// No account changes twice between consecutive reads, because the second transfer would have to be
+// conditional on a read made after the first. So the accounts that changed are exactly those whose
+// balances differ, and each was changed by one transfer. This determines which accounts were
+// changed by transfers with unknown outcomes, even if it does not determine which of those
+// transfers ran.
 //
-// A comparison may fail only if one of the accounts has changed. Transfers without a final read, and a bank in which none
-// ran, are undecided.
+// A comparison may fail only if one of its accounts has changed. The verdict is undecided if there
+// is no final read, or if no transfer ran.
 func Transfers(ops []history.Operation) history.Verdict {
 	b := &bank{findings: &findings{checker: "transfers"}, changed: map[string]uint64{}}
 	all := merged(ops, history.Transfer, history.Balances)
 	final := finalRead(all)
 	slices.SortStableFunc(all, func(x, y *history.Operation) int {
-		return cmp.Or(cmp.Compare(x.Revision, y.Revision), cmp.Compare(boolean(x.Kind == history.Balances), boolean(y.Kind == history.Balances)))
+		return cmp.Or(cmp.Compare(x.Revision, y.Revision), cmp.Compare(boolToInt(x.Kind == history.Balances), boolToInt(y.Kind == history.Balances)))
 	})
-	transfers := b.sort(all)
-	if len(b.missing) > 0 { // what an unreadable transfer has moved would look wrong
+	transfers := b.classify(all)
+	if len(b.undecidedReasons) > 0 { // an unparsable transfer would make correct balances look wrong
 		return b.verdict("%d transfers", b.tried)
 	}
 	for _, op := range all {
 		switch t := transfers[op]; {
 		case op.Kind == history.Balances && op.Outcome == history.Applied:
-			b.read(op)
+			b.checkRead(op)
 		case t == nil:
 		case compareFailed(op):
 			b.denied = append(b.denied, t)
 		default:
-			b.transfer(t)
+			b.replayTransfer(t)
 		}
 	}
 	ran := len(b.done) + b.early
 	switch {
 	case b.reads < 2:
-		b.lacks("%d reads of the balances", b.reads)
+		b.undecided("%d reads of the balances", b.reads)
 	case final == nil:
-		b.lacks("no final read of the balances")
+		b.undecided("no final read of the balances")
 	case b.early > 0:
-		b.lacks("%d transfers ran before the first read", b.early)
+		b.undecided("%d transfers ran before the first read", b.early)
 	case ran == 0 && b.tried > 0:
-		b.lacks("none of %d transfers ran", b.tried)
+		b.undecided("none of %d transfers ran", b.tried)
 	}
 	return b.verdict("%d transfers and %d reads of a sum of %d", ran, b.reads, b.balances.sum())
 }
 
-// bank is the state of the replay.
+// bank holds the state of the replay of transfers.
 type bank struct {
 	*findings
-	balances balances
-	changed  map[string]uint64 // the revision at which an account changed last, or that of the read that showed it
-	done     []*transfer       // in order
-	open     []*transfer       // that may have run, or may yet
-	failed   []*transfer
-	denied   []*transfer // whose comparison failed, since the last read
-	tried    int
-	reads    int
-	early    int    // transfers before the first read
-	first    uint64 // the revisions of the first and the last read
-	last     uint64
+	balances   balances
+	changed    map[string]uint64 // revision of each account's last change, or of the read that revealed it
+	done       []*transfer       // replayed transfers, in order
+	unresolved []*transfer       // transfers that may have run or may still run
+	failed     []*transfer
+	denied     []*transfer // transfers whose comparison failed since the last read
+	tried      int
+	reads      int
+	early      int    // transfers before the first read
+	first      uint64 // revisions of the first and the latest read
+	last       uint64
 }
 
-// sort returns the transfers that have a place in the order, and keeps those that perhaps ran, or surely not.
-func (b *bank) sort(ops []*history.Operation) map[*history.Operation]*transfer {
+// classify returns the transfers whose revision is known. It adds transfers that may have run to
+// b.unresolved, and those that certainly did not to b.failed.
+func (b *bank) classify(ops []*history.Operation) map[*history.Operation]*transfer {
 	placed := map[*history.Operation]*transfer{}
 	for _, op := range ops {
 		if op.Kind != history.Transfer {
@@ -79,7 +83,7 @@ func (b *bank) sort(ops []*history.Operation) map[*history.Operation]*transfer {
 		b.tried++
 		t, err := newTransfer(op)
 		if err != nil {
-			b.lacks("transfer %d: %v", op.ID, err)
+			b.undecided("transfer %d: %v", op.ID, err)
 			continue
 		}
 		switch {
@@ -89,7 +93,7 @@ func (b *bank) sort(ops []*history.Operation) map[*history.Operation]*transfer {
 		case compareFailed(op), op.Outcome == history.Failed:
 			b.failed = append(b.failed, t)
 		case op.Outcome == history.Unknown, op.Revision == 0:
-			b.open = append(b.open, t)
+			b.unresolved = append(b.unresolved, t)
 		default:
 			placed[op] = t
 		}
@@ -97,8 +101,9 @@ func (b *bank) sort(ops []*history.Operation) map[*history.Operation]*transfer {
 	return placed
 }
 
-// transfer replays one that ran. Before the first read nobody knows what there was to move.
-func (b *bank) transfer(t *transfer) {
+// replayTransfer replays a transfer that ran. Before the first read the balances are unknown, so
+// the transfer is only counted.
+func (b *bank) replayTransfer(t *transfer) {
 	if b.balances == nil {
 		b.early++
 		return
@@ -109,7 +114,8 @@ func (b *bank) transfer(t *transfer) {
 	b.move(t, t.op.Revision)
 }
 
-// unchanged tells whether a transfer may still run.
+// unchanged reports whether both accounts of t are unchanged since t's revision, so that t may
+// still run.
 func (b *bank) unchanged(t *transfer) bool {
 	return b.changed[t.from] <= t.since && b.changed[t.to] <= t.since
 }
@@ -121,14 +127,15 @@ func (b *bank) move(t *transfer, revision uint64) {
 	b.done = append(b.done, t)
 }
 
-// read compares what was read with the replay, which goes on from there.
-func (b *bank) read(op *history.Operation) {
+// checkRead compares a read with the replayed balances. The replay then continues from the balances
+// that were read.
+func (b *bank) checkRead(op *history.Operation) {
 	if b.balances == nil && op.Absent {
-		return // the bank wasn't open yet
+		return // the accounts did not exist yet
 	}
 	seen, err := parseBalances(op.Answer)
 	if err != nil {
-		b.lacks("read %d: %v", op.ID, err)
+		b.undecided("read %d: %v", op.ID, err)
 		return
 	}
 	b.reads++
@@ -137,21 +144,22 @@ func (b *bank) read(op *history.Operation) {
 	}
 	wrong := seen.minus(b.balances)
 	if len(wrong) > 0 {
-		wrong = b.settleOpen(op, seen, wrong)
+		wrong = b.replayUnresolved(op, seen, wrong)
 	}
 	if len(wrong) > 0 {
 		b.report(op, seen, wrong)
 	}
 	for account := range wrong {
-		b.changed[account] = op.Revision // by whatever it was
+		b.changed[account] = op.Revision // changed by an unknown cause
 	}
-	b.judgeDenied()
+	b.checkDenied()
 	b.balances, b.last = seen, op.Revision
 }
 
-// judgeDenied blames comparisons that failed before a read up to which neither account has changed. What changed before the
-// first read isn't known.
-func (b *bank) judgeDenied() {
+// checkDenied records a violation for each failed comparison whose accounts were still unchanged at
+// the following read. It skips comparisons with a revision before the first read, because earlier
+// changes are unknown.
+func (b *bank) checkDenied() {
 	for _, t := range b.denied {
 		if t.since >= b.first && b.unchanged(t) {
 			b.add(ConditionDenied, t.op.Key, []uint64{t.op.ID}, "the comparison of transfer %d failed at revision %d, though neither %s nor %s had changed since revision %d", t.op.ID, t.op.Revision, t.from, t.to, t.since)
@@ -160,23 +168,24 @@ func (b *bank) judgeDenied() {
 	b.denied = nil
 }
 
-// settleOpen replays transfers of unknown outcome that explain what a read shows, and returns what is still wrong. Others
-// may explain it as well. It doesn't matter which are taken: the rest can't run any more, since their accounts have changed.
-func (b *bank) settleOpen(op *history.Operation, seen, wrong balances) balances {
-	b.open = slices.DeleteFunc(b.open, func(t *transfer) bool { return !b.unchanged(t) })
-	possible := pairing{byPayer: map[string][]*transfer{}, byPayee: map[string]*transfer{}}
-	for _, t := range b.open {
+// replayUnresolved replays transfers with unknown outcomes that explain a read, and returns the
+// differences that remain. Several sets of transfers may explain the read equally well. The choice
+// does not matter: the others can no longer run, because their accounts have changed.
+func (b *bank) replayUnresolved(op *history.Operation, seen, wrong balances) balances {
+	b.unresolved = slices.DeleteFunc(b.unresolved, func(t *transfer) bool { return !b.unchanged(t) })
+	candidates := matching{byPayer: map[string][]*transfer{}, byPayee: map[string]*transfer{}}
+	for _, t := range b.unresolved {
 		if t.since < op.Revision && t.explains(wrong, 1) {
-			possible.byPayer[t.from] = append(possible.byPayer[t.from], t)
+			candidates.byPayer[t.from] = append(candidates.byPayer[t.from], t)
 		}
 	}
-	for _, t := range possible.choose() {
+	for _, t := range candidates.choose() {
 		b.move(t, op.Revision)
 	}
 	return seen.minus(b.balances)
 }
 
-// report names what is wrong with a read.
+// report records the most specific violation for a read that does not match the replayed balances.
 func (b *bank) report(op *history.Operation, seen, wrong balances) {
 	if seen.sum() != b.balances.sum() {
 		b.add(SumChanged, op.Key, []uint64{op.ID}, "read %d has the sum %d, not %d: %s", op.ID, seen.sum(), b.balances.sum(), op.Answer)
@@ -184,16 +193,16 @@ func (b *bank) report(op *history.Operation, seen, wrong balances) {
 	}
 	for _, t := range slices.Backward(b.done) {
 		switch {
-		case t.op.Revision > b.last && t.only(wrong, -1):
+		case t.op.Revision > b.last && t.explainsAll(wrong, -1):
 			b.add(LostWrite, op.Key, []uint64{t.op.ID, op.ID}, "transfer %d of %s ran at revision %d, but read %d of revision %d doesn't show it", t.op.ID, t.op.Argument, t.op.Revision, op.ID, op.Revision)
 			return
-		case t.only(wrong, 1):
+		case t.explainsAll(wrong, 1):
 			b.add(DuplicateEffect, op.Key, []uint64{t.op.ID, op.ID}, "read %d shows transfer %d of %s once more", op.ID, t.op.ID, t.op.Argument)
 			return
 		}
 	}
 	for _, t := range b.failed {
-		if t.only(wrong, 1) {
+		if t.explainsAll(wrong, 1) {
 			b.add(FailedButExecuted, op.Key, []uint64{t.op.ID, op.ID}, "read %d shows transfer %d of %s, which was reported as never executed", op.ID, t.op.ID, t.op.Argument)
 			return
 		}

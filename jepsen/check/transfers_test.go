@@ -14,33 +14,36 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// balances is a read of the state at a revision, which is also its time.
-func balances(revision uint64, answer string) history.Operation {
-	return history.Operation{ID: revision, Kind: history.Balances, Key: "bank", Answer: answer, Absent: answer == "", Outcome: history.Applied,
+// balances returns a read of all balances at a revision. The revision is also its time.
+func balances(revision uint64, text string) history.Operation {
+	return history.Operation{ID: revision, Kind: history.Balances, Key: "bank", Answer: text, Absent: text == "", Outcome: history.Applied,
 		Revision: revision, Start: int64(revision), End: int64(revision)}
 }
 
-// moved is a transfer that ran at a revision, its time, after a read at another one.
+// moved returns a transfer that ran at revision, which is also its time. The transfer is
+// conditional on a read at revision since.
 func moved(revision, since uint64, argument string) history.Operation {
 	return history.Operation{ID: revision, Client: 1, Sequence: revision, Kind: history.Transfer, Key: "bank", Argument: argument, Expect: strconv.FormatUint(since, 10),
 		Outcome: history.Applied, Revision: revision, Start: int64(revision), End: int64(revision)}
 }
 
-// unplaced is what is known of a transfer that nobody answered.
-func unplaced(op *history.Operation) { op.Outcome, op.End, op.Revision = history.Unknown, 0, 0 }
+// unknownRevision turns op into a transfer that got no response, so its outcome and revision are
+// unknown.
+func unknownRevision(op *history.Operation) { op.Outcome, op.End, op.Revision = history.Unknown, 0, 0 }
 
-// TestTransfersNamesViolations proves that money that is lost, moved twice or made is found and named.
-func TestTransfersNamesViolations(t *testing.T) {
+// Transfers detects money that is lost, moved twice or created, and reports each violation under
+// the right name.
+func TestTransfersDetectsViolations(t *testing.T) {
 	opened, seven := balances(1, "a=50,b=50,c=0"), moved(2, 1, "a>b:7")
-	judge(t, []handmade{
+	runCases(t, []historyCase{
 		{name: "correct", ops: []history.Operation{balances(0, ""), opened, seven, balances(3, "a=43,b=57,c=0"), moved(4, 3, "b>c:57"), balances(5, "a=43,b=0,c=57")}},
 		{name: "recorded out of order", ops: []history.Operation{balances(3, "a=43,b=57,c=0"), seven, opened}},
-		{name: "old read", ops: []history.Operation{opened, seven, balances(3, "a=43,b=57,c=0"), with(opened, serializable, func(op *history.Operation) { op.Start, op.End = 9, 9 })}},
+		{name: "stale read", ops: []history.Operation{opened, seven, balances(3, "a=43,b=57,c=0"), with(opened, serializable, func(op *history.Operation) { op.Start, op.End = 9, 9 })}},
 		{name: "negative", ops: []history.Operation{opened, moved(2, 1, "a>b:70"), balances(3, "a=-20,b=120,c=0")}},
-		{name: "unknown seen", ops: []history.Operation{opened, with(seven, unplaced), balances(3, "a=43,b=57,c=0"), balances(4, "a=43,b=57,c=0")}},
-		{name: "unknown seen late", ops: []history.Operation{opened, with(seven, unplaced), balances(3, "a=50,b=50,c=0"), balances(4, "a=43,b=57,c=0")}},
-		{name: "unknown not seen", ops: []history.Operation{opened, with(seven, unplaced), balances(3, "a=50,b=50,c=0"), moved(4, 3, "a>b:1"), balances(5, "a=49,b=51,c=0")}},
-		{name: "none ran", ops: []history.Operation{opened, with(seven, unplaced), balances(3, "a=50,b=50,c=0")}, result: history.Undecided},
+		{name: "unknown seen", ops: []history.Operation{opened, with(seven, unknownRevision), balances(3, "a=43,b=57,c=0"), balances(4, "a=43,b=57,c=0")}},
+		{name: "unknown seen late", ops: []history.Operation{opened, with(seven, unknownRevision), balances(3, "a=50,b=50,c=0"), balances(4, "a=43,b=57,c=0")}},
+		{name: "unknown not seen", ops: []history.Operation{opened, with(seven, unknownRevision), balances(3, "a=50,b=50,c=0"), moved(4, 3, "a>b:1"), balances(5, "a=49,b=51,c=0")}},
+		{name: "none ran", ops: []history.Operation{opened, with(seven, unknownRevision), balances(3, "a=50,b=50,c=0")}, result: history.Undecided},
 		{name: "no condition", ops: []history.Operation{opened, with(seven, func(op *history.Operation) { op.Expect = "" }), balances(3, "a=43,b=57,c=0")}, result: history.Undecided},
 		{name: "one read", ops: []history.Operation{opened}, result: history.Undecided},
 		{name: "no read", ops: []history.Operation{seven}, result: history.Undecided},
@@ -49,23 +52,23 @@ func TestTransfersNamesViolations(t *testing.T) {
 		{name: "lost", kinds: []string{check.LostWrite}, ops: []history.Operation{opened, seven, balances(3, "a=50,b=50,c=0")}},
 		{name: "twice", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, seven, balances(3, "a=36,b=64,c=0")}},
 		{name: "once more, later", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, seven, balances(3, "a=43,b=57,c=0"), balances(4, "a=36,b=64,c=0")}},
-		{name: "unknown twice", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, with(seven, unplaced), balances(3, "a=43,b=57,c=0"), balances(4, "a=36,b=64,c=0")}},
-		{name: "unknown seen after an account had changed", kinds: []string{check.WrongBalance}, ops: []history.Operation{opened, with(seven, unplaced), moved(3, 1, "b>c:1"), balances(4, "a=50,b=49,c=1"), balances(5, "a=43,b=56,c=1")}},
+		{name: "unknown twice", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, with(seven, unknownRevision), balances(3, "a=43,b=57,c=0"), balances(4, "a=36,b=64,c=0")}},
+		{name: "unknown seen after an account had changed", kinds: []string{check.WrongBalance}, ops: []history.Operation{opened, with(seven, unknownRevision), moved(3, 1, "b>c:1"), balances(4, "a=50,b=49,c=1"), balances(5, "a=43,b=56,c=1")}},
 		{name: "failed but executed", kinds: []string{check.FailedButExecuted}, ops: []history.Operation{opened, with(seven, failed), balances(3, "a=43,b=57,c=0")}},
-		{name: "nobody's", kinds: []string{check.WrongBalance}, ops: []history.Operation{opened, seven, balances(3, "a=42,b=57,c=1")}},
+		{name: "unexplained balance", kinds: []string{check.WrongBalance}, ops: []history.Operation{opened, seven, balances(3, "a=42,b=57,c=1")}},
 		{name: "half a transfer", kinds: []string{check.SumChanged}, ops: []history.Operation{opened, seven, balances(3, "a=43,b=50,c=0")}},
 		{name: "all gone", kinds: []string{check.SumChanged}, ops: []history.Operation{opened, balances(3, "")}},
 		{name: "condition ignored", kinds: []string{check.ConditionIgnored}, ops: []history.Operation{opened, seven, moved(3, 1, "b>c:1"), balances(4, "a=43,b=56,c=1")}},
 	}, check.Transfers)
 }
 
-// denied is a transfer whose comparison failed at a revision.
+// denied returns a transfer whose comparison failed at the given revision.
 func denied(id, revision, since uint64, argument string) history.Operation {
 	return with(moved(revision, since, argument), failed, compareFailed, func(op *history.Operation) { op.ID, op.Sequence = id, id })
 }
 
-// TestTransfersDenied proves that a comparison that fails is right only if one of its accounts may have changed.
-func TestTransfersDenied(t *testing.T) {
+// A failed comparison is valid only if one of its accounts may have changed.
+func TestTransfersDetectsWronglyFailedComparison(t *testing.T) {
 	opened, seven := balances(1, "a=50,b=50,c=0,d=9"), moved(2, 1, "a>b:7")
 	after := balances(3, "a=43,b=57,c=0,d=9")
 	var all []history.Operation
@@ -73,9 +76,9 @@ func TestTransfersDenied(t *testing.T) {
 		all = append(all, denied(100+i, 1, 1, "a>b:7"))
 	}
 	wrong := []string{check.ConditionDenied}
-	judge(t, []handmade{
+	runCases(t, []historyCase{
 		{name: "an account had changed", ops: []history.Operation{opened, seven, denied(9, 2, 1, "b>c:1"), after}},
-		{name: "an account had changed by an unknown transfer", ops: []history.Operation{opened, with(seven, unplaced), denied(9, 2, 1, "b>c:1"), after}},
+		{name: "an account had changed by an unknown transfer", ops: []history.Operation{opened, with(seven, unknownRevision), denied(9, 2, 1, "b>c:1"), after}},
 		{name: "of unknown revision", ops: []history.Operation{opened, seven, denied(9, 0, 1, "c>d:1"), after}},
 		{name: "since before the first read", ops: []history.Operation{balances(2, "a=43,b=57,c=0,d=9"), denied(9, 2, 1, "b>c:1"), moved(3, 2, "a>b:1"), balances(4, "a=42,b=58,c=0,d=9")}},
 		{name: "others had changed", kinds: wrong, ops: []history.Operation{opened, seven, denied(9, 2, 1, "d>c:1"), after}},
@@ -85,31 +88,31 @@ func TestTransfersDenied(t *testing.T) {
 	}, check.Transfers)
 }
 
-// TestTransfersOfUnknownOutcome proves that any set of them that explains a read is found, and that it doesn't matter later
-// which one it was.
-func TestTransfersOfUnknownOutcome(t *testing.T) {
-	perhaps := func(id, since uint64, argument string) history.Operation {
-		return with(moved(id, since, argument), unplaced)
+// If any set of transfers with unknown outcomes explains a read, the checker finds one. Which set
+// it picks does not affect later reads.
+func TestTransfersMatchesUnknownOutcomesToReads(t *testing.T) {
+	unresolved := func(id, since uint64, argument string) history.Operation {
+		return with(moved(id, since, argument), unknownRevision)
 	}
 	opened := balances(5, "a=100,b=100,c=100,d=100")
-	maybe := []history.Operation{opened, perhaps(11, 5, "a>d:3"), perhaps(12, 5, "a>b:3"), perhaps(13, 5, "c>d:3"), perhaps(14, 5, "c>b:3")}
+	maybe := []history.Operation{opened, unresolved(11, 5, "a>d:3"), unresolved(12, 5, "a>b:3"), unresolved(13, 5, "c>d:3"), unresolved(14, 5, "c>b:3")}
 	both := append(maybe[:4:4], balances(7, "a=97,b=103,c=97,d=103"))
 	either := append(maybe[:5:5], balances(7, "a=97,b=103,c=97,d=103"))
-	twins := []history.Operation{opened, perhaps(11, 5, "a>b:3"), perhaps(12, 5, "a>b:3"), balances(7, "a=97,b=103,c=100,d=100")}
-	judge(t, []handmade{
+	twins := []history.Operation{opened, unresolved(11, 5, "a>b:3"), unresolved(12, 5, "a>b:3"), balances(7, "a=97,b=103,c=100,d=100")}
+	runCases(t, []historyCase{
 		{name: "the last two ran", ops: both},
 		{name: "either two ran", ops: append(either[:6:6], moved(8, 7, "a>d:1"), moved(9, 7, "b>c:1"), balances(10, "a=96,b=102,c=98,d=104"))},
 		{name: "one of two equal ones ran", ops: append(twins[:4:4], moved(8, 7, "b>a:3"), balances(9, "a=100,b=100,c=100,d=100"))},
-		{name: "one after the other", ops: []history.Operation{opened, perhaps(11, 5, "a>b:3"), balances(7, "a=97,b=103,c=100,d=100"), perhaps(12, 7, "a>b:3"), balances(9, "a=94,b=106,c=100,d=100")}},
+		{name: "one after the other", ops: []history.Operation{opened, unresolved(11, 5, "a>b:3"), balances(7, "a=97,b=103,c=100,d=100"), unresolved(12, 7, "a>b:3"), balances(9, "a=94,b=106,c=100,d=100")}},
 		{name: "both of two equal ones ran", kinds: []string{check.WrongBalance}, ops: append(twins[:3:3], balances(7, "a=94,b=106,c=100,d=100"))},
 		{name: "both ran, one late", kinds: []string{check.DuplicateEffect}, ops: append(twins[:4:4], balances(9, "a=94,b=106,c=100,d=100"))},
 		{name: "two with a common account", kinds: []string{check.WrongBalance}, ops: append(maybe[:5:5], balances(7, "a=94,b=103,c=100,d=103"))},
 	}, check.Transfers)
 }
 
-// TestTransfersOfManyAccounts proves that nothing tries all subsets: each of hundreds of transfers explains a part of what was
-// read, and no set of them explains it all.
-func TestTransfersOfManyAccounts(t *testing.T) {
+// The checker does not try all subsets of transfers. Here each of hundreds of transfers explains
+// part of the read, but no set of them explains all of it.
+func TestTransfersAvoidsExponentialSearch(t *testing.T) {
 	var before, after []string
 	for i := range 40 {
 		before = append(before, fmt.Sprintf("%02d=9", i))
@@ -117,41 +120,43 @@ func TestTransfersOfManyAccounts(t *testing.T) {
 	}
 	ops := []history.Operation{balances(1, strings.Join(before, ",")), balances(2, strings.Join(after, ","))}
 	for from := 0; from < 40; from += 2 {
-		for to := 3; to < 40; to += 2 { // nobody pays 01
-			ops = append(ops, with(moved(uint64(1000+100*from+to), 1, fmt.Sprintf("%02d>%02d:1", from, to)), unplaced))
+		for to := 3; to < 40; to += 2 { // no transfer pays account 01
+			ops = append(ops, with(moved(uint64(1000+100*from+to), 1, fmt.Sprintf("%02d>%02d:1", from, to)), unknownRevision))
 		}
 	}
-	began := processorTime(t)
+	began := cpuTime(t)
 	require.Equal(t, history.Fail, check.Transfers(ops).Result)
-	require.Less(t, processorTime(t)-began, 5*time.Second)
+	require.Less(t, cpuTime(t)-began, 5*time.Second)
 }
 
-// teller is a model of a bank whose clients read, and then move money if nothing has changed.
-type teller struct {
-	*world
+// bankModel simulates a bank whose clients read the balances and then transfer money if the
+// accounts are unchanged.
+type bankModel struct {
+	*simulator
 	balance, changed [4]int64
 	revision         uint64
-	read             [3]uint64 // the revision that each client has read
+	read             [3]uint64 // the revision that each client last read
 	late             []history.Operation
-	times            func() int // how often a transfer that may run does; below 0 its comparison fails
+	times            func() int // how often a valid transfer is applied; if negative, its comparison fails
 }
 
-func (b *teller) look(client int) {
+func (b *bankModel) readBalances(client int) {
 	op := b.begin(history.Balances, "bank")
 	op.Answer = fmt.Sprintf("0=%d,1=%d,2=%d,3=%d", b.balance[0], b.balance[1], b.balance[2], b.balance[3])
 	op.Revision, b.read[client] = b.revision, b.revision
 	b.record(op)
 }
 
-// move makes a transfer. Of those without an answer some run at once, some late, and some never.
-func (b *teller) move(client int) {
+// move sends a random transfer. A transfer that gets no response may run soon, late or never.
+func (b *bankModel) move(client int) {
 	op := b.begin(history.Transfer, "bank")
 	from := b.IntN(4)
-	op.Argument = fmt.Sprintf("%d>%d:%d", from, (from+1+b.IntN(3))%4, 1+b.IntN(3)) // often the same
+	// Small range, so that equal transfers are common.
+	op.Argument = fmt.Sprintf("%d>%d:%d", from, (from+1+b.IntN(3))%4, 1+b.IntN(3))
 	op.Expect = strconv.FormatUint(b.read[client], 10)
 	if b.chance(b.unknown) {
 		op.Outcome, op.End = history.Unknown, 0
-		if !b.chance(b.vanish) {
+		if !b.chance(b.dropped) {
 			b.late = append(b.late, op)
 		}
 	} else if b.run(op) {
@@ -162,8 +167,8 @@ func (b *teller) move(client int) {
 	b.record(op)
 }
 
-// run runs a transfer unless an account has changed.
-func (b *teller) run(op history.Operation) bool {
+// run applies a transfer unless one of its accounts has changed, and reports whether it did.
+func (b *bankModel) run(op history.Operation) bool {
 	var from, to, amount, since int64
 	_, _ = fmt.Sscanf(op.Argument+" "+op.Expect, "%d>%d:%d %d", &from, &to, &amount, &since)
 	if b.changed[from] > since || b.changed[to] > since {
@@ -182,39 +187,41 @@ func (b *teller) run(op history.Operation) bool {
 	return true
 }
 
-// bankRun is a history of a bank in which transfers run as often as times says.
-func bankRun(w *world, steps int, times func() int) []history.Operation {
-	b := &teller{world: w, revision: 1, balance: [4]int64{100, 100, 100, 100}, times: times}
+// bankRun generates a bank history. The function times returns how often each transfer is applied.
+func bankRun(w *simulator, steps int, times func() int) []history.Operation {
+	b := &bankModel{simulator: w, revision: 1, balance: [4]int64{100, 100, 100, 100}, times: times}
 	for client := range b.read {
-		b.look(client)
+		b.readBalances(client)
 	}
 	for range steps {
 		client := w.IntN(len(b.read))
 		b.move(client)
-		b.look(client)
+		b.readBalances(client)
 		if len(b.late) > 0 && w.chance(0.3) {
 			b.run(b.late[0])
 			b.late = b.late[1:]
 		}
 	}
-	w.finish(func(string) *history.Operation { b.look(0); return &w.ops[len(w.ops)-1] }, "bank")
+	w.finish(func(string) *history.Operation { b.readBalances(0); return &w.ops[len(w.ops)-1] }, "bank")
 	w.Shuffle(len(w.ops), func(i, j int) { w.ops[i], w.ops[j] = w.ops[j], w.ops[i] })
 	return w.ops
 }
 
-// TestTransfersRandom proves that a correct bank is never blamed, whatever its clients don't know, and that one that loses,
-// repeats or denies a single transfer always is.
-func TestTransfersRandom(t *testing.T) {
+// A correct bank passes, however many outcomes are unknown. A bank that loses, repeats or wrongly
+// rejects a single transfer always fails.
+func TestTransfersDetectsOneWrongTransferInRandomHistories(t *testing.T) {
 	for seed := range uint64(slow.Cases(1000)) {
-		w := newWorld(seed)
+		w := newSimulator(seed)
 		w.unknown = 0.3
 		v := check.Transfers(bankRun(w, 60, func() int { return 1 }))
 		require.Equal(t, history.Pass, v.Result, "seed %d: %+v", seed, v)
 		for _, wrong := range []int{-1, 0, 2} {
-			w, made := newWorld(seed), 0
-			w.unknown = 0 // one that is lost or seen twice could be taken for one that never ran, or ran late
+			w, count := newSimulator(seed), 0
+			// Otherwise a lost or repeated transfer could pass for an unknown one that never ran or
+			// ran late.
+			w.unknown = 0
 			v := check.Transfers(bankRun(w, 60, func() int {
-				if made++; made == 10 {
+				if count++; count == 10 {
 					return wrong
 				}
 				return 1
@@ -224,12 +231,12 @@ func TestTransfersRandom(t *testing.T) {
 	}
 }
 
-// TestTransfersOfASoak proves that a long history is judged soon.
-func TestTransfersOfASoak(t *testing.T) {
+// Checking a history as long as that of a soak run takes little CPU time.
+func TestTransfersChecksLongHistoryQuickly(t *testing.T) {
 	slow.Test(t)
-	w := newWorld(1)
+	w := newSimulator(1)
 	ops := bankRun(w, 50_000, func() int { return 1 })
-	began := processorTime(t)
+	began := cpuTime(t)
 	require.Equal(t, history.Pass, check.Transfers(ops).Result)
-	require.Less(t, processorTime(t)-began, 10*time.Second)
+	require.Less(t, cpuTime(t)-began, 10*time.Second)
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Expect is what a run must have shown at least, for its verdicts to mean anything.
+// Expect is the minimum activity that a run must contain for its verdicts to be meaningful.
 type Expect struct {
-	// Applied is how many operations of a kind were applied.
+	// Applied is the minimum number of applied operations of each kind.
 	Applied map[history.Kind]int `json:"applied,omitempty"`
-	// LeaderChanges, Replayed (answers), Restores (of snapshots) and Kills (exits of nodes) are least counts.
+	// LeaderChanges, Replayed, Restores and Kills are the minimum numbers of leader changes,
+	// replayed responses, snapshot restores and node exits.
 	LeaderChanges int `json:"leader_changes,omitempty"`
 	Replayed      int `json:"replayed,omitempty"`
 	Restores      int `json:"restores,omitempty"`
@@ -24,70 +25,75 @@ type Expect struct {
 	WatchResets int `json:"watch_resets,omitempty"`
 	// LateWrites is how many writes through a lost lock the cluster rejected.
 	LateWrites int `json:"late_writes,omitempty"`
-	// Notes are texts that notes of the harness must have.
+	// Notes lists texts that must each appear in a Note event.
 	Notes []string `json:"notes,omitempty"`
-	// FaultWindows expects that every fault was confirmed and, of those that left a quorum, that each met an operation
-	// that was applied in the end, and that the cluster worked during them: something began and was applied in each that
-	// lasted longer than 2 s, and in one of the shorter ones when they lasted longer than 4 s together.
+	// FaultWindows requires that every fault was confirmed, and that the cluster made progress
+	// during the faults that left a quorum:
+	//
+	//   - Each such fault overlaps an operation that was eventually applied.
+	//   - Each one longer than 2 s contains an applied operation from start to end.
+	//   - If the shorter ones total more than 4 s, at least one of them contains such an operation.
 	FaultWindows bool `json:"fault_windows,omitempty"`
 }
 
 const (
-	// shortWindow is how long one fault may last without anything applied: a new leader takes most of a second.
-	shortWindow = int64(2 * time.Second)
-	// shortWindows is how long all shorter ones may last together.
-	shortWindows = int64(4 * time.Second)
+	// shortFault is how long one fault may last without an applied operation. Electing a new leader
+	// takes almost a second.
+	shortFault = int64(2 * time.Second)
+	// shortFaultsTotal is how long all short faults together may last without an applied operation.
+	shortFaultsTotal = int64(4 * time.Second)
 )
 
-// Vacuous says what the run failed to show. It passes or is undecided; it never fails.
+// Vacuous checks that the run contains the activity that expect requires. Its verdict is pass or
+// undecided, never fail.
 func Vacuous(ops []history.Operation, events []history.Event, expect Expect) history.Verdict {
 	f := &findings{checker: "not vacuous"}
-	kinds, repeats := counts(ops)
+	kinds, replays := countApplied(ops)
 	for _, kind := range slices.Sorted(maps.Keys(expect.Applied)) {
-		f.least("applied "+string(kind), kinds[kind], expect.Applied[kind])
+		f.needAtLeast("applied "+string(kind), kinds[kind], expect.Applied[kind])
 	}
-	f.least("leader changes", leaderChanges(events), expect.LeaderChanges)
-	f.least("replayed answers", repeats, expect.Replayed)
-	f.least("restores", count(events, history.Restored), expect.Restores)
-	f.least("exits", count(events, history.Exited), expect.Kills)
-	f.least("nodes with archived records", count(events, history.Archived), expect.Archived)
+	f.needAtLeast("leader changes", leaderChanges(events), expect.LeaderChanges)
+	f.needAtLeast("replayed answers", replays, expect.Replayed)
+	f.needAtLeast("restores", countEvents(events, history.Restored), expect.Restores)
+	f.needAtLeast("exits", countEvents(events, history.Exited), expect.Kills)
+	f.needAtLeast("nodes with archived records", countEvents(events, history.Archived), expect.Archived)
 	for _, text := range expect.Notes {
 		noted := func(e history.Event) bool { return e.Type == history.Note && e.Text == text }
-		f.least("times "+text, boolean(slices.ContainsFunc(events, noted)), 1)
+		f.needAtLeast("times "+text, boolToInt(slices.ContainsFunc(events, noted)), 1)
 	}
 	if expect.FaultWindows {
-		f.faults(ops, events)
+		f.checkFaultWindows(ops, events)
 	}
-	return f.verdict("%d operations, %d events, %d leader changes, %d replayed answers", len(ops), len(events), leaderChanges(events), repeats)
+	return f.verdict("%d operations, %d events, %d leader changes, %d replayed answers", len(ops), len(events), leaderChanges(events), replays)
 }
 
-// least notes a count that is too low.
-func (f *findings) least(what string, n, least int) {
+// needAtLeast marks the verdict as undecided if the count n is below the given minimum.
+func (f *findings) needAtLeast(what string, n, least int) {
 	if n < least {
-		f.lacks("%d %s, not %d", n, what, least)
+		f.undecided("%d %s, not %d", n, what, least)
 	}
 }
 
-// counts returns how many operations of each kind were applied, and how many answers were replayed. A comparison that failed
-// changed nothing, so it doesn't count.
-func counts(ops []history.Operation) (kinds map[history.Kind]int, repeats int) {
+// countApplied returns the number of applied operations of each kind and the number of replayed
+// responses. A failed comparison changes nothing, so it is not counted as applied.
+func countApplied(ops []history.Operation) (kinds map[history.Kind]int, replays int) {
 	kinds = map[history.Kind]int{}
 	for i := range ops {
 		op := &ops[i]
-		if answered(op) && !compareFailed(op) {
+		if executed(op) && !compareFailed(op) {
 			kinds[op.Kind]++
 		}
-		repeats += boolean(replayed(op))
+		replays += boolToInt(replayed(op))
 	}
-	return kinds, repeats
+	return kinds, replays
 }
 
-// replayed tells whether a copy of an operation got an answer that was stored.
+// replayed reports whether any attempt of op received a stored response.
 func replayed(op *history.Operation) bool {
 	return op.Replayed || slices.ContainsFunc(op.Attempts, func(a history.Attempt) bool { return a.Replayed })
 }
 
-func count(events []history.Event, t history.EventType) (n int) {
+func countEvents(events []history.Event, t history.EventType) (n int) {
 	for _, e := range events {
 		if e.Type == t {
 			n++
@@ -96,7 +102,7 @@ func count(events []history.Event, t history.EventType) (n int) {
 	return n
 }
 
-// leaderChanges counts how often another term had a leader.
+// leaderChanges returns the number of terms that had a leader, not counting the first.
 func leaderChanges(events []history.Event) int {
 	terms := map[uint64]bool{}
 	for _, e := range events {
@@ -111,56 +117,58 @@ func leaderChanges(events []history.Event) int {
 type fault struct {
 	name     string
 	quorum   bool
-	from, to int64 // confirmed and healed; 0 when it wasn't
+	from, to int64 // times of confirmation and healing; 0 if that did not happen
 }
 
-// faults checks the window of each fault.
-func (f *findings) faults(ops []history.Operation, events []history.Event) {
+// checkFaultWindows checks the conditions described at Expect.FaultWindows.
+func (f *findings) checkFaultWindows(ops []history.Operation, events []history.Event) {
 	all := injections(events)
 	if len(all) == 0 {
-		f.lacks("no fault was injected")
+		f.undecided("no fault was injected")
 	}
-	short, worked := int64(0), false // the length of the short ones, and whether something was applied in one
+	short, worked := int64(0), false // total length of short faults, and whether any saw progress
 	for _, w := range all {
 		if w.from == 0 {
-			f.lacks("fault %s was not confirmed", w.name)
+			f.undecided("fault %s was not confirmed", w.name)
 			continue
 		}
 		if w.to == 0 {
-			w.to = last(ops)
+			w.to = lastTime(ops)
 		}
 		if !w.quorum {
 			continue
 		}
-		met, inside := w.seen(ops)
+		overlaps, inside := w.progress(ops)
 		switch {
-		case !met, !inside && w.to-w.from > shortWindow:
-			f.lacks("nothing was applied during fault %s from %v to %v", w.name, moment(w.from), moment(w.to))
-		case w.to-w.from <= shortWindow:
+		case !overlaps, !inside && w.to-w.from > shortFault:
+			f.undecided("nothing was applied during fault %s from %v to %v", w.name, runTime(w.from), runTime(w.to))
+		case w.to-w.from <= shortFault:
 			short, worked = short+w.to-w.from, worked || inside
 		}
 	}
-	if short > shortWindows && !worked {
-		f.lacks("nothing was applied during any of the short faults, which lasted %v together", time.Duration(short))
+	if short > shortFaultsTotal && !worked {
+		f.undecided("nothing was applied during any of the short faults, which lasted %v together", time.Duration(short))
 	}
 }
 
-// seen tells whether the fault met an operation that was applied in the end, and whether one began and ended inside.
-func (w *fault) seen(ops []history.Operation) (met, inside bool) {
+// progress reports whether the fault overlaps an operation that was eventually applied, and whether
+// such an operation both began and ended during the fault.
+func (w *fault) progress(ops []history.Operation) (overlaps, inside bool) {
 	for i := range ops {
 		op := &ops[i]
-		if !answered(op) || op.Start > w.to || op.End < w.from {
+		if !executed(op) || op.Start > w.to || op.End < w.from {
 			continue
 		}
-		met = true
+		overlaps = true
 		if op.Start >= w.from && op.End <= w.to {
 			return true, true
 		}
 	}
-	return met, false
+	return overlaps, false
 }
 
-// injections pairs the events of each fault, in order of time.
+// injections builds a fault from each injection event and its confirmation and healing events. It
+// returns the faults in time order.
 func injections(events []history.Event) (all []*fault) {
 	events = slices.Clone(events)
 	slices.SortStableFunc(events, func(a, b history.Event) int { return cmp.Compare(a.At, b.At) })

@@ -7,7 +7,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// The violations of watches.
+// Violation kinds for watches.
 const (
 	EventLost        = "event lost"
 	EventRepeated    = "event repeated"
@@ -16,19 +16,20 @@ const (
 	TransactionSplit = "transaction split"
 	WrongListing     = "wrong listing"
 	WatchersDisagree = "watchers disagree"
-	// WrongReset is a listing without a reset, a reset without a listing, or an unwanted reset.
+	// WrongReset means a listing without a reset, a reset without a listing, or a reset that the
+	// watcher had opted out of.
 	WrongReset = "wrong reset"
-	// WatchWentBack is a revision below one that the watcher had reached, or that had been
-	// acknowledged before the watch started.
+	// WatchWentBack means that a watcher received a revision lower than it had already reached, or
+	// lower than a write acknowledged before the watch started.
 	WatchWentBack = "watch went back"
-	// WatchStuck is a watcher that did not catch up once the cluster was healthy.
+	// WatchStuck means that a watcher did not catch up once the cluster was healthy.
 	WatchStuck = "watcher stuck"
-	// WatchFailed is a watch that returned an error instead of resuming.
+	// WatchFailed means that a watch returned an error instead of resuming.
 	WatchFailed = "watch failed"
 )
 
-// watchEndings are the codes with which a watch may end: none, or that of a client that reaches only
-// released nodes or only another cluster.
+// watchEndings lists the error codes with which a watch may end: none, or the code that a client
+// gets if it can reach only nodes of a released version or only another cluster.
 var watchEndings = []string{"", "UNKNOWN_COMMAND", "WRONG_CLUSTER"}
 
 // Watches checks every batch of every watcher against the history of writes.
@@ -36,7 +37,7 @@ func Watches(ops []history.Operation, expect Expect) history.Verdict {
 	c := &watchCheck{findings: &findings{checker: "watches"}, delivered: map[history.KeyEventType]int{}}
 	ledger := ledgerOf(ops, history.ChangeLedger)
 	if ledger == nil {
-		c.lacks("the ledger was not read")
+		c.undecided("the ledger was not read")
 		return c.verdict("nothing checked")
 	}
 	var watches []*history.Operation
@@ -54,11 +55,11 @@ func Watches(ops []history.Operation, expect Expect) history.Verdict {
 	c.checkListings()
 
 	for _, t := range []history.KeyEventType{history.KeyPut, history.KeyDeleted, history.KeyExpired} {
-		c.least(string(t)+" events", c.delivered[t], 1)
+		c.needAtLeast(string(t)+" events", c.delivered[t], 1)
 	}
-	c.least("listings", len(c.listings), 1)
-	c.least("watchers that caught up", c.caughtUp, 2)
-	c.least("resets", c.resets, expect.WatchResets)
+	c.needAtLeast("listings", len(c.listings), 1)
+	c.needAtLeast("watchers that caught up", c.caughtUp, 2)
+	c.needAtLeast("resets", c.resets, expect.WatchResets)
 	return c.verdict("%d writes; %d watches received %d puts, %d deletes, %d expiries, %d listings and %d resets; %d caught up",
 		len(c.writes), len(watches), c.delivered[history.KeyPut], c.delivered[history.KeyDeleted],
 		c.delivered[history.KeyExpired], len(c.listings), c.resets, c.caughtUp)
@@ -69,24 +70,25 @@ type watchCheck struct {
 	writes   []history.Operation
 	log      *changelog
 	listings []listing
-	spans    []span
+	ranges   []revisionRange
 
 	delivered        map[history.KeyEventType]int
 	resets, caughtUp int
 }
 
-// span is a run of revisions, (after, upTo], for which a watcher claims to have all its events.
-type span struct {
+// revisionRange is a range of revisions, (after, upTo], for which a watcher claims to have received
+// all events.
+type revisionRange struct {
 	op          *history.Operation
 	after, upTo uint64
 }
 
-// watcher is the position of one watch.
+// watcher tracks the position of one watch while its batches are checked.
 type watcher struct {
 	*watchCheck
 	op *history.Operation
-	// span ends at the watcher's revision. It is valid once started is set.
-	span    span
+	// covered ends at the watcher's current revision. It is valid once started is set.
+	covered revisionRange
 	started bool
 	// partial is a listing that continues in the next batch.
 	partial *listing
@@ -94,7 +96,7 @@ type watcher struct {
 
 func (c *watchCheck) watch(op *history.Operation) {
 	after := op.Watch.After
-	w := &watcher{watchCheck: c, op: op, span: span{op, after, after}, started: after > 0}
+	w := &watcher{watchCheck: c, op: op, covered: revisionRange{op, after, after}, started: after > 0}
 	for _, b := range op.Watch.Batches {
 		if b.Listing {
 			w.listingBatch(b)
@@ -102,13 +104,13 @@ func (c *watchCheck) watch(op *history.Operation) {
 			w.changeBatch(b)
 		}
 	}
-	c.spans = append(c.spans, w.span)
-	c.resets += boolean(op.Watch.Gone)
+	c.ranges = append(c.ranges, w.covered)
+	c.resets += boolToInt(op.Watch.Gone)
 	if !slices.Contains(watchEndings, op.Code) || op.Watch.Gone && !op.Watch.NoReset {
 		w.report(WatchFailed, "", "it ended with an error: %s", cmp.Or(op.Code, "the history is gone"))
 	}
-	if target := op.Watch.Target; w.span.upTo < target {
-		w.report(WatchStuck, "", "it stayed at revision %d and did not reach %d", w.span.upTo, target)
+	if target := op.Watch.Target; w.covered.upTo < target {
+		w.report(WatchStuck, "", "it stayed at revision %d and did not reach %d", w.covered.upTo, target)
 	} else if target > 0 {
 		c.caughtUp++
 	}
@@ -121,12 +123,12 @@ func (w *watcher) report(kind, key, format string, args ...any) {
 func (w *watcher) listingBatch(b history.Batch) {
 	if b.Reset {
 		if w.started && w.op.Watch.NoReset {
-			w.report(WrongReset, "", "it was reset at %v, but had requested an error instead", moment(b.At))
+			w.report(WrongReset, "", "it was reset at %v, but had requested an error instead", runTime(b.At))
 		}
-		w.resets += boolean(w.started)
+		w.resets += boolToInt(w.started)
 		w.partial = &listing{op: w.op}
 	} else if w.partial == nil {
-		w.report(WrongReset, "", "a listing began at %v without a reset", moment(b.At))
+		w.report(WrongReset, "", "a listing began at %v without a reset", runTime(b.At))
 		w.partial = &listing{op: w.op}
 	}
 	w.partial.keys = append(w.partial.keys, b.Events...)
@@ -137,24 +139,24 @@ func (w *watcher) listingBatch(b history.Batch) {
 	}
 }
 
-// startAt begins a new span, at a revision that the cluster chose.
+// startAt begins a new revision range at a revision that the cluster chose.
 func (w *watcher) startAt(revision uint64) {
-	least := w.span.upTo
+	minRevision := w.covered.upTo
 	for i := range w.writes {
 		if write := &w.writes[i]; write.Outcome == history.Applied && write.End < w.op.Start {
-			least = max(least, write.Revision)
+			minRevision = max(minRevision, write.Revision)
 		}
 	}
-	if revision < least {
-		w.report(WatchWentBack, "", "it started at revision %d after revision %d was known", revision, least)
+	if revision < minRevision {
+		w.report(WatchWentBack, "", "it started at revision %d after revision %d was known", revision, minRevision)
 	}
-	w.spans = append(w.spans, w.span)
-	w.span, w.started = span{w.op, revision, revision}, true
+	w.ranges = append(w.ranges, w.covered)
+	w.covered, w.started = revisionRange{w.op, revision, revision}, true
 }
 
 func (w *watcher) changeBatch(b history.Batch) {
 	if b.Reset || w.partial != nil || !w.started && w.op.Watch.Listing {
-		w.report(WrongReset, "", "changes arrived at %v in place of a listing", moment(b.At))
+		w.report(WrongReset, "", "changes arrived at %v in place of a listing", runTime(b.At))
 		w.partial = nil
 	}
 	if b.More {
@@ -163,21 +165,22 @@ func (w *watcher) changeBatch(b history.Batch) {
 	if !w.started {
 		w.startAt(b.Revision) // the first batch only reports the start
 	}
-	if b.Revision < w.span.upTo {
-		w.report(WatchWentBack, "", "revision %d follows revision %d", b.Revision, w.span.upTo)
+	if b.Revision < w.covered.upTo {
+		w.report(WatchWentBack, "", "revision %d follows revision %d", b.Revision, w.covered.upTo)
 	}
 	unwatched := func(e history.KeyEvent) bool { return !w.op.Watch.Contains(e.Key) }
-	want := slices.DeleteFunc(slices.Clone(w.log.between(w.span.upTo, b.Revision)), unwatched)
+	want := slices.DeleteFunc(slices.Clone(w.log.between(w.covered.upTo, b.Revision)), unwatched)
 	if !slices.Equal(w.normalized(want), w.normalized(b.Events)) {
 		w.explain(b, want)
 	}
 	for _, e := range b.Events {
 		w.delivered[e.Type]++
 	}
-	w.span.upTo = max(w.span.upTo, b.Revision)
+	w.covered.upTo = max(w.covered.upTo, b.Revision)
 }
 
-// normalized sorts transient keys that were removed in one revision. Writes do not determine their order.
+// normalized sorts transient keys that were removed in one revision. Writes do not determine their
+// order.
 func (w *watcher) normalized(events []history.KeyEvent) []history.KeyEvent {
 	events = slices.Clone(events)
 	removal := func(e history.KeyEvent) bool { return e.Type != history.KeyPut && w.log.transient[e.Key] != nil }
@@ -194,7 +197,7 @@ func (w *watcher) normalized(events []history.KeyEvent) []history.KeyEvent {
 func (w *watcher) explain(b history.Batch, want []history.KeyEvent) {
 	before := w.total
 	report := func(kind string, e history.KeyEvent) {
-		w.report(kind, e.Key, "%+v, in the batch for revisions %d to %d at %v", e, w.span.upTo+1, b.Revision, moment(b.At))
+		w.report(kind, e.Key, "%+v, in the batch for revisions %d to %d at %v", e, w.covered.upTo+1, b.Revision, runTime(b.At))
 	}
 	for _, e := range want {
 		switch {
@@ -209,7 +212,7 @@ func (w *watcher) explain(b history.Batch, want []history.KeyEvent) {
 		switch {
 		case !w.log.contains(e) || !w.op.Watch.Contains(e.Key):
 			report(EventInvented, e)
-		case e.Revision <= w.span.upTo || slices.Contains(b.Events[:i], e):
+		case e.Revision <= w.covered.upTo || slices.Contains(b.Events[:i], e):
 			report(EventRepeated, e)
 		case e.Revision > b.Revision:
 			report(EventsReordered, e)

@@ -14,7 +14,7 @@ import (
 type watchRun struct {
 	writes []history.Operation
 	ledger map[string]uint64
-	// first and second follow everything after revision 1, and lister lists at revision 8.
+	// first and second watch all changes after revision 1. lister gets a listing at revision 8.
 	first, second, lister *history.WatchRecord
 	code                  string
 }
@@ -67,7 +67,7 @@ func (r *watchRun) verdict(expect check.Expect) history.Verdict {
 		history.Operation{Kind: history.Ledger, Key: history.ChangeLedger, Outcome: history.Applied, Revisions: r.ledger}), expect)
 }
 
-// resetBatch is the listing of a watcher that missed everything.
+// resetBatch returns the listing that a watcher receives after it missed all events.
 func resetBatch() history.Batch {
 	return history.Batch{Reset: true, Listing: true, Revision: 8, Events: []history.KeyEvent{putEvent("a", "2", 3, 2, 3)}}
 }
@@ -86,12 +86,12 @@ func TestWatchesAcceptCorrectHistories(t *testing.T) {
 	require.Equal(t, history.Pass, r.verdict(check.Expect{WatchResets: 1}).Result)
 }
 
-func TestWatchesNeedEveryKindOfEvent(t *testing.T) {
+func TestWatchesUndecidedUnlessEveryEventTypeIsSeen(t *testing.T) {
 	r := newWatchRun()
 	r.first.Batches = append(r.first.Batches[:3], resetBatch())
 	r.second.Batches = r.first.Batches
 	v := r.verdict(check.Expect{})
-	require.Equal(t, history.Undecided, v.Result, "a key may expire while nobody watches: %v", v.Violations)
+	require.Equal(t, history.Undecided, v.Result, "a key may expire while it has no watcher: %v", v.Violations)
 	require.Contains(t, v.Text, "0 expire events")
 	require.Equal(t, history.Undecided, check.Watches(r.writes, check.Expect{}).Result)
 }

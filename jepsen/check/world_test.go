@@ -8,64 +8,66 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// world is a sequential model that runs random operations one after the other and blurs their times, so that they look
-// concurrent. Each operation takes effect at a moment between its start and its end.
-type world struct {
+// simulator is a sequential model that generates histories. It runs random operations one at a time
+// and widens their start and end times so that they appear concurrent. Each operation takes effect
+// between its start and its end.
+type simulator struct {
 	*rand.Rand
-	now    int64 // the moment of the next effect
-	next   uint64
-	index  uint64
-	ops    []history.Operation
-	moment map[uint64]int64 // of effect, by id; none for those without effect
+	now        int64 // the time at which the current operation takes effect
+	next       uint64
+	index      uint64
+	ops        []history.Operation
+	effectTime map[uint64]int64 // by operation ID; absent if the operation had no effect
 
 	lists    map[string][]string
 	counters map[string]int64
 
-	unknown  float64 // share of unknown outcomes
-	vanish   float64 // share of the unknown ones without effect
-	failed   float64
-	serial   float64 // share of serializable reads
-	twice    func(op *history.Operation) bool
-	forgets  func(op *history.Operation) bool
-	longest  int64 // span before and after the moment
-	attempts bool
+	unknown    float64 // fraction of writes with an unknown outcome
+	dropped    float64 // fraction of those that have no effect
+	failed     float64
+	serial     float64 // fraction of reads that are serializable
+	applyTwice func(op *history.Operation) bool
+	loseWrite  func(op *history.Operation) bool
+	spread     int64 // maximum time from the effect to the start or end
+	attempts   bool
 }
 
-func newWorld(seed uint64) *world {
-	return &world{Rand: rand.New(rand.NewPCG(seed, 1)), now: 1000, moment: map[uint64]int64{}, lists: map[string][]string{},
-		counters: map[string]int64{}, unknown: 0.1, vanish: 0.5, failed: 0.05, serial: 0.1, longest: 45, attempts: true}
+func newSimulator(seed uint64) *simulator {
+	return &simulator{Rand: rand.New(rand.NewPCG(seed, 1)), now: 1000, effectTime: map[uint64]int64{}, lists: map[string][]string{},
+		counters: map[string]int64{}, unknown: 0.1, dropped: 0.5, failed: 0.05, serial: 0.1, spread: 45, attempts: true}
 }
 
-func (w *world) chance(p float64) bool { return w.Float64() < p }
+func (w *simulator) chance(p float64) bool { return w.Float64() < p }
 
-// begin makes an operation around the present moment.
-func (w *world) begin(kind history.Kind, key string) history.Operation {
+// begin advances the clock and returns a new operation that spans the current time.
+func (w *simulator) begin(kind history.Kind, key string) history.Operation {
 	w.now += 10
 	w.next++
 	return history.Operation{ID: w.next, Process: "p" + strconv.Itoa(w.IntN(5)), Kind: kind, Key: key,
-		Outcome: history.Applied, Start: w.now - w.Int64N(w.longest), End: w.now + w.Int64N(w.longest)}
+		Outcome: history.Applied, Start: w.now - w.Int64N(w.spread), End: w.now + w.Int64N(w.spread)}
 }
 
-// write makes a write, its outcome, and its effect by means of apply, which returns the answer.
-func (w *world) write(op history.Operation, apply func() int64) {
+// write picks a random outcome for op and records it. If op takes effect, write calls apply, which
+// returns the result.
+func (w *simulator) write(op history.Operation, apply func() int64) {
 	op.Client, op.Sequence = 1, op.ID
 	executed := true
 	switch {
 	case w.chance(w.unknown):
-		op.Outcome, op.End, executed = history.Unknown, 0, !w.chance(w.vanish)
-		op.Start -= w.Int64N(10 * w.longest)
+		op.Outcome, op.End, executed = history.Unknown, 0, !w.chance(w.dropped)
+		op.Start -= w.Int64N(10 * w.spread)
 	case w.chance(w.failed):
 		op.Outcome, executed = history.Failed, false
 	}
 	op.Start = max(op.Start, 1)
 	if executed {
-		w.moment[op.ID] = w.now
+		w.effectTime[op.ID] = w.now
 		w.index++
 		op.Number = apply()
-		if w.forgets != nil && w.forgets(&op) {
+		if w.loseWrite != nil && w.loseWrite(&op) {
 			w.undo(&op)
 		}
-		if w.twice != nil && w.twice(&op) {
+		if w.applyTwice != nil && w.applyTwice(&op) {
 			apply()
 		}
 	}
@@ -81,8 +83,8 @@ func (w *world) write(op history.Operation, apply func() int64) {
 	w.ops = append(w.ops, op)
 }
 
-// undo takes the last effect back.
-func (w *world) undo(op *history.Operation) {
+// undo reverts the effect of op, which must be the latest write.
+func (w *simulator) undo(op *history.Operation) {
 	if op.Kind == history.Increment {
 		w.counters[op.Key]--
 		return
@@ -90,8 +92,8 @@ func (w *world) undo(op *history.Operation) {
 	w.lists[op.Key] = w.lists[op.Key][:len(w.lists[op.Key])-1]
 }
 
-// retry records that the first copy of a request got no answer, and the second one the stored answer.
-func (w *world) retry(op *history.Operation) {
+// retry gives op two attempts: the first gets no response, and the second gets the stored response.
+func (w *simulator) retry(op *history.Operation) {
 	op.Replayed = true
 	op.Attempts = []history.Attempt{
 		{Node: "n1", Outcome: history.Unknown, Start: op.Start},
@@ -99,7 +101,7 @@ func (w *world) retry(op *history.Operation) {
 	}
 }
 
-func (w *world) append(key string) {
+func (w *simulator) append(key string) {
 	op := w.begin(history.Append, key)
 	op.Argument = "v" + strconv.FormatUint(op.ID, 10)
 	w.write(op, func() int64 {
@@ -108,7 +110,7 @@ func (w *world) append(key string) {
 	})
 }
 
-func (w *world) list(key string) *history.Operation {
+func (w *simulator) list(key string) *history.Operation {
 	op := w.begin(history.List, key)
 	seen := w.lists[key]
 	if w.chance(w.serial) && len(seen) > 0 {
@@ -119,12 +121,12 @@ func (w *world) list(key string) *history.Operation {
 	return w.record(op)
 }
 
-func (w *world) increment(key string) {
+func (w *simulator) increment(key string) {
 	op := w.begin(history.Increment, key)
 	w.write(op, func() int64 { w.counters[key]++; return w.counters[key] })
 }
 
-func (w *world) count(key string) *history.Operation {
+func (w *simulator) count(key string) *history.Operation {
 	op := w.begin(history.Count, key)
 	op.Number, op.Index = w.counters[key], w.index
 	if w.chance(w.serial) && op.Number > 0 {
@@ -134,16 +136,16 @@ func (w *world) count(key string) *history.Operation {
 	return w.record(op)
 }
 
-// record notes a read.
-func (w *world) record(op history.Operation) *history.Operation {
-	w.moment[op.ID] = w.now
+// record adds a read to the history.
+func (w *simulator) record(op history.Operation) *history.Operation {
+	w.effectTime[op.ID] = w.now
 	w.ops = append(w.ops, op)
 	return &w.ops[len(w.ops)-1]
 }
 
-// finish waits until everything has ended and reads each key once more.
-func (w *world) finish(read func(key string) *history.Operation, keys ...string) {
-	w.now += 3 * w.longest
+// finish advances the clock past the end of all operations, and then does a final read of each key.
+func (w *simulator) finish(read func(key string) *history.Operation, keys ...string) {
+	w.now += 3 * w.spread
 	w.serial = 0
 	for _, key := range keys {
 		op := read(key)
@@ -151,17 +153,17 @@ func (w *world) finish(read func(key string) *history.Operation, keys ...string)
 	}
 }
 
-// listRun is a history of lists.
-func listRun(w *world, operations, keys int) []history.Operation {
+// listRun generates a history of appends and list reads.
+func listRun(w *simulator, operations, keys int) []history.Operation {
 	return w.run(operations, keys, w.append, w.list)
 }
 
-// counterRun is a history of counters.
-func counterRun(w *world, operations, keys int) []history.Operation {
+// counterRun generates a history of increments and counter reads.
+func counterRun(w *simulator, operations, keys int) []history.Operation {
 	return w.run(operations, keys, w.increment, w.count)
 }
 
-func (w *world) run(operations, keys int, write func(string), read func(string) *history.Operation) []history.Operation {
+func (w *simulator) run(operations, keys int, write func(string), read func(string) *history.Operation) []history.Operation {
 	names := make([]string, keys)
 	for i := range names {
 		names[i] = "k" + strconv.Itoa(i)

@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// detailsTimeout bounds one question.
+	// detailsTimeout is the timeout of one status query to a node.
 	detailsTimeout = 5 * time.Second
-	// snapshotTimeout bounds the taking of one snapshot.
+	// snapshotTimeout is the timeout for taking one snapshot.
 	snapshotTimeout = 30 * time.Second
 )
 
-// Details asks the node through the socket in its data folder what only an operator on its machine may know.
+// Details returns the node's internal state. It uses the admin socket in the data directory, which
+// only local operators can access.
 func (n *Node) Details(ctx context.Context) (s *kvoncev1.StateResponse, err error) {
 	err = n.admin(ctx, detailsTimeout, func(ctx context.Context, c kvoncev1.AdminClient) error {
 		s, err = c.State(ctx, &kvoncev1.StateRequest{})
@@ -27,7 +28,7 @@ func (n *Node) Details(ctx context.Context) (s *kvoncev1.StateResponse, err erro
 	return s, err
 }
 
-// Snapshot has the node take a snapshot now, which waits for the disk.
+// Snapshot makes the node take a snapshot, and blocks until it is on disk.
 func (n *Node) Snapshot(ctx context.Context) error {
 	return n.admin(ctx, snapshotTimeout, func(ctx context.Context, c kvoncev1.AdminClient) error {
 		_, err := c.Snapshot(ctx, &kvoncev1.SnapshotRequest{})
@@ -35,8 +36,8 @@ func (n *Node) Snapshot(ctx context.Context) error {
 	})
 }
 
-func (n *Node) admin(ctx context.Context, patience time.Duration, call func(context.Context, kvoncev1.AdminClient) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (n *Node) admin(ctx context.Context, timeout time.Duration, call func(context.Context, kvoncev1.AdminClient) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := localadmin.Dial(n.DataDir())
 	if err != nil {

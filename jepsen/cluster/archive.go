@@ -17,7 +17,8 @@ const (
 	ArchiveSerial = "raft/archive.serial"
 )
 
-// archiveThreshold is an environment variable rather than a flag, which released versions reject.
+// archiveThreshold returns the environment variable that sets the node's archiving threshold. It is
+// not passed as a flag, because released versions would reject the flag.
 func (n *Node) archiveThreshold() string {
 	all := n.cluster.config.ArchiveRecords
 	return fmt.Sprint("KVNODE_ARCHIVE_RECORDS=", all[(n.number-1)%len(all)])

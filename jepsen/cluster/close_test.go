@@ -23,8 +23,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// traces returns what there is of a run in the network and among the files.
-func traces(t *testing.T, runID string) (found []string) {
+// leftovers returns the namespaces, interfaces and state files of a run that still exist.
+func leftovers(t *testing.T, runID string) (found []string) {
 	t.Helper()
 	for _, pattern := range []string{"/run/netns/kvj%s*", "/sys/class/net/kvj%s*", os.TempDir() + "/kvonce-jepsen-*/%s*"} {
 		names, err := filepath.Glob(fmt.Sprintf(pattern, runID))
@@ -43,12 +43,13 @@ func mounted(t *testing.T, dir string) bool {
 	return bytes.Contains(b, []byte(" "+dir+" "))
 }
 
-// Close leaves no namespace, interface, process, mount or file, even of a node that is paused.
-func TestCloseLeavesNothing(t *testing.T) {
+// Close leaves no namespace, interface, process, mount or state file behind, even if a node is
+// paused.
+func TestCloseReleasesAllResources(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, err := cluster.New(config)
 		require.NoError(t, err)
-		require.NoError(t, c.Prepare(within(t, patience)))
+		require.NoError(t, c.Prepare(within(t, waitTimeout)))
 		data := c.Node("n1").DataDir()
 		require.NoError(t, os.MkdirAll(data, 0o700))
 		root := os.Geteuid() == 0
@@ -60,14 +61,14 @@ func TestCloseLeavesNothing(t *testing.T) {
 			require.NoError(t, n.Start())
 			pids = append(pids, n.State().PID)
 		}
-		_, err = c.WaitReady(within(t, patience))
+		_, err = c.WaitReady(within(t, waitTimeout))
 		require.NoError(t, err)
 		require.NoError(t, c.Node("n2").Pause(t.Context()))
-		require.NotEmpty(t, traces(t, c.RunID()))
+		require.NotEmpty(t, leftovers(t, c.RunID()))
 		require.Equal(t, root, mounted(t, data))
 
 		require.NoError(t, c.Close())
-		require.Empty(t, traces(t, c.RunID()))
+		require.Empty(t, leftovers(t, c.RunID()))
 		for _, pid := range pids {
 			require.False(t, running(pid))
 		}
@@ -75,34 +76,34 @@ func TestCloseLeavesNothing(t *testing.T) {
 		require.FileExists(t, c.Node("n1").LogPath(), "the log is kept")
 		require.ErrorIs(t, c.Node("n1").Pause(t.Context()), localcluster.ErrNotRunning)
 		require.Error(t, c.Node("n1").Start())
-		require.NoError(t, c.Close(), "again")
+		require.NoError(t, c.Close(), "Close is idempotent")
 	})
 }
 
-// A start that fails leaves nothing either.
-func TestFailedStartLeavesNothing(t *testing.T) {
+// A failed Start leaves no namespace, interface, state file or process behind.
+func TestFailedStartReleasesAllResources(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, err := cluster.New(config)
 		require.NoError(t, err)
 		c.Node("n3").SetBinary("/nonexistent/kvnode")
-		require.ErrorIs(t, c.Start(within(t, patience)), os.ErrNotExist)
-		require.Empty(t, traces(t, c.RunID()))
+		require.ErrorIs(t, c.Start(within(t, waitTimeout)), os.ErrNotExist)
+		require.Empty(t, leftovers(t, c.RunID()))
 		require.Zero(t, c.Node("n1").State().PID)
 	})
 }
 
-// startChild runs clusters in another process.
+// startChild starts a child process that runs the given number of clusters.
 func startChild(t *testing.T, config cluster.Config, clusters int) (*exec.Cmd, childReport) {
 	t.Helper()
 	text, err := json.Marshal(childConfig{Backend: config.Backend, Dir: config.Dir, Binary: config.Binary, Clusters: clusters})
 	require.NoError(t, err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), childVariable+"="+string(text))
+	cmd.Env = append(os.Environ(), childEnv+"="+string(text))
 	cmd.Stderr = t.Output()
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it has ended unless the test failed
+	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it has already exited unless the test failed
 	var report childReport
 	require.NoError(t, json.NewDecoder(out).Decode(&report))
 	require.Len(t, report.PIDs, 3*clusters)
@@ -112,35 +113,35 @@ func startChild(t *testing.T, config cluster.Config, clusters int) (*exec.Cmd, c
 	return cmd, report
 }
 
-func awaitEnd(t *testing.T, pids []int) {
+func waitForExit(t *testing.T, pids []int) {
 	t.Helper()
 	for _, pid := range pids {
-		require.Eventually(t, func() bool { return !running(pid) }, patience, 5*time.Millisecond)
+		require.Eventually(t, func() bool { return !running(pid) }, waitTimeout, 5*time.Millisecond)
 	}
 }
 
-// Nodes die with the process that runs them, also when it is killed, and the next start removes what is left. Runs that
-// go on are spared.
-func TestSweep(t *testing.T) {
+// Nodes die with their parent process, even if it is killed. The next cluster to start cleans up
+// after the dead run, but does not touch active runs.
+func TestStartCleansUpAfterKilledRun(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		cmd, report := startChild(t, config, 1)
 		dead := report.RunIDs[0]
 		config.Dir = t.TempDir()
 		other := prepare(t, config)
-		require.NotEmpty(t, traces(t, dead), "it lives")
+		require.NotEmpty(t, leftovers(t, dead), "the child's run is still active")
 		require.NoError(t, cmd.Process.Kill())
 		require.Error(t, cmd.Wait())
-		awaitEnd(t, report.PIDs)
-		require.NotEmpty(t, traces(t, dead))
+		waitForExit(t, report.PIDs)
+		require.NotEmpty(t, leftovers(t, dead))
 
 		prepare(t, config)
-		require.Empty(t, traces(t, dead))
-		require.NotEmpty(t, traces(t, other.RunID()))
+		require.Empty(t, leftovers(t, dead))
+		require.NotEmpty(t, leftovers(t, other.RunID()))
 	})
 }
 
-// A signal that ends the process removes everything first, of all clusters.
-func TestSignalRemovesEverything(t *testing.T) {
+// On SIGTERM, the process releases the resources of all its clusters before it exits.
+func TestSIGTERMReleasesAllClusters(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		cmd, report := startChild(t, config, 2)
 		require.NoError(t, cmd.Process.Signal(syscall.SIGTERM))
@@ -148,25 +149,25 @@ func TestSignalRemovesEverything(t *testing.T) {
 		require.ErrorAs(t, cmd.Wait(), &exit)
 		require.Equal(t, syscall.SIGTERM, exit.Sys().(syscall.WaitStatus).Signal())
 		for _, id := range report.RunIDs {
-			require.Empty(t, traces(t, id))
+			require.Empty(t, leftovers(t, id))
 		}
-		awaitEnd(t, report.PIDs)
+		waitForExit(t, report.PIDs)
 	})
 }
 
-// Two runs don't meet.
-func TestTwoRuns(t *testing.T) {
+// Two runs get different IDs and addresses, and closing one does not affect the other.
+func TestConcurrentRunsAreIsolated(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		a := prepare(t, config)
 		b := prepare(t, config)
 		require.NotEqual(t, a.RunID(), b.RunID())
 		require.NotEqual(t, a.Endpoints(), b.Endpoints())
 		require.NoError(t, b.Close())
-		require.NoError(t, a.Confirm(within(t, patience)))
+		require.NoError(t, a.Confirm(within(t, waitTimeout)))
 	})
 }
 
-func TestInvalidConfigurations(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	for text, c := range map[string]cluster.Config{
 		"nodes":    {Nodes: 10, Dir: t.TempDir(), Binary: "b"},
 		"folder":   {Binary: "b"},
@@ -178,13 +179,13 @@ func TestInvalidConfigurations(t *testing.T) {
 	}
 }
 
-// On the loopback a kvnode that would go past the proxies is refused.
-func TestLoopbackNeedsTheTag(t *testing.T) {
+// Loopback rejects a kvnode built without the faults tag, because it would bypass the proxies.
+func TestLoopbackRequiresFaultsBuildTag(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c, err := cluster.New(cluster.Config{Dir: t.TempDir(), Binary: clustertest.Build(t), Backend: cluster.Loopback})
 	require.NoError(t, err)
-	err = c.Start(within(t, patience))
+	err = c.Start(within(t, waitTimeout))
 	require.Error(t, err)
 	require.True(t, strings.HasSuffix(err.Error(), "must be built with -tags faults"), err)
 }

@@ -18,13 +18,14 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// closeTimeout bounds the removal of everything.
+// closeTimeout limits the time to clean up a cluster.
 const closeTimeout = 60 * time.Second
 
-// basePort and what is added to it are the ports of each node, which has an address of its own.
+// basePort is the base from which each node's ports are numbered. Every node has its own IP
+// address.
 const basePort = 4100
 
-// Cluster is a cluster of processes. Use New.
+// Cluster is a cluster of kvnode processes. Create one with New.
 type Cluster struct {
 	config  Config
 	local   *localcluster.Cluster
@@ -32,19 +33,19 @@ type Cluster struct {
 	run     *run
 	network network
 	links   links
-	thread  *thread // in the namespace of the clients
+	thread  *thread // runs in the clients' network namespace
 
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
-	closing  sync.Once
-	closed   error
-	mu       sync.Mutex
-	failures error // of what runs beside
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
+	mu        sync.Mutex
+	failures  error // errors from background goroutines
 }
 
-// New makes a cluster. Nothing is started before Start.
+// New creates a cluster. No process runs until Start is called.
 func New(config Config) (c *Cluster, err error) {
-	if err := config.fill(); err != nil {
+	if err := config.applyDefaults(); err != nil {
 		return nil, err
 	}
 	if config.Dir, err = realDir(config.Dir); err != nil {
@@ -59,7 +60,7 @@ func New(config Config) (c *Cluster, err error) {
 	for i, l := range c.local.Nodes() {
 		n := &Node{Node: l, cluster: c, number: i + 1}
 		n.SetBinary(config.Binary)
-		n.place.Store(&place{})
+		n.placement.Store(&placement{})
 		c.nodes = append(c.nodes, n)
 	}
 	for a := 0; a <= config.Nodes; a++ {
@@ -72,7 +73,8 @@ func New(config Config) (c *Cluster, err error) {
 	return c, nil
 }
 
-// realDir makes a folder and returns its path as the kernel shows it.
+// realDir creates dir and returns its absolute path with symbolic links resolved, as the kernel
+// reports it.
 func realDir(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
@@ -84,8 +86,8 @@ func realDir(dir string) (string, error) {
 	return filepath.EvalSymlinks(dir)
 }
 
-// Start removes what dead runs have left, makes the network and starts the founders. It doesn't wait until they are
-// ready. When it fails, nothing is left.
+// Start cleans up after crashed runs, sets up the network and starts the initial members. It does
+// not wait for them to become ready. If it fails, it releases everything that it created.
 func (c *Cluster) Start(ctx context.Context) (err error) {
 	if err := c.Prepare(ctx); err != nil {
 		return err
@@ -98,7 +100,7 @@ func (c *Cluster) Start(ctx context.Context) (err error) {
 	return nil
 }
 
-// Prepare is Start without the nodes: for those whose folders need something first.
+// Prepare is like Start, but does not start the nodes. Use it to set up their directories first.
 func (c *Cluster) Prepare(ctx context.Context) (err error) {
 	if c.run != nil {
 		return errors.New("cluster: started twice")
@@ -108,7 +110,7 @@ func (c *Cluster) Prepare(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if c.run, err = claim(ctx, &c.config); err != nil {
+	if c.run, err = newRun(ctx, &c.config); err != nil {
 		return err
 	}
 	if err := c.build(ctx); err != nil {
@@ -117,11 +119,11 @@ func (c *Cluster) Prepare(ctx context.Context) (err error) {
 	return nil
 }
 
-// build makes the network, the threads and the proxies.
+// build creates the network, the namespace threads and the proxies.
 func (c *Cluster) build(ctx context.Context) (err error) {
 	running, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
-	c.wg.Go(func() { c.report(c.local.Run(running)) })
+	c.wg.Go(func() { c.recordFailure(c.local.Run(running)) })
 	if c.config.Backend == Netns {
 		c.network = &netns{cluster: c, run: c.run, cut: map[pair]bool{}}
 	} else {
@@ -140,23 +142,23 @@ func (c *Cluster) build(ctx context.Context) (err error) {
 		if n.proxy, err = proxy.New("127.0.0.1:0", n.ClientAddress()); err != nil {
 			return err
 		}
-		c.wg.Go(func() { c.report(n.proxy.Run(running)) })
+		c.wg.Go(func() { c.recordFailure(n.proxy.Run(running)) })
 	}
 	return nil
 }
 
-// report keeps the failure of something that runs beside, for Close.
-func (c *Cluster) report(err error) {
+// recordFailure saves an error from a background goroutine, for Close to return.
+func (c *Cluster) recordFailure(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failures = errors.Join(c.failures, err)
 }
 
-// Close kills the nodes and removes everything but what is in the folder of the cluster. It may be called more than
-// once, and when the cluster never started.
+// Close kills the nodes and releases all resources, except for the files in the cluster's
+// directory. It may be called more than once, and on a cluster that was never started.
 func (c *Cluster) Close() error {
-	c.closing.Do(func() { c.closed = c.close() })
-	return c.closed
+	c.closeOnce.Do(func() { c.closeErr = c.close() })
+	return c.closeErr
 }
 
 func (c *Cluster) close() error {
@@ -165,7 +167,7 @@ func (c *Cluster) close() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	err := endAll(ctx, c.run.variable())
+	err := killAll(ctx, c.run.envMarker())
 	if c.network != nil {
 		err = errors.Join(err, c.network.close())
 	}
@@ -186,16 +188,16 @@ func (c *Cluster) close() error {
 	return errors.Join(err, c.failures, c.run.remove(ctx))
 }
 
-// RunID returns the id of the run.
+// RunID returns the ID that distinguishes this run from others on the same machine.
 func (c *Cluster) RunID() string { return c.run.ID }
 
-// Backend returns the kind of network.
+// Backend returns the network backend in use.
 func (c *Cluster) Backend() Backend { return c.config.Backend }
 
-// Nodes returns all nodes in the order of their numbers.
+// Nodes returns all nodes, ordered by node number.
 func (c *Cluster) Nodes() []*Node { return append([]*Node(nil), c.nodes...) }
 
-// Node returns the node with an id, nil if there is none.
+// Node returns the node with the given ID, or nil if there is none.
 func (c *Cluster) Node(id string) *Node {
 	for _, n := range c.nodes {
 		if n.ID() == id {
@@ -205,7 +207,7 @@ func (c *Cluster) Node(id string) *Node {
 	return nil
 }
 
-// Founders returns the nodes that make the cluster at first.
+// Founders returns the initial members of the cluster.
 func (c *Cluster) Founders() []*Node { return c.Nodes()[:c.config.Nodes-c.config.Joining] }
 
 // Endpoints returns the client addresses that the nodes advertise.
@@ -216,11 +218,11 @@ func (c *Cluster) Endpoints() (list []string) {
 	return list
 }
 
-// Survey asks all nodes that run about themselves at about the same time, past all faults of the network. Those that don't
-// answer within a second are missing.
+// Survey queries the status of all running nodes concurrently, bypassing network faults. Nodes that
+// do not respond within a second are omitted.
 func (c *Cluster) Survey(ctx context.Context) localcluster.Survey { return c.local.Survey(ctx) }
 
-// Leader returns the node that leads now and serves, nil if there is none.
+// Leader returns the current leader if it is serving requests, or nil otherwise.
 func (c *Cluster) Leader(ctx context.Context) *Node {
 	n, _, err := c.local.Leader(ctx)
 	if err != nil {
@@ -229,8 +231,8 @@ func (c *Cluster) Leader(ctx context.Context) *Node {
 	return c.Node(n.ID())
 }
 
-// WaitReady waits until every node that runs serves and all name one leader, and returns that. The error says what was
-// missing when ctx ended.
+// WaitReady waits until all running nodes are ready and agree on a leader, and returns that leader.
+// If ctx is done first, the error describes the unmet condition.
 func (c *Cluster) WaitReady(ctx context.Context) (*Node, error) {
 	n, err := c.local.WaitReady(ctx)
 	if err != nil {
@@ -239,7 +241,8 @@ func (c *Cluster) WaitReady(ctx context.Context) (*Node, error) {
 	return c.Node(n.ID()), nil
 }
 
-// ClientOptions make a client that knows all nodes and goes through their proxies, also where nodes send it.
+// ClientOptions returns options for a client that knows all nodes and connects through their
+// proxies, even when a node redirects it.
 func (c *Cluster) ClientOptions() []client.Option {
 	return []client.Option{
 		client.WithEndpoints(c.Endpoints()...),

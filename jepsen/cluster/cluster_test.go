@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// patience bounds everything that is waited for.
-const patience = time.Minute
+// waitTimeout is the timeout for every wait in these tests.
+const waitTimeout = time.Minute
 
 func within(t *testing.T, d time.Duration) context.Context {
 	t.Helper()
@@ -25,7 +25,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// eachBackend runs a test with both networks, as far as the machine has them.
+// eachBackend runs a test with each network backend that the machine supports.
 func eachBackend(t *testing.T, test func(*testing.T, cluster.Config)) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
@@ -34,7 +34,8 @@ func eachBackend(t *testing.T, test func(*testing.T, cluster.Config)) {
 	}
 }
 
-// config makes a configuration for a network that the machine must have.
+// config returns a configuration for backend b. It skips the test if the machine does not support
+// b.
 func config(t *testing.T, b cluster.Backend) cluster.Config {
 	t.Helper()
 	c := cluster.Config{Dir: clustertest.TempDir(t), Backend: b}
@@ -54,30 +55,30 @@ func start(t *testing.T, config cluster.Config) (c *cluster.Cluster, leader *clu
 	t.Helper()
 	c, err := cluster.New(config)
 	require.NoError(t, err)
-	require.NoError(t, c.Start(within(t, patience)))
+	require.NoError(t, c.Start(within(t, waitTimeout)))
 	t.Cleanup(func() {
 		require.NoError(t, c.Close())
 		if t.Failed() {
 			logs(t, c)
 		}
 	})
-	leader, err = c.WaitReady(within(t, patience))
+	leader, err = c.WaitReady(within(t, waitTimeout))
 	require.NoError(t, err)
 	return c, leader
 }
 
-// set makes what some links carry from one end to another what l says.
-func set(t *testing.T, c *cluster.Cluster, l cluster.Link, picks func(from, to string) bool) {
+// setLinks sets every selected link to l.
+func setLinks(t *testing.T, c *cluster.Cluster, l cluster.Link, selected func(from, to string) bool) {
 	t.Helper()
-	require.NoError(t, c.Change(within(t, patience), func(from, to string, now cluster.Link) cluster.Link {
-		if picks(from, to) {
+	require.NoError(t, c.Change(within(t, waitTimeout), func(from, to string, now cluster.Link) cluster.Link {
+		if selected(from, to) {
 			return l
 		}
 		return now
 	}))
 }
 
-// only picks one link, and from those between a node and the others, one way or both.
+// only selects the link from a to b.
 func only(a, b string) func(from, to string) bool {
 	return func(from, to string) bool { return from == a && to == b }
 }
@@ -86,13 +87,13 @@ func from(id string) func(from, to string) bool {
 	return func(from, to string) bool { return from == id && to != cluster.Clients }
 }
 
-// waitLeader waits until another node leads.
+// waitLeader waits until a node other than except is the leader, and returns it.
 func waitLeader(t *testing.T, c *cluster.Cluster, except *cluster.Node) (leader *cluster.Node) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		leader = c.Leader(t.Context())
 		return leader != nil && leader != except
-	}, patience, 20*time.Millisecond)
+	}, waitTimeout, 20*time.Millisecond)
 	return leader
 }
 
@@ -104,7 +105,7 @@ func logs(t *testing.T, c *cluster.Cluster) {
 
 func open(t *testing.T, options ...client.Option) *client.Client {
 	t.Helper()
-	k, err := client.Open(within(t, patience), options...)
+	k, err := client.Open(within(t, waitTimeout), options...)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = k.Close(within(t, time.Second)) }) // the cluster may be gone
 	return k
@@ -112,39 +113,40 @@ func open(t *testing.T, options ...client.Option) *client.Client {
 
 func put(t *testing.T, k *client.Client, key, value string) {
 	t.Helper()
-	_, err := k.Put(within(t, patience), key, []byte(value))
+	_, err := k.Put(within(t, waitTimeout), key, []byte(value))
 	require.NoError(t, err)
 }
 
 func get(t *testing.T, k *client.Client, key string) string {
 	t.Helper()
-	kv, err := k.Get(within(t, patience), key)
+	kv, err := k.Get(within(t, waitTimeout), key)
 	require.NoError(t, err)
 	return string(kv.Value)
 }
 
-// A cluster comes up, writes work, and an isolated leader is replaced and comes back.
+// When the leader is isolated, another node takes over and accepts writes. The old leader catches
+// up after the network heals.
 func TestIsolatedLeaderIsReplaced(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, leader := start(t, config)
 		k := open(t, c.ClientOptions()...)
 		put(t, k, "a", "1")
-		require.NoError(t, c.Confirm(within(t, patience)))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
 
-		set(t, c, cluster.Link{Cut: true}, func(from, to string) bool {
+		setLinks(t, c, cluster.Link{Cut: true}, func(from, to string) bool {
 			return from != cluster.Clients && to != cluster.Clients && (from == leader.ID() || to == leader.ID())
 		})
-		require.NoError(t, c.Confirm(within(t, patience)))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
 		waitLeader(t, c, leader)
 		put(t, k, "a", "2")
 		require.Equal(t, "2", get(t, k, "a"))
 
-		require.NoError(t, c.Heal(within(t, patience)))
-		require.NoError(t, c.Confirm(within(t, patience)))
-		_, err := c.WaitReady(within(t, patience))
+		require.NoError(t, c.Heal(within(t, waitTimeout)))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
+		_, err := c.WaitReady(within(t, waitTimeout))
 		require.NoError(t, err)
-		back := open(t, append(c.ClientOptions(), client.WithPinnedEndpoints(leader.ClientAddress()))...)
+		oldLeader := open(t, append(c.ClientOptions(), client.WithPinnedEndpoints(leader.ClientAddress()))...)
 		put(t, k, "a", "3")
-		require.Equal(t, "3", get(t, back, "a"))
+		require.Equal(t, "3", get(t, oldLeader, "a"))
 	})
 }

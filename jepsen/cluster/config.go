@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// Backend is a kind of network.
+// Backend selects how the network between the nodes is implemented.
 type Backend string
 
-// The kinds of network. Auto is Netns where this machine has all that it needs, and Loopback otherwise.
+// The network backends. Auto selects Netns if this machine supports it, and Loopback otherwise.
 const (
 	Auto     Backend = "auto"
 	Netns    Backend = "netns"
@@ -34,53 +34,55 @@ func (b Backend) resolve() Backend {
 	return Loopback
 }
 
-// NetnsMissing says what Netns lacks here, "" for nothing. It tries, in namespaces that end with the trial: in a container
-// root may have the programs and not the right to use them.
+// NetnsMissing returns the reason why Netns cannot be used on this machine, or "" if it can. It
+// runs the required commands in temporary namespaces, because root in a container may have the
+// programs but lack the permission to use them.
 var NetnsMissing = sync.OnceValue(func() string {
 	if os.Geteuid() != 0 {
 		return "network namespaces need root"
 	}
-	for _, trial := range []string{
-		"mount --bind /run /run", // as ip does to name a namespace
+	for _, probe := range []string{
+		"mount --bind /run /run", // ip does this to name a namespace
 		"ip link add type bridge",
 		"nft add table inet trial",
 		"tc qdisc add dev lo root tbf rate 1mbit burst 32kb latency 1s",
 	} {
-		words := strings.Fields(trial)
+		words := strings.Fields(probe)
 		cmd := exec.Command(words[0], words[1:]...)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS}
 		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Sprintf("network namespaces: %s: %v %s", trial, err, bytes.TrimSpace(out))
+			return fmt.Sprintf("network namespaces: %s: %v %s", probe, err, bytes.TrimSpace(out))
 		}
 	}
 	return ""
 })
 
-// Config says how a cluster runs.
+// Config configures a cluster.
 type Config struct {
-	// Nodes is how many nodes there are, 1 to 9; 0 means 3. Their ids are n1, n2 and so on.
+	// Nodes is the number of nodes, from 1 to 9. The default is 3. Their IDs are n1, n2 and so on.
 	Nodes int
-	// Joining is how many of them, the last ones, aren't in the cluster at first, and wait to be added when they are started.
+	// Joining is the number of nodes, counted from the last, that are not initial members. When
+	// started, they wait to be added to the cluster.
 	Joining int
-	// Dir holds the data and the log of each node. It is kept when the cluster is closed, but whatever is mounted in it is
-	// unmounted.
+	// Dir holds each node's data and log. Closing the cluster keeps the directory, but unmounts
+	// everything mounted inside it.
 	Dir string
-	// Binary is the path of kvnode; (*Node).SetBinary gives a node another one.
+	// Binary is the path of kvnode. Use (*Node).SetBinary to override it for one node.
 	Binary string
-	// Backend is the kind of network, Auto when it is empty.
+	// Backend is the network backend. The default is Auto.
 	Backend Backend
-	// Flags are passed to every node after DefaultFlags, so that they win.
+	// Flags are passed to every node after DefaultFlags, so they take precedence.
 	Flags []string
-	// NodeFlags are passed after them to the node of that id.
+	// NodeFlags holds additional flags by node ID. They are passed after Flags.
 	NodeFlags map[string][]string
 	// Env holds additional environment variables for every node.
 	Env []string
-	// ArchiveRecords are the archiving thresholds of the nodes, in rotation. The default is tiny and
-	// uneven, so that a short run archives and no two members archive the same records.
+	// ArchiveRecords are the archiving thresholds of the nodes, in rotation. The default is tiny
+	// and uneven, so that a short run archives and no two members archive the same records.
 	ArchiveRecords []int
 }
 
-// DefaultFlags make elections and snapshots frequent.
+// DefaultFlags returns kvnode flags that make elections and snapshots frequent.
 func DefaultFlags() []string {
 	return []string{
 		"--heartbeat-timeout=300ms", "--election-timeout=300ms", "--leader-lease-timeout=250ms",
@@ -88,8 +90,8 @@ func DefaultFlags() []string {
 	}
 }
 
-// fill sets what is empty and says what is invalid.
-func (c *Config) fill() error {
+// applyDefaults fills in unset fields and validates the configuration.
+func (c *Config) applyDefaults() error {
 	if c.Nodes == 0 {
 		c.Nodes = 3
 	}

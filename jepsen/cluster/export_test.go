@@ -2,8 +2,8 @@
 
 package cluster
 
-// PassedTo returns how many bytes went through the proxies of the loopback from a node to the raft port and to the
-// client port of another.
+// PassedTo returns the number of bytes that the Loopback proxies forwarded from one node to another
+// node's Raft port and client port.
 func (c *Cluster) PassedTo(from, to *Node) (raft, client int64) {
 	x := c.network.(*loopback).proxies[pair{from.number, to.number}]
 	return x[0].Stats().Passed[0], x[1].Stats().Passed[0]

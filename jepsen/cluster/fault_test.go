@@ -18,9 +18,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// A cut of one direction is one, a follower that can't answer costs no writes, and a leader that can't send is
-// replaced.
-func TestOneWayCut(t *testing.T) {
+// A cut can affect a single direction. Writes still succeed when a follower cannot respond to the
+// leader, and a leader that cannot send is replaced.
+func TestClusterSurvivesOneWayCut(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, leader := start(t, config)
 		k := open(t, c.ClientOptions()...)
@@ -30,53 +30,53 @@ func TestOneWayCut(t *testing.T) {
 				follower = n
 			}
 		}
-		set(t, c, cluster.Link{Cut: true}, only(follower.ID(), leader.ID()))
-		require.NoError(t, c.Confirm(within(t, patience)))
+		setLinks(t, c, cluster.Link{Cut: true}, only(follower.ID(), leader.ID()))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
 		put(t, k, "a", "1")
-		require.NoError(t, c.Heal(within(t, patience)))
-		leader, err := c.WaitReady(within(t, patience))
+		require.NoError(t, c.Heal(within(t, waitTimeout)))
+		leader, err := c.WaitReady(within(t, waitTimeout))
 		require.NoError(t, err)
 
-		set(t, c, cluster.Link{Cut: true}, from(leader.ID()))
-		require.NoError(t, c.Confirm(within(t, patience)))
+		setLinks(t, c, cluster.Link{Cut: true}, from(leader.ID()))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
 		waitLeader(t, c, leader)
 		put(t, k, "a", "2")
-		require.NoError(t, c.Heal(within(t, patience)))
-		_, err = c.WaitReady(within(t, patience))
+		require.NoError(t, c.Heal(within(t, waitTimeout)))
+		_, err = c.WaitReady(within(t, waitTimeout))
 		require.NoError(t, err)
 		require.Equal(t, "2", get(t, k, "a"))
 	})
 }
 
-// A node that is cut from clients alone keeps its place, and they get nothing from it.
-func TestClientCut(t *testing.T) {
+// A leader that is cut off only from clients keeps its leadership, but client requests to it fail.
+func TestLeaderCutOffFromClientsStaysLeader(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
-		config.Flags = clustertest.Steady() // only the cut could make it lose its place
+		config.Flags = clustertest.Steady() // avoid elections that the cut did not cause
 		c, leader := start(t, config)
 		k := open(t, client.WithPinnedEndpoints(leader.ProxyAddress()))
 		put(t, k, "a", "1")
 		term := func() uint64 {
-			s, err := leader.Status(within(t, patience))
+			s, err := leader.Status(within(t, waitTimeout))
 			require.NoError(t, err)
 			require.Equal(t, "leader", s.GetRole())
 			return s.GetTerm()
 		}
 		before := term()
-		set(t, c, cluster.Link{Cut: true}, only(cluster.Clients, leader.ID()))
-		set(t, c, cluster.Link{Cut: true}, only(leader.ID(), cluster.Clients))
-		require.NoError(t, c.Confirm(within(t, patience)))
+		setLinks(t, c, cluster.Link{Cut: true}, only(cluster.Clients, leader.ID()))
+		setLinks(t, c, cluster.Link{Cut: true}, only(leader.ID(), cluster.Clients))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
 		_, err := k.Put(within(t, time.Second), "a", []byte("2"))
 		require.Error(t, err)
 		require.Equal(t, before, term())
-		require.NoError(t, c.Heal(within(t, patience)))
-		require.NoError(t, c.Confirm(within(t, patience)))
+		require.NoError(t, c.Heal(within(t, waitTimeout)))
+		require.NoError(t, c.Confirm(within(t, waitTimeout)))
 		put(t, k, "a", "3")
 		require.Equal(t, "3", get(t, k, "a"))
 	})
 }
 
-// G1: requests whose answers are lost take effect once.
-func TestDropAnswers(t *testing.T) {
+// Requests whose responses are lost take effect exactly once (G1).
+func TestRequestsWithDroppedResponsesApplyOnce(t *testing.T) {
 	const requests = 20
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, _ := start(t, config)
@@ -86,25 +86,26 @@ func TestDropAnswers(t *testing.T) {
 		for _, n := range c.Nodes() {
 			require.NoError(t, n.ClientProxy().Set(proxy.ToClient, drop))
 		}
-		struck := func() (sum int64) {
+		dropped := func() (sum int64) {
 			for _, n := range c.Nodes() {
 				sum += n.ClientProxy().Stats().Struck
 			}
 			return sum
 		}
 		sent := 0
-		for ; sent < requests || struck() == 0; sent++ { // one time in a hundred the first twenty are spared
-			_, err := k.Increment(within(t, patience), "n", 1)
+		// In about 1% of runs, none of the first 20 responses is dropped.
+		for ; sent < requests || dropped() == 0; sent++ {
+			_, err := k.Increment(within(t, waitTimeout), "n", 1)
 			require.NoError(t, err)
 		}
-		require.NoError(t, c.Heal(within(t, patience)))
-		r, err := k.Increment(within(t, patience), "n", 1)
+		require.NoError(t, c.Heal(within(t, waitTimeout)))
+		r, err := k.Increment(within(t, waitTimeout), "n", 1)
 		require.NoError(t, err)
 		require.EqualValues(t, sent+1, r.Value)
 	})
 }
 
-// putOverHTTP repeats the write until the node knows where the leader is.
+// putOverHTTP retries an HTTP write until the node knows the leader and the write succeeds.
 func putOverHTTP(t *testing.T, n *cluster.Node, key, value string) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -114,11 +115,12 @@ func putOverHTTP(t *testing.T, n *cluster.Node, key, value string) {
 		require.NoError(t, err)
 		require.NoError(t, r.Body.Close())
 		return r.StatusCode < 300
-	}, patience, 20*time.Millisecond)
+	}, waitTimeout, 20*time.Millisecond)
 }
 
-// On the loopback links can be slow and reset, and packets aren't lost.
-func TestLoopbackLinks(t *testing.T) {
+// Loopback routes traffic between nodes through its proxies. It can delay and reset connections,
+// but cannot drop packets.
+func TestLoopbackSupportsDelayAndResetButNotLoss(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c, leader := start(t, config(t, cluster.Loopback))
@@ -131,21 +133,21 @@ func TestLoopbackLinks(t *testing.T) {
 			putOverHTTP(t, n, "b", value)
 			raft, callers := c.PassedTo(n, leader)
 			require.Positive(t, raft)
-			require.Greater(t, raft+callers, int64(len(value)), "writes are passed on to one of these ports, by the feature level")
+			require.Greater(t, raft+callers, int64(len(value)), "writes are forwarded to one of these ports, depending on the feature level")
 		}
 	}
 	lossy := func(string, string, cluster.Link) cluster.Link { return cluster.Link{Loss: 0.1} }
-	require.ErrorIs(t, c.Change(within(t, patience), lossy), errors.ErrUnsupported)
-	set(t, c, cluster.Link{Delay: 60 * time.Millisecond}, from(leader.ID()))
+	require.ErrorIs(t, c.Change(within(t, waitTimeout), lossy), errors.ErrUnsupported)
+	setLinks(t, c, cluster.Link{Delay: 60 * time.Millisecond}, from(leader.ID()))
 	begin := time.Now()
 	put(t, k, "a", "2")
-	require.GreaterOrEqual(t, time.Since(begin), 60*time.Millisecond, "no majority is nearer")
+	require.GreaterOrEqual(t, time.Since(begin), 60*time.Millisecond, "every quorum includes a delayed link")
 	for _, n := range c.Nodes() {
-		require.NoError(t, c.Limit(within(t, patience), n.ID(), 1<<20))
+		require.NoError(t, c.Limit(within(t, waitTimeout), n.ID(), 1<<20))
 	}
-	set(t, c, cluster.Link{Reset: true}, from(leader.ID()))
+	setLinks(t, c, cluster.Link{Reset: true}, from(leader.ID()))
 	waitLeader(t, c, leader)
-	require.NoError(t, c.Heal(within(t, patience)))
-	require.NoError(t, c.Confirm(within(t, patience)))
+	require.NoError(t, c.Heal(within(t, waitTimeout)))
+	require.NoError(t, c.Confirm(within(t, waitTimeout)))
 	put(t, k, "a", "3")
 }

@@ -11,24 +11,27 @@ import (
 	"time"
 )
 
-// Clients is the end of a link where the clients are, all of them.
+// Clients is the name of the link endpoint that represents all clients.
 const Clients = "clients"
 
-// Link is what happens to what one end sends to another. The zero value is a link as it should be.
+// Link describes the faults on traffic from one endpoint to another. The zero value is a healthy
+// link.
 type Link struct {
-	// Cut loses everything in silence.
+	// Cut silently drops all traffic.
 	Cut bool
-	// Loss is the probability, 0 to 1 in steps of a thousandth, that a packet is lost. Only Netns has it, with the
-	// program nft.
+	// Loss is the probability that a packet is dropped, from 0 to 1 in steps of 0.001. It requires
+	// Netns and the nft command.
 	Loss float64
-	// Reset resets connections as soon as they carry something, and new ones. Netns needs the program nft for it.
+	// Reset resets new connections, and existing ones as soon as they carry data. With Netns it
+	// requires the nft command.
 	Reset bool
-	// Refuse resets new connections alone. Only Netns has it, with the program nft.
+	// Refuse resets only new connections. It requires Netns and the nft command.
 	Refuse bool
-	// Delay and Jitter hold bytes back, Jitter at random. Only Loopback has them; for clients there are the proxies of
-	// (*Node).ClientProxy.
+	// Delay adds a fixed latency and Jitter a random one. They require Loopback. To delay client
+	// traffic, use (*Node).ClientProxy.
 	Delay, Jitter time.Duration
-	// Hold keeps back the first connection that carries this text, until the link changes; see proxy.Flow. Only Loopback has it.
+	// Hold stalls the first connection that carries this text, until the link is changed; see
+	// proxy.Flow. It requires Loopback.
 	Hold string
 }
 
@@ -39,57 +42,60 @@ func (l Link) validate() error {
 	return nil
 }
 
-// pair is a link by the numbers of its ends, 0 for the clients.
+// pair identifies a link by the node numbers of its endpoints. Number 0 means the clients.
 type pair struct{ from, to int }
 
-// network is what lies between the nodes.
+// network is a backend that connects the nodes and injects faults between them.
 type network interface {
-	// start makes the network, and close ends what it has running.
+	// start sets up the network, and close stops its background goroutines.
 	start(ctx context.Context) error
 	close() error
-	// namespace is the name of the one that a node is in, "" for that of this process.
+	// namespace returns the name of node i's network namespace, or "" if the node shares this
+	// process's namespace.
 	namespace(i int) string
-	// environment is added to that of a node.
+	// environment returns additional environment variables for node i.
 	environment(i int) []string
-	// supports says what in a link it doesn't have, as an errors.ErrUnsupported.
+	// supports returns an error wrapping errors.ErrUnsupported if the backend cannot inject a fault
+	// in l.
 	supports(l Link) error
-	// apply makes the changed links, of all, what they are in all.
+	// apply updates each link in changed to its state in all.
 	apply(ctx context.Context, all map[pair]Link, changed []pair) error
-	// limit bounds the bytes per second to and from a node, 0 for no bound.
+	// limit limits the bandwidth to and from node i. Zero removes the limit.
 	limit(ctx context.Context, i, bytesPerSecond int) error
-	// confirm says what a link isn't that it should be.
+	// confirm probes link p and returns an error if it does not behave as l specifies.
 	confirm(ctx context.Context, p pair, l Link) error
-	// confirmLimit says what passes to or from a node faster than its limit lets it.
+	// confirmLimit returns an error if traffic to or from node i exceeds the given limit.
 	confirmLimit(ctx context.Context, i, bytesPerSecond int) error
 }
 
-// links is the state of all links.
+// links holds the configured state of all links.
 type links struct {
 	mu      sync.Mutex
 	all     map[pair]Link
-	limited map[int]int // bytes per second by the number of the node
+	limited map[int]int // bandwidth limit in bytes/s, by node number
 }
 
-// state returns the links now.
-func (c *Cluster) state() map[pair]Link {
+// linkStates returns a copy of the current state of all links.
+func (c *Cluster) linkStates() map[pair]Link {
 	c.links.mu.Lock()
 	defer c.links.mu.Unlock()
 	return maps.Clone(c.links.all)
 }
 
-// Change makes the link from one end to another what change returns, for all pairs of ends: ids of nodes, and Clients. When it
-// fails halfway, only Heal makes the links certain again.
-func (c *Cluster) Change(ctx context.Context, change func(from, to string, now Link) Link) error {
+// Change calls change for every ordered pair of endpoints and sets the link between them to the
+// result. An endpoint is a node ID or Clients. If Change fails partway, the state of the links is
+// undefined until Heal is called.
+func (c *Cluster) Change(ctx context.Context, change func(from, to string, current Link) Link) error {
 	c.links.mu.Lock()
 	defer c.links.mu.Unlock()
 	wanted := maps.Clone(c.links.all)
 	var changed []pair
-	for p, now := range c.links.all {
-		l := change(c.endID(p.from), c.endID(p.to), now)
+	for p, current := range c.links.all {
+		l := change(c.endID(p.from), c.endID(p.to), current)
 		if err := errors.Join(l.validate(), c.network.supports(l)); err != nil {
 			return err
 		}
-		if l != now {
+		if l != current {
 			wanted[p] = l
 			changed = append(changed, p)
 		}
@@ -101,8 +107,8 @@ func (c *Cluster) Change(ctx context.Context, change func(from, to string, now L
 	return c.network.apply(ctx, maps.Clone(wanted), changed)
 }
 
-// Limit bounds the bytes per second to a node and those from it, 0 for no bound. Loopback has the bound on each
-// connection.
+// Limit limits the bandwidth to and from a node, in each direction. Zero removes the limit. With
+// Loopback the limit applies per connection.
 func (c *Cluster) Limit(ctx context.Context, id string, bytesPerSecond int) error {
 	n := c.Node(id)
 	if n == nil || bytesPerSecond < 0 {
@@ -114,7 +120,7 @@ func (c *Cluster) Limit(ctx context.Context, id string, bytesPerSecond int) erro
 	return c.network.limit(ctx, n.number, bytesPerSecond)
 }
 
-// Heal mends all links and lets everything pass the proxies. Processes stay as they are.
+// Heal removes all faults from links and client proxies. It does not restart or resume processes.
 func (c *Cluster) Heal(ctx context.Context) error {
 	for _, n := range c.nodes {
 		n.proxy.Heal()
@@ -134,10 +140,11 @@ func (c *Cluster) Heal(ctx context.Context) error {
 	return err
 }
 
-// Confirm tries all links, and says which aren't what they were made to be: a cut that lets something pass, one that was
-// healed and doesn't, or a node that gets or sends more than its limit. Limits come last, for to try them fills the links.
+// Confirm probes all links and returns an error for each that does not behave as configured: a cut
+// link that passes traffic, a healed link that passes none, or a node that exceeds its bandwidth
+// limit. Limits are probed last, because that saturates the links.
 func (c *Cluster) Confirm(ctx context.Context) error {
-	err := together(c.state(), func(p pair, l Link) error {
+	err := forEachParallel(c.linkStates(), func(p pair, l Link) error {
 		if err := c.network.confirm(ctx, p, l); err != nil {
 			return fmt.Errorf("from %s to %s: %w", c.endID(p.from), c.endID(p.to), err)
 		}
@@ -146,7 +153,7 @@ func (c *Cluster) Confirm(ctx context.Context) error {
 	c.links.mu.Lock()
 	limited := maps.Clone(c.links.limited)
 	c.links.mu.Unlock()
-	return errors.Join(err, together(limited, func(i, bytesPerSecond int) error {
+	return errors.Join(err, forEachParallel(limited, func(i, bytesPerSecond int) error {
 		if bytesPerSecond == 0 {
 			return nil
 		}
@@ -154,8 +161,8 @@ func (c *Cluster) Confirm(ctx context.Context) error {
 	}))
 }
 
-// together calls f for everything in a map at the same time.
-func together[K comparable, V any](all map[K]V, f func(K, V) error) (err error) {
+// forEachParallel calls f concurrently for each entry of a map, and joins the errors.
+func forEachParallel[K comparable, V any](all map[K]V, f func(K, V) error) (err error) {
 	errs := make(chan error, len(all))
 	for k, v := range all {
 		go func() { errs <- f(k, v) }()

@@ -16,12 +16,12 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// prepare makes a network without processes.
+// prepare sets up a cluster's network without starting any node.
 func prepare(t *testing.T, config cluster.Config) *cluster.Cluster {
 	t.Helper()
 	c, err := cluster.New(config)
 	require.NoError(t, err)
-	require.NoError(t, c.Prepare(within(t, patience)))
+	require.NoError(t, c.Prepare(within(t, waitTimeout)))
 	t.Cleanup(func() { require.NoError(t, c.Close()) })
 	return c
 }
@@ -32,39 +32,40 @@ func ip(t *testing.T, args ...string) {
 	require.NoError(t, err, "%s", out)
 }
 
-// Confirm notices a cut that isn't one, and a link that nobody cut and that is dead.
-func TestConfirmCanFail(t *testing.T) {
+// Confirm detects both a cut link that passes traffic and a healthy link that passes none.
+func TestConfirmDetectsMisconfiguredLinks(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c := prepare(t, config(t, cluster.Netns))
 	name := "kvj" + c.RunID() + "n1"
 	host := func(n *cluster.Node) string { host, _, _ := net.SplitHostPort(n.RaftAddress()); return host }
-	require.NoError(t, c.Confirm(within(t, patience)))
-	set(t, c, cluster.Link{Cut: true}, only("n1", "n2"))
-	require.NoError(t, c.Confirm(within(t, patience)), "n2 still reaches n1")
+	require.NoError(t, c.Confirm(within(t, waitTimeout)))
+	setLinks(t, c, cluster.Link{Cut: true}, only("n1", "n2"))
+	require.NoError(t, c.Confirm(within(t, waitTimeout)), "n2 still reaches n1")
 	ip(t, "-n", name, "neigh", "del", host(c.Node("n2")), "dev", "e0")
-	require.ErrorContains(t, c.Confirm(within(t, patience)), "from n1 to n2: something passes")
-	require.NoError(t, c.Heal(within(t, patience)), "also when somebody was first")
-	require.NoError(t, c.Confirm(within(t, patience)))
+	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n2: something passes")
+	require.NoError(t, c.Heal(within(t, waitTimeout)), "Heal succeeds even if the cut was already removed")
+	require.NoError(t, c.Confirm(within(t, waitTimeout)))
 
 	ip(t, "-n", name, "neigh", "replace", host(c.Node("n3")), "lladdr", "02:00:00:00:00:99", "dev", "e0", "nud", "permanent")
-	require.ErrorContains(t, c.Confirm(within(t, patience)), "from n1 to n3: nothing passes")
+	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n3: nothing passes")
 }
 
-// Loss and resets act and can be told from a link as it should be, and so can a limit.
-func TestPacketFaults(t *testing.T) {
+// Packet loss, resets and bandwidth limits take effect, and Confirm can distinguish them from a
+// healthy link.
+func TestNetnsInjectsLossResetsAndBandwidthLimits(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c := prepare(t, config(t, cluster.Netns))
-	ctx := within(t, patience)
+	ctx := within(t, waitTimeout)
 	slow := func(string, string, cluster.Link) cluster.Link { return cluster.Link{Delay: time.Second} }
 	require.ErrorIs(t, c.Change(ctx, slow), errors.ErrUnsupported)
 	impossible := func(string, string, cluster.Link) cluster.Link { return cluster.Link{Loss: 2} }
 	require.ErrorContains(t, c.Change(ctx, impossible), "invalid link")
-	set(t, c, cluster.Link{Loss: 0.2}, only("n1", "n2"))
-	set(t, c, cluster.Link{Loss: 0.3}, only(cluster.Clients, "n1"))
-	set(t, c, cluster.Link{Loss: 0.3}, only("n3", cluster.Clients))
-	set(t, c, cluster.Link{Reset: true}, only("n2", "n3"))
+	setLinks(t, c, cluster.Link{Loss: 0.2}, only("n1", "n2"))
+	setLinks(t, c, cluster.Link{Loss: 0.3}, only(cluster.Clients, "n1"))
+	setLinks(t, c, cluster.Link{Loss: 0.3}, only("n3", cluster.Clients))
+	setLinks(t, c, cluster.Link{Reset: true}, only("n2", "n3"))
 	require.NoError(t, c.Confirm(ctx))
 	require.NoError(t, c.Heal(ctx))
 	require.NoError(t, c.Limit(ctx, "n1", 100_000))
@@ -72,7 +73,7 @@ func TestPacketFaults(t *testing.T) {
 	require.Error(t, c.Limit(ctx, "n4", 1))
 	require.NoError(t, c.Confirm(ctx))
 	require.NoError(t, exec.Command("tc", "qdisc", "del", "dev", "kvj"+c.RunID()+"n1", "root").Run())
-	require.ErrorContains(t, c.Confirm(ctx), "bytes pass in", "nothing bounds what the node gets")
+	require.ErrorContains(t, c.Confirm(ctx), "bytes pass in", "the node's inbound limit was removed")
 	require.NoError(t, c.Limit(ctx, "n1", 50_000))
 	require.NoError(t, c.Heal(ctx))
 	require.NoError(t, c.Confirm(ctx))

@@ -18,26 +18,28 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// holeTimeout is how long a connection through a cut is watched.
-const holeTimeout = 300 * time.Millisecond
+// blackholeTimeout is how long a probe waits to confirm that a cut link drops traffic.
+const blackholeTimeout = 300 * time.Millisecond
 
-// loopback has a proxy for each ordered pair of nodes and port. The clients' are those of the nodes.
+// loopback is the network backend with one proxy per ordered pair of nodes and per port. Clients
+// use each node's client proxy.
 type loopback struct {
-	cluster *Cluster
-	run     *run
-	proxies map[pair][]*proxy.Proxy // from a node to the raft port and to the client port of another
-	maps    [localcluster.MaxNodes + 1]string
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	cluster  *Cluster
+	run      *run
+	proxies  map[pair][]*proxy.Proxy // from one node to another node's Raft port and client port
+	dialMaps [localcluster.MaxNodes + 1]string
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
 }
 
 func (n *loopback) namespace(int) string { return "" }
 
-func (n *loopback) environment(i int) []string { return []string{"KVNODE_DIAL_MAP=" + n.maps[i]} }
+func (n *loopback) environment(i int) []string { return []string{"KVNODE_DIAL_MAP=" + n.dialMaps[i]} }
 
-// start starts the proxies. A kvnode that would go past them is refused.
+// start starts the proxies. It rejects a kvnode binary built without the faults tag, which would
+// bypass them.
 func (n *loopback) start(context.Context) error {
-	if err := hasFaults(n.cluster.config.Binary); err != nil {
+	if err := checkFaultsTag(n.cluster.config.Binary); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -52,15 +54,15 @@ func (n *loopback) start(context.Context) error {
 				return err
 			}
 			n.proxies[p] = append(n.proxies[p], x)
-			n.wg.Go(func() { n.cluster.report(x.Run(ctx)) })
-			n.maps[p.from] = strings.TrimPrefix(n.maps[p.from]+","+target+"="+x.Addr(), ",")
+			n.wg.Go(func() { n.cluster.recordFailure(x.Run(ctx)) })
+			n.dialMaps[p.from] = strings.TrimPrefix(n.dialMaps[p.from]+","+target+"="+x.Addr(), ",")
 		}
 	}
 	return nil
 }
 
-// hasFaults says why a binary can't take part, if it can't.
-func hasFaults(binary string) error {
+// checkFaultsTag returns an error unless binary was built with the faults tag.
+func checkFaultsTag(binary string) error {
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {
 		return err
@@ -81,7 +83,8 @@ func (n *loopback) close() error {
 	return nil
 }
 
-// between returns the proxies for connections from one end to another; none to the clients, who are only callers.
+// between returns the proxies for connections from p.from to p.to. There are none to the clients,
+// which never accept connections.
 func (n *loopback) between(p pair) []*proxy.Proxy {
 	switch {
 	case p.to == 0:
@@ -102,16 +105,16 @@ func (n *loopback) supports(l Link) error {
 	return nil
 }
 
-// apply disturbs what is sent on connections of both directions: as requests on those from the end that sends, and as
-// answers on the others.
+// apply injects the faults of each changed link into connections opened by either endpoint. They
+// affect the requests on the sender's connections, and the responses on the receiver's connections.
 func (n *loopback) apply(_ context.Context, all map[pair]Link, changed []pair) (err error) {
 	for _, p := range changed {
 		back := pair{p.to, p.from}
 		for _, x := range n.between(p) {
-			err = errors.Join(err, disturb(x, proxy.ToTarget, all[p]))
+			err = errors.Join(err, setFlow(x, proxy.ToTarget, all[p]))
 		}
 		for _, x := range n.between(back) {
-			err = errors.Join(err, disturb(x, proxy.ToClient, all[p]))
+			err = errors.Join(err, setFlow(x, proxy.ToClient, all[p]))
 		}
 		for _, x := range slices.Concat(n.between(p), n.between(back)) {
 			if x.Refuse(all[p].Reset || all[back].Reset); all[p].Reset {
@@ -122,8 +125,9 @@ func (n *loopback) apply(_ context.Context, all map[pair]Link, changed []pair) (
 	return err
 }
 
-// disturb changes what a link is about in the flow of a proxy.
-func disturb(x *proxy.Proxy, d proxy.Direction, l Link) error {
+// setFlow applies the faults in l to one direction of a proxy, and keeps the proxy's other
+// settings.
+func setFlow(x *proxy.Proxy, d proxy.Direction, l Link) error {
 	f := x.Flow(d)
 	f.Cut, f.Delay, f.Jitter, f.Hold = l.Cut, l.Delay, l.Jitter, l.Hold
 	return x.Set(d, f)
@@ -145,51 +149,54 @@ func (n *loopback) limit(_ context.Context, i, bytesPerSecond int) (err error) {
 	return err
 }
 
-// confirm looks whether connections come to be that the link has a part in, those from its end and those to it. Through
-// a cut, in either direction, none does. It can say nothing of a node that doesn't run.
+// confirm probes the connections that use the link, whichever endpoint opens them. If either
+// direction is cut, no connection may be established. It skips connections to a node that is not
+// running.
 func (n *loopback) confirm(ctx context.Context, p pair, l Link) error {
 	holds := func(x *proxy.Proxy) bool { return x.Holding(proxy.ToTarget) }
 	if l.Hold != "" && !slices.ContainsFunc(n.between(p), holds) {
 		return fmt.Errorf("nothing is held back that carries %q", l.Hold)
 	}
-	err := n.confirmWay(ctx, p, proxy.ToTarget, l)
-	return errors.Join(err, n.confirmWay(ctx, pair{p.to, p.from}, proxy.ToClient, l))
+	err := n.confirmDirection(ctx, p, proxy.ToTarget, l)
+	return errors.Join(err, n.confirmDirection(ctx, pair{p.to, p.from}, proxy.ToClient, l))
 }
 
-// confirmWay tries the connections from one end to another, one direction of which is the link.
-func (n *loopback) confirmWay(ctx context.Context, p pair, d proxy.Direction, l Link) error {
+// confirmDirection probes the connections from p.from to p.to. Their direction d must behave as l
+// specifies.
+func (n *loopback) confirmDirection(ctx context.Context, p pair, d proxy.Direction, l Link) error {
 	if p.to == 0 || !n.cluster.nodes[p.to-1].Running() {
 		return nil
 	}
 	for _, x := range n.between(p) {
 		if l.Cut && !x.Flow(d).Cut {
-			return errPasses
+			return errNotBlocked
 		}
-		hole, timeout := x.Flow(proxy.ToTarget).Cut || x.Flow(proxy.ToClient).Cut, holeTimeout
-		if !hole {
-			timeout = probeEvery * patientProbes
+		cut, timeout := x.Flow(proxy.ToTarget).Cut || x.Flow(proxy.ToClient).Cut, blackholeTimeout
+		if !cut {
+			timeout = probeInterval * healthyProbes
 		}
 		began := time.Now()
-		switch ended, err := ends(ctx, x.Addr(), timeout); {
+		switch closed, err := probeClose(ctx, x.Addr(), timeout); {
 		case err != nil:
 			return err
-		case hole && ended:
-			return errPasses
-		case !hole && !ended:
-			return errLost
-		case !hole && time.Since(began) < l.Delay:
+		case cut && closed:
+			return errNotBlocked
+		case !cut && !closed:
+			return errBlocked
+		case !cut && time.Since(began) < l.Delay:
 			return fmt.Errorf("it takes %v, not %v", time.Since(began), l.Delay)
 		}
 	}
 	return nil
 }
 
-// ends tells whether the other end of a connection answers the end of what is said with its own.
-func ends(ctx context.Context, address string, timeout time.Duration) (bool, error) {
+// probeClose connects to address, closes its sending side, and reports whether the peer closes the
+// connection within the timeout.
+func probeClose(ctx context.Context, address string, timeout time.Duration) (bool, error) {
 	var d net.Dialer
 	raw, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {
-		return true, nil // reset: it came through
+		return true, nil // a reset shows that the probe got through
 	}
 	c := raw.(*net.TCPConn)
 	defer c.Close()

@@ -15,24 +15,25 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// childVariable holds the configuration of a process of this binary that runs clusters until it is ended.
-const childVariable = "CLUSTER_TEST_CHILD"
+// childEnv names the environment variable that holds a childConfig as JSON. If it is set, the test
+// binary runs clusters until it is killed, instead of running tests.
+const childEnv = "CLUSTER_TEST_CHILD"
 
-// childConfig is what the child is told.
+// childConfig is the configuration of the child process.
 type childConfig struct {
 	Backend     cluster.Backend
 	Dir, Binary string
 	Clusters    int
 }
 
-// childReport is what it says when the nodes run.
+// childReport is what the child process prints once its nodes have started.
 type childReport struct {
 	RunIDs []string
 	PIDs   []int
 }
 
 func TestMain(m *testing.M) {
-	if text := os.Getenv(childVariable); text != "" {
+	if text := os.Getenv(childEnv); text != "" {
 		if err := child(text); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}
@@ -41,16 +42,17 @@ func TestMain(m *testing.M) {
 	os.Exit(clustertest.Main(m, cluster.CloseAll))
 }
 
-// child starts clusters, says so on the standard output and waits for its end, which comes from outside.
+// child starts the configured clusters, prints a childReport to standard output and waits to be
+// killed.
 func child(text string) error {
-	var told childConfig
-	if err := json.Unmarshal([]byte(text), &told); err != nil {
+	var cfg childConfig
+	if err := json.Unmarshal([]byte(text), &cfg); err != nil {
 		return err
 	}
 	clustertest.OnSignal(cluster.CloseAll)
 	var report childReport
-	for i := range told.Clusters {
-		c, err := cluster.New(cluster.Config{Backend: told.Backend, Dir: filepath.Join(told.Dir, fmt.Sprint(i)), Binary: told.Binary})
+	for i := range cfg.Clusters {
+		c, err := cluster.New(cluster.Config{Backend: cfg.Backend, Dir: filepath.Join(cfg.Dir, fmt.Sprint(i)), Binary: cfg.Binary})
 		if err != nil {
 			return err
 		}

@@ -16,31 +16,33 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What is measured here are times that can't be shorter while a fault acts. How long something may take at most says nothing
-// on a machine that is busy.
+// The measurements in this file check only lower bounds on durations while a fault is active. Upper
+// bounds are unreliable on a busy machine.
 
 const (
-	// measureTimeout bounds one measurement.
+	// measureTimeout is the timeout of one measurement.
 	measureTimeout = 10 * time.Second
-	// questions are enough to tell a connection that carries a few thousand bytes a second from a busy machine.
-	questions = 8
-	// limitBurst is how much passes a limit at once, in bytes.
+	// rateRequests is the number of requests in a rate measurement. It is enough to distinguish a
+	// connection limited to a few KB/s from a busy machine.
+	rateRequests = 8
+	// limitBurst is the burst size of a bandwidth limit, in bytes.
 	limitBurst = 32 << 10
-	// datagram is the size of those that fill a link, in bytes.
-	datagram = 1400
+	// datagramSize is the size in bytes of the datagrams that saturate a link.
+	datagramSize = 1400
 )
 
-// RoundTrip returns how long the end of a connection takes through the client proxy to the node, and its answer back.
+// RoundTrip measures the round-trip time through the client proxy. It closes the sending side of a
+// new connection and waits for the node to close the other side.
 func (n *Node) RoundTrip(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
-	answered, err := ends(ctx, n.ProxyAddress(), measureTimeout)
-	if err == nil && !answered {
-		err = errLost
+	closed, err := probeClose(ctx, n.ProxyAddress(), measureTimeout)
+	if err == nil && !closed {
+		err = errBlocked
 	}
 	return time.Since(began), err
 }
 
-// ConfirmRate says when more than so many bytes a second come from the node through its client proxy.
+// ConfirmRate returns an error if the node sends more than bytesPerSecond through its client proxy.
 func (n *Node) ConfirmRate(ctx context.Context, bytesPerSecond int) error {
 	rate, err := n.rate(ctx)
 	if err == nil && rate > float64(bytesPerSecond) {
@@ -49,17 +51,17 @@ func (n *Node) ConfirmRate(ctx context.Context, bytesPerSecond int) error {
 	return err
 }
 
-// rate returns how many bytes a second come from the node through its client proxy, on one connection that always has some to
-// carry.
+// rate measures the throughput from the node through its client proxy, on a single connection that
+// it keeps busy.
 func (n *Node) rate(ctx context.Context) (bytesPerSecond float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
-	var came atomic.Int64
+	var received atomic.Int64
 	conn, err := grpc.NewClient("passthrough:///"+n.ProxyAddress(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			var d net.Dialer
 			c, err := d.DialContext(ctx, "tcp", address)
-			return &countedConn{c, &came}, err
+			return &countedConn{c, &received}, err
 		}))
 	if err != nil {
 		return 0, err
@@ -67,45 +69,47 @@ func (n *Node) rate(ctx context.Context) (bytesPerSecond float64, err error) {
 	defer conn.Close()
 	began := time.Now()
 	var group errgroup.Group
-	for range questions {
+	for range rateRequests {
 		group.Go(func() error {
 			_, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{}, grpc.WaitForReady(true))
 			return err
 		})
 	}
 	err = group.Wait()
-	return float64(came.Load()) / time.Since(began).Seconds(), err
+	return float64(received.Load()) / time.Since(began).Seconds(), err
 }
 
-// countedConn counts the bytes that come.
+// countedConn counts the bytes read from a connection.
 type countedConn struct {
 	net.Conn
-	came *atomic.Int64
+	received *atomic.Int64
 }
 
 func (c *countedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.came.Add(int64(n))
+	c.received.Add(int64(n))
 	return n, err
 }
 
-// confirmLimit looks at the connections of clients: all have the same limit.
+// confirmLimit measures only a client connection, because all of the node's connections have the
+// same limit.
 func (n *loopback) confirmLimit(ctx context.Context, i, bytesPerSecond int) error {
 	return n.cluster.nodes[i-1].ConfirmRate(ctx, bytesPerSecond)
 }
 
-// confirmLimit fills the cable of a node, first one way and then the other.
+// confirmLimit saturates the node's virtual interface, first inbound and then outbound.
 func (n *netns) confirmLimit(ctx context.Context, i, bytesPerSecond int) error {
 	for _, p := range []pair{{0, i}, {i, 0}} {
-		if err := n.fill(ctx, p, bytesPerSecond); err != nil {
+		if err := n.saturate(ctx, p, bytesPerSecond); err != nil {
 			return fmt.Errorf("from %s to %s: %w", n.cluster.endID(p.from), n.cluster.endID(p.to), err)
 		}
 	}
 	return nil
 }
 
-// fill sends what takes an eighth of a second beyond the burst that passes at once.
-func (n *netns) fill(ctx context.Context, p pair, bytesPerSecond int) error {
+// saturate sends one burst plus 125 ms worth of data at the limit, and checks that the data does
+// not arrive faster than the limit allows.
+func (n *netns) saturate(ctx context.Context, p pair, bytesPerSecond int) error {
 	in, out, err := n.sockets(p)
 	if err != nil {
 		return err
@@ -113,21 +117,21 @@ func (n *netns) fill(ctx context.Context, p pair, bytesPerSecond int) error {
 	defer in.Close()
 	defer out.Close()
 	began := time.Now()
-	for range (limitBurst+bytesPerSecond/8)/datagram + 1 {
-		_, _ = out.Write(make([]byte, datagram)) // one that is refused doesn't arrive
+	for range (limitBurst+bytesPerSecond/8)/datagramSize + 1 {
+		_, _ = out.Write(make([]byte, datagramSize)) // a failed write counts as a lost datagram
 	}
 	var last time.Duration
-	came := 0
-	for ctx.Err() == nil && arrives(in, 20*probeEvery) {
-		came += datagram
+	received := 0
+	for ctx.Err() == nil && arrives(in, 20*probeInterval) {
+		received += datagramSize
 		last = time.Since(began)
 	}
-	least := time.Duration(float64(came-limitBurst) / float64(bytesPerSecond) * float64(time.Second))
+	minDuration := time.Duration(float64(received-limitBurst) / float64(bytesPerSecond) * float64(time.Second))
 	switch {
-	case least <= 0:
-		return fmt.Errorf("only %d bytes pass", came)
-	case last < least:
-		return fmt.Errorf("%d bytes pass in %v, not in %v at least", came, last, least)
+	case minDuration <= 0:
+		return fmt.Errorf("only %d bytes pass", received)
+	case last < minDuration:
+		return fmt.Errorf("%d bytes pass in %v, not in %v at least", received, last, minDuration)
 	}
 	return nil
 }

@@ -7,54 +7,60 @@ import (
 	"strings"
 )
 
-// apart is how far the ports are from each other that a node has one after the other.
-const apart = 1000
+// portStep is how much a node's port numbers increase with each move.
+const portStep = 1000
 
-// Move says how a node comes back elsewhere: at another port of its host for raft, and what else is set.
+// Move describes a change of a node's addresses. The Raft port always changes, and the host stays
+// the same.
 type Move struct {
-	// Clients have to look for it at another port too.
+	// Clients also changes the client port.
 	Clients bool
-	// Untold keeps from it where the others are now: it knows what it was last told.
+	// Untold starts the node without the current addresses of its peers, so it knows only those
+	// that it last stored.
 	Untold bool
-	// Astray has it advertise an address at which nobody is.
+	// Astray makes the node advertise a Raft address on which nothing listens.
 	Astray bool
 }
 
-// place is where a node is, by how far its ports are from the first ones.
-type place struct {
+// placement holds a node's latest Move and the offsets of its ports from their initial values.
+type placement struct {
 	Move
 	raft, client uint16
 }
 
-// Move has the node be elsewhere from its next start on; it mustn't run. With Loopback, nodes reach it there past all faults of the network.
+// Move changes the node's addresses as of its next start. The node must not be running. With
+// Loopback, connections from other nodes to the new addresses bypass all network faults.
 func (n *Node) Move(m Move) {
-	to := place{Move: m, raft: n.place.Load().raft + apart, client: n.place.Load().client}
+	to := placement{Move: m, raft: n.placement.Load().raft + portStep, client: n.placement.Load().client}
 	if m.Clients {
-		to.client += apart
+		to.client += portStep
 	}
-	n.place.Store(&to)
+	n.placement.Store(&to)
 	n.proxy.Lead(n.ClientAddress())
 }
 
-// RaftAddress returns host:port of the raft port.
-func (n *Node) RaftAddress() string { return shifted(n.Node.RaftAddress(), n.place.Load().raft) }
+// RaftAddress returns the host:port of the node's Raft listener.
+func (n *Node) RaftAddress() string { return shiftPort(n.Node.RaftAddress(), n.placement.Load().raft) }
 
-// ClientAddress returns host:port of the client service.
-func (n *Node) ClientAddress() string { return shifted(n.Node.ClientAddress(), n.place.Load().client) }
+// ClientAddress returns the host:port of the node's client service.
+func (n *Node) ClientAddress() string {
+	return shiftPort(n.Node.ClientAddress(), n.placement.Load().client)
+}
 
-func shifted(address string, by uint16) string {
+func shiftPort(address string, by uint16) string {
 	a := netip.MustParseAddrPort(address)
 	return netip.AddrPortFrom(a.Addr(), a.Port()+by).String()
 }
 
-// placed returns the arguments of the node with those that say where it and the others are.
-func (n *Node) placed(args []string) (list []string) {
-	now := n.place.Load()
+// withAddresses returns args with the flags for the node's own and its peers' addresses brought up
+// to date.
+func (n *Node) withAddresses(args []string) (list []string) {
+	current := n.placement.Load()
 	for _, arg := range args {
 		switch name, _, _ := strings.Cut(arg, "="); {
-		case name == "--initial-cluster" && now.Untold:
+		case name == "--initial-cluster" && current.Untold:
 		case name == "--initial-cluster":
-			list = append(list, n.membership())
+			list = append(list, n.bootstrapFlag())
 		case name == "--listen-client":
 			list = append(list, name+"="+n.ClientAddress())
 		case name == "--listen-raft":
@@ -64,9 +70,9 @@ func (n *Node) placed(args []string) (list []string) {
 		}
 	}
 	switch {
-	case now.Astray:
-		list = append(list, "--advertise-raft="+shifted(n.RaftAddress(), 1))
-	case now.raft > 0: // or it would advertise what it did last time
+	case current.Astray:
+		list = append(list, "--advertise-raft="+shiftPort(n.RaftAddress(), 1))
+	case current.raft > 0: // otherwise the node would advertise its previous address
 		list = append(list, "--advertise-raft="+n.RaftAddress())
 	}
 	return list

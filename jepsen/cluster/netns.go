@@ -14,24 +14,26 @@ import (
 )
 
 const (
-	// nobody is a hardware address that no interface has. What is sent there is lost in silence.
-	nobody = "02:00:00:00:00:99"
-	// device is the interface of a node in its namespace.
+	// blackholeMAC is a hardware address that no interface has. Frames sent to it are silently
+	// dropped.
+	blackholeMAC = "02:00:00:00:00:99"
+	// device is the name of a node's interface inside its namespace.
 	device = "e0"
 )
 
-// netns gives each node a namespace with an interface on a bridge, where the clients are too.
+// netns is the network backend that gives each node its own namespace, with an interface on a
+// shared bridge. Clients connect through the bridge too.
 type netns struct {
 	cluster *Cluster
 	run     *run
-	cut     map[pair]bool // as it was made
-	ruled   bool          // whether nft was used
+	cut     map[pair]bool // the cuts currently installed
+	usedNft bool          // whether nft rules were ever loaded
 }
 
-// bridge is the bridge of a run, an interface of this process's namespace too.
+// bridge returns the name of the run's bridge, which is an interface in this process's namespace.
 func (r *run) bridge() string { return "kvj" + r.ID + "b" }
 
-// node is the name of the namespace of a node, and of the end of its cable on the bridge.
+// node returns the name of node i's namespace. The bridge end of its veth pair has the same name.
 func (r *run) node(i int) string { return fmt.Sprintf("kvj%sn%d", r.ID, i) }
 
 func (n *netns) namespace(i int) string {
@@ -54,18 +56,18 @@ func (n *netns) start(ctx context.Context) error {
 	}
 	for i := 1; i <= n.run.Nodes; i++ {
 		name := n.run.node(i)
-		if err := command(ctx, "", "ip", "netns", "add", name); err != nil {
+		if err := runCommand(ctx, "", "ip", "netns", "add", name); err != nil {
 			return err
 		}
 		root = append(root,
 			fmt.Sprintf("link add %s type veth peer name %s netns %s", name, device, name),
 			fmt.Sprintf("link set %s master %s up", name, bridge))
 	}
-	if err := batch(ctx, "", root); err != nil {
+	if err := ipBatch(ctx, "", root); err != nil {
 		return err
 	}
 	for i := 1; i <= n.run.Nodes; i++ {
-		if err := batch(ctx, n.run.node(i), []string{
+		if err := ipBatch(ctx, n.run.node(i), []string{
 			"link set lo up",
 			fmt.Sprintf("addr add %s/24 dev %s", n.run.address(i), device),
 			"link set " + device + " up",
@@ -76,11 +78,11 @@ func (n *netns) start(ctx context.Context) error {
 	return nil
 }
 
-// removeNamespaces removes the namespaces and interfaces of a run, as far as there are any.
+// removeNamespaces removes those of a run's namespaces and interfaces that exist.
 func removeNamespaces(ctx context.Context, r *run) (err error) {
 	remove := func(path string, args ...string) {
 		if _, e := os.Lstat(path); !errors.Is(e, fs.ErrNotExist) {
-			err = errors.Join(err, command(ctx, "", "ip", args...))
+			err = errors.Join(err, runCommand(ctx, "", "ip", args...))
 		}
 	}
 	for i := 1; i <= r.Nodes; i++ {
@@ -92,17 +94,17 @@ func removeNamespaces(ctx context.Context, r *run) (err error) {
 	return err
 }
 
-// batch runs several commands of ip in a namespace.
-func batch(ctx context.Context, namespace string, lines []string) error {
+// ipBatch runs several ip commands in a namespace.
+func ipBatch(ctx context.Context, namespace string, lines []string) error {
 	var args []string
 	if namespace != "" {
 		args = []string{"-n", namespace}
 	}
-	return command(ctx, strings.Join(lines, "\n")+"\n", "ip", append(args, "-batch", "-")...)
+	return runCommand(ctx, strings.Join(lines, "\n")+"\n", "ip", append(args, "-batch", "-")...)
 }
 
-// command runs a program to its end.
-func command(ctx context.Context, input, name string, args ...string) error {
+// runCommand runs a program with the given standard input and waits for it to exit.
+func runCommand(ctx context.Context, input, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stdin = strings.NewReader(input)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -118,19 +120,20 @@ func (n *netns) supports(l Link) error {
 	return nil
 }
 
-// apply makes cuts by false entries in the table of neighbours of the end that sends, the rest by nft.
+// apply cuts a link by adding a bogus entry to the sender's neighbor (ARP) table. It injects all
+// other faults with nft.
 func (n *netns) apply(ctx context.Context, all map[pair]Link, changed []pair) error {
-	lines := map[int][]string{} // by the end that sends
-	rules := false
+	lines := map[int][]string{} // ip commands by sender
+	needsRules := false
 	for _, p := range changed {
-		rules = rules || all[p].Loss > 0 || all[p].Reset || all[p].Refuse
+		needsRules = needsRules || all[p].Loss > 0 || all[p].Reset || all[p].Refuse
 		if all[p].Cut != n.cut[p] {
-			lines[p.from] = append(lines[p.from], n.neighbour(p, all[p].Cut))
-			n.cut[p] = true // until it is known to be mended
+			lines[p.from] = append(lines[p.from], n.neighborCommand(p, all[p].Cut))
+			n.cut[p] = true // assume that it is cut until the command succeeds
 		}
 	}
 	for from, l := range lines {
-		if err := batch(ctx, n.namespace(from), l); err != nil {
+		if err := ipBatch(ctx, n.namespace(from), l); err != nil {
 			return err
 		}
 		for _, p := range changed {
@@ -139,15 +142,15 @@ func (n *netns) apply(ctx context.Context, all map[pair]Link, changed []pair) er
 			}
 		}
 	}
-	if !rules && !n.ruled {
+	if !needsRules && !n.usedNft {
 		return nil
 	}
-	n.ruled = true
-	return n.rule(ctx, all)
+	n.usedNft = true
+	return n.loadRules(ctx, all)
 }
 
-// neighbour returns the command that makes or mends a cut.
-func (n *netns) neighbour(p pair, cut bool) string {
+// neighborCommand returns the ip command that cuts or heals a link.
+func (n *netns) neighborCommand(p pair, cut bool) string {
 	dev := device
 	if p.from == 0 {
 		dev = n.run.bridge()
@@ -155,26 +158,26 @@ func (n *netns) neighbour(p pair, cut bool) string {
 	if !cut {
 		return fmt.Sprintf("neigh flush to %s dev %s nud permanent", n.run.address(p.to), dev)
 	}
-	return fmt.Sprintf("neigh replace %s lladdr %s dev %s nud permanent", n.run.address(p.to), nobody, dev)
+	return fmt.Sprintf("neigh replace %s lladdr %s dev %s nud permanent", n.run.address(p.to), blackholeMAC, dev)
 }
 
-// rule loads the rules of all nodes for loss and resets. They are at the end that receives, or at the node when that is
-// the clients.
-func (n *netns) rule(ctx context.Context, all map[pair]Link) error {
+// loadRules loads each node's nft rules for packet loss and resets. A link's rules are installed on
+// the receiving node, or on the sending node if the clients are the receiver.
+func (n *netns) loadRules(ctx context.Context, all map[pair]Link) error {
 	for i := 1; i <= n.run.Nodes; i++ {
 		var in, out string
 		for p, l := range all {
 			if p.to == i {
-				in += rules("saddr", n.run.address(p.from), l)
+				in += nftRules("saddr", n.run.address(p.from), l)
 			}
 			if p.from == i && p.to == 0 {
-				out += rules("daddr", n.run.address(0), l)
+				out += nftRules("daddr", n.run.address(0), l)
 			}
 		}
 		table := "add table ip kvj\ndelete table ip kvj\ntable ip kvj {\n" +
 			"chain in {\ntype filter hook input priority 0\n" + in + "}\n" +
 			"chain out {\ntype filter hook output priority 0\n" + out + "}\n}\n"
-		err := n.cluster.nodes[i-1].thread.do(func() error { return command(ctx, table, "nft", "-f", "-") })
+		err := n.cluster.nodes[i-1].thread.do(func() error { return runCommand(ctx, table, "nft", "-f", "-") })
 		if err != nil {
 			return err
 		}
@@ -182,20 +185,20 @@ func (n *netns) rule(ctx context.Context, all map[pair]Link) error {
 	return nil
 }
 
-func rules(end, address string, l Link) (text string) {
+func nftRules(addressField, address string, l Link) (text string) {
 	if l.Loss > 0 {
-		text += fmt.Sprintf("ip %s %s numgen random mod 1000 < %d counter drop\n", end, address, int(l.Loss*1000))
+		text += fmt.Sprintf("ip %s %s numgen random mod 1000 < %d counter drop\n", addressField, address, int(l.Loss*1000))
 	}
 	if l.Reset {
-		text += fmt.Sprintf("ip %s %s meta l4proto tcp counter reject with tcp reset\n", end, address)
+		text += fmt.Sprintf("ip %s %s meta l4proto tcp counter reject with tcp reset\n", addressField, address)
 	}
 	if l.Refuse {
-		text += fmt.Sprintf("ip %s %s tcp flags & (syn | ack) == syn counter reject with tcp reset\n", end, address)
+		text += fmt.Sprintf("ip %s %s tcp flags & (syn | ack) == syn counter reject with tcp reset\n", addressField, address)
 	}
 	return text
 }
 
-// limit shapes what leaves the node, and what leaves the other end of its cable.
+// limit shapes the outgoing traffic on both ends of the node's veth pair.
 func (n *netns) limit(ctx context.Context, i, bytesPerSecond int) error {
 	name := n.run.node(i)
 	var err error
@@ -209,7 +212,7 @@ func (n *netns) limit(ctx context.Context, i, bytesPerSecond int) error {
 			args = append(end, "replace", "dev", dev, "root", "tbf", "rate", fmt.Sprintf("%dbps", bytesPerSecond),
 				"burst", "32kb", "latency", "400ms")
 		}
-		err = errors.Join(err, command(ctx, "", "tc", args...))
+		err = errors.Join(err, runCommand(ctx, "", "tc", args...))
 	}
 	return err
 }

@@ -16,60 +16,68 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Node is one node of a cluster. Its methods may be used from any goroutine between Start and Close of the cluster. With
-// Loopback, clients that dial its ClientAddress go past all faults; see ProxyAddress and (*Cluster).ClientOptions.
+// Node is one node of a cluster. Its methods are safe for concurrent use between the cluster's
+// Start and Close. With Loopback, clients that dial its ClientAddress bypass all faults; see
+// ProxyAddress and (*Cluster).ClientOptions.
 type Node struct {
 	*localcluster.Node
-	cluster *Cluster
-	number  int // from 1
-	thread  *thread
-	proxy   *proxy.Proxy
-	binary  atomic.Value // a string
-	alone   atomic.Bool
-	joins   atomic.Bool
-	place   atomic.Pointer[place]
+	cluster    *Cluster
+	number     int // starts at 1
+	thread     *thread
+	proxy      *proxy.Proxy
+	binary     atomic.Value // holds a string
+	standalone atomic.Bool
+	joins      atomic.Bool
+	placement  atomic.Pointer[placement]
 }
 
-// ClientProxy returns the proxy in front of the client service, to disturb what passes.
+// ClientProxy returns the proxy in front of the node's client service. Use it to inject faults into
+// client traffic.
 func (n *Node) ClientProxy() *proxy.Proxy { return n.proxy }
 
-// ProxyAddress returns host:port of ClientProxy.
+// ProxyAddress returns the host:port of ClientProxy.
 func (n *Node) ProxyAddress() string { return n.proxy.Addr() }
 
-// PinnedOptions make a client use only this node, through its proxy, even after the node has moved.
+// PinnedOptions returns options that make a client use only this node, through its proxy, even
+// after the node has moved.
 func (n *Node) PinnedOptions() []client.Option {
 	return []client.Option{client.WithPinnedEndpoints(n.ProxyAddress())}
 }
 
-// Dir returns a folder for what belongs to the node and isn't its data, such as its log. Something may be mounted at its
-// DataDir while it doesn't run.
+// Dir returns the directory for the node's files other than its data, such as its log. It is
+// separate from DataDir, where a file system may be mounted while the node is stopped.
 func (n *Node) Dir() string { return filepath.Join(n.cluster.config.Dir, n.ID()) }
 
-// ClockFile and PointFile steer a node that was built with the tag faults: how wrong its clock is, and where it ends.
+// ClockFile returns the path of the file that sets the node's clock offset. It has an effect only
+// if kvnode was built with the faults tag.
 func (n *Node) ClockFile() string { return filepath.Join(n.Dir(), "clock-offset") }
 
-// PointFile is described at ClockFile.
+// PointFile returns the path of the file that selects the fault point at which the node crashes. It
+// has an effect only if kvnode was built with the faults tag.
 func (n *Node) PointFile() string { return filepath.Join(n.Dir(), "fault-point") }
 
-// Binary returns the path of the kvnode that Start starts.
+// Binary returns the path of the kvnode binary that Start runs.
 func (n *Node) Binary() string { return n.binary.Load().(string) }
 
-// SetBinary has the node run another kvnode from its next start on, such as one of another version.
+// SetBinary sets the kvnode binary for the node's next start, for example to change its version.
 func (n *Node) SetBinary(path string) { n.binary.Store(path) }
 
-// SetAlone has the node begin a cluster of its own, if its data folder is empty at its next start.
-func (n *Node) SetAlone() { n.alone.Store(true) }
+// SetAlone makes the node bootstrap a single-node cluster if its data directory is empty at its
+// next start.
+func (n *Node) SetAlone() { n.standalone.Store(true) }
 
 // Alone reports whether SetAlone was called.
-func (n *Node) Alone() bool { return n.alone.Load() }
+func (n *Node) Alone() bool { return n.standalone.Load() }
 
-// SetJoins has the node wait to be added to a cluster, if its data folder is empty at its next start.
+// SetJoins makes the node wait to be added to a cluster if its data directory is empty at its next
+// start.
 func (n *Node) SetJoins() { n.joins.Store(true) }
 
-// membership is the flag that says how the node begins when its data folder is empty.
-func (n *Node) membership() string {
+// bootstrapFlag returns the flag that determines whether a node with an empty data directory
+// bootstraps a cluster or joins one.
+func (n *Node) bootstrapFlag() string {
 	founders := n.cluster.Founders()
-	if n.alone.Load() {
+	if n.standalone.Load() {
 		founders = []*Node{n}
 	} else if n.joins.Load() || !slices.Contains(founders, n) {
 		return "--join"
@@ -81,19 +89,21 @@ func (n *Node) membership() string {
 	return "--initial-cluster=" + strings.Join(list, ",")
 }
 
-// Start starts the node unless it runs, without waiting until it is ready.
+// Start starts the node if it is not running. It does not wait for the node to become ready.
 func (n *Node) Start() error { return n.Node.Start(context.Background()) }
 
-// Running tells whether the node has a process that isn't paused.
+// Running reports whether the node has a process that is not paused.
 func (n *Node) Running() bool { return n.State().PID != 0 && !n.State().Paused }
 
-// Exit tells how the last process of the node ended; ok is false while it runs and before the first.
+// Exit returns the exit status of the node's last process. The result ok is false if the node is
+// running or was never started.
 func (n *Node) Exit() (exit localcluster.Exit, ok bool) {
 	state := n.State()
 	return state.Last, state.PID == 0 && state.Starts > 0
 }
 
-// Dial connects to an address as the node itself would: its own addresses past all faults.
+// Dial connects to address from the node's network namespace. Connections to the node's own
+// addresses bypass all faults.
 func (n *Node) Dial(ctx context.Context, address string) (c net.Conn, err error) {
 	err = n.thread.do(func() error {
 		d := net.Dialer{Timeout: dialTimeout}
@@ -103,7 +113,8 @@ func (n *Node) Dial(ctx context.Context, address string) (c net.Conn, err error)
 	return c, err
 }
 
-// TransferLeader asks this node, which must lead, to hand leadership to another one, whichever it likes when to is empty.
+// TransferLeader transfers leadership from this node, which must be the leader, to the node with
+// the given ID. If to is empty, the leader chooses.
 func (n *Node) TransferLeader(ctx context.Context, to string) error {
 	return n.Ask(func(c kvoncev1.ClusterClient) error {
 		_, err := c.TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: to})
@@ -111,7 +122,8 @@ func (n *Node) TransferLeader(ctx context.Context, to string) error {
 	})
 }
 
-// UpdateMember tells this node, which must lead, where another one is, as kvclient member update does.
+// UpdateMember sends m's current Raft address to this node, which must be the leader. It is
+// equivalent to "kvclient member update".
 func (n *Node) UpdateMember(ctx context.Context, m *Node) error {
 	return n.Ask(func(c kvoncev1.ClusterClient) error {
 		_, err := c.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: m.ID(), RaftAddress: m.RaftAddress(), Moves: true})

@@ -17,14 +17,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Nodes can be ended in every way, and started again, and tell how they ended.
-func TestNodesComeAndGo(t *testing.T) {
+// Nodes recover after being stopped, paused or killed, and report their exit status.
+func TestNodesCanBeStoppedPausedKilledAndRestarted(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		config.Flags = []string{"--setting=window=77"}
 		c, leader := start(t, config)
-		ctx := within(t, patience)
+		ctx := within(t, waitTimeout)
 		k := open(t, c.ClientOptions()...)
-		require.NoError(t, leader.Start(), "it runs already")
+		require.NoError(t, leader.Start(), "starting a running node is a no-op")
 		_, ended := leader.Exit()
 		require.False(t, ended)
 
@@ -61,11 +61,11 @@ func TestNodesComeAndGo(t *testing.T) {
 	})
 }
 
-// A node runs the binary that it was given last.
-func TestNodeOfAnotherBinary(t *testing.T) {
+// A restarted node runs the binary that was last passed to SetBinary.
+func TestSetBinaryAppliesAtNextStart(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, leader := start(t, config)
-		ctx := within(t, patience)
+		ctx := within(t, waitTimeout)
 		other := filepath.Join(t.TempDir(), "kvnode")
 		program, err := os.ReadFile(config.Binary)
 		require.NoError(t, err)
@@ -82,17 +82,18 @@ func TestNodeOfAnotherBinary(t *testing.T) {
 	})
 }
 
-// Nodes that join wait to be added, and one that is left alone serves by itself.
-func TestJoiningNodes(t *testing.T) {
+// A joining node waits to be added. After SetAlone, a node bootstraps a single-node cluster
+// instead.
+func TestLateNodeJoinsOrBootstrapsOwnCluster(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		config.Nodes, config.Joining = 3, 2
 		c, leader := start(t, config)
 		require.Equal(t, "n1", leader.ID())
-		ctx := within(t, patience)
+		ctx := within(t, waitTimeout)
 		k := open(t, c.ClientOptions()...)
 		joins, alone := c.Node("n2"), c.Node("n3")
 		require.NoError(t, joins.Start())
-		require.Eventually(t, func() bool { return k.AddMember(ctx, joins.ID(), joins.RaftAddress()) == nil }, patience, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return k.AddMember(ctx, joins.ID(), joins.RaftAddress()) == nil }, waitTimeout, 50*time.Millisecond)
 		_, err := c.WaitReady(ctx)
 		require.NoError(t, err)
 		alone.SetAlone()
@@ -100,6 +101,6 @@ func TestJoiningNodes(t *testing.T) {
 		require.Eventually(t, func() bool {
 			s, err := alone.Status(ctx)
 			return err == nil && s.GetReady() && len(s.GetMembers()) == 1
-		}, patience, 50*time.Millisecond)
+		}, waitTimeout, 50*time.Millisecond)
 	})
 }

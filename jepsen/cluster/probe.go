@@ -12,25 +12,29 @@ import (
 )
 
 const (
-	// probeEvery and probes say how datagrams are sent to see whether a link lets any pass.
-	probeEvery = 5 * time.Millisecond
-	probes     = 30
-	// patientProbes is how many are sent when one should pass: the machine may be busy.
-	patientProbes = 1000
-	// minLoss is the smallest loss that can be told from none.
+	// probeInterval is the time between probe datagrams. cutProbes is how many are sent to confirm
+	// that a link is cut.
+	probeInterval = 5 * time.Millisecond
+	cutProbes     = 30
+	// healthyProbes is the maximum number of probes on a link that should work. It is high because
+	// the machine may be busy.
+	healthyProbes = 1000
+	// minLoss is the lowest loss rate that probing can distinguish from no loss.
 	minLoss = 0.05
-	// lossProbes is how many datagrams make that sure, and lossBatch how many of them are on their way together.
+	// lossProbes is the number of datagrams needed to measure loss reliably. lossBatch is how many
+	// of them are in flight at a time.
 	lossProbes = 400
 	lossBatch  = 50
 )
 
-// errPasses and errLost say what a link does that it shouldn't.
+// errNotBlocked and errBlocked report a link that does not behave as configured.
 var (
-	errPasses = errors.New("something passes")
-	errLost   = errors.New("nothing passes")
+	errNotBlocked = errors.New("something passes")
+	errBlocked    = errors.New("nothing passes")
 )
 
-// confirm tries one direction of a link with datagrams, so that the way back doesn't matter, nor what the node does.
+// confirm probes one direction of a link. It uses datagrams, so the result depends on neither the
+// reverse direction nor the node.
 func (n *netns) confirm(ctx context.Context, p pair, l Link) error {
 	in, out, err := n.sockets(p)
 	if err != nil {
@@ -40,34 +44,34 @@ func (n *netns) confirm(ctx context.Context, p pair, l Link) error {
 	defer out.Close()
 	switch {
 	case l.Cut || l.Loss == 1:
-		if passes(ctx, in, out, probes) {
-			return errPasses
+		if anyArrives(ctx, in, out, cutProbes) {
+			return errNotBlocked
 		}
 		return nil
 	case l.Reset, l.Refuse:
 		return n.confirmReset(p)
 	case l.Loss >= minLoss:
-		lost := 1 - float64(count(in, out, lossProbes))/lossProbes
+		lost := 1 - float64(countArrivals(in, out, lossProbes))/lossProbes
 		if lost < l.Loss/2 || lost > (1+l.Loss)/2 {
 			return fmt.Errorf("of %d packets %.0f %% are lost, not %.0f %%", lossProbes, 100*lost, 100*l.Loss)
 		}
 		return nil
-	case !passes(ctx, in, out, patientProbes):
-		return errLost
+	case !anyArrives(ctx, in, out, healthyProbes):
+		return errBlocked
 	}
 	return nil
 }
 
-// sockets returns a socket at either end of a link, from out to in.
+// sockets opens a UDP socket at each endpoint of a link. Datagrams written to out arrive at in.
 func (n *netns) sockets(p pair) (in, out *net.UDPConn, err error) {
-	err = n.at(p.to).do(func() (err error) {
+	err = n.threadAt(p.to).do(func() (err error) {
 		in, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(n.run.address(p.to))})
 		return err
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	err = n.at(p.from).do(func() (err error) {
+	err = n.threadAt(p.from).do(func() (err error) {
 		out, err = net.DialUDP("udp4", nil, in.LocalAddr().(*net.UDPAddr))
 		return err
 	})
@@ -77,22 +81,22 @@ func (n *netns) sockets(p pair) (in, out *net.UDPConn, err error) {
 	return in, out, nil
 }
 
-// at returns the thread at an end of links.
-func (n *netns) at(i int) *thread {
+// threadAt returns the thread in the namespace of node i, or in that of the clients if i is 0.
+func (n *netns) threadAt(i int) *thread {
 	if i == 0 {
 		return n.cluster.thread
 	}
 	return n.cluster.nodes[i-1].thread
 }
 
-// passes sends datagrams until one arrives.
-func passes(ctx context.Context, in, out *net.UDPConn, most int) bool {
-	for range most {
+// anyArrives sends up to maxProbes datagrams and reports whether one arrives.
+func anyArrives(ctx context.Context, in, out *net.UDPConn, maxProbes int) bool {
+	for range maxProbes {
 		if ctx.Err() != nil {
 			return false
 		}
-		_, _ = out.Write([]byte{1}) // refused by a rule, or lost: nothing arrives
-		if arrives(in, probeEvery) {
+		_, _ = out.Write([]byte{1}) // a write that a rule rejects counts as a lost datagram
+		if arrives(in, probeInterval) {
 			return true
 		}
 	}
@@ -107,27 +111,28 @@ func arrives(in *net.UDPConn, within time.Duration) bool {
 	return err == nil
 }
 
-// count sends datagrams, as many at a time as surely have room at the other end, and returns how many arrive.
-func count(in, out *net.UDPConn, probes int) (got int) {
+// countArrivals sends datagrams and returns how many arrive. It sends them in batches that fit in
+// the receiver's socket buffer.
+func countArrivals(in, out *net.UDPConn, probes int) (got int) {
 	for sent := 1; sent <= probes; sent++ {
 		_, _ = out.Write([]byte{1})
-		for sent%lossBatch == 0 && arrives(in, 10*probeEvery) {
+		for sent%lossBatch == 0 && arrives(in, 10*probeInterval) {
 			got++
 		}
 	}
 	return got
 }
 
-// confirmReset tries to connect, which has to fail at once.
+// confirmReset checks that a connection attempt over the link is rejected immediately.
 func (n *netns) confirmReset(p pair) error {
 	if p.to == 0 {
-		return nil // nobody listens there
+		return nil // clients do not accept connections
 	}
-	return n.at(p.from).do(func() error {
+	return n.threadAt(p.from).do(func() error {
 		c, err := net.DialTimeout("tcp", n.cluster.nodes[p.to-1].ClientAddress(), time.Second)
 		switch {
 		case err == nil:
-			return errors.Join(errPasses, c.Close())
+			return errors.Join(errNotBlocked, c.Close())
 		case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ECONNRESET):
 			return nil
 		}

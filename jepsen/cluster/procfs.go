@@ -18,13 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stat returns what /proc says of a process: its fields from the state (the third) on.
+// stat returns the fields of /proc/PID/stat, starting with the third one, the process state.
 func stat(pid int) ([]string, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return nil, err
 	}
-	// The name, in parentheses, may hold anything.
+	// Skip the command name, which is in parentheses and may contain any character.
 	fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 	if len(fields) < 20 {
 		return nil, fmt.Errorf("/proc/%d/stat has %d fields", pid, len(fields))
@@ -32,8 +32,8 @@ func stat(pid int) ([]string, error) {
 	return fields, nil
 }
 
-// startTime returns when a process began, in clock ticks since the machine did. With the pid it names one process for
-// ever.
+// startTime returns the start time of a process, in clock ticks since boot. Together with the PID
+// it identifies a process even if the PID is reused.
 func startTime(pid int) (uint64, error) {
 	fields, err := stat(pid)
 	if err != nil {
@@ -42,17 +42,17 @@ func startTime(pid int) (uint64, error) {
 	return strconv.ParseUint(fields[19], 10, 64)
 }
 
-// processes returns the processes with a variable, NAME=value, in the environment that they were started with. Dead
-// ones that nobody has waited for aren't among them.
-func processes(variable string) (pids []int) {
+// processesWithEnv returns the processes whose initial environment contains variable, in the form
+// NAME=value. Zombie processes are not included.
+func processesWithEnv(variable string) (pids []int) {
 	names, err := filepath.Glob("/proc/[0-9]*/environ")
 	if err != nil {
-		return nil // the pattern is right
+		return nil // unreachable: the pattern is valid
 	}
 	for _, name := range names {
 		b, err := os.ReadFile(name)
 		if err != nil || !slices.Contains(strings.Split(string(b), "\x00"), variable) {
-			continue // it has ended, or is someone else's
+			continue // the process has exited or does not belong to this run
 		}
 		if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(name))); err == nil && pid != os.Getpid() {
 			pids = append(pids, pid)
@@ -61,16 +61,16 @@ func processes(variable string) (pids []int) {
 	return pids
 }
 
-// endAll kills the processes with a variable, one by one, until none is left.
-func endAll(ctx context.Context, variable string) error {
+// killAll kills every process whose environment contains variable, and waits until none remains.
+func killAll(ctx context.Context, variable string) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		left := processes(variable)
-		if len(left) == 0 {
+		remaining := processesWithEnv(variable)
+		if len(remaining) == 0 {
 			return nil
 		}
-		for _, pid := range left {
+		for _, pid := range remaining {
 			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 				return fmt.Errorf("process %d: %w", pid, err)
 			}
@@ -78,12 +78,12 @@ func endAll(ctx context.Context, variable string) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return fmt.Errorf("processes %v don't end: %w", left, context.Cause(ctx))
+			return fmt.Errorf("processes %v don't end: %w", remaining, context.Cause(ctx))
 		}
 	}
 }
 
-// unmountAll unmounts whatever is mounted in a folder or in its place, the deepest first.
+// unmountAll unmounts every file system mounted below dir, deepest first.
 func unmountAll(dir string) error {
 	b, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -109,7 +109,8 @@ func unmountAll(dir string) error {
 	return err
 }
 
-// unescape undoes what the kernel does to blanks and backslashes in mountinfo.
+// unescape decodes the octal escapes that the kernel uses for whitespace and backslashes in
+// mountinfo.
 func unescape(s string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }

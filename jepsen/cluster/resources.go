@@ -22,10 +22,12 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
-// throttlePeriod is the time of which a throttled node gets a share, that of a quota of the kernel.
+// throttlePeriod is the period over which a throttled node gets its share of CPU time. It matches
+// the kernel's CPU quota period.
 const throttlePeriod = 100 * time.Millisecond
 
-// pid returns the process of the node. To the kernel 0 would be this one.
+// pid returns the node's process ID, or an error if the node is down. It never returns 0 as a valid
+// PID, because system calls take 0 to mean the calling process.
 func (n *Node) pid() (int, error) {
 	if pid := n.State().PID; pid != 0 {
 		return pid, nil
@@ -33,44 +35,46 @@ func (n *Node) pid() (int, error) {
 	return 0, fmt.Errorf("node %s: %w", n.ID(), localcluster.ErrNotUp)
 }
 
-// Throttle lets the node run for a share of the time alone, above 0 and below 1, until end is called.
-func (n *Node) Throttle(share float64) (end func(), err error) {
+// Throttle lets the node run for only the given fraction of the time, until the returned function
+// is called. The share must be between 0 and 1, exclusive.
+func (n *Node) Throttle(share float64) (stop func(), err error) {
 	pid, err := n.pid()
 	if err != nil {
 		return nil, err
 	}
-	over := make(chan struct{})
+	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		runs := time.Duration(share * float64(throttlePeriod))
-		for during(over, pid, syscall.SIGSTOP, throttlePeriod-runs) && during(over, pid, syscall.SIGCONT, runs) {
+		runFor := time.Duration(share * float64(throttlePeriod))
+		for signalAndWait(done, pid, syscall.SIGSTOP, throttlePeriod-runFor) && signalAndWait(done, pid, syscall.SIGCONT, runFor) {
 		}
-		_ = syscall.Kill(pid, syscall.SIGCONT) // fails only when it has ended
+		_ = syscall.Kill(pid, syscall.SIGCONT) // fails only if the process has exited
 	})
-	return sync.OnceFunc(func() { close(over); wg.Wait() }), nil
+	return sync.OnceFunc(func() { close(done); wg.Wait() }), nil
 }
 
-// during sends a signal and waits; false when the process or the fault is over.
-func during(over <-chan struct{}, pid int, s syscall.Signal, d time.Duration) bool {
+// signalAndWait sends signal s to a process and waits for d. It returns false if the process has
+// exited or done is closed.
+func signalAndWait(done <-chan struct{}, pid int, s syscall.Signal, d time.Duration) bool {
 	if syscall.Kill(pid, s) != nil {
 		return false
 	}
 	select {
 	case <-time.After(d):
 		return true
-	case <-over:
+	case <-done:
 		return false
 	}
 }
 
-// Stopped tells whether the process of the node is stopped at this moment, by whatever signal.
+// Stopped reports whether the node's process is currently stopped by a signal.
 func (n *Node) Stopped() bool {
 	fields, err := stat(n.State().PID)
 	return err == nil && fields[0] == "T"
 }
 
-// LimitFiles bounds how many descriptors the node may have open, and returns the bound that there was.
-func (n *Node) LimitFiles(most uint64) (before uint64, err error) {
+// LimitFiles sets the node's limit on open file descriptors and returns the previous limit.
+func (n *Node) LimitFiles(limit uint64) (previous uint64, err error) {
 	pid, err := n.pid()
 	if err != nil {
 		return 0, err
@@ -79,20 +83,21 @@ func (n *Node) LimitFiles(most uint64) (before uint64, err error) {
 	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &old); err != nil {
 		return 0, fmt.Errorf("node %s: %w", n.ID(), err)
 	}
-	err = unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: most, Max: old.Max}, nil)
+	err = unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit, Max: old.Max}, nil)
 	return old.Cur, err
 }
 
-// Files returns how many descriptors the node has open.
+// Files returns the number of file descriptors that the node has open.
 func (n *Node) Files() (int, error) {
 	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.State().PID))
 	return len(files), err
 }
 
-// Usage is what a node holds. Files omits the archive's current tables, which its cache keeps open.
+// Usage is a node's resource usage. Files omits the archive's current tables, which its cache keeps
+// open.
 type Usage struct{ Files, Goroutines int }
 
-// Usage asks the kernel and the node what it holds now.
+// Usage returns the node's current numbers of open files and goroutines.
 func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 	files, err := n.Files()
 	if err != nil {
@@ -116,12 +121,13 @@ func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
 	return 0, fmt.Errorf("node %s has no metric %s", n.ID(), name)
 }
 
-// Transport reaches the HTTP port of the node, past all faults of the network.
+// Transport returns an HTTP transport for the node's HTTP port that bypasses all network faults.
 func (n *Node) Transport() http.RoundTripper {
 	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return n.Dial(ctx, address) }}
 }
 
-// get asks the HTTP port of the node, past all faults of the network.
+// get sends a GET request to the node's HTTP port, bypassing all network faults, and returns the
+// response body.
 func (n *Node) get(ctx context.Context, path string) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTPAddress()+path, nil)
 	if err != nil {
@@ -140,10 +146,11 @@ var (
 	residentMemory = regexp.MustCompile(`(?m)^VmRSS:\s+(\d+) kB`)
 )
 
-// PeakMemoryMiB returns the largest resident set that the running process has had, 0 without one.
+// PeakMemoryMiB returns the peak resident set size of the node's process, or 0 if it is not
+// running.
 func (n *Node) PeakMemoryMiB() int { return int(n.memory(peakMemory) >> 20) }
 
-// MemoryBytes returns the resident set of the running process, 0 without one.
+// MemoryBytes returns the resident set size of the node's process, or 0 if it is not running.
 func (n *Node) MemoryBytes() int64 { return n.memory(residentMemory) }
 
 func (n *Node) memory(field *regexp.Regexp) int64 {

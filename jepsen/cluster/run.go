@@ -18,17 +18,18 @@ import (
 )
 
 const (
-	// subnets is how many runs there can be at a time.
+	// subnets is the number of available subnets, and so the maximum number of concurrent runs.
 	subnets = 128 << 8
-	// runVariable marks the processes of a run.
+	// runVariable is the prefix of the environment variable that marks the processes of a run.
 	runVariable = "KVONCE_JEPSEN_RUN="
 )
 
-// run is what must be removed when a run ends. It is kept in a file as long as it isn't.
+// run describes the resources to clean up when a run ends. It is saved in a state file until the
+// cleanup is complete.
 type run struct {
 	ID      string
 	Backend Backend
-	// PID and Started name the process that it belongs to.
+	// PID and Started identify the process that owns the run.
 	PID     int
 	Started uint64
 	Nodes   int
@@ -36,19 +37,19 @@ type run struct {
 	Dir     string
 }
 
-// stateDir holds a file per run.
+// stateDir returns the directory that holds one state file per run.
 func stateDir() string {
 	return filepath.Join(os.TempDir(), fmt.Sprintf("kvonce-jepsen-%d", os.Getuid()))
 }
 
 func (r *run) file() string { return filepath.Join(stateDir(), r.ID+".json") }
 
-// variable is in the environment of every process of the run.
-func (r *run) variable() string {
+// envMarker returns the environment variable, as NAME=value, that every process of the run has.
+func (r *run) envMarker() string {
 	return fmt.Sprintf("%s%s-%d-%d", runVariable, r.ID, r.PID, r.Started)
 }
 
-// address returns the address of a node, or of the clients for 0.
+// address returns the IP address of node i, or of the clients if i is 0.
 func (r *run) address(i int) string {
 	if r.Backend == Netns {
 		return fmt.Sprintf("10.%d.%d.%d", 128+r.Subnet>>8, r.Subnet&0xff, 1+i)
@@ -56,13 +57,13 @@ func (r *run) address(i int) string {
 	return fmt.Sprintf("127.%d.%d.%d", 128+r.Subnet>>8, r.Subnet&0xff, 1+i)
 }
 
-// alive tells whether the process that the run belongs to still is.
+// alive reports whether the process that owns the run still exists.
 func (r *run) alive() bool {
 	started, err := startTime(r.PID)
 	return err == nil && started == r.Started
 }
 
-// lockRuns keeps everybody else from making and sweeping runs.
+// lockRuns takes the file lock that serializes creating and cleaning up runs.
 func lockRuns(ctx context.Context) (unlock func() error, err error) {
 	if err := os.MkdirAll(stateDir(), 0o700); err != nil {
 		return nil, err
@@ -74,22 +75,23 @@ func lockRuns(ctx context.Context) (unlock func() error, err error) {
 	return lock.Unlock, nil
 }
 
-// sweep removes what runs of this user have left whose process has died, and returns the others. The caller holds the lock.
-func sweep(ctx context.Context) (living []*run, err error) {
+// sweep cleans up this user's runs whose owning process has died, and returns the remaining runs.
+// The caller must hold the lock from lockRuns.
+func sweep(ctx context.Context) (active []*run, err error) {
 	files, err := filepath.Glob(filepath.Join(stateDir(), "*.json"))
 	for _, name := range files {
 		r, e := readRun(name)
 		switch {
-		case errors.Is(e, fs.ErrNotExist): // it ended just now
+		case errors.Is(e, fs.ErrNotExist): // the run just finished
 		case e != nil:
 			err = errors.Join(err, e)
 		case r.alive():
-			living = append(living, r)
+			active = append(active, r)
 		default:
 			err = errors.Join(err, r.remove(ctx))
 		}
 	}
-	return living, err
+	return active, err
 }
 
 func readRun(name string) (*run, error) {
@@ -107,16 +109,16 @@ func readRun(name string) (*run, error) {
 	return r, nil
 }
 
-// CloseAll removes what all clusters of this process have made, for the moment before a signal ends it. Nobody can make more
-// until it has ended.
+// CloseAll releases the resources of all clusters in this process. Call it just before exiting on a
+// signal. It keeps the run lock, so no new cluster can start until the process exits.
 func CloseAll() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	if _, err := lockRuns(ctx); err != nil {
 		return err
 	}
-	living, err := sweep(ctx)
-	for _, r := range living {
+	active, err := sweep(ctx)
+	for _, r := range active {
 		if r.PID == os.Getpid() {
 			err = errors.Join(err, r.remove(ctx))
 		}
@@ -124,9 +126,10 @@ func CloseAll() error {
 	return err
 }
 
-// claim sweeps, and finds addresses that no other run has. The caller holds the lock.
-func claim(ctx context.Context, c *Config) (r *run, err error) {
-	living, err := sweep(ctx)
+// newRun cleans up dead runs and registers a new run on an unused subnet. The caller must hold the
+// lock from lockRuns.
+func newRun(ctx context.Context, c *Config) (r *run, err error) {
+	active, err := sweep(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -134,16 +137,16 @@ func claim(ctx context.Context, c *Config) (r *run, err error) {
 	if r.Started, err = startTime(r.PID); err != nil {
 		return nil, err
 	}
-	if err := r.distinguish(living); err != nil {
+	if err := r.pickSubnet(active); err != nil {
 		return nil, err
 	}
 	return r, r.write()
 }
 
-// distinguish finds addresses that no living run has, and names the run after them.
-func (r *run) distinguish(living []*run) error {
+// pickSubnet picks a subnet that no active run uses, and derives the run's ID from it.
+func (r *run) pickSubnet(active []*run) error {
 	taken := map[int]bool{}
-	for _, other := range living {
+	for _, other := range active {
 		taken[other.Subnet] = true
 	}
 	for range 1000 {
@@ -155,7 +158,8 @@ func (r *run) distinguish(living []*run) error {
 	return errors.New("cluster: no addresses are free")
 }
 
-// inUse tells whether an interface other than that of the loopback has an address's network.
+// inUse reports whether address is in the network of an existing interface. Loopback addresses are
+// always considered free.
 func inUse(address string) bool {
 	ip := net.ParseIP(address)
 	if ip.IsLoopback() {
@@ -184,9 +188,9 @@ func (r *run) write() error {
 	return os.Rename(r.file()+".new", r.file())
 }
 
-// remove removes everything of the run. It may be called again.
+// remove releases all resources of the run and deletes its state file. It is idempotent.
 func (r *run) remove(ctx context.Context) error {
-	err := errors.Join(endAll(ctx, r.variable()), unmountAll(r.Dir))
+	err := errors.Join(killAll(ctx, r.envMarker()), unmountAll(r.Dir))
 	if r.Backend == Netns {
 		err = errors.Join(err, removeNamespaces(ctx, r))
 	}

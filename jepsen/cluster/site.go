@@ -11,22 +11,23 @@ import (
 	"time"
 )
 
-// dialTimeout bounds a connection of a node to itself.
+// dialTimeout is the timeout for connecting to a node from its own namespace.
 const dialTimeout = time.Second
 
-// site has the nodes of a localcluster run in the network of this one.
+// site makes a localcluster run its nodes in this cluster's network.
 type site struct{ cluster *Cluster }
 
 func (s site) Host(id string) string { return s.cluster.run.address(s.cluster.Node(id).number) }
 
 func (s site) LogPath(id string) string { return filepath.Join(s.cluster.Node(id).Dir(), "log") }
 
-// Start starts a node on its thread, and in its namespace by that. It dies with the thread, in case this process can't end it.
+// Start starts a node from its own thread, so that it inherits the thread's namespace. The node is
+// killed when that thread exits, in case this process dies without stopping it.
 func (s site) Start(id string, cmd *exec.Cmd) error {
 	n := s.cluster.Node(id)
 	cmd.Path = n.Binary()
-	cmd.Args = n.placed(cmd.Args)
-	cmd.Env = append(cmd.Env, "KVNODE_CLOCK_OFFSET_FILE="+n.ClockFile(), "KVNODE_FAULT_POINT_FILE="+n.PointFile(), s.cluster.run.variable())
+	cmd.Args = n.withAddresses(cmd.Args)
+	cmd.Env = append(cmd.Env, "KVNODE_CLOCK_OFFSET_FILE="+n.ClockFile(), "KVNODE_FAULT_POINT_FILE="+n.PointFile(), s.cluster.run.envMarker())
 	cmd.Env = append(cmd.Env, s.cluster.network.environment(n.number)...)
 	cmd.Env = append(cmd.Env, s.cluster.config.Env...)
 	cmd.Env = append(cmd.Env, n.archiveThreshold())
@@ -34,7 +35,8 @@ func (s site) Start(id string, cmd *exec.Cmd) error {
 	return n.thread.do(cmd.Start)
 }
 
-// Dial connects to the client port, wherever that is now, as the node itself would: past all faults.
+// Dial connects to the node's current client port from the node's own namespace, bypassing all
+// faults.
 func (s site) Dial(ctx context.Context, id, _ string) (net.Conn, error) {
 	n := s.cluster.Node(id)
 	return n.Dial(ctx, n.ClientAddress())

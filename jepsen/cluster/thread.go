@@ -13,27 +13,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// thread is a thread of the operating system in a network namespace. Processes that it starts and sockets that it makes
-// are in that namespace, and processes can ask for a signal at its end.
+// thread is an OS thread in a network namespace. The processes that it starts and the sockets that
+// it creates belong to that namespace. Its child processes can use Pdeathsig to be signaled when it
+// exits.
 type thread struct {
-	work chan func()
-	once sync.Once
-	over chan struct{}
+	work    chan func()
+	once    sync.Once
+	stopped chan struct{}
 }
 
-// startThread starts a thread in a named namespace, "" for the one of this process. It must be stopped.
+// startThread starts a thread in the named namespace, or in this process's namespace if the name is
+// empty. The caller must stop it.
 func startThread(namespace string) (*thread, error) {
-	t := &thread{work: make(chan func()), over: make(chan struct{})}
+	t := &thread{work: make(chan func()), stopped: make(chan struct{})}
 	ready := make(chan error)
 	go t.run(namespace, ready)
 	return t, <-ready
 }
 
-// run keeps its thread locked, so that the thread ends with it.
+// run executes the functions sent to t.work. It never unlocks its OS thread, so the thread exits
+// when run returns.
 func (t *thread) run(namespace string, ready chan<- error) {
 	runtime.LockOSThread()
 	if unix.Gettid() == os.Getpid() {
-		// The main thread can't end, and stands for the process in /proc: another one must do.
+		// The main thread cannot exit, and it represents the process in /proc. Keep it occupied and
+		// use another thread.
 		done := make(chan struct{})
 		go func() { defer close(done); t.run(namespace, ready) }()
 		<-done
@@ -49,7 +53,7 @@ func (t *thread) run(namespace string, ready chan<- error) {
 		select {
 		case f := <-t.work:
 			f()
-		case <-t.over:
+		case <-t.stopped:
 			return
 		}
 	}
@@ -77,10 +81,10 @@ func (t *thread) do(f func() error) error {
 	select {
 	case t.work <- func() { done <- f() }:
 		return <-done
-	case <-t.over:
+	case <-t.stopped:
 		return net.ErrClosed
 	}
 }
 
-// stop ends the thread when it has done what it does.
-func (t *thread) stop() { t.once.Do(func() { close(t.over) }) }
+// stop makes the thread exit after its current function returns.
+func (t *thread) stop() { t.once.Do(func() { close(t.stopped) }) }

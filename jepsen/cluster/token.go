@@ -8,10 +8,12 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Token is what the callers of a cluster show all the time. It counts once it is that of a user.
+// Token is the bearer token that all clients send with every request. It has no effect until it is
+// assigned to a user.
 const Token = "kvonce_of_all_callers"
 
-// WithToken has a connection show Token, in plain text: nobody else is in the network of a run.
+// WithToken returns a dial option that sends Token without TLS. That is safe because a run's
+// network is private.
 func WithToken() grpc.DialOption { return grpc.WithPerRPCCredentials(bearer{}) }
 
 type bearer struct{}

@@ -10,10 +10,11 @@ import (
 	"time"
 )
 
-// Kind is what an operation does.
+// Kind is the type of an operation.
 type Kind string
 
-// The kinds of operations. The second line are calls about payments, the last one reads.
+// The kinds of operations. The first group holds writes, the second operations on payments, and the
+// third reads.
 const (
 	Append, Increment, Put, Delete, CompareAndSet, PutIfAbsent, Transfer Kind = "append", "increment", "put", "delete", "cas", "put-if-absent", "transfer"
 
@@ -33,7 +34,7 @@ const Deliver Kind = "deliver"
 // Declare sets the Retention and ResultRetention of Consumer.
 const Declare Kind = "declare"
 
-// Writes tells whether operations of the kind change something.
+// Writes reports whether operations of this kind modify state.
 func (k Kind) Writes() bool {
 	switch k {
 	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold:
@@ -42,36 +43,38 @@ func (k Kind) Writes() bool {
 	return true
 }
 
-// Compares tells whether operations of the kind change something only if a comparison holds.
+// Compares reports whether operations of this kind modify state only if a comparison succeeds.
 func (k Kind) Compares() bool { return k == CompareAndSet || k == PutIfAbsent || k == Transfer }
 
-// Outcome is what is known of an operation.
+// Outcome states whether an operation took effect.
 type Outcome string
 
-// The outcomes. Failed means that it surely took no effect; Unknown that it may have, or may yet.
+// The outcomes. Failed means that the operation certainly had no effect. Unknown means that it may
+// have taken effect, or may still.
 const (
 	Applied Outcome = "applied"
 	Failed  Outcome = "not_applied"
 	Unknown Outcome = "unknown"
 )
 
-// Operation is one call, from before its first byte was sent until after its last answer was read. It spans all copies
-// of one (client, sequence).
+// Operation is one client call, from before its first byte was sent until after its last response
+// was read. It covers all attempts with the same client and sequence number.
 type Operation struct {
 	ID uint64 `json:"id"`
-	// Process is the goroutine that made the call; it makes one at a time.
+	// Process names the goroutine that made the call. Each process makes one call at a time.
 	Process string `json:"process"`
-	// Client and Sequence name the request; Client is 0 for calls without a registered client, and for reads.
+	// Client and Sequence identify the request. Client is 0 for reads and for calls without a
+	// registered client.
 	Client   uint64 `json:"client,omitempty"`
 	Sequence uint64 `json:"sequence,omitempty"`
 	Kind     Kind   `json:"kind"`
 	Key      string `json:"key"`
-	// Argument is what was written: the appended element, the value, or for a transfer "from>to:amount".
+	// Argument is the appended element, the written value, or "from>to:amount" for a transfer.
 	Argument string `json:"argument,omitempty"`
-	// Expect is what a compare-and-set compared with, or for a transfer the revision since which neither account may have
-	// changed.
+	// Expect is the expected value of a compare-and-set. For a transfer, it is the revision since
+	// which both accounts must be unchanged.
 	Expect string `json:"expect,omitempty"`
-	// Consistency of a read: linearizable when empty, or serializable.
+	// Consistency is the consistency level of a read: "serializable", or empty for linearizable.
 	Consistency string `json:"consistency,omitempty"`
 	// Consumer and the retention periods are described at Deliver and Declare.
 	Consumer        string        `json:"consumer,omitempty"`
@@ -85,14 +88,15 @@ type Operation struct {
 	Revisions map[string]uint64 `json:"revisions,omitempty"`
 
 	Outcome Outcome `json:"outcome"`
-	// Code is why it wasn't applied, or isn't known to be.
+	// Code is the error code that explains why the operation failed or its outcome is unknown.
 	Code string `json:"code,omitempty"`
-	// Answer is the value that a read returned, Number the number that a write or a count returned, Absent that a read
-	// found nothing.
+	// Answer is the value that a read returned. Number is the number that a write or a Count
+	// returned. Absent means that a read found nothing.
 	Answer string `json:"answer,omitempty"`
 	Number int64  `json:"number,omitempty"`
 	Absent bool   `json:"absent,omitempty"`
-	// Index, Term and Revision are the place of the answer in the log; for a read Index is that of the state read.
+	// Index, Term and Revision give the position of the response in the log. For a read, Index is
+	// the log index of the state that was read.
 	Index    uint64 `json:"index,omitempty"`
 	Term     uint64 `json:"term,omitempty"`
 	Revision uint64 `json:"revision,omitempty"`
@@ -100,14 +104,15 @@ type Operation struct {
 	Replayed bool   `json:"replayed,omitempty"`
 	// Duplicate means that the inbox recognized a delivered message.
 	Duplicate bool `json:"duplicate,omitempty"`
-	// Start and End are nanoseconds on the clock of the run. End is 0 when nobody knows that it has ended.
+	// Start and End are nanoseconds on the run's clock. End is 0 if the operation is not known to
+	// have ended.
 	Start int64 `json:"start"`
 	End   int64 `json:"end,omitempty"`
-	// Attempts are the copies, where they were sent and answered one by one.
+	// Attempts lists the individual attempts, if the workload sent and recorded them separately.
 	Attempts []Attempt `json:"attempts,omitempty"`
 }
 
-// Attempt is one copy of a request.
+// Attempt is one transmission of a request, and its response.
 type Attempt struct {
 	Node     string  `json:"node"`
 	Outcome  Outcome `json:"outcome"`
@@ -122,7 +127,7 @@ type Attempt struct {
 	End      int64   `json:"end,omitempty"`
 }
 
-// EventType is what an event tells.
+// EventType is the type of an event.
 type EventType string
 
 // The types of events.
@@ -130,15 +135,15 @@ const (
 	FaultInjected  EventType = "fault-injected"
 	FaultConfirmed EventType = "fault-confirmed"
 	FaultHealed    EventType = "fault-healed"
-	Leader         EventType = "leader"  // Node leads Term
-	Started        EventType = "started" // Node's process
-	Exited         EventType = "exited"  // Node's process; Text is its exit code
-	Digest         EventType = "digest"  // Node has Digest after entry Index
+	Leader         EventType = "leader"  // Node is the leader of Term
+	Started        EventType = "started" // Node's process started
+	Exited         EventType = "exited"  // Node's process exited; Text is the exit code
+	Digest         EventType = "digest"  // Node's state has Digest after log entry Index
 	Ready          EventType = "ready"   // Node, started after Since, first reported ready at Index
 	Restored       EventType = "restored"
 	Archived       EventType = "archived" // Node was first seen with archived records
 	Usage          EventType = "usage"    // Node uses Bytes of the resource that Text names
-	Charged        EventType = "charged"  // outside the cluster, for the payment that Text names
+	Charged        EventType = "charged"  // the payment named by Text was charged outside the cluster
 	Rebuilt        EventType = "rebuilt"  // the cluster is down, and is about to be restored or recovered
 	Note           EventType = "note"
 )
@@ -150,12 +155,13 @@ const (
 	ArchiveDisk = "archive"
 )
 
-// Event is something that the harness did or saw.
+// Event is something that the harness did or observed.
 type Event struct {
-	At   int64     `json:"at"` // nanoseconds on the clock of the run
+	At   int64     `json:"at"` // nanoseconds on the run's clock
 	Type EventType `json:"type"`
 	Node string    `json:"node,omitempty"`
-	// Fault names the fault, the same at its injection, confirmation and healing.
+	// Fault is the name of the fault. Its injection, confirmation and healing events all use the
+	// same name.
 	Fault  string `json:"fault,omitempty"`
 	Text   string `json:"text,omitempty"`
 	Term   uint64 `json:"term,omitempty"`
@@ -166,11 +172,11 @@ type Event struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Since is a time at which the process that became ready had not started yet.
 	Since int64 `json:"since,omitempty"`
-	// Quorum tells, at the injection of a fault, that a majority can still work.
+	// Quorum is set on a FaultInjected event if the fault leaves a working quorum.
 	Quorum bool `json:"quorum,omitempty"`
 }
 
-// Write writes records, one JSON object a line.
+// Write writes records as JSON, one per line.
 func Write[T any](w io.Writer, records []T) error {
 	out := bufio.NewWriter(w)
 	lines := json.NewEncoder(out)
@@ -182,13 +188,14 @@ func Write[T any](w io.Writer, records []T) error {
 	return out.Flush()
 }
 
-// longestLine is more than an operation with a full list takes.
-const longestLine = 64 << 20
+// maxLineBytes limits the length of a line. It is large enough for an operation that holds a full
+// list.
+const maxLineBytes = 64 << 20
 
-// Read reads all records. The error names the line.
+// Read reads all records written by Write. A parse error includes the line number.
 func Read[T any](r io.Reader) (all []T, err error) {
 	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, longestLine)
+	lines.Buffer(nil, maxLineBytes)
 	for n := 1; lines.Scan(); n++ {
 		var record T
 		if err := json.Unmarshal(lines.Bytes(), &record); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// TestRoundTrip proves that what is written is read again, one record a line, with all its fields.
-func TestRoundTrip(t *testing.T) {
+// Operations are written one per line and read back with all their fields.
+func TestOperationsRoundTrip(t *testing.T) {
 	var file bytes.Buffer
 	ops := []history.Operation{operation(1), operation(2)}
 	require.NoError(t, history.Write(&file, ops))
@@ -21,7 +21,7 @@ func TestRoundTrip(t *testing.T) {
 	require.Equal(t, ops, read)
 }
 
-// operation fills every field.
+// operation returns an operation with nonzero values in its basic fields.
 func operation(id uint64) history.Operation {
 	return history.Operation{ID: id, Process: "p", Client: 1, Sequence: id, Kind: history.Append, Key: "k\n<", Argument: "a", Expect: "e",
 		Consistency: "serializable", Outcome: history.Applied, Code: "c", Answer: "a,b", Number: 2, Absent: true, Index: 3, Term: 4,
@@ -29,8 +29,8 @@ func operation(id uint64) history.Operation {
 		Attempts: []history.Attempt{{Node: "n2", Outcome: history.Unknown, Code: "c", Answer: "a", Number: 1, Index: 3, Term: 4, Revision: 5, Replayed: true, Start: 6, End: 7}}}
 }
 
-// TestEvents proves that events are written and read the same way.
-func TestEvents(t *testing.T) {
+// Events are written and read back like operations.
+func TestEventsRoundTrip(t *testing.T) {
 	var file bytes.Buffer
 	event := history.Event{At: 1, Type: history.FaultInjected, Node: "n1", Fault: "cut", Text: "t", Term: 2, Index: 3, Digest: "d", Quorum: true}
 	require.NoError(t, history.Write(&file, []history.Event{event}))
@@ -39,8 +39,8 @@ func TestEvents(t *testing.T) {
 	require.Equal(t, []history.Event{event}, events)
 }
 
-// TestReadNamesTheLine proves that a damaged file is an error that can be found in it.
-func TestReadNamesTheLine(t *testing.T) {
+// The error for a corrupt file includes the number of the invalid line.
+func TestReadErrorIncludesLineNumber(t *testing.T) {
 	for _, text := range []string{"{}\n{}\n{\"id\":\n", "{}\n{}\n{\"id\":\"x\"}", "{}\n{}\n\n{}"} {
 		_, err := history.Read[history.Operation](strings.NewReader(text))
 		require.ErrorContains(t, err, "line 3", text)
@@ -50,8 +50,8 @@ func TestReadNamesTheLine(t *testing.T) {
 	require.Empty(t, ops)
 }
 
-// TestWorst proves that a fail hides behind nothing, and that unknown is no pass.
-func TestWorst(t *testing.T) {
+// Fail takes precedence over all other results, and Undecided over Pass.
+func TestWorstReturnsMostSevereResult(t *testing.T) {
 	v := func(results ...history.Result) (all []history.Verdict) {
 		for _, r := range results {
 			all = append(all, history.Verdict{Result: r})
@@ -63,11 +63,10 @@ func TestWorst(t *testing.T) {
 	require.Equal(t, history.Fail, history.Worst(v(history.Pass, history.Fail, history.Undecided)))
 	require.Equal(t, history.Skipped, history.Worst(v(history.Skipped)))
 	require.Equal(t, history.Undecided, history.Worst(v(history.Pass, "")))
-	require.Equal(t, history.Undecided, history.Worst(nil), "nothing shows nothing")
+	require.Equal(t, history.Undecided, history.Worst(nil), "an empty list is undecided")
 }
 
-// TestWrites proves that reads are told from writes.
-func TestWrites(t *testing.T) {
+func TestKindDistinguishesWritesFromReads(t *testing.T) {
 	for _, k := range []history.Kind{history.List, history.Count, history.Get, history.Balances, history.Scan, history.Settled} {
 		require.False(t, k.Writes(), k)
 	}

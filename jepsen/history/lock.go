@@ -18,6 +18,7 @@ type LockRecord struct {
 	// LiveUntil is the last time at which a Hold's context was seen to be live, or 0. The End of
 	// the operation is the time of the grant.
 	LiveUntil int64 `json:"live_until,omitempty"`
-	// DelayedUntil is the time before which the harness let no byte of a LockedWrite leave its client.
+	// DelayedUntil is the time before which the harness let no byte of a LockedWrite leave its
+	// client.
 	DelayedUntil int64 `json:"delayed_until,omitempty"`
 }

@@ -5,40 +5,41 @@ import (
 	"slices"
 )
 
-// Result is what a checker says.
+// Result is the conclusion of a checker.
 type Result string
 
-// The results. Undecided is no pass: a run that shows nothing, or a check that ran out of time.
+// The results. Undecided does not count as a pass. It means that the run had too little activity to
+// check, or that a check timed out.
 const (
 	Pass      Result = "pass"
 	Fail      Result = "fail"
 	Undecided Result = "unknown"
-	// Skipped is for a scenario that this machine can't run.
+	// Skipped means that this machine cannot run the scenario.
 	Skipped Result = "skipped"
 )
 
-// Verdict is what one checker says of one run.
+// Verdict is one checker's report on one run.
 type Verdict struct {
 	Checker string `json:"checker"`
 	Result  Result `json:"result"`
-	// Text says what was checked, with counts.
+	// Text describes what was checked, with counts.
 	Text       string      `json:"text"`
 	Violations []Violation `json:"violations,omitempty"`
 }
 
-// Violation is one thing that must not be.
+// Violation is one breach of a guarantee.
 type Violation struct {
 	// Kind is a name such as "duplicate effect".
 	Kind string `json:"kind"`
 	Key  string `json:"key,omitempty"`
 	Text string `json:"text"`
-	// Operations are the ids of those that show it.
+	// Operations holds the IDs of the operations that demonstrate the violation.
 	Operations []uint64 `json:"operations,omitempty"`
 }
 
 func (v Violation) String() string { return fmt.Sprintf("%s %s: %s", v.Kind, v.Key, v.Text) }
 
-// Worst returns the worst result of some verdicts.
+// Worst returns the worst result among the verdicts.
 func Worst(verdicts []Verdict) Result {
 	var all []Result
 	for _, v := range verdicts {
@@ -47,17 +48,17 @@ func Worst(verdicts []Verdict) Result {
 	return WorstOf(all...)
 }
 
-// WorstOf returns the worst result: fail before unknown before pass before skipped. What it doesn't know is unknown, and
-// so is nothing at all: it shows nothing.
+// WorstOf returns the worst of the results. From worst to best, the order is Fail, Undecided, Pass,
+// Skipped. An unrecognized result counts as Undecided, and so does an empty list.
 func WorstOf(results ...Result) Result {
 	order := []Result{Skipped, Pass, Undecided, Fail}
 	worst := -1
 	for _, r := range results {
-		place := slices.Index(order, r)
-		if place < 0 {
-			place = slices.Index(order, Undecided)
+		rank := slices.Index(order, r)
+		if rank < 0 {
+			rank = slices.Index(order, Undecided)
 		}
-		worst = max(worst, place)
+		worst = max(worst, rank)
 	}
 	if worst < 0 {
 		return Undecided

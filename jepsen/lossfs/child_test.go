@@ -19,7 +19,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/lossfs"
 )
 
-// A child is a process that has a file open as its argument says. It answers a line with a line.
+// A child is a subprocess that holds a file open in one of the modes below. It reads one command
+// per line and responds with one line.
 type child struct {
 	t   *testing.T
 	cmd *exec.Cmd
@@ -27,8 +28,8 @@ type child struct {
 	out *bufio.Reader
 }
 
-// What a child does with its file: it is a bbolt database, with syncs or without, or it is mapped into memory, or it
-// is a folder that the child mounts a file system on.
+// The modes of a child. It opens its path as a bbolt database with or without syncs, maps it into
+// memory, mounts a file system on it, or opens it as Raft's stable store.
 const (
 	database       = "database"
 	databaseNoSync = "database without syncs"
@@ -37,10 +38,10 @@ const (
 	raftStore      = "raft store"
 )
 
-// open starts a child.
-func open(t *testing.T, path, what string) *child {
+// open starts a child that opens path in the given mode.
+func open(t *testing.T, path, mode string) *child {
 	t.Helper()
-	d := &child{t: t, cmd: exec.Command(os.Args[0], what)}
+	d := &child{t: t, cmd: exec.Command(os.Args[0], mode)}
 	d.cmd.Env = append(os.Environ(), childEnv+"="+path, "GOMAXPROCS=1")
 	d.cmd.Stderr = t.Output()
 	in, err := d.cmd.StdinPipe()
@@ -50,11 +51,11 @@ func open(t *testing.T, path, what string) *child {
 	d.in, d.out = in, bufio.NewReader(out)
 	require.NoError(t, d.cmd.Start())
 	t.Cleanup(d.kill)
-	require.Equal(t, isOpen, d.answer())
+	require.Equal(t, isOpen, d.readLine())
 	return d
 }
 
-// kill ends the process (SIGKILL) and waits for that.
+// kill sends SIGKILL to the child and waits for it to exit.
 func (d *child) kill() {
 	if d.cmd.ProcessState == nil {
 		require.NoError(d.t, d.cmd.Process.Kill())
@@ -62,7 +63,7 @@ func (d *child) kill() {
 	}
 }
 
-func (d *child) answer() string {
+func (d *child) readLine() string {
 	d.t.Helper()
 	line, err := d.out.ReadString('\n')
 	require.NoError(d.t, err)
@@ -73,19 +74,19 @@ func (d *child) do(words ...string) string {
 	d.t.Helper()
 	_, err := fmt.Fprintln(d.in, strings.Join(words, " "))
 	require.NoError(d.t, err)
-	return d.answer()
+	return d.readLine()
 }
 
-// isOpen is the first line of a child.
+// isOpen is the line that a child prints once it has opened its file.
 const isOpen = "open"
 
-// serve is the child; it returns an exit code.
-func serve(path, what string) int {
-	openers := map[string]func(path, what string) (func([]string) string, error){
+// serve is the main function of a child. It returns the exit code.
+func serve(path, mode string) int {
+	openers := map[string]func(path, mode string) (func([]string) string, error){
 		database: openDatabase, databaseNoSync: openDatabase, mapping: openMapping, server: openServer,
 		raftStore: openRaftStore,
 	}
-	do, err := openers[what](path, what)
+	do, err := openers[mode](path, mode)
 	if err != nil {
 		fmt.Println(err)
 		return 1
@@ -97,38 +98,39 @@ func serve(path, what string) int {
 	return 0
 }
 
-func openDatabase(path, what string) (func([]string) string, error) {
-	noSync := what == databaseNoSync
+func openDatabase(path, mode string) (func([]string) string, error) {
+	noSync := mode == databaseNoSync
 	db, err := bolt.Open(path, 0o600, &bolt.Options{NoSync: noSync, NoGrowSync: noSync})
 	return func(words []string) string { return transact(db, words) }, err
 }
 
 var bucket = []byte("bucket")
 
-// transact does "put KEY VALUE" or "get KEY" in a transaction.
-func transact(db *bolt.DB, words []string) (answer string) {
+// transact executes "put KEY VALUE" or "get KEY" in a transaction.
+func transact(db *bolt.DB, words []string) (response string) {
 	err := db.Update(func(tx *bolt.Tx) error {
 		b, err := tx.CreateBucketIfNotExists(bucket)
 		if err != nil {
 			return err
 		}
 		if words[0] == "get" {
-			answer = string(b.Get([]byte(words[1])))
+			response = string(b.Get([]byte(words[1])))
 			return errRead
 		}
-		answer = "ok"
+		response = "ok"
 		return b.Put([]byte(words[1]), []byte(words[2]))
 	})
 	if err != nil && !errors.Is(err, errRead) {
 		return err.Error()
 	}
-	return answer
+	return response
 }
 
-// errRead rolls a transaction back that has only read.
+// errRead is returned to roll back a read-only transaction.
 var errRead = errors.New("read")
 
-// openMapping maps the first 8 bytes of a file. They are the answer to "look"; to "write TEXT" it is the error.
+// openMapping maps the first 8 bytes of a file into memory. The command "look" returns those bytes,
+// and "write TEXT" writes to the file and returns the error.
 func openMapping(path, _ string) (func([]string) string, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -144,8 +146,9 @@ func openMapping(path, _ string) (func([]string) string, error) {
 	}, err
 }
 
-// openServer serves a file system of its own, with the backing next to it. The answer to "run" is what a process that
-// inherits an open file of it prints; to "unmount" it is the error.
+// openServer mounts and serves a file system at path, backed by a sibling directory. The command
+// "run" starts a subprocess while a file on the mount is open, and returns its output. The command
+// "unmount" returns the error from Unmount.
 func openServer(path, _ string) (func([]string) string, error) {
 	v, err := lossfs.Mount(path+".backing", path)
 	return func(words []string) string {

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Transactions that were synced survive the loss of power, and those that weren't don't: the file system forgets.
-func TestDatabaseLosesWhatItDoesNotSync(t *testing.T) {
+// Synced bbolt transactions survive a power cut, and unsynced ones are lost.
+func TestPowerCutDiscardsUnsyncedTransactions(t *testing.T) {
 	v, _, dir := mount(t)
 	path := filepath.Join(dir, "db")
 	d := open(t, path, database)
@@ -31,7 +31,7 @@ func TestDatabaseLosesWhatItDoesNotSync(t *testing.T) {
 	d.kill()
 
 	d = open(t, path, databaseNoSync)
-	require.Equal(t, "unsynced", d.do("get", "a"), "the death of a process loses nothing")
+	require.Equal(t, "unsynced", d.do("get", "a"), "killing the process loses no data")
 	d.kill()
 	require.NoError(t, v.PowerCut(nil))
 	require.NotZero(t, v.Counters().LostBytes)
@@ -42,7 +42,7 @@ func TestDatabaseLosesWhatItDoesNotSync(t *testing.T) {
 	require.Empty(t, d.do("get", "c"))
 }
 
-// A transaction whose fdatasync fails reports it.
+// A transaction returns an error if its fdatasync fails.
 func TestDatabaseSeesFailedSync(t *testing.T) {
 	v, _, dir := mount(t)
 	d := open(t, filepath.Join(dir, "db"), database)
@@ -51,8 +51,9 @@ func TestDatabaseSeesFailedSync(t *testing.T) {
 	require.Equal(t, syscall.EIO.Error(), d.do("put", "a", "2"))
 }
 
-// A slow disk makes transactions slow, and nothing worse; each syncs twice, its pages and then its meta page.
-func TestDatabaseOnSlowDisk(t *testing.T) {
+// A slow disk delays transactions but does not fail them. Each transaction syncs twice: first its
+// data pages, then its meta page.
+func TestDatabaseWorksOnSlowDisk(t *testing.T) {
 	const delay = 100 * time.Millisecond
 	v, _, dir := mount(t)
 	d := open(t, filepath.Join(dir, "db"), database)
@@ -65,8 +66,8 @@ func TestDatabaseOnSlowDisk(t *testing.T) {
 	require.Equal(t, "2", d.do("get", "a"))
 }
 
-// A full disk fails transactions; they work again when there is space.
-func TestDatabaseOnFullDisk(t *testing.T) {
+// Transactions fail while the disk is full, and succeed again once there is space.
+func TestDatabaseRecoversFromFullDisk(t *testing.T) {
 	v, _, dir := mount(t)
 	path := filepath.Join(dir, "db")
 	d := open(t, path, database)
@@ -83,8 +84,9 @@ func TestDatabaseOnFullDisk(t *testing.T) {
 	require.Equal(t, "2", d.do("get", "b"))
 }
 
-// A process that maps a file sees every write, and soon nothing of one that has failed.
-func TestMapping(t *testing.T) {
+// A memory mapping shows every successful write. The data of a failed write disappears from it
+// shortly afterward.
+func TestMemoryMappingShowsOnlySuccessfulWrites(t *testing.T) {
 	v, _, dir := mount(t)
 	path := filepath.Join(dir, "a")
 	create(t, path, "--------", true)

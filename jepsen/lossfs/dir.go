@@ -13,10 +13,10 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// renameNoReplace is the flag of renameat2 of that name.
+// renameNoReplace is the RENAME_NOREPLACE flag of renameat2.
 const renameNoReplace = 1
 
-// dir is a folder. What it holds is kept by the library, as its children.
+// dir is a directory. go-fuse tracks its entries as child inodes.
 type dir struct{ base }
 
 var _ interface {
@@ -33,9 +33,10 @@ var _ interface {
 	fs.NodeStatfser
 } = (*dir)(nil)
 
-// load adds what the backing holds. files has those loaded so far, by their backing inode number.
+// load recursively adds the entries of the backing directory. The map files holds the files loaded
+// so far, by their inode number in the backing directory.
 func (d *dir) load(ctx context.Context, files map[uint64]*file) error {
-	entries, err := os.ReadDir(d.place.path())
+	entries, err := os.ReadDir(d.location.path())
 	if err != nil {
 		return err
 	}
@@ -61,29 +62,29 @@ func (d *dir) load(ctx context.Context, files map[uint64]*file) error {
 func (d *dir) loadFile(ctx context.Context, info os.FileInfo, files map[uint64]*file) *fs.Inode {
 	number := info.Sys().(*syscall.Stat_t).Ino
 	if f := files[number]; f != nil {
-		f.names, f.links = f.names+1, append(f.links, place{d, info.Name()})
+		f.nlink, f.links = f.nlink+1, append(f.links, location{d, info.Name()})
 		return f.EmbeddedInode()
 	}
-	files[number] = &file{base: d.loaded(info), names: 1, size: info.Size(), kept: info.Size()}
+	files[number] = &file{base: d.loaded(info), nlink: 1, size: info.Size(), backingSize: info.Size()}
 	return d.NewPersistentInode(ctx, files[number], fs.StableAttr{Mode: syscall.S_IFREG})
 }
 
 func (d *dir) childPath(name string) string { return path.Join(d.path(), name) }
 
 func (d *dir) loaded(info os.FileInfo) base {
-	return base{session: d.session, place: place{d, info.Name()}, mode: uint32(info.Mode().Perm()), changed: info.ModTime()}
+	return base{session: d.session, location: location{d, info.Name()}, mode: uint32(info.Mode().Perm()), modTime: info.ModTime()}
 }
 
 func (d *dir) newBase(mode uint32) base {
-	return base{session: d.session, mode: mode & 0o7777, changed: time.Now()}
+	return base{session: d.session, mode: mode & 0o7777, modTime: time.Now()}
 }
 
-// Create makes a file and opens it.
+// Create creates and opens a file.
 func (d *dir) Create(ctx context.Context, name string, _, mode uint32, out *fuse.EntryOut) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
-	f := &file{base: d.newBase(mode), names: 1}
-	errno := d.session.record(change{grows: d.childPath(name), dirs: []*dir{d}, made: f, apply: func() error {
-		f.place = place{d, name}
-		return os.WriteFile(f.place.path(), nil, os.FileMode(f.mode&0o777))
+	f := &file{base: d.newBase(mode), nlink: 1}
+	errno := d.session.record(change{grows: d.childPath(name), dirs: []*dir{d}, created: f, apply: func() error {
+		f.location = location{d, name}
+		return os.WriteFile(f.location.path(), nil, os.FileMode(f.mode&0o777))
 	}})
 	if errno != 0 {
 		return nil, nil, 0, errno
@@ -92,24 +93,24 @@ func (d *dir) Create(ctx context.Context, name string, _, mode uint32, out *fuse
 	return d.NewPersistentInode(ctx, f, fs.StableAttr{Mode: syscall.S_IFREG}), nil, fuse.FOPEN_KEEP_CACHE, 0
 }
 
-// Mkdir makes a folder.
+// Mkdir creates a directory.
 func (d *dir) Mkdir(ctx context.Context, name string, mode uint32, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
-	made := &dir{base: d.newBase(mode)}
-	errno := d.session.record(change{grows: d.childPath(name), dirs: []*dir{d, made}, apply: func() error {
-		made.place = place{d, name}
-		return os.Mkdir(made.place.path(), os.FileMode(made.mode&0o777))
+	child := &dir{base: d.newBase(mode)}
+	errno := d.session.record(change{grows: d.childPath(name), dirs: []*dir{d, child}, apply: func() error {
+		child.location = location{d, name}
+		return os.Mkdir(child.location.path(), os.FileMode(child.mode&0o777))
 	}})
 	if errno != 0 {
 		return nil, errno
 	}
-	made.attr(&out.Attr, 0)
-	return d.NewPersistentInode(ctx, made, fs.StableAttr{Mode: syscall.S_IFDIR}), 0
+	child.attr(&out.Attr, 0)
+	return d.NewPersistentInode(ctx, child, fs.StableAttr{Mode: syscall.S_IFDIR}), 0
 }
 
-// socket is where a process of this machine listens. It is never durable.
+// socket is a Unix domain socket file. It is never durable.
 type socket struct{ base }
 
-// Mknod makes a socket; there are no other special files.
+// Mknod creates a socket. Other special files are not supported.
 func (d *dir) Mknod(ctx context.Context, name string, mode, _ uint32, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
 	if mode&syscall.S_IFMT != syscall.S_IFSOCK {
 		return nil, syscall.EPERM
@@ -131,7 +132,7 @@ func (d *dir) Unlink(_ context.Context, name string) syscall.Errno {
 	return d.remove(child, name)
 }
 
-// Rmdir removes an empty folder.
+// Rmdir removes an empty directory.
 func (d *dir) Rmdir(_ context.Context, name string) syscall.Errno {
 	child := d.GetChild(name)
 	if child != nil && len(child.Children()) > 0 {
@@ -140,7 +141,8 @@ func (d *dir) Rmdir(_ context.Context, name string) syscall.Errno {
 	return d.remove(child, name)
 }
 
-// remove removes a child. The library takes it from the tree when this has succeeded.
+// remove records the removal of a child. If it succeeds, go-fuse removes the child from its inode
+// tree.
 func (d *dir) remove(child *fs.Inode, name string) syscall.Errno {
 	if child == nil {
 		return syscall.ENOENT
@@ -148,10 +150,10 @@ func (d *dir) remove(child *fs.Inode, name string) syscall.Errno {
 	c := change{dirs: []*dir{d}}
 	c.remove(child)
 	c.apply = func() error {
-		if err := child.Operations().(node).vanish(place{d, name}); err != nil {
+		if err := child.Operations().(node).dropName(location{d, name}); err != nil {
 			return err
 		}
-		return os.Remove(place{d, name}.path())
+		return os.Remove(location{d, name}.path())
 	}
 	errno := d.session.record(c)
 	if errno == 0 {
@@ -160,7 +162,8 @@ func (d *dir) remove(child *fs.Inode, name string) syscall.Errno {
 	return errno
 }
 
-// Rename moves a child, and replaces what has the name. Exchanging two isn't supported.
+// Rename moves a child, replacing any existing entry with the new name. RENAME_EXCHANGE is not
+// supported.
 func (d *dir) Rename(_ context.Context, name string, parent fs.InodeEmbedder, newName string, flags uint32) syscall.Errno {
 	child, to := d.GetChild(name), parent.(*dir)
 	old := to.GetChild(newName)
@@ -174,15 +177,16 @@ func (d *dir) Rename(_ context.Context, name string, parent fs.InodeEmbedder, ne
 	case old != nil && len(old.Children()) > 0:
 		return syscall.ENOTEMPTY
 	}
-	errno := d.session.record(renaming(child, place{d, name}, old, place{to, newName}))
+	errno := d.session.record(renameChange(child, location{d, name}, old, location{to, newName}))
 	if errno == 0 && old != nil {
 		d.session.forget(old)
 	}
 	return errno
 }
 
-// renaming is the change of moving a child between places, over what is there unless that is nil.
-func renaming(child *fs.Inode, from place, old *fs.Inode, to place) change {
+// renameChange returns the change that moves child from one location to another. If old is not nil,
+// it is the entry that gets replaced.
+func renameChange(child *fs.Inode, from location, old *fs.Inode, to location) change {
 	c := change{dirs: []*dir{from.dir, to.dir}}
 	c.moved, _ = child.Operations().(*file)
 	if old != nil {
@@ -190,7 +194,7 @@ func renaming(child *fs.Inode, from place, old *fs.Inode, to place) change {
 	}
 	c.apply = func() error {
 		if old != nil {
-			if err := old.Operations().(node).vanish(to); err != nil {
+			if err := old.Operations().(node).dropName(to); err != nil {
 				return err
 			}
 		}
@@ -203,12 +207,12 @@ func renaming(child *fs.Inode, from place, old *fs.Inode, to place) change {
 	return c
 }
 
-// Fsync makes durable what has changed in the folder.
+// Fsync makes the pending changes to the directory durable.
 func (d *dir) Fsync(_ context.Context, _ fs.FileHandle, _ uint32) syscall.Errno {
 	return d.session.sync(d.path(), func() error { return commit(d.session.journal.take(d, nil)) }, func() {})
 }
 
-// Getattr tells what is known of the folder.
+// Getattr returns the attributes of the directory.
 func (d *dir) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
 	return d.session.do(func() error {
 		d.attr(&out.Attr, 0)
@@ -216,7 +220,7 @@ func (d *dir) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sys
 	})
 }
 
-// Setattr changes the mode and the time.
+// Setattr sets the mode and the modification time.
 func (d *dir) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, out *fuse.AttrOut) syscall.Errno {
 	return d.session.do(func() error {
 		if err := d.set(in); err != nil {
@@ -227,10 +231,11 @@ func (d *dir) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, ou
 	})
 }
 
-// Statfs tells what is left on the disk of the backing.
+// Statfs returns the statistics, such as free space, of the file system that holds the backing
+// directory.
 func (d *dir) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 	var st syscall.Statfs_t
-	if err := syscall.Statfs(d.session.root.place.path(), &st); err != nil {
+	if err := syscall.Statfs(d.session.root.location.path(), &st); err != nil {
 		return fs.ToErrno(err)
 	}
 	out.FromStatfsT(&st)

@@ -9,23 +9,24 @@ import (
 	"time"
 )
 
-// Counters tell what the file system has seen since it was mounted, power cuts included.
+// Counters holds statistics since the file system was mounted. Power cuts do not reset them.
 type Counters struct {
-	// Syncs counts the fsyncs and fdatasyncs of files and folders.
+	// Syncs counts the fsync and fdatasync calls on files and directories.
 	Syncs uint64
-	// LostBytes counts what power cuts have taken from files that still had a name: all pages that were written and
-	// not synced, the last one of a file up to its end.
+	// LostBytes counts the bytes that power cuts discarded from files that still had a name. Each
+	// unsynced page counts in full, except that a file's last page counts only up to the end of the
+	// file.
 	LostBytes uint64
 	// FailedReads counts the reads that FailReads has failed.
 	FailedReads uint64
 }
 
-// faults are the switches of a file system. They outlive power cuts.
+// faults holds the faults that are enabled on a file system. They persist across power cuts.
 type faults struct {
 	mu       sync.Mutex
 	counters Counters
 
-	syncErr syscall.Errno // of the next sync
+	syncErr syscall.Errno // the error for the next sync
 
 	delay   time.Duration
 	changed chan struct{} // closed when delay changes
@@ -39,24 +40,26 @@ type faults struct {
 
 func newFaults() *faults { return &faults{changed: make(chan struct{})} }
 
-// FailSync lets the next fsync or fdatasync, of whatever file or folder, fail with an error, such as syscall.EIO, and no
-// other; 0 takes an earlier order back.
+// FailSync makes the next fsync or fdatasync of any file or directory fail with err, such as
+// syscall.EIO. Later syncs are not affected. Passing 0 cancels a pending failure.
 func (v *FS) FailSync(err syscall.Errno) {
 	v.faults.mu.Lock()
 	defer v.faults.mu.Unlock()
 	v.faults.syncErr = err
 }
 
-// DelaySync lets every fsync and fdatasync take at least that long, those that wait now included; 0 heals. A process
-// that is killed ends only when its sync does.
+// DelaySync makes every fsync and fdatasync take at least d, including those already in progress.
+// Passing 0 removes the delay. A process that is killed during a sync does not exit until the sync
+// returns.
 func (v *FS) DelaySync(d time.Duration) {
 	v.faults.mu.Lock()
 	defer v.faults.mu.Unlock()
 	v.faults.setDelay(d)
 }
 
-// FailWrites lets everything that needs space fail with an error, such as syscall.ENOSPC or syscall.EIO: writes,
-// whether they grow a file or not, creations, and truncations to a larger size. 0 heals.
+// FailWrites makes every operation that needs disk space fail with err, such as syscall.ENOSPC or
+// syscall.EIO. This covers all writes, even those in place, as well as creating files and extending
+// them by truncation. Passing 0 clears the fault.
 func (v *FS) FailWrites(err syscall.Errno) {
 	v.faults.mu.Lock()
 	defer v.faults.mu.Unlock()
@@ -64,22 +67,23 @@ func (v *FS) FailWrites(err syscall.Errno) {
 }
 
 // Confine limits FailSync and FailWrites to paths that begin with prefix, relative to the
-// mountpoint. Otherwise the busiest file meets nearly every fault. An empty prefix lifts the limit.
+// mountpoint. Without it, nearly every fault hits the busiest file. An empty prefix removes the
+// limit.
 func (v *FS) Confine(prefix string) {
 	v.faults.mu.Lock()
 	defer v.faults.mu.Unlock()
 	v.faults.scope = prefix
 }
 
-// Counters returns what has been counted so far.
+// Counters returns the current statistics.
 func (v *FS) Counters() Counters {
 	v.faults.mu.Lock()
 	defer v.faults.mu.Unlock()
 	return v.faults.counters
 }
 
-// space says why there is none for what needs some; 0 if there is.
-func (x *faults) space(path string) syscall.Errno {
+// writeError returns the injected error for an operation that needs disk space at path, or 0.
+func (x *faults) writeError(path string) syscall.Errno {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if !strings.HasPrefix(path, x.scope) {
@@ -88,8 +92,8 @@ func (x *faults) space(path string) syscall.Errno {
 	return x.writeErr
 }
 
-// sync counts a sync and returns the error that it is to fail with.
-func (x *faults) sync(path string) syscall.Errno {
+// nextSyncError counts a sync of path and returns the injected error for it, or 0.
+func (x *faults) nextSyncError(path string) syscall.Errno {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.counters.Syncs++
@@ -101,18 +105,18 @@ func (x *faults) sync(path string) syscall.Errno {
 	return err
 }
 
-// wait returns when a sync that begins now has taken long enough, or when the session has died.
+// wait blocks for the sync delay, or until the power is cut and died is closed.
 func (x *faults) wait(died <-chan struct{}) {
 	start := time.Now()
 	for {
 		x.mu.Lock()
-		left, changed := x.delay-time.Since(start), x.changed
+		remaining, changed := x.delay-time.Since(start), x.changed
 		x.mu.Unlock()
-		if left <= 0 {
+		if remaining <= 0 {
 			return
 		}
 		select {
-		case <-time.After(left):
+		case <-time.After(remaining):
 		case <-changed:
 		case <-died:
 			return
@@ -120,21 +124,21 @@ func (x *faults) wait(died <-chan struct{}) {
 	}
 }
 
-// setDelay sets the delay with mu held.
+// setDelay sets the sync delay and wakes the waiting syncs. The caller must hold x.mu.
 func (x *faults) setDelay(d time.Duration) {
 	x.delay = d
 	close(x.changed)
 	x.changed = make(chan struct{})
 }
 
-// release ends what would keep an unmount waiting.
+// release removes the sync delay, so that waiting syncs do not block an unmount.
 func (x *faults) release() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.setDelay(0)
 }
 
-func (x *faults) lost(bytes int64) {
+func (x *faults) addLostBytes(bytes int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.counters.LostBytes += uint64(bytes)

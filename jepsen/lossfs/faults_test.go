@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFailReads(t *testing.T) {
+func TestFailReadsAffectsOnlyNamedFiles(t *testing.T) {
 	v, _, dir := mount(t)
 	twoDirectories(t, dir)
 	create(t, dir+"/d/bad", "1", true)
@@ -39,7 +39,7 @@ func TestFailReads(t *testing.T) {
 	require.Equal(t, want, tree(t, dir))
 }
 
-func TestConfine(t *testing.T) {
+func TestConfineLimitsFaultsToPrefix(t *testing.T) {
 	v, _, dir := mount(t)
 	twoDirectories(t, dir)
 	inside, err := os.Create(dir + "/d/a")

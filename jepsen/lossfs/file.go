@@ -11,14 +11,15 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// file is a file: what the backing has of it, under what isn't durable yet.
+// file is a regular file. Its contents are those in the backing directory, overlaid with the pages
+// that are not durable yet.
 type file struct {
 	base
-	names uint32          // how many names processes see
-	links []place         // the durable names besides place
-	size  int64           // as processes see it
-	kept  int64           // how much of the beginning of the backing's contents hasn't been cut off
-	pages map[int64]*page // by number: what lies above the backing's contents
+	nlink       uint32          // the link count that processes see
+	links       []location      // durable names in addition to the primary location
+	size        int64           // the size that processes see
+	backingSize int64           // length of the prefix of the backing file that has not been truncated
+	pages       map[int64]*page // pages that are not durable yet, by page number
 }
 
 var _ interface {
@@ -30,12 +31,13 @@ var _ interface {
 	fs.NodeSetattrer
 } = (*file)(nil)
 
-// Open opens the file. The kernel may keep what it has cached: nothing changes behind its back.
+// Open opens the file. The kernel may keep its page cache, because all changes go through the
+// kernel.
 func (f *file) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
 	return nil, fuse.FOPEN_KEEP_CACHE, f.session.do(func() error { return nil })
 }
 
-// Read reads what processes see.
+// Read reads the file's current contents, including unsynced writes.
 func (f *file) Read(_ context.Context, _ fs.FileHandle, dest []byte, off int64) (result fuse.ReadResult, errno syscall.Errno) {
 	errno = f.session.do(func() error {
 		if errno := f.session.readError(f); errno != 0 {
@@ -48,17 +50,17 @@ func (f *file) Read(_ context.Context, _ fs.FileHandle, dest []byte, off int64) 
 	return result, errno
 }
 
-// Write changes what processes see.
+// Write writes to in-memory pages. The data is not durable until Fsync.
 func (f *file) Write(_ context.Context, _ fs.FileHandle, data []byte, off int64) (uint32, syscall.Errno) {
 	errno := f.session.do(func() error {
 		end := off + int64(len(data))
-		if errno := f.session.faults.space(f.path()); errno != 0 {
+		if errno := f.session.faults.writeError(f.path()); errno != 0 {
 			return errno
 		}
 		if err := f.write(data, off); err != nil {
 			return err
 		}
-		f.size, f.changed = max(f.size, end), time.Now()
+		f.size, f.modTime = max(f.size, end), time.Now()
 		return nil
 	})
 	if errno != 0 {
@@ -68,20 +70,20 @@ func (f *file) Write(_ context.Context, _ fs.FileHandle, data []byte, off int64)
 	return uint32(len(data)), 0
 }
 
-// Fsync makes the contents durable, and the creation of the file.
+// Fsync makes the file's contents and its creation durable.
 func (f *file) Fsync(_ context.Context, _ fs.FileHandle, _ uint32) syscall.Errno {
 	s := f.session
 	return s.sync(f.path(), func() error {
-		if !f.durable() && f.names > 0 {
+		if !f.durable() && f.nlink > 0 {
 			if err := commit(s.journal.take(nil, f)); err != nil {
 				return err
 			}
 		}
 		return f.flush()
-	}, f.fail)
+	}, f.markPagesFailed)
 }
 
-// Getattr tells what is known of the file.
+// Getattr returns the attributes of the file.
 func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
 	return f.session.do(func() error {
 		f.stat(&out.Attr)
@@ -89,7 +91,7 @@ func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sy
 	})
 }
 
-// Setattr changes the size, the mode and the time.
+// Setattr sets the size, the mode and the modification time.
 func (f *file) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, out *fuse.AttrOut) syscall.Errno {
 	return f.session.do(func() error {
 		if size, ok := in.GetSize(); ok {
@@ -107,14 +109,14 @@ func (f *file) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, o
 
 func (f *file) stat(out *fuse.Attr) {
 	f.attr(out, f.size)
-	out.Nlink = f.names
+	out.Nlink = f.nlink
 }
 
 func (f *file) resize(size int64) error {
-	if errno := f.session.faults.space(f.path()); errno != 0 && size > f.size {
+	if errno := f.session.faults.writeError(f.path()); errno != 0 && size > f.size {
 		return errno
 	}
-	f.changed = time.Now()
+	f.modTime = time.Now()
 	f.truncate(size)
 	return nil
 }

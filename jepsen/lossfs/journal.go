@@ -10,29 +10,30 @@ import (
 
 // A change is one creation, link, rename or removal that isn't durable yet.
 type change struct {
-	dirs  []*dir       // the folders that it changes, and the folder that it makes or removes
-	made  *file        // the file whose creation it is, if it is one
-	moved *file        // the file that gains a name by a link or a rename, if one does
-	grows string       // the path for which it needs space, if it does
-	gone  *file        // the file that loses its name, if one does
-	link  bool         // moved keeps its other names
-	apply func() error // does it in the backing
+	dirs    []*dir       // the directories that it modifies, creates or removes
+	created *file        // the file that it creates, if any
+	moved   *file        // the file that gains a name by a link or a rename, if any
+	grows   string       // the path for which it needs disk space, if any
+	removed *file        // the file that loses a name, if any
+	link    bool         // whether moved keeps its other names
+	apply   func() error // applies the change to the backing directory
 }
 
 // A journal holds changes in the order in which they happened.
 type journal []change
 
-// take removes the changes of a folder, or the creation of a file, and all that must be durable
-// before them: earlier changes of the same directories and files. So a directory of the backing is
-// always one that the mountpoint has shown before, and a link always finds its file there.
-func (j *journal) take(d *dir, made *file) (taken []change) {
+// take removes and returns the pending changes to directory d, or the creation of the file created.
+// It includes everything that must become durable first: earlier changes to the same directories
+// and files. As a result, each backing directory is always in a state that the mountpoint once
+// showed, and the target of a link always exists there.
+func (j *journal) take(d *dir, created *file) (taken []change) {
 	needed := map[node]bool{}
 	if d != nil {
 		needed[d] = true
 	}
 	var rest []change
 	for _, c := range slices.Backward(*j) {
-		if !c.touches(needed) && (made == nil || c.made != made) {
+		if !c.touches(needed) && (created == nil || c.created != created) {
 			rest = append(rest, c)
 			continue
 		}
@@ -47,13 +48,13 @@ func (j *journal) take(d *dir, made *file) (taken []change) {
 	return taken
 }
 
-// remove says that a node loses its name.
+// remove records that the change removes a name of n.
 func (c *change) remove(n *fs.Inode) {
 	switch n := n.Operations().(type) {
 	case *dir:
 		c.dirs = append(c.dirs, n)
 	case *file:
-		c.gone = n
+		c.removed = n
 	}
 }
 
@@ -62,7 +63,7 @@ func (c change) nodes() (all []node) {
 	for _, d := range c.dirs {
 		all = append(all, d)
 	}
-	for _, f := range []*file{c.made, c.moved, c.gone} {
+	for _, f := range []*file{c.created, c.moved, c.removed} {
 		if f != nil {
 			all = append(all, f)
 		}
@@ -74,7 +75,7 @@ func (c change) touches(nodes map[node]bool) bool {
 	return slices.ContainsFunc(c.nodes(), func(n node) bool { return nodes[n] })
 }
 
-// commit does changes in the backing.
+// commit applies changes to the backing directory.
 func commit(changes []change) error {
 	for _, c := range changes {
 		if err := c.apply(); err != nil {

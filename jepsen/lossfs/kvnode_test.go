@@ -19,7 +19,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// startNode runs a cluster of one node whose data folder is dir. Its log lies elsewhere.
+// startNode starts a single-node cluster that stores its data under dir. The node's log is written
+// elsewhere.
 func startNode(t *testing.T, dir string) (*localcluster.Cluster, *client.Client) {
 	t.Helper()
 	clustertest.Exclusive(t)
@@ -37,8 +38,9 @@ func startNode(t *testing.T, dir string) (*localcluster.Cluster, *client.Client)
 	return c, k
 }
 
-// What a node has acknowledged survives the loss of its power (G2), thrice, with torn writes from the second on.
-func TestNodeKeepsWhatItAcknowledged(t *testing.T) {
+// Writes that a node acknowledged survive three power cuts (G2). The second and third also tear
+// unsynced writes.
+func TestAcknowledgedWritesSurvivePowerCuts(t *testing.T) {
 	slow.Test(t)
 	v, _, dir := mount(t)
 	c, k := startNode(t, dir)

@@ -12,15 +12,15 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Link adds a name to a file. The backing mirrors it with a hard link of its own.
+// Link adds a name to a file. Once durable, it is a hard link in the backing directory too.
 func (d *dir) Link(_ context.Context, to fs.InodeEmbedder, name string, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
 	f, ok := to.(*file)
 	if !ok {
 		return nil, syscall.EPERM
 	}
 	errno := d.session.record(change{grows: d.childPath(name), dirs: []*dir{d}, moved: f, link: true, apply: func() error {
-		f.links = append(f.links, place{d, name})
-		return os.Link(f.place.path(), place{d, name}.path())
+		f.links = append(f.links, location{d, name})
+		return os.Link(f.location.path(), location{d, name}.path())
 	}})
 	if errno != 0 {
 		return nil, errno
@@ -31,20 +31,20 @@ func (d *dir) Link(_ context.Context, to fs.InodeEmbedder, name string, out *fus
 	})
 }
 
-func (f *file) move(from, to place) {
+func (f *file) move(from, to location) {
 	if i := slices.Index(f.links, from); i >= 0 {
 		f.links[i] = to
 	} else {
-		f.place = to
+		f.location = to
 	}
 }
 
-func (f *file) vanish(at place) error {
+func (f *file) dropName(at location) error {
 	if len(f.links) == 0 {
 		if err := f.detach(); err != nil {
 			return err
 		}
-		return f.base.vanish(at)
+		return f.base.dropName(at)
 	}
 	last := len(f.links) - 1
 	f.move(at, f.links[last])

@@ -45,10 +45,10 @@ func TestLinksShareContentsAcrossPowerCuts(t *testing.T) {
 
 	require.Equal(t, map[string]string{"a": "2", "c": "2"}, tree(t, dir))
 	require.Equal(t, 2, linkCount(t, dir+"/a"))
-	require.EqualValues(t, len("lost"), v.Counters().LostBytes, "a file counts once, whatever its names")
+	require.EqualValues(t, len("lost"), v.Counters().LostBytes, "a file with several names is counted once")
 }
 
-func TestLinkNeedsSpace(t *testing.T) {
+func TestLinkFailsOnFullDisk(t *testing.T) {
 	v, _, dir := mount(t)
 	create(t, dir+"/a", "1", true)
 	v.FailWrites(syscall.ENOSPC)

@@ -37,25 +37,27 @@ import (
 	"sync"
 )
 
-// ErrNoFUSE says that this system has no FUSE or doesn't let this process use it.
+// ErrNoFUSE means that FUSE is unavailable, or that this process is not permitted to use it.
 var ErrNoFUSE = errors.New("lossfs: FUSE can't be used here")
 
-// ErrBusy says that processes still used the file system when it was unmounted. It is gone all the same; what they
-// had open fails.
+// ErrBusy means that processes were still using the file system when it was unmounted. It is
+// unmounted anyway, and operations on their open files fail.
 var ErrBusy = errors.New("lossfs: files were still open")
 
-// FS is a mounted file system. Its methods may be called at any time by any goroutine.
+// FS is a mounted file system. Its methods are safe for concurrent use.
 type FS struct {
 	backing, mountpoint string
 	faults              *faults
 
-	mu      sync.Mutex // guards session, and lets one power cut or unmount happen at a time
-	session *session   // nil when it isn't mounted
+	mu      sync.Mutex // guards session, and serializes power cuts and unmounts
+	session *session   // nil when unmounted
 }
 
-// Mount shows what the folder backing holds at the folder mountpoint. Both must exist, and neither may lie in the
-// other. The error is an ErrNoFUSE when the system can't do that. The caller must Unmount: when this process dies before,
-// the mountpoint fails with ENOTCONN until somebody else unmounts it (umount -l).
+// Mount mounts the contents of the directory backing at mountpoint. Both directories must exist,
+// and neither may contain the other. The error wraps ErrNoFUSE if FUSE is unavailable.
+//
+// The caller must call Unmount. If this process dies first, access to the mountpoint fails with
+// ENOTCONN until it is unmounted with umount -l.
 func Mount(backing, mountpoint string) (*FS, error) {
 	backing, err := filepath.Abs(backing)
 	if err != nil {
@@ -76,8 +78,9 @@ func Mount(backing, mountpoint string) (*FS, error) {
 	return v, nil
 }
 
-// Unmount makes everything durable, as an orderly shutdown does, and takes the file system away, even from processes
-// that use it; the error is an ErrBusy then. Another Unmount does nothing.
+// Unmount makes all changes durable, like a clean shutdown, and unmounts the file system. If
+// processes are still using it, Unmount detaches it anyway and returns ErrBusy. Further calls do
+// nothing.
 func (v *FS) Unmount() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -90,20 +93,22 @@ func (v *FS) Unmount() error {
 	return errors.Join(s.syncAll(), s.stop(false))
 }
 
-// PowerCut forgets everything that isn't durable and mounts the file system anew, so that it shows what a machine
-// would find after a power cut. Everything that was open before fails from now on, with EIO or ENOTCONN: the
-// processes of that machine should have been killed before. Faults that are switched on remain.
+// PowerCut discards everything that is not durable and remounts the file system, so that it shows
+// what a machine would find after a power cut. Operations on files that were open fail with EIO or
+// ENOTCONN, so the caller should first kill the processes that use them. Injected faults stay
+// enabled.
 //
-// A disk may write what it likes before it is told to sync: of the 4 KiB pages that were written and not synced, to files whose
-// creation is durable, each has become durable with a probability of one half by torn, and none if that is nil. A file ends where
-// its last such page does.
+// A real disk may write pages before it is told to sync. If torn is not nil, PowerCut simulates
+// that: each unsynced 4 KiB page of a file whose creation is durable survives with probability 1/2,
+// drawn from torn. A file is extended to the end of its last surviving page. If torn is nil, no
+// unsynced page survives.
 func (v *FS) PowerCut(torn *rand.Rand) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.session == nil {
 		return os.ErrClosed
 	}
-	err := errors.Join(v.session.die(torn), v.session.stop(true))
+	err := errors.Join(v.session.cutPower(torn), v.session.stop(true))
 	v.session = nil
 	if err != nil {
 		return fmt.Errorf("lossfs: power cut: %w", err)

@@ -19,7 +19,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/lossfs"
 )
 
-// create makes a file with contents, and syncs it if that is asked for.
+// create creates a file with the given contents, and fsyncs it if sync is true.
 func create(t *testing.T, name, contents string, sync bool) {
 	t.Helper()
 	f, err := os.Create(name)
@@ -40,7 +40,8 @@ func syncDir(t *testing.T, name string) {
 	require.NoError(t, d.Close())
 }
 
-// tree returns the files below a folder with their contents, and the folders as names that end in a slash.
+// tree returns the files under dir, mapped to their contents. Directories appear as names that end
+// in a slash.
 func tree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -60,8 +61,8 @@ func tree(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// A clean unmount loses nothing, and what is mounted again goes on from there.
-func TestUnmount(t *testing.T) {
+// A clean unmount loses no data, and the next mount shows the same files.
+func TestUnmountPersistsUnsyncedData(t *testing.T) {
 	v, backing, dir := mount(t)
 	require.NoError(t, os.Mkdir(dir+"/d", 0o700))
 	create(t, dir+"/d/a", "1", false)
@@ -76,8 +77,8 @@ func TestUnmount(t *testing.T) {
 	require.Equal(t, want, tree(t, dir))
 }
 
-// What is open keeps neither a power cut nor an unmount from happening, and fails afterwards.
-func TestOpenFiles(t *testing.T) {
+// Open files do not block a power cut or an unmount. Operations on them fail afterward.
+func TestOpenFilesFailAfterPowerCutOrUnmount(t *testing.T) {
 	v, _, dir := mount(t)
 	f, err := os.Create(dir + "/a")
 	require.NoError(t, err)
@@ -93,11 +94,12 @@ func TestOpenFiles(t *testing.T) {
 	_, err = f.WriteString("1")
 	require.Error(t, err)
 	require.Error(t, f.Close())
-	require.Empty(t, tree(t, dir), "the mountpoint is an ordinary folder again")
+	require.Empty(t, tree(t, dir), "the mountpoint is an ordinary directory again")
 }
 
-// A file without a name can be used until it is closed, whatever becomes durable meanwhile.
-func TestRemovedWhileOpen(t *testing.T) {
+// An unlinked file can be read and written until it is closed, even after the unlink becomes
+// durable.
+func TestUnlinkedFileStaysUsableWhileOpen(t *testing.T) {
 	v, _, dir := mount(t)
 	big := bytes.Repeat([]byte("0123456789"), 1000)
 	create(t, dir+"/a", string(big), true)
@@ -119,8 +121,9 @@ func TestRemovedWhileOpen(t *testing.T) {
 	require.Empty(t, tree(t, dir))
 }
 
-// Of unsynced pages some are kept, others lost, each as a whole; the same seed chooses the same.
-func TestTornWrites(t *testing.T) {
+// A power cut with torn writes keeps some unsynced pages and loses others, always as whole pages.
+// The same seed selects the same pages.
+func TestTornWritesKeepOrLoseWholePages(t *testing.T) {
 	const pages, size = 64, 4096
 	run := func(seed uint64) string {
 		v, _, dir := mount(t)
@@ -149,8 +152,9 @@ func TestTornWrites(t *testing.T) {
 	require.NotEqual(t, run(1), run(2))
 }
 
-// The next sync fails, and what it was to write is lost in a power cut though the next sync succeeds.
-func TestFailSync(t *testing.T) {
+// FailSync fails only the next sync. A power cut loses that sync's data, even though a later sync
+// succeeded.
+func TestPowerCutLosesDataOfFailedSync(t *testing.T) {
 	v, _, dir := mount(t)
 	create(t, dir+"/a", "old", true)
 	f, err := os.OpenFile(dir+"/a", os.O_RDWR, 0)
@@ -178,8 +182,8 @@ func TestFailSync(t *testing.T) {
 	require.NoError(t, d.Close())
 }
 
-// After a failed sync what is written anew becomes durable.
-func TestWriteAgainAfterFailedSync(t *testing.T) {
+// A page that is rewritten after a failed sync becomes durable at the next sync.
+func TestRewriteAfterFailedSyncIsDurable(t *testing.T) {
 	v, _, dir := mount(t)
 	v.FailSync(syscall.EIO)
 	f, err := os.Create(dir + "/a")
@@ -195,7 +199,7 @@ func TestWriteAgainAfterFailedSync(t *testing.T) {
 	require.Equal(t, map[string]string{"a": "2"}, tree(t, dir))
 }
 
-func TestDelaySync(t *testing.T) {
+func TestDelaySyncBlocksUntilHealedOrPowerCut(t *testing.T) {
 	const delay = 200 * time.Millisecond
 	v, _, dir := mount(t)
 	f, err := os.Create(dir + "/a")
@@ -210,9 +214,9 @@ func TestDelaySync(t *testing.T) {
 	go func() { done <- f.Sync() }()
 	require.Eventually(t, func() bool { return v.Counters().Syncs == 2 }, time.Minute, time.Millisecond)
 	_, err = os.Stat(dir + "/a")
-	require.NoError(t, err, "a sync that hangs holds up nothing else")
+	require.NoError(t, err, "a stalled sync must not block other operations")
 	v.DelaySync(0)
-	require.NoError(t, <-done, "those that wait are healed too")
+	require.NoError(t, <-done, "removing the delay releases waiting syncs")
 
 	v.DelaySync(time.Hour)
 	go func() { done <- f.Sync() }()
@@ -222,7 +226,7 @@ func TestDelaySync(t *testing.T) {
 	require.Error(t, f.Close())
 }
 
-func TestNoSpace(t *testing.T) {
+func TestFailWritesRejectsOperationsThatNeedSpace(t *testing.T) {
 	v, _, dir := mount(t)
 	f, err := os.Create(dir + "/a")
 	require.NoError(t, err)
@@ -236,23 +240,24 @@ func TestNoSpace(t *testing.T) {
 	require.ErrorIs(t, write(10, 1), syscall.ENOSPC)
 	require.ErrorIs(t, f.Truncate(11), syscall.ENOSPC)
 	require.ErrorIs(t, os.Mkdir(dir+"/d", 0o700), syscall.ENOSPC)
-	require.ErrorIs(t, write(0, 1), syscall.ENOSPC, "a write in place too")
+	require.ErrorIs(t, write(0, 1), syscall.ENOSPC, "in-place writes fail too")
 	require.NoError(t, f.Truncate(1))
 	require.NoError(t, f.Sync())
 	v.FailWrites(0)
 	require.NoError(t, write(0, 1))
 }
 
-func TestMountRefuses(t *testing.T) {
+func TestMountRejectsMissingDirectories(t *testing.T) {
 	_, err := lossfs.Mount(t.TempDir()+"/missing", t.TempDir())
 	require.ErrorIs(t, err, os.ErrNotExist)
 	_, err = lossfs.Mount(t.TempDir(), t.TempDir()+"/missing")
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// A process with a single processor can use the file system that it serves, and fork while files are open.
-func TestServesItself(t *testing.T) {
-	mount(t) // skips without FUSE
+// A process with GOMAXPROCS=1 can use the file system that it serves, and can fork while files on
+// it are open.
+func TestProcessCanUseItsOwnMount(t *testing.T) {
+	mount(t) // skips the test if FUSE is unavailable
 	dir := filepath.Join(t.TempDir(), "m")
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	require.NoError(t, os.Mkdir(dir+".backing", 0o700))
@@ -263,8 +268,8 @@ func TestServesItself(t *testing.T) {
 	require.True(t, stuck.Stop())
 }
 
-// Sockets connect processes, and are gone after a power cut.
-func TestSocket(t *testing.T) {
+// Unix sockets accept connections, and their files disappear in a power cut.
+func TestUnixSocketsWorkButAreNotDurable(t *testing.T) {
 	v, _, dir := mount(t)
 	for range 2 {
 		l, err := net.Listen("unix", dir+"/s")
@@ -272,7 +277,7 @@ func TestSocket(t *testing.T) {
 		c, err := net.Dial("unix", dir+"/s")
 		require.NoError(t, err)
 		require.NoError(t, c.Close())
-		require.NoError(t, l.Close()) // removes it
+		require.NoError(t, l.Close()) // also removes the socket file
 		require.NoFileExists(t, dir+"/s")
 	}
 	l, err := net.Listen("unix", dir+"/s")

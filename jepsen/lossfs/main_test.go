@@ -14,7 +14,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/lossfs"
 )
 
-// childEnv has the test binary do what it says on the file of that name instead of running tests.
+// childEnv names the environment variable that holds the path for a child to open. If it is set,
+// the test binary acts as a child instead of running tests.
 const childEnv = "LOSSFS_TEST_CHILD"
 
 func TestMain(m *testing.M) {
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 	os.Exit(clustertest.Main(m, unmountAll))
 }
 
-// mounted are the file systems that tests have mounted.
+// mounted holds the file systems that tests have mounted.
 var mounted sync.Map
 
 func unmountAll() (err error) {
@@ -34,7 +35,7 @@ func unmountAll() (err error) {
 	return err
 }
 
-// mount mounts an empty file system and takes it away when the test ends.
+// mount mounts an empty file system and unmounts it when the test ends.
 func mount(t *testing.T) (v *lossfs.FS, backing, dir string) {
 	t.Helper()
 	backing, dir = t.TempDir(), t.TempDir()

@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attach mounts FUSE and returns the descriptor that its requests come from. The mount function of go-fuse would let
-// children inherit that descriptor, and they would keep the file system alive after the death of this process.
+// attach mounts a FUSE file system and returns the descriptor from which to read its requests. It
+// does not use go-fuse's mount function, because child processes would inherit the descriptor and
+// keep the file system alive after this process died.
 func attach(mountpoint string) (fd int, err error) {
 	fd, err = unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -21,15 +22,16 @@ func attach(mountpoint string) (fd int, err error) {
 	if err == nil {
 		return fd, nil
 	}
-	_ = unix.Close(fd) // nothing was written to it
+	_ = unix.Close(fd) // safe to ignore: nothing was written
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENODEV) {
 		return -1, fmt.Errorf("%w: mount: %w", ErrNoFUSE, err)
 	}
 	return -1, os.NewSyscallError("mount", err)
 }
 
-// detach unmounts. By force it aborts the connection first, so that whatever waits for the file system fails at
-// once; the mount is gone in any case, an ErrBusy says that it took force.
+// detach unmounts the file system. With force, it first aborts the FUSE connection, so that blocked
+// operations fail immediately. Without force, it falls back to a forced unmount if the file system
+// is busy, and returns ErrBusy.
 func detach(mountpoint string, force bool) error {
 	if !force {
 		err := unix.Unmount(mountpoint, 0)
@@ -46,13 +48,13 @@ func detach(mountpoint string, force bool) error {
 	return nil
 }
 
-// pollName is a file that go-fuse shows to those who know its name.
+// pollName is the name of a hidden file that go-fuse provides for triggering a poll request.
 const pollName = ".go-fuse-epoll-hack"
 
-// refusePolls makes the kernel ask once for what go-fuse doesn't do, so that it never asks again: to poll a file.
-// os.OpenFile would ask while the Go runtime can run nothing else on that processor, not even the server that it then
-// waits for.
-func refusePolls(mountpoint string) error {
+// disablePolling triggers one poll request. go-fuse does not support polling, so the kernel never
+// sends another. Otherwise os.OpenFile would trigger the request while its goroutine blocks a Go
+// processor (P). That could deadlock, because the FUSE server may need the same P to respond.
+func disablePolling(mountpoint string) error {
 	name := filepath.Join(mountpoint, pollName)
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -60,7 +62,7 @@ func refusePolls(mountpoint string) error {
 	}
 	_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 	if errors.Is(err, unix.EINTR) {
-		err = nil // it was asked
+		err = nil // the poll request was sent anyway
 	}
 	return errors.Join(err, unix.Close(fd))
 }

@@ -6,4 +6,4 @@ func attach(string) (int, error) { return -1, ErrNoFUSE }
 
 func detach(string, bool) error { return ErrNoFUSE }
 
-func refusePolls(string) error { return ErrNoFUSE }
+func disablePolling(string) error { return ErrNoFUSE }

@@ -12,16 +12,17 @@ import (
 	"syscall"
 )
 
-// pageSize is what is kept or lost as a whole, in bytes.
+// pageSize is the unit, in bytes, in which a power cut keeps or loses data.
 const pageSize = 4096
 
-// A page was written and isn't durable.
+// A page holds written data that is not durable yet.
 type page struct {
 	data   [pageSize]byte
-	failed bool // a sync that was to make it durable has failed: no other will
+	failed bool // a sync of this page failed, so later syncs skip it
 }
 
-// read fills dest, which ends before the file does.
+// read fills dest with the file's contents at off. The range must not extend past the end of the
+// file.
 func (f *file) read(dest []byte, off int64) error {
 	if err := f.readBacking(dest, off); err != nil {
 		return err
@@ -37,25 +38,25 @@ func (f *file) read(dest []byte, off int64) error {
 	return nil
 }
 
-// readBacking fills dest with what the backing holds, and zeros.
+// readBacking fills dest from the backing file at off, padding with zeros.
 func (f *file) readBacking(dest []byte, off int64) error {
 	clear(dest)
-	n := min(int64(len(dest)), f.kept-off)
+	n := min(int64(len(dest)), f.backingSize-off)
 	if n <= 0 || !f.durable() {
 		return nil
 	}
-	b, err := os.Open(f.place.path())
+	b, err := os.Open(f.location.path())
 	if err != nil {
 		return err
 	}
 	_, err = b.ReadAt(dest[:n], off)
 	if errors.Is(err, io.EOF) {
-		err = syscall.EIO // somebody else has changed it
+		err = syscall.EIO // the backing file was truncated externally
 	}
 	return errors.Join(err, b.Close())
 }
 
-// write puts data into pages.
+// write copies data into the file's in-memory pages.
 func (f *file) write(data []byte, off int64) error {
 	for len(data) > 0 {
 		number, from := off/pageSize, off%pageSize
@@ -71,7 +72,8 @@ func (f *file) write(data []byte, off int64) error {
 	return nil
 }
 
-// page returns a page to write to; it is read first unless all of it will be written.
+// page returns the in-memory page with the given number, creating it if necessary. A new page is
+// loaded from the backing file, unless whole indicates that the caller will overwrite all of it.
 func (f *file) page(number int64, whole bool) (*page, error) {
 	if p := f.pages[number]; p != nil {
 		return p, nil
@@ -89,9 +91,9 @@ func (f *file) page(number int64, whole bool) (*page, error) {
 	return p, nil
 }
 
-// truncate cuts off what lies behind size, or adds zeros.
+// truncate sets the file's size, discarding data or padding with zeros.
 func (f *file) truncate(size int64) {
-	f.size, f.kept = size, min(f.kept, size)
+	f.size, f.backingSize = size, min(f.backingSize, size)
 	for number, p := range f.pages {
 		switch start := number * pageSize; {
 		case start >= size:
@@ -102,72 +104,75 @@ func (f *file) truncate(size int64) {
 	}
 }
 
-// fail takes all pages for written.
-func (f *file) fail() {
+// markPagesFailed marks all pages as clean without writing them, as Linux does after a failed
+// fsync.
+func (f *file) markPagesFailed() {
 	for _, p := range f.pages {
 		p.failed = true
 	}
 }
 
-// flush makes the contents durable, except for the pages that a failed sync has given up.
+// flush makes the contents durable, except for pages whose sync failed earlier.
 func (f *file) flush() error {
 	if !f.durable() {
 		return nil
 	}
-	b, err := os.OpenFile(f.place.path(), os.O_WRONLY, 0)
+	b, err := os.OpenFile(f.location.path(), os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(f.flushTo(b), b.Close()); err != nil {
 		return err
 	}
-	f.kept = f.size
+	f.backingSize = f.size
 	maps.DeleteFunc(f.pages, func(_ int64, p *page) bool { return !p.failed })
 	return nil
 }
 
 func (f *file) flushTo(b *os.File) error {
-	if err := b.Truncate(f.kept); err != nil { // what was cut off must not come back
+	if err := b.Truncate(f.backingSize); err != nil { // truncated data must not reappear
 		return err
 	}
 	for number, p := range f.pages {
 		if p.failed {
 			continue
 		}
-		if _, err := b.WriteAt(f.inside(number), number*pageSize); err != nil {
+		if _, err := b.WriteAt(f.pageData(number), number*pageSize); err != nil {
 			return err
 		}
 	}
 	return b.Truncate(f.size)
 }
 
-// inside returns what of a page lies before the end of the file.
-func (f *file) inside(number int64) []byte {
+// pageData returns the part of a page that lies before the end of the file.
+func (f *file) pageData(number int64) []byte {
 	return f.pages[number].data[:max(0, min(pageSize, f.size-number*pageSize))]
 }
 
-// tear makes some pages durable, none if torn is nil, and returns how many bytes of the others are lost.
+// tear makes a random subset of the pages durable, or none if torn is nil. It returns the number of
+// bytes in the pages that are lost.
 func (f *file) tear(torn *rand.Rand) (lost int64, err error) {
 	var b *os.File
 	if torn != nil && f.durable() && len(f.pages) > 0 {
-		if b, err = os.OpenFile(f.place.path(), os.O_WRONLY, 0); err != nil {
+		if b, err = os.OpenFile(f.location.path(), os.O_WRONLY, 0); err != nil {
 			return 0, err
 		}
 		defer func() { err = errors.Join(err, b.Close()) }()
 	}
 	for _, number := range slices.Sorted(maps.Keys(f.pages)) {
 		if b == nil || f.pages[number].failed || torn.IntN(2) == 0 {
-			lost += int64(len(f.inside(number)))
-		} else if _, err := b.WriteAt(f.inside(number), number*pageSize); err != nil {
+			lost += int64(len(f.pageData(number)))
+		} else if _, err := b.WriteAt(f.pageData(number), number*pageSize); err != nil {
 			return lost, err
 		}
 	}
 	return lost, nil
 }
 
-// detach reads all contents into memory before the backing loses them: the file may still be open.
+// detach reads all contents into memory before the backing file is removed, because the file may
+// still be open.
 func (f *file) detach() error {
-	for start := int64(0); start < f.kept; start += pageSize {
+	for start := int64(0); start < f.backingSize; start += pageSize {
 		if _, err := f.page(start/pageSize, false); err != nil {
 			return err
 		}

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// powerCuts tell what is found after a power cut when that was done before.
+// powerCuts lists sequences of file operations, each with the files expected after a subsequent
+// power cut.
 var powerCuts = []struct {
 	name string
 	do   func(t *testing.T, dir string)
@@ -19,10 +20,10 @@ var powerCuts = []struct {
 	{"unsynced file", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "1", false)
 	}, map[string]string{}},
-	{"synced file, new with it", func(t *testing.T, dir string) {
+	{"syncing a new file persists its creation", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "1", true)
 	}, map[string]string{"a": "1"}},
-	{"synced folder, unsynced contents", func(t *testing.T, dir string) {
+	{"synced directory, unsynced contents", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "1", false)
 		syncDir(t, dir)
 	}, map[string]string{"a": ""}},
@@ -35,13 +36,13 @@ var powerCuts = []struct {
 		require.NoError(t, f.Close())
 		require.Equal(t, map[string]string{"a": "12345678"}, tree(t, dir))
 	}, map[string]string{"a": "1234"}},
-	{"cut off after the sync", func(t *testing.T, dir string) {
+	{"truncated after the sync", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "1234", true)
 		require.NoError(t, os.Truncate(dir+"/a", 1))
 		require.NoError(t, os.Truncate(dir+"/a", 3))
 		require.Equal(t, map[string]string{"a": "1\x00\x00"}, tree(t, dir))
 	}, map[string]string{"a": "1234"}},
-	{"cut off, grown and synced", func(t *testing.T, dir string) {
+	{"truncated, extended and synced", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "1234", true)
 		create(t, dir+"/b", "1234", false)
 		for _, name := range []string{dir + "/a", dir + "/b"} {
@@ -60,19 +61,19 @@ var powerCuts = []struct {
 		require.NoError(t, f.Sync())
 		require.NoError(t, f.Close())
 	}, map[string]string{}},
-	{"rename without a sync of the folder", func(t *testing.T, dir string) {
+	{"rename without a sync of the directory", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "old", true)
 		create(t, dir+"/a.tmp", "new", true)
 		require.NoError(t, os.Rename(dir+"/a.tmp", dir+"/a"))
 		require.Equal(t, map[string]string{"a": "new"}, tree(t, dir))
 	}, map[string]string{"a": "old", "a.tmp": "new"}},
-	{"rename with a sync of the folder", func(t *testing.T, dir string) {
+	{"rename with a sync of the directory", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "old", true)
 		create(t, dir+"/a.tmp", "new", true)
 		require.NoError(t, os.Rename(dir+"/a.tmp", dir+"/a"))
 		syncDir(t, dir)
 	}, map[string]string{"a": "new"}},
-	{"rename of an unsynced file with a sync of the folder", func(t *testing.T, dir string) {
+	{"rename of an unsynced file with a sync of the directory", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "old", true)
 		create(t, dir+"/a.tmp", "new", false)
 		require.NoError(t, os.Rename(dir+"/a.tmp", dir+"/a"))
@@ -83,7 +84,7 @@ var powerCuts = []struct {
 		require.NoError(t, os.Rename(dir+"/a", dir+"/b"))
 		create(t, dir+"/b", "2", true)
 	}, map[string]string{"a": "2"}},
-	{"name taken again, and the new file synced", func(t *testing.T, dir string) {
+	{"name reused, and the new file synced", func(t *testing.T, dir string) {
 		create(t, dir+"/a", "1", true)
 		require.NoError(t, os.Rename(dir+"/a", dir+"/b"))
 		create(t, dir+"/a", "2", true)
@@ -98,14 +99,14 @@ var powerCuts = []struct {
 		require.NoError(t, os.Remove(dir+"/a"))
 		syncDir(t, dir)
 	}, map[string]string{}},
-	{"unsynced folder", func(t *testing.T, dir string) {
+	{"unsynced directory", func(t *testing.T, dir string) {
 		require.NoError(t, os.Mkdir(dir+"/d", 0o700))
 	}, map[string]string{}},
-	{"synced file in new folders", func(t *testing.T, dir string) {
+	{"synced file in new directories", func(t *testing.T, dir string) {
 		require.NoError(t, os.MkdirAll(dir+"/d/e", 0o700))
 		create(t, dir+"/d/e/a", "1", true)
 	}, map[string]string{"d/": "", "d/e/": "", "d/e/a": "1"}},
-	{"rename between folders, one of them synced", func(t *testing.T, dir string) {
+	{"rename between directories, one of them synced", func(t *testing.T, dir string) {
 		require.NoError(t, os.Mkdir(dir+"/d", 0o700))
 		require.NoError(t, os.Mkdir(dir+"/e", 0o700))
 		syncDir(t, dir)
@@ -113,7 +114,7 @@ var powerCuts = []struct {
 		require.NoError(t, os.Rename(dir+"/d/a", dir+"/e/b"))
 		syncDir(t, dir+"/d")
 	}, map[string]string{"d/": "", "e/": "", "e/b": "1"}},
-	{"rename of a folder", func(t *testing.T, dir string) {
+	{"rename of a directory", func(t *testing.T, dir string) {
 		require.NoError(t, os.Mkdir(dir+"/d", 0o700))
 		create(t, dir+"/d/a", "1", true)
 		require.NoError(t, os.Rename(dir+"/d", dir+"/e"))
@@ -154,7 +155,7 @@ var powerCuts = []struct {
 		syncDir(t, dir)
 		create(t, dir+"/c", "2", true)
 	}, map[string]string{"a": "new", "c": "2"}},
-	{"removal of a folder", func(t *testing.T, dir string) {
+	{"removal of a directory", func(t *testing.T, dir string) {
 		require.NoError(t, os.Mkdir(dir+"/d", 0o700))
 		create(t, dir+"/d/a", "1", true)
 		require.ErrorIs(t, os.Remove(dir+"/d"), syscall.ENOTEMPTY)
@@ -163,8 +164,8 @@ var powerCuts = []struct {
 	}, map[string]string{}},
 }
 
-// TestPowerCut also compares with the backing, which always agrees.
-func TestPowerCut(t *testing.T) {
+// After a power cut, both the mountpoint and the backing directory hold exactly the durable files.
+func TestPowerCutKeepsOnlyDurableState(t *testing.T) {
 	for _, test := range powerCuts {
 		t.Run(test.name, func(t *testing.T) {
 			v, backing, dir := mount(t)

@@ -53,7 +53,7 @@ func TestWALSurvivesFailedSyncRestartAndPowerCut(t *testing.T) {
 	}
 }
 
-// openRaftStore is a child that only opens the store of terms and votes.
+// openRaftStore is the child mode that only opens Raft's stable store of terms and votes.
 func openRaftStore(path, _ string) (func([]string) string, error) {
 	_, err := raftguard.OpenBolt(path)
 	return nil, err

@@ -20,43 +20,44 @@ import (
 )
 
 const (
-	// cacheTime is how long the kernel may remember names and attributes: always, for they change through it alone.
+	// cacheTime is how long the kernel may cache names and attributes. It is effectively unlimited,
+	// because all changes go through the kernel.
 	cacheTime = 24 * time.Hour
-	// maxWrite is the largest write that arrives in one piece, in bytes.
+	// maxWrite is the maximum size of one FUSE write request, in bytes.
 	maxWrite = 1 << 20
 )
 
-// A session is the life of the file system between two power cuts.
+// A session is one mount of the file system. Each power cut starts a new session.
 type session struct {
 	faults     *faults
 	mountpoint string
 	root       *dir
 	server     *fuse.Server
 	died       chan struct{}  // closed when the power is cut
-	uncaching  sync.WaitGroup // the calls of uncache that haven't ended
+	uncaching  sync.WaitGroup // tracks the goroutines started by uncache
 
-	mu      sync.Mutex // guards the journal and everything in the nodes that says so
+	mu      sync.Mutex // guards the journal and the state of the nodes
 	dead    bool
 	journal journal
 }
 
-// startSession mounts and serves what the backing holds.
+// startSession mounts the file system and serves the contents of the backing directory.
 func startSession(v *FS) (*session, error) {
 	s := &session{faults: v.faults, mountpoint: v.mountpoint, died: make(chan struct{})}
-	s.root = &dir{base: base{session: s, mode: 0o700, changed: time.Now(), place: place{name: v.backing}}}
+	s.root = &dir{base: base{session: s, mode: 0o700, modTime: time.Now(), location: location{name: v.backing}}}
 	fd, err := attach(v.mountpoint)
 	if err != nil {
 		return nil, err
 	}
 	var loadErr error
 	raw := fs.NewNodeFS(s.root, options(func(ctx context.Context) { loadErr = s.root.load(ctx, map[uint64]*file{}) }))
-	// A path of this form has the server take over a descriptor that is mounted already.
+	// A mountpoint of the form /dev/fd/N makes go-fuse use a descriptor that is already mounted.
 	s.server, err = fuse.NewServer(raw, fmt.Sprintf("/dev/fd/%d", fd), mountOptions())
 	if err != nil {
 		return nil, errors.Join(err, detach(v.mountpoint, true))
 	}
 	go s.server.Serve()
-	if err := errors.Join(loadErr, refusePolls(v.mountpoint)); err != nil {
+	if err := errors.Join(loadErr, disablePolling(v.mountpoint)); err != nil {
 		return nil, errors.Join(err, s.stop(true))
 	}
 	return s, nil
@@ -77,11 +78,11 @@ func mountOptions() *fuse.MountOptions {
 	return &fuse.MountOptions{
 		MaxWrite:      maxWrite,
 		DisableXAttrs: true,
-		Logger:        log.New(io.Discard, "", 0), // it logs only what the kernel is told too
+		Logger:        log.New(io.Discard, "", 0), // go-fuse logs only errors that it also returns to the kernel
 	}
 }
 
-// stop unmounts and returns when nothing is served any more.
+// stop unmounts the file system and waits for the server to exit.
 func (s *session) stop(force bool) error {
 	err := detach(s.mountpoint, force)
 	if err == nil || errors.Is(err, ErrBusy) {
@@ -91,7 +92,7 @@ func (s *session) stop(force bool) error {
 	return err
 }
 
-// do runs f unless the power is cut.
+// do runs f with s.mu held. After a power cut it returns EIO instead.
 func (s *session) do(f func() error) syscall.Errno {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,17 +102,17 @@ func (s *session) do(f func() error) syscall.Errno {
 	return fs.ToErrno(f())
 }
 
-// record remembers a change.
+// record adds a change to the journal.
 func (s *session) record(c change) syscall.Errno {
 	return s.do(func() error {
-		if errno := s.faults.space(c.grows); errno != 0 && c.grows != "" {
+		if errno := s.faults.writeError(c.grows); errno != 0 && c.grows != "" {
 			return errno
 		}
-		if c.gone != nil {
-			c.gone.names--
+		if c.removed != nil {
+			c.removed.nlink--
 		}
 		if c.link {
-			c.moved.names++
+			c.moved.nlink++
 		}
 		s.journal = append(s.journal, c)
 		return nil
@@ -122,24 +123,26 @@ func (s *session) record(c change) syscall.Errno {
 func (s *session) forget(n *fs.Inode) {
 	s.mu.Lock()
 	f, ok := n.Operations().(*file)
-	named := ok && f.names > 0
+	named := ok && f.nlink > 0
 	s.mu.Unlock()
 	if !named {
 		n.ForgetPersistent()
 	}
 }
 
-// uncache has the kernel drop what it has cached of a write that fails: it puts the data into its cache first. It does
-// so when it has got the answer to the write, therefore nothing waits for it here.
+// uncache makes the kernel drop the cached data of a failed write, since the kernel caches data
+// before it sends the write. The kernel drops it only after it has received the response to the
+// write, so uncache must not block.
 func (s *session) uncache(f *file, off, n int64) {
 	s.uncaching.Go(func() {
-		f.NotifyContent(off, n) // fails only if the kernel doesn't know the file any more
+		f.NotifyContent(off, n) // fails only if the kernel has already forgotten the file
 	})
 }
 
-// sync waits as long as a sync takes, then runs f, or failed if it is to fail.
+// sync waits for the sync delay and then calls f. If a sync failure is injected, it calls failed
+// instead and returns the injected error.
 func (s *session) sync(path string, f func() error, failed func()) syscall.Errno {
-	fault := s.faults.sync(path)
+	fault := s.faults.nextSyncError(path)
 	s.faults.wait(s.died)
 	return s.do(func() error {
 		if fault != 0 {
@@ -150,15 +153,16 @@ func (s *session) sync(path string, f func() error, failed func()) syscall.Errno
 	})
 }
 
-// die ends everything that is open and counts what is lost, after torn, if it isn't nil, has chosen pages to keep.
-func (s *session) die(torn *rand.Rand) error {
+// cutPower makes all further operations fail and counts the lost bytes. If torn is not nil, it
+// first makes a random subset of the unsynced pages durable.
+func (s *session) cutPower(torn *rand.Rand) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dead = true
 	close(s.died)
 	return s.root.walk(func(f *file) error {
 		lost, err := f.tear(torn)
-		s.faults.lost(lost)
+		s.faults.addLostBytes(lost)
 		return err
 	})
 }

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// Compile checks the types of what the faults change, with the tests beside it and the packages between them. The rest is loaded
-// once for all faults.
+// Compile type-checks the packages that the faults modify, together with their tests and the loaded
+// packages that depend on them. All other packages are loaded only once, for all faults.
 func Compile(ctx context.Context, faults ...*Fault) error {
-	root, err := source()
+	root, err := moduleRoot()
 	if err != nil {
 		return err
 	}
@@ -61,13 +61,15 @@ func (f *Fault) compile(root string, loaded []*packages.Package) error {
 	return all
 }
 
-// compiler checks packages with other texts in some files, each after what it imports.
+// compiler type-checks packages with the contents of some files replaced. Packages must be checked
+// in dependency order.
 type compiler struct {
-	texts   map[string]map[string]string // by folder and name
+	texts   map[string]map[string]string // replacement contents, by directory and file name
 	checked map[*packages.Package]*types.Package
 }
 
-// check leaves a package alone that neither is changed nor imports one that is.
+// check type-checks p if the fault modifies it or a package that it imports, and skips it
+// otherwise.
 func (c *compiler) check(p *packages.Package) error {
 	if !strings.HasPrefix(p.PkgPath, module) || strings.HasSuffix(p.PkgPath, ".test") || len(p.CompiledGoFiles) == 0 {
 		return nil
@@ -93,9 +95,9 @@ func (c *compiler) check(p *packages.Package) error {
 func (c *compiler) parse(fset *token.FileSet, p *packages.Package, dir string) (files []*ast.File, err error) {
 	texts := map[string]any{}
 	for _, path := range p.CompiledGoFiles {
-		texts[path] = nil // as it is on disk
+		texts[path] = nil // nil makes the parser read the file from disk
 	}
-	if !strings.HasSuffix(p.Name, "_test") { // tests of the exported names alone lie in the same folder
+	if !strings.HasSuffix(p.Name, "_test") { // an external test package shares the directory, but not these files
 		for name, text := range c.texts[dir] {
 			texts[dir+name] = text
 		}
@@ -110,9 +112,10 @@ func (c *compiler) parse(fset *token.FileSet, p *packages.Package, dir string) (
 	return files, nil
 }
 
-// importer gives a package what it imports, by path.
+// importer resolves the imports of one package, preferring packages that were rechecked with the
+// fault.
 type importer struct {
-	into    *packages.Package
+	pkg     *packages.Package
 	checked map[*packages.Package]*types.Package
 }
 
@@ -120,15 +123,15 @@ func (i importer) Import(path string) (*types.Package, error) {
 	if path == "unsafe" {
 		return types.Unsafe, nil
 	}
-	p := i.into.Imports[path]
-	packages.Visit([]*packages.Package{i.into}, func(dependency *packages.Package) bool {
+	p := i.pkg.Imports[path]
+	packages.Visit([]*packages.Package{i.pkg}, func(dependency *packages.Package) bool {
 		if p == nil { // a fault may import an indirect dependency
 			p = dependency.Imports[path]
 		}
 		return p == nil
 	}, nil)
 	if p == nil {
-		return nil, fmt.Errorf("%s isn't among what %s depends on without the fault", path, i.into.PkgPath)
+		return nil, fmt.Errorf("%s isn't among what %s depends on without the fault", path, i.pkg.PkgPath)
 	}
 	if checked := i.checked[p]; checked != nil {
 		return checked, nil

@@ -8,7 +8,8 @@ import (
 // edit replaces lines of a file.
 type edit struct{ file, old, new string }
 
-// parseEdit reads lines that begin with a space, a minus or a plus. Empty lines round them are for the eye.
+// parseEdit parses diff lines that begin with a space, a minus or a plus. Leading and trailing
+// blank lines are ignored.
 func parseEdit(file, text string) (edit, error) {
 	e := edit{file: file}
 	for line := range strings.Lines(strings.Trim(text, "\n") + "\n") {
@@ -31,7 +32,8 @@ func parseEdit(file, text string) (edit, error) {
 	return e, nil
 }
 
-// apply makes the edit in the text of its file, which is empty for a file that isn't there.
+// apply applies the edit to text, the contents of its file. The text is empty if the file does not
+// exist.
 func (e edit) apply(text string) (string, error) {
 	if e.old == "" {
 		if text != "" {
@@ -39,7 +41,7 @@ func (e edit) apply(text string) (string, error) {
 		}
 		return e.new, nil
 	}
-	text = "\n" + text // so that only whole lines are found
+	text = "\n" + text // so that only whole lines match
 	if n := strings.Count(text, "\n"+e.old); n != 1 {
 		return "", fmt.Errorf("%s has these lines %d times, not once; adapt the fault to the source:\n%s", e.file, n, e.old)
 	}

@@ -14,13 +14,13 @@ import (
 
 const module = "github.com/kvonce/kvonce"
 
-// source finds the source of kvonce.
-var source = sync.OnceValues(func() (string, error) {
+// moduleRoot returns the root directory of the kvonce module.
+var moduleRoot = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	return strings.TrimSpace(string(out)), err
 })
 
-// Overlay plants a fault by its name, as the method does.
+// Overlay looks up the named fault and calls its Overlay method.
 func Overlay(name, dir string) (flag string, err error) {
 	faults, err := Faults(name)
 	if err != nil {
@@ -29,10 +29,11 @@ func Overlay(name, dir string) (flag string, err error) {
 	return faults[0].Overlay(dir)
 }
 
-// Overlay plants the fault and returns the flag with which go build, vet and test take it. The changed files go into a folder
-// below dir that is named after the fault, and the source stays as it is.
+// Overlay writes the files that the fault modifies to a subdirectory of dir named after the fault.
+// It returns the -overlay flag that makes go build, go vet and go test use them. The source tree is
+// not modified.
 func (f *Fault) Overlay(dir string) (flag string, err error) {
-	root, err := source()
+	root, err := moduleRoot()
 	if err != nil {
 		return "", err
 	}
@@ -59,7 +60,7 @@ func (f *Fault) Overlay(dir string) (flag string, err error) {
 	return "-overlay=" + path, os.WriteFile(path, list, 0o600)
 }
 
-// changed returns the text of each file that the fault changes or adds.
+// changed returns the new contents of each file that the fault modifies or adds.
 func (f *Fault) changed(root string) (map[string]string, error) {
 	texts := map[string]string{}
 	for _, e := range f.edits {

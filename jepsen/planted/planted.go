@@ -28,11 +28,12 @@ import (
 	"golang.org/x/tools/txtar"
 )
 
-// Fault is a fault to be planted.
+// Fault is a deliberate bug that can be added to a build.
 type Fault struct {
 	Name   string
 	Breaks string
-	// Scenario is what catches the fault, unless Test in Package does.
+	// Scenario names the scenario that catches the fault. If a Go test catches it instead, Package
+	// and Test name that test.
 	Scenario, Package, Test string
 
 	edits []edit
@@ -43,7 +44,7 @@ const suffix = ".txtar"
 //go:embed *.txtar
 var files embed.FS
 
-// Faults returns the faults with these names, all if none is named.
+// Faults returns the named faults, or all faults if no name is given.
 func Faults(names ...string) ([]*Fault, error) {
 	if len(names) == 0 {
 		found, err := fs.Glob(files, "*"+suffix)
@@ -69,12 +70,13 @@ func Faults(names ...string) ([]*Fault, error) {
 	return faults, nil
 }
 
-// parse reads a description, which must be complete.
+// parse parses a fault file. It returns an error if a header field is missing or there are no
+// edits.
 func parse(name string, text []byte) (*Fault, error) {
 	archive := txtar.Parse(text)
 	f := &Fault{Name: name}
 	var by string
-	if err := fields(string(archive.Comment), map[string]*string{"breaks": &f.Breaks, "caught by": &by}); err != nil {
+	if err := parseFields(string(archive.Comment), map[string]*string{"breaks": &f.Breaks, "caught by": &by}); err != nil {
 		return nil, err
 	}
 	if test, dir, ok := strings.Cut(by, " in "); ok {
@@ -95,7 +97,8 @@ func parse(name string, text []byte) (*Fault, error) {
 	return f, nil
 }
 
-// Packages are the folders of the packages that the fault changes or is caught in.
+// Packages returns the directories of the packages that the fault modifies, and of the package
+// whose test catches it.
 func (f *Fault) Packages() []string {
 	var dirs []string
 	if f.Package != "" {
@@ -108,8 +111,8 @@ func (f *Fault) Packages() []string {
 	return slices.Compact(dirs)
 }
 
-// fields reads lines of the form "name: value", all of which must be there.
-func fields(text string, into map[string]*string) error {
+// parseFields parses lines of the form "name: value". Every name in into is required.
+func parseFields(text string, into map[string]*string) error {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		if field := into[name]; field != nil {

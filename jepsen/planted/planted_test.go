@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Whoever changes the product is told at once which fault to adapt.
-func TestFaultsFitTheSource(t *testing.T) {
+// If a change to kvonce breaks the patch of a planted fault, this test names the fault to update.
+func TestFaultsApplyToCurrentSource(t *testing.T) {
 	faults, err := Faults()
 	require.NoError(t, err)
 	require.Greater(t, len(faults), 30)
@@ -27,7 +27,7 @@ func TestFaultsFitTheSource(t *testing.T) {
 	}
 }
 
-func TestFaultsAreNamed(t *testing.T) {
+func TestFaultsAreLookedUpByName(t *testing.T) {
 	faults, err := Faults("no-fsync", "deadline")
 	require.NoError(t, err)
 	require.Equal(t, "no-fsync", faults[0].Name)
@@ -40,7 +40,7 @@ func TestFaultsAreNamed(t *testing.T) {
 	require.EqualError(t, err, `unknown planted fault "no-such-fault"; see jepsen/planted for the names`)
 }
 
-func TestDescriptionsMustBeComplete(t *testing.T) {
+func TestParseRejectsIncompleteFaults(t *testing.T) {
 	const head, edit = "breaks: all\ncaught by: kill-leader\n", "-- a.go --\n-x\n+y\n"
 	_, err := parse("f", []byte(head+edit))
 	require.NoError(t, err)
@@ -58,17 +58,17 @@ func TestDescriptionsMustBeComplete(t *testing.T) {
 	}
 }
 
-func TestEdits(t *testing.T) {
+func TestEditReplacesUniqueLines(t *testing.T) {
 	const source = "a\n\tb\n\nc\nbc\na\n"
 	for _, c := range []struct{ name, edit, text, want, err string }{
 		{name: "lines are replaced", edit: "-\tb\n+d\n+e\n", text: source, want: "a\nd\ne\n\nc\nbc\na\n"},
 		{name: "the first and an empty line", edit: " a\n-\tb\n\n+d\n c\n", text: source, want: "a\n\nd\nc\nbc\na\n"},
 		{name: "only whole lines count", edit: "-c\n+d\n", text: source, want: "a\n\tb\n\nd\nbc\na\n"},
-		{name: "empty lines round an edit", edit: "\n-\tb\n+d\n\n", text: source, want: "a\nd\n\nc\nbc\na\n"},
-		{name: "what isn't there", edit: "-b\n+d\n", text: source, err: "f has these lines 0 times, not once; adapt the fault to the source:\nb\n"},
-		{name: "what is there twice", edit: "-a\n+d\n", text: source, err: "f has these lines 2 times"},
+		{name: "blank lines around an edit", edit: "\n-\tb\n+d\n\n", text: source, want: "a\nd\n\nc\nbc\na\n"},
+		{name: "lines not found", edit: "-b\n+d\n", text: source, err: "f has these lines 0 times, not once; adapt the fault to the source:\nb\n"},
+		{name: "lines found twice", edit: "-a\n+d\n", text: source, err: "f has these lines 2 times"},
 		{name: "a new file", edit: "+a\n", want: "a\n"},
-		{name: "a new file that is there", edit: "+a\n", text: source, err: "an edit adds f, which is there"},
+		{name: "a new file that already exists", edit: "+a\n", text: source, err: "an edit adds f, which is there"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			e, err := parseEdit("f", c.edit)
@@ -84,7 +84,7 @@ func TestEdits(t *testing.T) {
 	}
 }
 
-func TestFaultsMustCompile(t *testing.T) {
+func TestCompileReportsFaultsThatDoNotBuild(t *testing.T) {
 	const (
 		added = "-- internal/wire/codes/added.go --\n+package codes\n+\n+const Added = 1\n"
 		user  = "-- client/added.go --\n+package client\n+\n+import \"github.com/kvonce/kvonce/internal/wire/codes\"\n+\n"

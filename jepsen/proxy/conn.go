@@ -9,26 +9,26 @@ import (
 )
 
 const (
-	// pieceBytes is how much is read at once.
-	pieceBytes = 16 << 10
-	// queuePieces is how many pieces wait in each direction, those on their way with a delay among them. Beyond it the
-	// sender feels that nobody reads.
-	queuePieces = 256
+	// chunkBytes is the size of one read from a connection.
+	chunkBytes = 16 << 10
+	// queueChunks limits how many chunks are queued in each direction, including delayed ones. When
+	// the queue is full, the proxy stops reading, which applies backpressure to the sender.
+	queueChunks = 256
 )
 
-// errReset asks for the reset of the connection.
+// errReset signals that the connection must be reset.
 var errReset = errors.New("proxy: reset")
 
-// conn is a pair of connections, from the client and to the target.
+// conn is a proxied connection: one TCP connection from the client and one to the target.
 type conn struct {
 	proxy  *Proxy
 	client *net.TCPConn
-	ctx    context.Context // until abort
+	ctx    context.Context // canceled by abort
 	cancel context.CancelFunc
 	once   sync.Once
 
 	mu     sync.Mutex
-	target *net.TCPConn // nil until it is reached
+	target *net.TCPConn // nil until connected
 }
 
 func newConn(ctx context.Context, p *Proxy, client *net.TCPConn) *conn {
@@ -37,7 +37,7 @@ func newConn(ctx context.Context, p *Proxy, client *net.TCPConn) *conn {
 	return c
 }
 
-// abort resets both sides and ends everything that works for them. It tells whether it was the first to do so.
+// abort resets both sides and stops their goroutines. It reports whether this was the first call.
 func (c *conn) abort() (first bool) {
 	c.once.Do(func() {
 		first = true
@@ -58,10 +58,10 @@ func (c *conn) reset() {
 	}
 }
 
-// run passes bytes until both directions have ended.
+// run forwards data until both directions are closed.
 func (c *conn) run() {
 	defer c.abort()
-	if c.hole() {
+	if c.waitOutCut() {
 		return
 	}
 	target, err := c.dial()
@@ -80,14 +80,15 @@ func (c *conn) run() {
 	wg.Wait()
 }
 
-// hole keeps a connection that came in during a cut until no direction is cut. It tells whether it did.
-func (c *conn) hole() bool {
-	fell := false
+// waitOutCut blocks a new connection while either direction is cut. It reports whether there was a
+// cut.
+func (c *conn) waitOutCut() bool {
+	wasCut := false
 	for again := true; again; {
 		again = false
-		for d := range c.proxy.dials {
-			if s := c.proxy.dials[d].now.Load(); s.Cut {
-				fell, again = true, true
+		for d := range c.proxy.flows {
+			if s := c.proxy.flows[d].current.Load(); s.Cut {
+				wasCut, again = true, true
 				select {
 				case <-s.replaced:
 				case <-c.ctx.Done():
@@ -96,7 +97,7 @@ func (c *conn) hole() bool {
 			}
 		}
 	}
-	return fell
+	return wasCut
 }
 
 func (c *conn) dial() (*net.TCPConn, error) {
@@ -116,47 +117,49 @@ func (c *conn) dial() (*net.TCPConn, error) {
 	return target, nil
 }
 
-// piece is what one read returned; the last one has no bytes and says why there are no more.
-type piece struct {
+// chunk is the result of one read. The last chunk of a stream has no bytes, and holds the error
+// that ended the stream.
+type chunk struct {
 	bytes []byte
 	at    time.Time
-	end   error
+	err   error
 }
 
-// pump moves the bytes of one direction. read owns the source, write everything else.
+// pump forwards one direction of a connection. The read goroutine owns src, and the write goroutine
+// owns the remaining state.
 type pump struct {
-	conn     *conn
-	way      Direction
-	src, dst *net.TCPConn
-	queue    chan piece
+	conn      *conn
+	direction Direction
+	src, dst  *net.TCPConn
+	queue     chan chunk
 
-	setting *setting
-	holed   bool      // by Cut
-	held    bool      // by Hold
-	struck  bool      // by Drop
-	until   time.Time // the end of the window, when struck
+	setting  *setting
+	lostData bool      // Flow.Cut discarded data
+	held     bool      // Flow.Hold matched this connection
+	dropping bool      // Flow.Drop selected this connection
+	resetAt  time.Time // when to reset the connection, if dropping
 }
 
-func newPump(c *conn, way Direction, src, dst *net.TCPConn) *pump {
-	return &pump{conn: c, way: way, src: src, dst: dst, queue: make(chan piece, queuePieces)}
+func newPump(c *conn, direction Direction, src, dst *net.TCPConn) *pump {
+	return &pump{conn: c, direction: direction, src: src, dst: dst, queue: make(chan chunk, queueChunks)}
 }
 
-// read takes pieces from the source until it ends.
+// read queues chunks from src until the stream ends.
 func (f *pump) read() {
 	for {
-		b := make([]byte, pieceBytes)
+		b := make([]byte, chunkBytes)
 		n, err := f.src.Read(b)
-		if n > 0 && !f.put(piece{bytes: b[:n], at: time.Now()}) {
+		if n > 0 && !f.put(chunk{bytes: b[:n], at: time.Now()}) {
 			return
 		}
 		if err != nil {
-			f.put(piece{end: err, at: time.Now()})
+			f.put(chunk{err: err, at: time.Now()})
 			return
 		}
 	}
 }
 
-func (f *pump) put(p piece) bool {
+func (f *pump) put(p chunk) bool {
 	select {
 	case f.queue <- p:
 		return true

@@ -1,6 +1,6 @@
 package proxy
 
-// Open returns how many connections are open.
+// Open returns the number of open connections.
 func (p *Proxy) Open() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Direction is one of the two ways through a proxy.
+// Direction is a direction of traffic through a proxy.
 type Direction int
 
-// The directions: requests go to the target, answers to the client.
+// The directions. Requests flow to the target, and responses to the client.
 const (
 	ToTarget Direction = iota
 	ToClient
@@ -17,30 +17,33 @@ const (
 
 func (d Direction) String() string { return [...]string{"to target", "to client"}[d] }
 
-// Flow is what happens to the bytes of one direction. The zero value lets them pass.
+// Flow describes the faults on one direction of traffic. The zero value forwards all data
+// unchanged.
 type Flow struct {
-	// Delay is how long bytes are held back after they came in; Jitter is the most that is added to it at random, for
-	// each piece that was read. The order stays.
+	// Delay is the latency added to all data. Jitter is the maximum random latency added on top of
+	// it, per chunk read. Data is never reordered.
 	Delay, Jitter time.Duration
-	// Stall keeps the bytes: nothing flows, and what came in meanwhile flows when it ends. This is what a cut of a
-	// network looks like to TCP, which sends again.
+	// Stall buffers all data and delivers it when the stall ends. This is how a network partition
+	// appears to an application, because TCP retransmits.
 	Stall bool
-	// Cut swallows the bytes, and the end of a connection, in silence. No connection comes into being meanwhile: one
-	// that is tried looks open and is dead. Since a stream with a hole is none, a connection that lost something is
+	// Cut silently discards all data and connection closes. A new connection appears to open, but
+	// never reaches the target. A TCP stream cannot have gaps, so a connection that lost data is
 	// reset when the cut ends.
 	Cut bool
-	// Hold keeps back the first connection that carries this text, from there on. What came in meanwhile flows when another
-	// setting is in force, also when the sender has given up: a message that is late. All others pass.
+	// Hold stalls the first connection that carries this text, starting at the matching chunk. The
+	// buffered data is delivered when the flow is next changed, even if the sender has closed the
+	// connection. This simulates a late message. Other connections are not affected.
 	Hold string
-	// BytesPerSecond bounds the rate on each connection; 0 means no bound.
+	// BytesPerSecond limits the rate of each connection. Zero means no limit.
 	BytesPerSecond int
-	// Drop is the probability, 0 to 1, that a connection is struck at a piece that was read from it: what it carries is
-	// swallowed for a moment, that piece first, and then it is reset. In the direction to the client it makes requests take
-	// effect whose answers are lost.
+	// Drop is the probability, from 0 to 1, that a chunk causes its connection to be dropped. The
+	// proxy discards that chunk and any that follow for a short time, and then resets the
+	// connection. In the ToClient direction, this makes requests take effect while their responses
+	// are lost.
 	Drop float64
 }
 
-// Validate says what is invalid.
+// Validate returns an error if a field is out of range.
 func (f Flow) Validate() error {
 	if f.Delay < 0 || f.Jitter < 0 || f.BytesPerSecond < 0 || f.Drop < 0 || f.Drop > 1 {
 		return fmt.Errorf("proxy: invalid flow %+v", f)
@@ -48,28 +51,28 @@ func (f Flow) Validate() error {
 	return nil
 }
 
-// setting is a Flow in force.
+// setting is an active Flow.
 type setting struct {
 	Flow
-	replaced chan struct{} // closed when another is in force
-	holding  atomic.Bool   // Hold has found its connection
+	replaced chan struct{} // closed when another setting replaces this one
+	holding  atomic.Bool   // whether Hold has matched a connection
 }
 
-// dial holds the setting of one direction.
-type dial struct{ now atomic.Pointer[setting] }
+// flowControl holds the current setting of one direction.
+type flowControl struct{ current atomic.Pointer[setting] }
 
-func (d *dial) set(f Flow) {
-	if old := d.now.Swap(&setting{Flow: f, replaced: make(chan struct{})}); old != nil {
+func (d *flowControl) set(f Flow) {
+	if old := d.current.Swap(&setting{Flow: f, replaced: make(chan struct{})}); old != nil {
 		close(old.replaced)
 	}
 }
 
-// Stats counts what a proxy has done since it was made.
+// Stats holds the counters of a proxy since its creation.
 type Stats struct {
-	// Reset connections that had been open.
+	// Reset counts the open connections that were reset.
 	Reset int64
-	// Passed and Swallowed are bytes by Direction.
+	// Passed and Swallowed count the forwarded and the discarded bytes, indexed by Direction.
 	Passed, Swallowed [2]int64
-	// Struck connections, by Drop.
+	// Struck counts the connections dropped by Flow.Drop.
 	Struck int64
 }

@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// dialTimeout bounds the connection to the target.
+// dialTimeout is the timeout for connecting to the target.
 const dialTimeout = 5 * time.Second
 
-// Proxy passes TCP connections on to a target. Its methods may be called from any goroutine, before, during and after
-// Run.
+// Proxy forwards TCP connections to a target. Its methods are safe for concurrent use before,
+// during and after Run.
 type Proxy struct {
 	listener net.Listener
-	target   atomic.Value // a string
-	dials    [2]dial
+	target   atomic.Value // holds a string
+	flows    [2]flowControl
 	refuse   atomic.Bool
 	workers  sync.WaitGroup
 
@@ -27,8 +27,9 @@ type Proxy struct {
 	stats Stats
 }
 
-// New makes a proxy from the address listen, host:port with port 0 for any that is free, to the address target. The
-// listener is open from here on; nobody is served before Run, and Close is for a proxy that never runs.
+// New creates a proxy that listens on the host:port listen and forwards to target. Port 0 selects a
+// free port. The listener opens immediately, but connections are not served until Run is called. If
+// Run is never called, the caller must call Close.
 func New(listen, target string) (*Proxy, error) {
 	l, err := net.Listen("tcp", listen)
 	if err != nil {
@@ -40,10 +41,11 @@ func New(listen, target string) (*Proxy, error) {
 	return p, nil
 }
 
-// Addr returns host:port that the proxy listens on.
+// Addr returns the host:port that the proxy listens on.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
-// Run serves until ctx ends, then resets every connection. It returns when none is left. It may be called once.
+// Run serves connections until ctx is done. It then resets all connections and waits for them to
+// finish. It may be called only once.
 func (p *Proxy) Run(ctx context.Context) error {
 	defer p.workers.Wait()
 	defer p.Close()
@@ -53,7 +55,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			if err == nil {
-				_ = c.Close() // came in just as the proxy closed
+				_ = c.Close() // accepted just as the proxy closed
 			}
 			return nil
 		case err != nil:
@@ -65,7 +67,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 
 // Close closes the listener and resets every connection.
 func (p *Proxy) Close() {
-	_ = p.listener.Close() // an error says only that it is closed already
+	_ = p.listener.Close() // fails only if it is already closed
 	p.mu.Lock()
 	open := p.conns
 	p.conns = nil
@@ -75,39 +77,39 @@ func (p *Proxy) Close() {
 	}
 }
 
-// Lead leads new connections to a target.
+// Lead sets the target for new connections.
 func (p *Proxy) Lead(target string) { p.target.Store(target) }
 
-// Set puts a flow in force for one direction, on open connections too.
+// Set sets the flow for one direction. It also applies to open connections.
 func (p *Proxy) Set(d Direction, f Flow) error {
 	if err := f.Validate(); err != nil {
 		return err
 	}
-	p.dials[d].set(f)
+	p.flows[d].set(f)
 	return nil
 }
 
-// Flow returns what is in force for one direction.
-func (p *Proxy) Flow(d Direction) Flow { return p.dials[d].now.Load().Flow }
+// Flow returns the current flow for one direction.
+func (p *Proxy) Flow(d Direction) Flow { return p.flows[d].current.Load().Flow }
 
-// Holding tells whether a connection is kept back by what is in force for one direction.
-func (p *Proxy) Holding(d Direction) bool { return p.dials[d].now.Load().holding.Load() }
+// Holding reports whether Flow.Hold is stalling a connection in direction d.
+func (p *Proxy) Holding(d Direction) bool { return p.flows[d].current.Load().holding.Load() }
 
-// Refuse says whether new connections are reset as soon as they come in.
+// Refuse sets whether new connections are reset as soon as they are accepted.
 func (p *Proxy) Refuse(refuse bool) { p.refuse.Store(refuse) }
 
-// Heal lets everything pass again.
+// Heal removes all faults.
 func (p *Proxy) Heal() {
 	p.Refuse(false)
-	for d := range p.dials {
-		p.dials[d].set(Flow{})
+	for d := range p.flows {
+		p.flows[d].set(Flow{})
 	}
 }
 
-// Stats returns what the proxy has done until now.
-func (p *Proxy) Stats() (now Stats) {
-	p.count(func(s *Stats) { now = *s })
-	return now
+// Stats returns the current counters.
+func (p *Proxy) Stats() (stats Stats) {
+	p.count(func(s *Stats) { stats = *s })
+	return stats
 }
 
 func (p *Proxy) count(f func(*Stats)) {
@@ -130,7 +132,7 @@ func (p *Proxy) ResetAll() int {
 	return len(open)
 }
 
-// admit serves a connection unless it is refused.
+// admit starts serving a new connection, or resets it if Refuse is enabled.
 func (p *Proxy) admit(ctx context.Context, client *net.TCPConn) {
 	if p.refuse.Load() {
 		reset(client)
@@ -152,8 +154,8 @@ func (p *Proxy) admit(ctx context.Context, client *net.TCPConn) {
 	})
 }
 
-// reset closes a connection with RST in place of FIN.
+// reset closes a connection with RST instead of FIN.
 func reset(c *net.TCPConn) {
-	_ = c.SetLinger(0) // fails only on a connection that is closed
+	_ = c.SetLinger(0) // fails only if the connection is already closed
 	_ = c.Close()
 }

@@ -16,13 +16,14 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// patience bounds what must happen, moment what must not.
+// waitTimeout limits the wait for an expected event. quietPeriod is how long a test waits to
+// confirm that nothing happens.
 const (
-	patience = 30 * time.Second
-	moment   = 100 * time.Millisecond
+	waitTimeout = 30 * time.Second
+	quietPeriod = 100 * time.Millisecond
 )
 
-// echo is a server that sends back what it gets.
+// echo starts a TCP echo server and returns its address.
 func echo(t *testing.T) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -72,38 +73,39 @@ func connect(t *testing.T, p *proxy.Proxy) peer {
 	return peer{t, c.(*net.TCPConn)}
 }
 
-func (c peer) say(s string) {
+func (c peer) send(s string) {
 	c.t.Helper()
 	_, err := c.Write([]byte(s))
 	require.NoError(c.t, err)
 }
 
-func (c peer) hears(s string) {
+func (c peer) expect(s string) {
 	c.t.Helper()
-	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	b := make([]byte, len(s))
 	_, err := io.ReadFull(c, b)
 	require.NoError(c.t, err)
 	require.Equal(c.t, s, string(b))
 }
 
-func (c peer) hearsNothing() {
+func (c peer) expectNothing() {
 	c.t.Helper()
-	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(moment)))
+	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(quietPeriod)))
 	n, err := c.Read(make([]byte, 1))
 	require.ErrorIs(c.t, err, os.ErrDeadlineExceeded)
 	require.Zero(c.t, n)
 }
 
-func (c peer) isReset() {
+func (c peer) expectReset() {
 	c.t.Helper()
-	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	_, err := io.Copy(io.Discard, c.TCPConn)
 	require.ErrorIs(c.t, err, syscall.ECONNRESET)
 }
 
-// turnsAway checks that a new connection is reset, which dialling may see or only reading.
-func turnsAway(t *testing.T, p *proxy.Proxy) {
+// expectRejected checks that a new connection is reset. The reset may surface in the dial or in the
+// first read.
+func expectRejected(t *testing.T, p *proxy.Proxy) {
 	t.Helper()
 	c, err := net.Dial("tcp", p.Addr())
 	if err != nil {
@@ -111,31 +113,31 @@ func turnsAway(t *testing.T, p *proxy.Proxy) {
 		return
 	}
 	defer c.Close()
-	peer{t, c.(*net.TCPConn)}.isReset()
+	peer{t, c.(*net.TCPConn)}.expectReset()
 }
 
-func (c peer) talks() {
+func (c peer) expectEcho() {
 	c.t.Helper()
-	c.say("hello")
-	c.hears("hello")
+	c.send("hello")
+	c.expect("hello")
 }
 
-func TestBytesAndEndsPass(t *testing.T) {
+func TestProxyForwardsDataAndClose(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
-	c.talks()
+	c.expectEcho()
 	require.NoError(t, c.CloseWrite())
 	_, err := c.Read(make([]byte, 1))
-	require.ErrorIs(t, err, io.EOF, "the end goes to the target and back")
-	require.Eventually(t, func() bool { return p.Open() == 0 }, patience, time.Millisecond)
+	require.ErrorIs(t, err, io.EOF, "the close propagates to the target and back")
+	require.Eventually(t, func() bool { return p.Open() == 0 }, waitTimeout, time.Millisecond)
 	s := p.Stats()
 	require.Equal(t, proxy.Stats{Passed: [2]int64{5, 5}}, s)
 }
 
-func TestNewConnectionsGoElsewhere(t *testing.T) {
+func TestChangingTargetAffectsOnlyNewConnections(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
-	c.talks()
+	c.expectEcho()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer l.Close()
@@ -144,59 +146,60 @@ func TestNewConnectionsGoElsewhere(t *testing.T) {
 	there, err := l.Accept()
 	require.NoError(t, err)
 	defer there.Close()
-	c.talks()
+	c.expectEcho()
 }
 
-func TestDelay(t *testing.T) {
+func TestDelayAddsLatency(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
-	c.talks()
+	c.expectEcho()
 	require.NoError(t, p.Set(proxy.ToTarget, proxy.Flow{Delay: 60 * time.Millisecond, Jitter: 20 * time.Millisecond}))
 	require.NoError(t, p.Set(proxy.ToClient, proxy.Flow{Delay: 60 * time.Millisecond}))
 	begin := time.Now()
-	c.talks()
+	c.expectEcho()
 	require.GreaterOrEqual(t, time.Since(begin), 120*time.Millisecond)
 
 	require.NoError(t, p.Set(proxy.ToTarget, proxy.Flow{Delay: time.Hour}))
-	c.say("late")
-	c.hearsNothing()
+	c.send("late")
+	c.expectNothing()
 	p.Heal()
-	c.hears("late")
+	c.expect("late")
 }
 
-func TestStallKeepsTheBytes(t *testing.T) {
+func TestStallBuffersDataUntilHealed(t *testing.T) {
 	for _, way := range []proxy.Direction{proxy.ToTarget, proxy.ToClient} {
 		t.Run(way.String(), func(t *testing.T) {
 			p := start(t, echo(t))
 			c := connect(t, p)
-			c.talks()
+			c.expectEcho()
 			require.NoError(t, p.Set(way, proxy.Flow{Stall: true}))
-			c.say("kept")
-			c.hearsNothing()
+			c.send("kept")
+			c.expectNothing()
 			p.Heal()
-			c.hears("kept")
+			c.expect("kept")
 		})
 	}
 }
 
-// One message is late: it comes when it is let go, though its sender has given up, and others pass it meanwhile.
-func TestHoldKeepsOneConnectionBack(t *testing.T) {
+// Held data is delivered after Heal, even though its sender has closed the connection. Other
+// connections overtake it in the meantime.
+func TestHoldStallsOnlyFirstMatchingConnection(t *testing.T) {
 	var arrived bytes.Buffer
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	p := start(t, l.Addr().String())
 	require.NoError(t, p.Set(proxy.ToTarget, proxy.Flow{Hold: "snapshot"}))
 	first := connect(t, p)
-	first.say("a snapshot, ")
-	require.Eventually(t, func() bool { return p.Holding(proxy.ToTarget) }, patience, time.Millisecond)
-	first.say("whole")
+	first.send("a snapshot, ")
+	require.Eventually(t, func() bool { return p.Holding(proxy.ToTarget) }, waitTimeout, time.Millisecond)
+	first.send("whole")
 	require.NoError(t, first.Close())
 	held, err := l.Accept()
 	require.NoError(t, err)
 	defer held.Close()
 
 	second := connect(t, p)
-	second.say("another snapshot")
+	second.send("another snapshot")
 	require.NoError(t, second.CloseWrite())
 	passed, err := l.Accept()
 	require.NoError(t, err)
@@ -210,101 +213,101 @@ func TestHoldKeepsOneConnectionBack(t *testing.T) {
 	require.Equal(t, "another snapshot. a snapshot, whole. ", arrived.String())
 }
 
-func TestCutSwallows(t *testing.T) {
+func TestCutDiscardsDataAndResetsAffectedConnections(t *testing.T) {
 	for _, way := range []proxy.Direction{proxy.ToTarget, proxy.ToClient} {
 		t.Run(way.String(), func(t *testing.T) {
 			p := start(t, echo(t))
 			c, silent := connect(t, p), connect(t, p)
-			c.talks()
-			silent.talks()
+			c.expectEcho()
+			silent.expectEcho()
 			require.NoError(t, p.Set(way, proxy.Flow{Cut: true}))
 			late := connect(t, p)
-			late.say("lost")
-			c.say("lost")
-			require.Eventually(t, func() bool { return p.Open() == 3 && p.Stats().Swallowed[way] == 4 }, patience, time.Millisecond)
-			c.hearsNothing()
-			late.hearsNothing()
-			require.EqualValues(t, 4, p.Stats().Swallowed[way], "the late connection never came to be")
+			late.send("lost")
+			c.send("lost")
+			require.Eventually(t, func() bool { return p.Open() == 3 && p.Stats().Swallowed[way] == 4 }, waitTimeout, time.Millisecond)
+			c.expectNothing()
+			late.expectNothing()
+			require.EqualValues(t, 4, p.Stats().Swallowed[way], "the connection opened during the cut never reached the target")
 			p.Heal()
-			c.isReset()
-			late.isReset()
-			silent.talks() // it has no hole
-			connect(t, p).talks()
+			c.expectReset()
+			late.expectReset()
+			silent.expectEcho() // this connection lost no data, so it survives
+			connect(t, p).expectEcho()
 		})
 	}
 }
 
-func TestResetAll(t *testing.T) {
+func TestResetAllResetsOpenConnections(t *testing.T) {
 	p := start(t, echo(t))
 	a, b := connect(t, p), connect(t, p)
-	a.talks()
-	b.talks()
+	a.expectEcho()
+	b.expectEcho()
 	require.Equal(t, 2, p.ResetAll())
-	a.isReset()
-	b.isReset()
+	a.expectReset()
+	b.expectReset()
 	require.EqualValues(t, 2, p.Stats().Reset)
-	connect(t, p).talks()
+	connect(t, p).expectEcho()
 }
 
-func TestRefuse(t *testing.T) {
+func TestRefuseResetsOnlyNewConnections(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
-	c.talks()
+	c.expectEcho()
 	p.Refuse(true)
-	turnsAway(t, p)
-	c.talks()
+	expectRejected(t, p)
+	c.expectEcho()
 	p.Heal()
-	connect(t, p).talks()
+	connect(t, p).expectEcho()
 }
 
-func TestBandwidth(t *testing.T) {
+func TestBandwidthLimitSlowsTransfer(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
 	require.NoError(t, p.Set(proxy.ToTarget, proxy.Flow{BytesPerSecond: 100_000}))
 	text := string(make([]byte, 20_000))
 	begin := time.Now()
-	c.say(text)
-	c.hears(text)
+	c.send(text)
+	c.expect(text)
 	require.GreaterOrEqual(t, time.Since(begin), 150*time.Millisecond)
 }
 
-// The request reaches the target and its answer is lost with the connection.
-func TestDropAnswers(t *testing.T) {
+// The request reaches the target, but its response is discarded and the connection is reset.
+func TestDropLosesResponseButDeliversRequest(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
-	c.talks()
+	c.expectEcho()
 	require.NoError(t, p.Set(proxy.ToClient, proxy.Flow{Drop: 1}))
-	c.say("request")
-	c.isReset()
+	c.send("request")
+	c.expectReset()
 	s := p.Stats()
 	require.EqualValues(t, len("hellorequest"), s.Passed[proxy.ToTarget])
 	require.EqualValues(t, len("request"), s.Swallowed[proxy.ToClient])
 	require.EqualValues(t, 1, s.Struck)
 	p.Heal()
-	connect(t, p).talks()
+	connect(t, p).expectEcho()
 }
 
-// The share of connections that lose their answers is about the probability.
-func TestDropIsDrawn(t *testing.T) {
+// The fraction of connections that lose their response is close to Flow.Drop.
+func TestDropRateMatchesProbability(t *testing.T) {
 	p := start(t, echo(t))
 	require.NoError(t, p.Set(proxy.ToClient, proxy.Flow{Drop: 0.5}))
 	for range 100 {
-		connect(t, p).say("request")
+		connect(t, p).send("request")
 	}
-	answered := func() bool {
+	allResponded := func() bool {
 		s := p.Stats()
 		return s.Passed[proxy.ToClient]+s.Swallowed[proxy.ToClient] == int64(100*len("request"))
 	}
-	require.Eventually(t, answered, patience, time.Millisecond)
+	require.Eventually(t, allResponded, waitTimeout, time.Millisecond)
 	require.InDelta(t, 50, p.Stats().Struck, 25)
 }
 
-func TestTargetUnreached(t *testing.T) {
-	p := start(t, freeport.Address(freeport.Block(t)+1)) // nobody listens there
-	turnsAway(t, p)
+func TestUnreachableTargetResetsConnection(t *testing.T) {
+	p := start(t, freeport.Address(freeport.Block(t)+1)) // nothing listens on this port
+	expectRejected(t, p)
 }
 
-func TestInvalidFlows(t *testing.T) {
+func TestSetRejectsInvalidFlows(t *testing.T) {
 	p := start(t, echo(t))
 	for _, f := range []proxy.Flow{
 		{Delay: -1}, {Jitter: -1}, {BytesPerSecond: -1}, {Drop: 2}, {Drop: -1},

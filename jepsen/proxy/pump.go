@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-// forever is a wait that only something else ends.
+// forever is a timeout that never expires.
 const forever = time.Duration(1<<63 - 1)
 
-// struckFor is how long what a struck connection carries is swallowed before it is reset.
-const struckFor = 20 * time.Millisecond
+// dropWindow is how long a dropped connection discards data before it is reset.
+const dropWindow = 20 * time.Millisecond
 
-// write passes pieces on until the last one. It returns nil when the source ended in order.
+// write forwards queued chunks until the stream ends. It returns nil if the source closed cleanly.
 func (f *pump) write() error {
 	for {
-		if err := f.adopt(); err != nil {
+		if err := f.refreshSetting(); err != nil {
 			return err
 		}
 		var timer <-chan time.Time
-		if f.struck {
-			timer = time.After(time.Until(f.until))
+		if f.dropping {
+			timer = time.After(time.Until(f.resetAt))
 		}
 		select {
 		case p := <-f.queue:
-			if last, err := f.pass(p); last || err != nil {
+			if last, err := f.forward(p); last || err != nil {
 				return err
 			}
 		case <-f.setting.replaced:
@@ -39,37 +39,39 @@ func (f *pump) write() error {
 	}
 }
 
-// adopt takes note of the setting in force, and says when it ends the connection.
-func (f *pump) adopt() error {
-	if s := f.conn.proxy.dials[f.way].now.Load(); s != f.setting {
+// refreshSetting loads the current setting. It returns errReset if a cut that discarded data has
+// ended.
+func (f *pump) refreshSetting() error {
+	if s := f.conn.proxy.flows[f.direction].current.Load(); s != f.setting {
 		f.setting, f.held = s, false
 	}
-	if f.holed && !f.setting.Cut {
+	if f.lostData && !f.setting.Cut {
 		return errReset
 	}
 	return nil
 }
 
-// pass passes one piece on, or does to it what the setting says. It tells whether it was the last one.
-func (f *pump) pass(p piece) (last bool, err error) {
-	due := time.Duration(-1) // until it is known
+// forward delivers, delays or discards one chunk, according to the current setting. It reports
+// whether the stream has ended.
+func (f *pump) forward(p chunk) (last bool, err error) {
+	delay := time.Duration(-1) // negative until chosen
 	for {
-		if err := f.adopt(); err != nil {
+		if err := f.refreshSetting(); err != nil {
 			return false, err
 		}
 		s := f.setting
-		if due < 0 && s.Delay+s.Jitter > 0 {
-			due = s.Delay + time.Duration(rand.Float64()*float64(s.Jitter))
+		if delay < 0 && s.Delay+s.Jitter > 0 {
+			delay = s.Delay + time.Duration(rand.Float64()*float64(s.Jitter))
 		}
-		switch late := time.Since(p.at); {
+		switch elapsed := time.Since(p.at); {
 		case s.Cut:
-			f.holed = true
-			f.swallow(p)
+			f.lostData = true
+			f.discard(p)
 			return false, nil
 		case s.Stall || f.holds(p):
 			err = f.wait(forever)
-		case s.Delay+s.Jitter > 0 && late < due:
-			err = f.wait(due - late)
+		case s.Delay+s.Jitter > 0 && elapsed < delay:
+			err = f.wait(delay - elapsed)
 		default:
 			return f.emit(p)
 		}
@@ -79,19 +81,20 @@ func (f *pump) pass(p piece) (last bool, err error) {
 	}
 }
 
-// holds tells whether the connection is the one that is kept back, from this piece on.
-func (f *pump) holds(p piece) bool {
+// holds reports whether Flow.Hold stalls this connection, because p or an earlier chunk matched.
+func (f *pump) holds(p chunk) bool {
 	s := f.setting
 	f.held = f.held || s.Hold != "" && bytes.Contains(p.bytes, []byte(s.Hold)) && s.holding.CompareAndSwap(false, true)
 	return f.held
 }
 
-// swallow loses a piece. The end of a stream that is lost is noticed when the cut ends.
-func (f *pump) swallow(p piece) {
-	f.conn.proxy.count(func(s *Stats) { s.Swallowed[f.way] += int64(len(p.bytes)) })
+// discard drops a chunk. If the chunk is the end of the stream, the peer finds out when the cut
+// ends.
+func (f *pump) discard(p chunk) {
+	f.conn.proxy.count(func(s *Stats) { s.Swallowed[f.direction] += int64(len(p.bytes)) })
 }
 
-// wait waits for a time, at most until another setting is in force.
+// wait blocks for d, or until the setting changes.
 func (f *pump) wait(d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -104,32 +107,33 @@ func (f *pump) wait(d time.Duration) error {
 	return nil
 }
 
-// emit writes a piece, unless the connection is struck.
-func (f *pump) emit(p piece) (last bool, err error) {
-	if !f.struck && rand.Float64() < f.setting.Drop {
-		f.struck, f.until = true, time.Now().Add(struckFor)
+// emit writes a chunk to dst, or discards it if the connection is being dropped.
+func (f *pump) emit(p chunk) (last bool, err error) {
+	if !f.dropping && rand.Float64() < f.setting.Drop {
+		f.dropping, f.resetAt = true, time.Now().Add(dropWindow)
 		f.conn.proxy.count(func(s *Stats) { s.Struck++ })
 	}
 	switch {
-	case f.struck:
-		f.swallow(p)
+	case f.dropping:
+		f.discard(p)
 		return false, nil
-	case p.end != nil && errors.Is(p.end, io.EOF):
+	case p.err != nil && errors.Is(p.err, io.EOF):
 		return true, f.dst.CloseWrite()
-	case p.end != nil:
-		return true, p.end
+	case p.err != nil:
+		return true, p.err
 	}
 	return false, f.send(p.bytes)
 }
 
-// send writes at the rate that is allowed.
+// send writes b to dst, subject to the rate limit.
 func (f *pump) send(b []byte) error {
 	if rate := f.setting.BytesPerSecond; rate > 0 {
 		if err := f.wait(time.Duration(float64(len(b)) / float64(rate) * float64(time.Second))); err != nil {
 			return err
 		}
 	}
-	f.conn.proxy.count(func(s *Stats) { s.Passed[f.way] += int64(len(b)) }) // before anybody can have them
+	// Count before the peer can receive them.
+	f.conn.proxy.count(func(s *Stats) { s.Passed[f.direction] += int64(len(b)) })
 	_, err := f.dst.Write(b)
 	return err
 }

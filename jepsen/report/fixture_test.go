@@ -11,7 +11,7 @@ import (
 
 const second = int64(time.Second)
 
-// sample is a run of 25 s with a leader killed, one paused and one cut off.
+// sample returns a 25 s run in which one leader is killed, one is paused and one is partitioned.
 func sample() *report.Run {
 	r := &report.Run{
 		Name: "2026-03-04T05-06-07-seed18446744073709551615", Scenario: "kill the leader, pause it, cut it off", Seed: 1<<64 - 1,
@@ -52,7 +52,7 @@ func events() []history.Event {
 	}
 }
 
-// operations are those of clients that see the faults of events.
+// operations returns client operations whose failures coincide with the faults in events.
 func operations(seconds float64) (all []history.Operation) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for at := 1.0; at < seconds-0.5; at += 0.008 {
@@ -75,7 +75,7 @@ func operations(seconds float64) (all []history.Operation) {
 	return all
 }
 
-// broken is the sample with violations.
+// broken returns the sample run with violations added.
 func broken() *report.Run {
 	r := sample()
 	r.Operations[500].Attempts = []history.Attempt{

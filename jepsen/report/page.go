@@ -14,11 +14,11 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Bounds of what the page of a long run shows; the files have the rest.
+// Limits on what the HTML report shows of a long run. The data files contain the rest.
 const (
-	mostViolations = 20 // of each checker
-	mostRecords    = 400
-	longestText    = 160
+	maxViolations = 20 // per checker
+	maxRecords    = 400
+	maxTextLen    = 160
 )
 
 //go:embed pages.html
@@ -26,7 +26,7 @@ var files embed.FS
 
 var templates = template.Must(template.ParseFS(files, "pages.html"))
 
-// writePage fills a template completely before it makes the file.
+// writePage renders a template to the file at path. It creates the file only if rendering succeeds.
 func writePage(path, name string, data any) error {
 	var b bytes.Buffer
 	if err := templates.ExecuteTemplate(&b, name, data); err != nil {
@@ -35,16 +35,16 @@ func writePage(path, name string, data any) error {
 	return os.WriteFile(path, b.Bytes(), 0o644)
 }
 
-// page is what the page of a run shows.
+// page is the template data for the HTML report of a run.
 type page struct {
 	verdictDocument
-	Judged   []judged
+	Judged   []verdictView
 	Timeline []row
 	Events   []record
 }
 
-// judged is a verdict with what was going on round each violation.
-type judged struct {
+// verdictView is a verdict with the operations and events around each of its violations.
+type verdictView struct {
 	history.Verdict
 	Shown []violation
 }
@@ -55,13 +55,13 @@ type violation struct {
 	Records []record
 }
 
-// record is an operation or an event as it stands in its file.
+// record is an operation or an event, formatted as in its JSONL file.
 type record struct {
 	At   int64
 	Text string
 }
 
-// Clock is the time on the clock of the run.
+// Clock returns the record's time on the run's clock, formatted in seconds.
 func (r record) Clock() string { return clock(r.At) }
 
 func clock(at int64) string { return fmt.Sprintf("%.3f s", time.Duration(at).Seconds()) }
@@ -70,8 +70,8 @@ func newPage(d verdictDocument) page {
 	p := page{verdictDocument: d, Events: records(nil, d.Events, func(history.Event) bool { return true })}
 	n := 0
 	for _, v := range d.Verdicts {
-		j := judged{Verdict: v}
-		for _, x := range v.Violations[:min(len(v.Violations), mostViolations)] {
+		j := verdictView{Verdict: v}
+		for _, x := range v.Violations[:min(len(v.Violations), maxViolations)] {
 			n++
 			ops := operations(d.Run, x.Operations)
 			j.Shown = append(j.Shown, violation{fmt.Sprint("V", n), x, records(ops, d.Events, near(ops))})
@@ -82,7 +82,7 @@ func newPage(d verdictDocument) page {
 	return p
 }
 
-// operations returns those with some ids.
+// operations returns the operations of r with the given IDs.
 func operations(r *Run, ids []uint64) (found []history.Operation) {
 	for _, op := range r.Operations {
 		if slices.Contains(ids, op.ID) {
@@ -92,7 +92,7 @@ func operations(r *Run, ids []uint64) (found []history.Operation) {
 	return found
 }
 
-// near tells whether an event was less than a second away from one of the operations.
+// near returns a function that reports whether an event occurred within a second of any of ops.
 func near(ops []history.Operation) func(history.Event) bool {
 	return func(e history.Event) bool {
 		return slices.ContainsFunc(ops, func(op history.Operation) bool {
@@ -101,14 +101,15 @@ func near(ops []history.Operation) func(history.Event) bool {
 	}
 }
 
-// records puts operations and events in the order of time. Digests tell a reader nothing.
+// records merges ops and the wanted events in time order. It omits digest and usage events, which
+// are of no use to a reader.
 func records(ops []history.Operation, events []history.Event, wanted func(history.Event) bool) (all []record) {
 	for _, op := range ops {
 		op.Answer = shorten(op.Answer)
 		all = append(all, newRecord(op.Start, op))
 	}
 	for _, e := range events {
-		if e.Type != history.Digest && e.Type != history.Usage && wanted(e) && len(all) < mostRecords {
+		if e.Type != history.Digest && e.Type != history.Usage && wanted(e) && len(all) < maxRecords {
 			all = append(all, newRecord(e.At, e))
 		}
 	}
@@ -124,10 +125,11 @@ func newRecord(at int64, v any) record {
 	return record{at, string(text)}
 }
 
-// shorten keeps both ends of a long text: what was added last to a list stands at its end.
+// shorten removes the middle of a long string. It keeps the end, which holds the newest elements of
+// a list.
 func shorten(s string) string {
-	if len(s) <= longestText {
+	if len(s) <= maxTextLen {
 		return s
 	}
-	return s[:longestText/2] + "…" + s[len(s)-longestText/2:]
+	return s[:maxTextLen/2] + "…" + s[len(s)-maxTextLen/2:]
 }

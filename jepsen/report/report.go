@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// The files of a run's folder.
+// The files in a run's results directory.
 const (
 	pageFile    = "index.html"
 	verdictFile = "verdict.json"
@@ -21,41 +21,43 @@ const (
 	eventsFile  = "events.jsonl"
 )
 
-// Run is all that is known of one run.
+// Run holds the parameters, history and verdicts of one run.
 type Run struct {
 	Name     string `json:"name"`
 	Scenario string `json:"scenario"`
-	// About says in a sentence what the scenario shows.
+	// About is a one-sentence description of what the scenario tests.
 	About string `json:"about,omitempty"`
-	// Picture is the name of a page in the folder that draws the operations on a register that failed.
+	// Picture is the name of an HTML file in the results directory that visualizes a register that
+	// failed the check.
 	Picture string `json:"picture,omitempty"`
-	// Seed makes the same schedule again. It is a string in JSON, where numbers are exact up to 2^53 only.
+	// Seed reproduces the fault schedule. It is encoded as a string because JSON numbers are exact
+	// only up to 2^53.
 	Seed    uint64    `json:"seed,string"`
 	Backend string    `json:"backend"`
 	Nodes   []string  `json:"nodes"`
 	Started time.Time `json:"started"`
 	// Seconds is how long the run took.
 	Seconds float64 `json:"seconds"`
-	// Payments is how many the scenario payments was to make at least.
+	// Payments is the minimum number of payments requested for the payments scenario.
 	Payments int `json:"payments,omitempty"`
 	// Planted is the fault that was planted in kvnode, if any.
 	Planted string `json:"planted,omitempty"`
-	// Command runs it again.
+	// Command is the command line that repeats the run.
 	Command  string            `json:"command"`
 	Commit   string            `json:"commit"`
 	Machine  string            `json:"machine"`
 	Verdicts []history.Verdict `json:"verdicts"`
-	// Basis is what the verdicts rest on beside the history.
+	// Basis holds the checkers' inputs other than the history.
 	Basis      check.Basis         `json:"basis"`
 	Operations []history.Operation `json:"-"`
 	Events     []history.Event     `json:"-"`
 }
 
-// verdictDocument is what verdict.json holds.
+// verdictDocument is the content of verdict.json.
 type verdictDocument struct {
 	Result history.Result `json:"result"`
 	Reason string         `json:"reason"`
-	// Counts tell whether the other files are whole.
+	// Counts lets Read detect a truncated history or events file.
 	Counts struct {
 		Operations int `json:"operations"`
 		Events     int `json:"events"`
@@ -63,11 +65,11 @@ type verdictDocument struct {
 	*Run
 }
 
-// Result is the verdict of the whole run: the worst of its checkers. It is unknown when nothing was checked, and
-// skipped when every checker was.
+// Result returns the worst result of the run's checkers. It is Undecided if there are no verdicts,
+// and Skipped if all checkers were skipped.
 func (r *Run) Result() history.Result { return history.Worst(r.Verdicts) }
 
-// reason says why the result of the run is what it is, by the first checker that had it.
+// reason explains the run's result, using the first checker that had that result.
 func (r *Run) reason() string {
 	result := r.Result()
 	for _, v := range r.Verdicts {
@@ -84,8 +86,8 @@ func (r *Run) reason() string {
 	return "nothing was checked"
 }
 
-// Write writes a run into dir, which it makes when it isn't there. The page is written last: a folder that has one is
-// complete.
+// Write saves a run in dir, creating dir if necessary. The HTML report is written last, so a
+// directory that contains it is complete.
 func Write(dir string, r *Run) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -120,8 +122,8 @@ func writeLines[T any](path string, records []T) (err error) {
 	return nil
 }
 
-// Read reads what Write wrote. It fails when the history or the events aren't as many as the verdict counted, because
-// a history with its end missing may well pass.
+// Read loads a run saved by Write. It fails if the number of operations or events differs from the
+// counts in verdict.json, because a truncated history could wrongly pass.
 func Read(dir string) (*Run, error) {
 	text, err := os.ReadFile(filepath.Join(dir, verdictFile))
 	if err != nil {

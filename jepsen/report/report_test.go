@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// write writes a run and returns its folder and its page.
+// write saves a run and returns its directory and its HTML report.
 func write(t *testing.T, r *report.Run) (dir, page string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "a", "run")
@@ -30,20 +30,20 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// visible is a page's text, without its tags.
+// visible returns the text of an HTML page without tags.
 func visible(page string) string {
 	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`(?s)<style>.*?</style>|<[^>]*>`).ReplaceAllString(page, " "))), " ")
 }
 
-// first is what stands on a page's first line.
-func first(t *testing.T, page string) string {
+// heading returns the text of the page's h1 element.
+func heading(t *testing.T, page string) string {
 	t.Helper()
 	found := regexp.MustCompile(`(?s)<h1.*?</h1>`).FindString(page)
 	require.NotEmpty(t, found, "the page begins with its verdict")
 	return visible(found)
 }
 
-func TestWhatIsWrittenIsRead(t *testing.T) {
+func TestRunRoundTripsThroughWriteAndRead(t *testing.T) {
 	for name, r := range map[string]*report.Run{"sample": sample(), "broken": broken(), "empty": {}} {
 		dir, _ := write(t, r)
 		got, err := report.Read(dir)
@@ -52,7 +52,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-func TestVerdictFile(t *testing.T) {
+func TestVerdictFileHasResultAndCounts(t *testing.T) {
 	dir, _ := write(t, broken())
 	var got struct {
 		Result     history.Result
@@ -71,7 +71,7 @@ func TestVerdictFile(t *testing.T) {
 	require.Equal(t, len(sample().Operations), got.Counts["operations"])
 }
 
-func TestReadRefusesATruncatedHistory(t *testing.T) {
+func TestReadRejectsTruncatedHistory(t *testing.T) {
 	for _, file := range []string{"history.jsonl", "events.jsonl"} {
 		dir, _ := write(t, sample())
 		path := filepath.Join(dir, file)
@@ -87,7 +87,7 @@ func TestReadRefusesATruncatedHistory(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestFirstLineSaysWhy(t *testing.T) {
+func TestPageHeadingShowsResultAndReason(t *testing.T) {
 	pass := history.Verdict{Checker: "linearizable", Result: history.Pass, Text: "8 keys"}
 	skipped := history.Verdict{Checker: "disk", Result: history.Skipped, Text: "FUSE is missing"}
 	undecided := history.Verdict{Checker: "liveness", Result: history.Undecided, Text: "ran out of time"}
@@ -101,13 +101,13 @@ func TestFirstLineSaysWhy(t *testing.T) {
 		"fail: replicas: two digests":                     {pass, undecided, fail},
 	} {
 		_, page := write(t, &report.Run{Verdicts: verdicts})
-		require.Equal(t, want, first(t, page))
+		require.Equal(t, want, heading(t, page))
 	}
 	_, page := write(t, broken())
-	require.Equal(t, "fail: exactly-once: duplicate effect k4: element 7.500 stands twice in the list", first(t, page))
+	require.Equal(t, "fail: exactly-once: duplicate effect k4: element 7.500 stands twice in the list", heading(t, page))
 }
 
-func TestPageShowsTheRun(t *testing.T) {
+func TestPageShowsRunDetails(t *testing.T) {
 	r := broken()
 	_, page := write(t, r)
 	text := visible(page)
@@ -125,7 +125,7 @@ func TestPageShowsTheRun(t *testing.T) {
 	require.NotContains(t, page, "ZgotmplZ")
 }
 
-// bars returns the bars of one look, as percent of the time.
+// bars returns the left offset and width, in percent, of each bar with the given CSS class.
 func bars(page, class string) (all []string) {
 	for _, found := range regexp.MustCompile(`<i class="`+class+`"[^>]*style="left:([\d.]+%;width:[\d.]+%)`).FindAllStringSubmatch(page, -1) {
 		all = append(all, found[1])
@@ -133,8 +133,9 @@ func bars(page, class string) (all []string) {
 	return all
 }
 
-// A leader leads until another one has a higher term or its process ends, and a fault acts from its confirmation until it is healed.
-func TestTimeline(t *testing.T) {
+// A leader's bar ends when another node leads a higher term or its process exits. A fault is shown
+// as confirmed from its confirmation until it is healed.
+func TestTimelineShowsLeadersOutagesAndFaults(t *testing.T) {
 	at := func(seconds int64) int64 { return seconds * second }
 	_, page := write(t, &report.Run{Nodes: []string{"n1", "n2", "n3"}, Events: []history.Event{
 		{At: at(0), Type: history.Started, Node: "n1"}, {At: at(10), Type: history.Leader, Node: "n1", Term: 2},
@@ -143,14 +144,14 @@ func TestTimeline(t *testing.T) {
 		{At: at(50), Type: history.Exited, Node: "n2"}, {At: at(60), Type: history.Started, Node: "n2"},
 		{At: at(70), Type: history.Leader, Node: "n1", Term: 4}, {At: at(80), Type: history.Leader, Node: "n3", Term: 4}, {At: at(100), Type: history.Note},
 	}})
-	require.Equal(t, []string{"10.00%;width:20.00%", "70.00%;width:30.00%", "30.00%;width:20.00%", "80.00%;width:20.00%"}, bars(page, "leader"), "two of one term")
+	require.Equal(t, []string{"10.00%;width:20.00%", "70.00%;width:30.00%", "30.00%;width:20.00%", "80.00%;width:20.00%"}, bars(page, "leader"), "two leaders of the same term are both shown")
 	require.Equal(t, []string{"50.00%;width:10.00%"}, bars(page, "down"))
 	require.Equal(t, []string{"20.00%;width:5.00%"}, bars(page, "injected"))
 	require.Equal(t, []string{"25.00%;width:15.00%"}, bars(page, "confirmed"))
 }
 
-// Operations hold what clients sent: it must not become part of the page.
-func TestPageEscapes(t *testing.T) {
+// Operations contain arbitrary client data, which must not be interpreted as HTML.
+func TestPageEscapesHTML(t *testing.T) {
 	const evil = `"><script>alert(1)</script><svg onload=x>`
 	r := broken()
 	r.Name, r.Scenario, r.Command, r.Machine, r.Nodes = evil, evil, evil, evil, []string{evil}
@@ -163,12 +164,13 @@ func TestPageEscapes(t *testing.T) {
 	require.Contains(t, page, "&lt;script&gt;alert(1)")
 }
 
-func TestNumbersThatJSONLacksAreAnError(t *testing.T) {
+func TestWriteRejectsNaN(t *testing.T) {
 	require.Error(t, report.Write(t.TempDir(), &report.Run{Seconds: math.NaN()}))
 }
 
-// A run of 8 h with many operations, faults and violations gives a page that a browser can open.
-func TestLongRunHasABoundedPage(t *testing.T) {
+// The report of an 8-hour run with many operations, faults and violations is small enough for a
+// browser.
+func TestPageSizeIsBoundedForLongRun(t *testing.T) {
 	r := &report.Run{Seconds: 8 * 3600, Verdicts: []history.Verdict{{Checker: "c", Result: history.Fail}}}
 	for i := range uint64(20_000) {
 		at := int64(i) * 8 * 3600 * second / 20_000
@@ -185,7 +187,7 @@ func TestLongRunHasABoundedPage(t *testing.T) {
 	require.Contains(t, visible(page), "200 violations in total; see verdict.json for the rest.")
 }
 
-func TestOverview(t *testing.T) {
+func TestOverviewListsAndLinksRuns(t *testing.T) {
 	dir := t.TempDir()
 	runs := []report.Summary{
 		broken().Summary("run-1"),
@@ -194,13 +196,13 @@ func TestOverview(t *testing.T) {
 	}
 	require.NoError(t, report.WriteIndex(dir, runs))
 	page := read(t, filepath.Join(dir, "index.html"))
-	require.Equal(t, "fail: 3 runs: 1 fail, 1 pass, 1 skipped", first(t, page))
+	require.Equal(t, "fail: 3 runs: 1 fail, 1 pass, 1 skipped", heading(t, page))
 	require.Contains(t, visible(page), "power cut <of all> skipped 0.0 s FUSE is missing.")
 	require.Contains(t, page, `href="./run-1/index.html"`)
-	require.Equal(t, 2, strings.Count(page, "href="), "a skipped scenario has no folder")
+	require.Equal(t, 2, strings.Count(page, "href="), "a skipped scenario has no directory")
 }
 
-func TestOverviewThatShowsNothingIsNoPass(t *testing.T) {
+func TestOverviewPassesOnlyWithConclusiveRuns(t *testing.T) {
 	skipped := report.Summary{Scenario: "s", Result: history.Skipped, Reason: "no root"}
 	undecided := report.Summary{Scenario: "u", Result: history.Undecided}
 	pass := report.Summary{Scenario: "p", Result: history.Pass}
@@ -218,6 +220,6 @@ func TestOverviewThatShowsNothingIsNoPass(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		require.NoError(t, report.WriteIndex(dir, c.runs))
-		require.Equal(t, strings.TrimSpace(c.want), first(t, read(t, filepath.Join(dir, "index.html"))))
+		require.Equal(t, strings.TrimSpace(c.want), heading(t, read(t, filepath.Join(dir, "index.html"))))
 	}
 }

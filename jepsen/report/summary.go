@@ -9,29 +9,33 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Summary is one line of the overview of several runs.
+// Summary is one run's row on the overview page.
 type Summary struct {
 	Name, Scenario string
 	Result         history.Result
-	// Reason says why, in one sentence; for a skipped scenario, why it can't run.
+	// Reason explains the result in one sentence. For a skipped scenario, it states why the
+	// scenario cannot run.
 	Reason  string
 	Seconds float64
-	// Folder is the run's, from the overview's. It is empty when there is none, as for a skipped scenario.
+	// Folder is the run's directory, relative to the overview page. It is empty if there is none,
+	// as for a skipped scenario.
 	Folder string
-	// Repeated is for an undecided run that was made again. It is listed, but the result of all is that of the others.
+	// Repeated marks an undecided run that was retried. The run is listed, but does not affect the
+	// overall result.
 	Repeated bool
 }
 
-// Summary returns the run's line for an overview. Folder is the run's, from the overview's.
-func (r *Run) Summary(folder string) Summary {
-	s := Summary{Name: r.Name, Scenario: r.Scenario, Result: r.Result(), Reason: r.About, Seconds: r.Seconds, Folder: folder}
+// Summary returns the run's row for the overview page. The argument dir is the run's directory,
+// relative to that page.
+func (r *Run) Summary(dir string) Summary {
+	s := Summary{Name: r.Name, Scenario: r.Scenario, Result: r.Result(), Reason: r.About, Seconds: r.Seconds, Folder: dir}
 	if s.Result != history.Pass || s.Reason == "" {
 		s.Reason = r.reason()
 	}
 	return s
 }
 
-// WriteIndex writes the overview of runs as dir/index.html, which it makes when it isn't there.
+// WriteIndex writes the overview page of runs to dir/index.html, creating dir if necessary.
 func WriteIndex(dir string, runs []Summary) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -49,7 +53,7 @@ func WriteIndex(dir string, runs []Summary) error {
 	}{history.WorstOf(results...), tally(runs), runs})
 }
 
-// tally says how many runs had each result, the worst first.
+// tally formats the number of runs with each result, worst result first.
 func tally(runs []Summary) string {
 	var parts []string
 	for _, result := range []history.Result{history.Fail, history.Undecided, history.Pass, history.Skipped} {

@@ -6,38 +6,39 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// row is a line of the timeline, such as a node, a fault or a violation.
+// row is one row of the timeline. It shows, for example, a node, a fault or a violation.
 type row struct {
 	Name string
 	Bars []*bar
 }
 
-// bar is a stretch of time. Class is its look.
+// bar is a time interval in a row. Class is its CSS class.
 type bar struct {
 	Class, Text string
 	From, To    int64
-	// Left, Width and Height are percent of the row.
+	// Left, Width and Height are percentages of the row's size.
 	Left, Width, Height float64
 
 	term uint64
 }
 
-// Title says it in words.
+// Title returns the bar's tooltip text.
 func (b *bar) Title() string { return fmt.Sprintf("%s, %s to %s", b.Text, clock(b.From), clock(b.To)) }
 
-// chart collects the rows.
+// chart accumulates the rows of a timeline.
 type chart struct {
 	rows []*row
-	open map[string]*bar // what goes on in each row
+	open map[string]*bar // the unfinished bar of each row
 	end  int64
 }
 
-// columns is how many bars show the traffic of the whole run.
+// columns is the number of time buckets in the traffic histograms.
 const columns = 200
 
-// timeline draws when nodes led and were down, when faults acted, what operations came to, and when those of violations were made.
-func timeline(r *Run, verdicts []judged) (rows []row) {
-	c := &chart{open: map[string]*bar{}, end: last(r)}
+// timeline returns rows that show when each node was leader or down, when faults were active, the
+// outcomes of operations over time, and the operations involved in each violation.
+func timeline(r *Run, verdicts []verdictView) (rows []row) {
+	c := &chart{open: map[string]*bar{}, end: lastTime(r)}
 	for i := range int64(10) {
 		c.row("").add(&bar{Class: "mark", Text: clock(i * c.end / 10), From: i * c.end / 10})
 	}
@@ -69,8 +70,8 @@ func timeline(r *Run, verdicts []judged) (rows []row) {
 	return rows
 }
 
-// last returns the latest time that the run has seen.
-func last(r *Run) int64 {
+// lastTime returns the latest time of any operation or event in the run.
+func lastTime(r *Run) int64 {
 	end := int64(1)
 	for _, op := range r.Operations {
 		end = max(end, op.Start, op.End)
@@ -81,7 +82,7 @@ func last(r *Run) int64 {
 	return end
 }
 
-// row returns the row of that name, a new one if there is none.
+// row returns the row with the given name, creating it if necessary.
 func (c *chart) row(name string) *row {
 	for _, l := range c.rows {
 		if l.Name == name {
@@ -94,7 +95,7 @@ func (c *chart) row(name string) *row {
 
 func (l *row) add(b *bar) { l.Bars = append(l.Bars, b) }
 
-// begin ends what goes on in a row and begins something else.
+// begin ends the unfinished bar of the named row, if any, and starts bar b.
 func (c *chart) begin(name string, at int64, b *bar) {
 	c.finish(name, at)
 	b.From = at
@@ -133,22 +134,22 @@ func (c *chart) event(e history.Event) {
 	}
 }
 
-// traffic draws how many operations came to an outcome, in the time in which they ended.
+// traffic adds a histogram of the operations with outcome o, by end time.
 func (c *chart) traffic(ops []history.Operation, o history.Outcome) {
 	var counts [columns]int
-	total, most := 0, 0
+	total, peak := 0, 0
 	for _, op := range ops {
 		if op.Outcome == o {
 			i := max(op.Start, op.End) * columns / (c.end + 1)
 			counts[i]++
-			total, most = total+1, max(most, counts[i])
+			total, peak = total+1, max(peak, counts[i])
 		}
 	}
 	l := c.row(fmt.Sprintf("%d %s", total, o))
 	for i, n := range counts {
 		if n > 0 {
 			from, to := int64(i)*c.end/columns, int64(i+1)*c.end/columns
-			l.add(&bar{Class: string(o), Text: fmt.Sprint(n), From: from, To: to, Height: 100 * float64(n) / float64(most)})
+			l.add(&bar{Class: string(o), Text: fmt.Sprint(n), From: from, To: to, Height: 100 * float64(n) / float64(peak)})
 		}
 	}
 }

@@ -18,13 +18,14 @@ import (
 )
 
 const (
-	// attempts is how often a scenario is run until it catches a fault.
-	attempts = 3
-	// testTimeout is longer than a test waits for anything.
+	// maxAttempts limits how often a scenario is run to catch a planted fault.
+	maxAttempts = 3
+	// testTimeout is the timeout for go test. It exceeds every timeout within the tests.
 	testTimeout = 5 * time.Minute
 )
 
-// broken runs builds with planted faults, all if none is named. A build that isn't caught is a violation, of the tests.
+// broken checks that the named planted faults are caught, or all of them if names is empty. A fault
+// that is not caught is a gap in the tests, and makes the result a failure.
 func broken(ctx context.Context, o *options, names []string) (history.Result, error) {
 	faults, err := planted.Faults(names...)
 	if err != nil {
@@ -41,12 +42,12 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.RemoveAll(work) }() // a leftover spoils no run
+	defer func() { _ = os.RemoveAll(work) }() // leftover files do not affect later runs
 	worst := history.Pass
 	const row = "%-26s %s\n"
 	fmt.Printf(row, "PLANTED FAULT", "CAUGHT BY")
 	for _, f := range faults {
-		by, err := caught(ctx, o, f, work)
+		by, err := caughtBy(ctx, o, f, work)
 		if err != nil {
 			return "", err
 		}
@@ -59,8 +60,9 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 	return worst, nil
 }
 
-// caught says what caught a fault, "" for nothing.
-func caught(ctx context.Context, o *options, f *planted.Fault, work string) (string, error) {
+// caughtBy runs the test or scenario for a planted fault and describes what caught the fault. It
+// returns "" if nothing did.
+func caughtBy(ctx context.Context, o *options, f *planted.Fault, work string) (string, error) {
 	overlay, err := f.Overlay(work)
 	if err != nil {
 		return "", err
@@ -80,24 +82,24 @@ func caughtByScenario(ctx context.Context, o *options, f *planted.Fault, binary 
 	if s == nil {
 		return "", fmt.Errorf("planted fault %s: unknown scenario %q; see jepsen list", f.Name, f.Scenario)
 	}
-	dir, err := o.folder()
+	dir, err := o.resultsDir()
 	if err != nil {
 		return "", err
 	}
-	for i := range uint64(attempts) {
+	for i := range uint64(maxAttempts) {
 		result, err := s.Start(ctx, scenario.Options{Binary: binary, Dir: filepath.Join(dir, fmt.Sprintf("%s-%d", f.Name, i)), Seed: o.seed + i})
 		if err != nil {
 			return "", err
 		}
-		if by := failed(result.Verdicts); len(by) > 0 {
+		if by := failedCheckers(result.Verdicts); len(by) > 0 {
 			return s.Name + ": " + strings.Join(by, ", "), nil
 		}
 	}
 	return "", nil
 }
 
-// failed lists the checkers that found something, each with the first thing that it found.
-func failed(verdicts []history.Verdict) (by []string) {
+// failedCheckers lists the checkers that failed, each with the kind of its first violation.
+func failedCheckers(verdicts []history.Verdict) (by []string) {
 	for _, v := range verdicts {
 		if v.Result == history.Fail {
 			by = append(by, fmt.Sprintf("%s (%s)", v.Violations[0].Kind, v.Checker))
@@ -106,7 +108,8 @@ func failed(verdicts []history.Verdict) (by []string) {
 	return by
 }
 
-// caughtByTest runs a test, which must fail. Not to compile isn't failing, nor is to take too long.
+// caughtByTest runs the test that must fail when the fault is planted. A compile error or a timeout
+// does not count as catching the fault.
 func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string, error) {
 	if err := planted.Compile(ctx, f); err != nil {
 		return "", err

@@ -23,13 +23,13 @@ func TestPlantedFaultsCanBeCaught(t *testing.T) {
 			require.NotNil(t, scenario.Named(f.Scenario), f.Name)
 			continue
 		}
-		found := strings.Contains(tests(t, f.Package), "\nfunc "+f.Test+"(t *testing.T) {")
+		found := strings.Contains(testSource(t, f.Package), "\nfunc "+f.Test+"(t *testing.T) {")
 		require.True(t, found, "%s: %s has no %s", f.Name, f.Package, f.Test)
 	}
 }
 
-// tests returns the source of a package's tests.
-func tests(t *testing.T, dir string) string {
+// testSource returns the concatenated source of a package's test files.
+func testSource(t *testing.T, dir string) string {
 	files, err := filepath.Glob(filepath.Join("../../..", dir, "*_test.go"))
 	require.NoError(t, err)
 	var all strings.Builder

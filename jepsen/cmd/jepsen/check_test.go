@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/report"
 )
 
-// A stored history is judged by all that the run was judged by, so that it doesn't pass where the run didn't.
-func TestCheckJudgesAsTheRunDid(t *testing.T) {
+// The check command applies the same requirements as the original run, so a saved history cannot
+// pass if the run did not.
+func TestCheckCommandUsesSavedBasis(t *testing.T) {
 	ops := []history.Operation{
 		{ID: 1, Kind: history.Append, Key: "k", Argument: "a", Outcome: history.Applied, Number: 1, Index: 1, Start: 1, End: 2},
 		{ID: 2, Kind: history.List, Key: "k", Answer: "a", Outcome: history.Applied, Index: 1, Start: 3, End: 5},
@@ -25,11 +26,11 @@ func TestCheckJudgesAsTheRunDid(t *testing.T) {
 		basis check.Basis
 		code  int
 	}{
-		"sound":        {check.Basis{Windows: windows}, 0},
-		"vacuous":      {check.Basis{Windows: windows, Expect: check.Expect{FaultWindows: true}}, exitUnknown},
-		"panic":        {check.Basis{Windows: windows, Troubles: []string{"panic: oh"}}, exitFail},
-		"not alive":    {check.Basis{Windows: []check.Window{{Name: "all", Recovery: 1}}}, exitFail},
-		"nothing kept": {check.Basis{}, exitUnknown},
+		"valid":              {check.Basis{Windows: windows}, 0},
+		"vacuous":            {check.Basis{Windows: windows, Expect: check.Expect{FaultWindows: true}}, exitUnknown},
+		"panic":              {check.Basis{Windows: windows, Troubles: []string{"panic: oh"}}, exitFail},
+		"liveness violation": {check.Basis{Windows: []check.Window{{Name: "all", Recovery: 1}}}, exitFail},
+		"empty basis":        {check.Basis{}, exitUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -39,7 +40,7 @@ func TestCheckJudgesAsTheRunDid(t *testing.T) {
 	}
 }
 
-// A soak that had no time for a single round shows nothing.
-func TestNoRoundIsNoPass(t *testing.T) {
+// A soak that is too short for a single round does not pass.
+func TestSoakWithoutRoundsIsUndecided(t *testing.T) {
 	require.Equal(t, history.Undecided, (&runner{}).worst())
 }

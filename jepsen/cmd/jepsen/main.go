@@ -22,7 +22,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// Exit codes: a violation, a run that shows nothing, trouble of the harness itself, and the code of shells for Ctrl-C.
+// Exit codes. exitFail means a violation, exitUnknown an inconclusive run, and exitHarness an error
+// in the harness itself. exitInterrupted is the code that shells use for Ctrl-C.
 const (
 	exitFail        = 1
 	exitUsage       = 2
@@ -50,7 +51,7 @@ Ctrl-C cleans up and keeps the results so far. A second Ctrl-C leaves the cleanu
 Flags:
 `
 
-// options are the flags of all commands.
+// options holds the flags of all commands.
 type options struct {
 	seed            uint64
 	out, planted    string
@@ -83,11 +84,11 @@ func (o *options) flags() *pflag.FlagSet {
 func main() {
 	payment.Main()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, cancel) // a second signal takes its course
+	context.AfterFunc(ctx, cancel) // restore default handling, so that a second signal kills the process
 	os.Exit(run(ctx, os.Args[1:]))
 }
 
-// run does what the arguments ask for and returns the exit code.
+// run executes the command in args and returns the exit code.
 func run(ctx context.Context, args []string) int {
 	var o options
 	fs := o.flags()
@@ -97,7 +98,7 @@ func run(ctx context.Context, args []string) int {
 		return 0
 	}
 	command, ok := map[string]func(context.Context, *options, []string) (history.Result, error){
-		"list": list, "run": runAll, "soak": soak, "replay": replay, "shrink": shrink, "check": judge, "broken": broken,
+		"list": list, "run": runAll, "soak": soak, "replay": replay, "shrink": shrink, "check": checkSaved, "broken": broken,
 	}[fs.Arg(0)]
 	if err != nil || !ok {
 		fmt.Fprintln(os.Stderr, "jepsen:", errors.Join(err, map[bool]error{false: fmt.Errorf("unknown command %q; see jepsen --help", fs.Arg(0))}[ok || err != nil]))
@@ -123,8 +124,8 @@ func list(context.Context, *options, []string) (history.Result, error) {
 	return history.Pass, nil
 }
 
-// folder returns the folder for results.
-func (o *options) folder() (string, error) {
+// resultsDir creates the results directory and returns its path.
+func (o *options) resultsDir() (string, error) {
 	if o.out == "" {
 		dir, err := os.MkdirTemp("", "jepsen-")
 		o.out = dir
@@ -133,10 +134,10 @@ func (o *options) folder() (string, error) {
 	return o.out, os.MkdirAll(o.out, 0o700)
 }
 
-// module is that of kvonce.
+// module is the path of the kvonce module.
 const module = "github.com/kvonce/kvonce"
 
-// build builds kvnode with the tag that lets faults in, and more flags.
+// build builds kvnode at path, with the faults tag and the given additional go build flags.
 func build(ctx context.Context, path string, flags ...string) (string, error) {
 	args := append([]string{"build", "-tags", "faults", "-o", path}, flags...)
 	cmd := exec.CommandContext(ctx, "go", append(args, module+"/cmd/kvnode")...)
@@ -146,7 +147,7 @@ func build(ctx context.Context, path string, flags ...string) (string, error) {
 	return path, nil
 }
 
-// runAll runs scenarios.
+// runAll runs the named scenarios, or all of them if names is empty.
 func runAll(ctx context.Context, o *options, names []string) (history.Result, error) {
 	chosen := scenario.All()
 	if len(names) > 0 {
@@ -164,15 +165,15 @@ func runAll(ctx context.Context, o *options, names []string) (history.Result, er
 		return "", err
 	}
 	for _, s := range chosen {
-		if _, err = r.one(ctx, s, o.seed); err != nil {
+		if _, err = r.runOne(ctx, s, o.seed); err != nil {
 			break
 		}
 	}
 	return r.worst(), errors.Join(err, r.finish())
 }
 
-// judge judges a stored history again.
-func judge(_ context.Context, _ *options, args []string) (history.Result, error) {
+// checkSaved runs the checkers on a saved history.
+func checkSaved(_ context.Context, _ *options, args []string) (history.Result, error) {
 	if len(args) != 1 {
 		return "", errors.New("expected one argument: the results directory of a run")
 	}
@@ -181,6 +182,6 @@ func judge(_ context.Context, _ *options, args []string) (history.Result, error)
 		return "", err
 	}
 	verdicts := check.All(r.Operations, r.Events, r.Basis)
-	show(verdicts)
+	printVerdicts(verdicts)
 	return history.Worst(verdicts), nil
 }

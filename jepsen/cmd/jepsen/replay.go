@@ -18,8 +18,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// again returns the scenario whose run a folder holds, and a runner with the options of that run, which makes its faults again.
-func (o *options) again(ctx context.Context, args []string) (*scenario.Scenario, *runner, error) {
+// loadSavedRun loads the run saved in the directory args[0]. It returns the run's scenario, and a
+// runner that uses the same options and injects the same faults.
+func (o *options) loadSavedRun(ctx context.Context, args []string) (*scenario.Scenario, *runner, error) {
 	if len(args) != 1 {
 		return nil, nil, errors.New("expected one argument: the results directory of a run")
 	}
@@ -35,20 +36,21 @@ func (o *options) again(ctx context.Context, args []string) (*scenario.Scenario,
 		return nil, nil, fmt.Errorf("unknown scenario %q; see jepsen list", saved.Scenario)
 	}
 	s.Nodes, s.Backend = len(saved.Nodes), cluster.Backend(saved.Backend)
-	steps, err := schedule(args[0])
+	steps, err := readSchedule(args[0])
 	if err != nil {
 		return nil, nil, err
 	}
 	o.seed, o.planted, o.payments = saved.Seed, saved.Planted, saved.Payments
 	r, err := o.runner(ctx)
 	if err == nil {
-		r.again = steps
+		r.schedule = steps
 	}
 	return s, r, err
 }
 
-// schedule reads the faults of a run, which are never nil.
-func schedule(dir string) ([]fault.Step, error) {
+// readSchedule reads the fault schedule of a saved run. On success the slice is never nil, even if
+// it is empty.
+func readSchedule(dir string) ([]fault.Step, error) {
 	f, err := os.Open(filepath.Join(dir, "schedule.jsonl"))
 	if err != nil {
 		return nil, err
@@ -57,26 +59,27 @@ func schedule(dir string) ([]fault.Step, error) {
 	return append([]fault.Step{}, steps...), errors.Join(err, f.Close())
 }
 
-// replay runs what a folder holds again.
+// replay repeats a saved run.
 func replay(ctx context.Context, o *options, args []string) (history.Result, error) {
-	s, r, err := o.again(ctx, args)
+	s, r, err := o.loadSavedRun(ctx, args)
 	if err != nil {
 		return "", err
 	}
 	for i := 0; i < o.times && err == nil; i++ {
-		_, err = r.one(ctx, s, o.seed)
+		_, err = r.runOne(ctx, s, o.seed)
 	}
 	return r.worst(), errors.Join(err, r.finish())
 }
 
-// shrink drops faults one by one, while one of a few runs still fails, and prints what is left. All else that the scenario
-// does stays. When no run fails with all faults, there is nothing to shrink, and that is no success.
+// shrink removes faults from a saved run one at a time, as long as the run still fails within
+// o.times attempts, and prints the remaining faults. The scenario's other steps are kept. If the
+// run does not fail even with all faults, there is nothing to shrink and the result is undecided.
 func shrink(ctx context.Context, o *options, args []string) (history.Result, error) {
-	s, r, err := o.again(ctx, args)
+	s, r, err := o.loadSavedRun(ctx, args)
 	if err != nil {
 		return "", err
 	}
-	all := r.again
+	all := r.schedule
 	failed, err := r.fails(ctx, s, all)
 	if err == nil && !failed {
 		fmt.Printf("no violation in %d runs with all %d faults; nothing to shrink\n", o.times, len(all))
@@ -96,11 +99,11 @@ func shrink(ctx context.Context, o *options, args []string) (history.Result, err
 	return history.Pass, errors.Join(err, r.finish())
 }
 
-// fails tells whether one of a few runs with these faults, and no others, finds a violation.
+// fails reports whether any of r.o.times runs with exactly these faults finds a violation.
 func (r *runner) fails(ctx context.Context, s *scenario.Scenario, steps []fault.Step) (bool, error) {
-	r.again = steps
+	r.schedule = steps
 	for range r.o.times {
-		result, err := r.one(ctx, s, r.o.seed)
+		result, err := r.runOne(ctx, s, r.o.seed)
 		if err != nil || result == history.Fail {
 			return err == nil, err
 		}

@@ -22,36 +22,36 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// drawTimeout bounds the search for an order in a picture.
+// drawTimeout limits the linearizability search for a register visualization.
 const drawTimeout = 10 * time.Second
 
-// runner runs scenarios one after the other and keeps count.
+// runner runs scenarios sequentially and collects their results.
 type runner struct {
-	o       *options
-	dir     string
-	flags   []string // of go build
-	binary  string
-	raced   string       // with the race detector, once it was wanted
-	again   []fault.Step // the faults that runs make again; nil for new ones
-	results []history.Result
-	runs    []report.Summary
-	sum     counts
+	o          *options
+	dir        string
+	flags      []string // go build flags
+	binary     string
+	raceBinary string       // built with the race detector on first use
+	schedule   []fault.Step // the faults to replay; nil to generate new ones
+	results    []history.Result
+	runs       []report.Summary
+	stats      soakStats
 }
 
-// counts are what a soak has done.
-type counts struct {
+// soakStats holds the totals of a soak run.
+type soakStats struct {
 	rounds, operations, replayed int
-	ended, leadersEnded          int // processes, by whatever fault
+	exits, leaderExits           int // process exits caused by any fault
 	faults                       map[string]int
 	longestGap                   time.Duration
 }
 
 func (o *options) runner(ctx context.Context) (*runner, error) {
-	dir, err := o.folder()
+	dir, err := o.resultsDir()
 	if err != nil {
 		return nil, err
 	}
-	r := &runner{o: o, dir: dir, sum: counts{faults: map[string]int{}}}
+	r := &runner{o: o, dir: dir, stats: soakStats{faults: map[string]int{}}}
 	if o.planted != "" {
 		overlay, err := planted.Overlay(o.planted, dir)
 		if err != nil {
@@ -64,48 +64,50 @@ func (o *options) runner(ctx context.Context) (*runner, error) {
 	return r, err
 }
 
-// one runs a scenario, saves it and says what came out.
-func (r *runner) one(ctx context.Context, s *scenario.Scenario, seed uint64) (history.Result, error) {
-	name := r.unused(fmt.Sprintf("%s-seed%d", s.Name, seed))
+// runOne runs a scenario once, saves its report and prints the result.
+func (r *runner) runOne(ctx context.Context, s *scenario.Scenario, seed uint64) (history.Result, error) {
+	name := r.unusedDirName(fmt.Sprintf("%s-seed%d", s.Name, seed))
 	dir := filepath.Join(r.dir, name)
 	binary, err := r.binaryFor(ctx, s)
 	if err != nil {
 		return "", err
 	}
-	result, err := s.Start(ctx, scenario.Options{Binary: binary, Dir: dir, Seed: seed, Payments: r.o.payments, Again: r.again})
+	result, err := s.Start(ctx, scenario.Options{Binary: binary, Dir: dir, Seed: seed, Payments: r.o.payments, Again: r.schedule})
 	if errors.Is(err, scenario.ErrMissing) {
 		fmt.Printf("%-18s skipped: %v\n", s.Name, err)
 		r.results = append(r.results, history.Skipped)
 		r.runs = append(r.runs, report.Summary{Name: name, Scenario: s.Name, Result: history.Skipped, Reason: err.Error()})
 		return history.Skipped, nil
 	} else if ctx.Err() != nil {
-		return "", errors.Join(err, forget(dir))
+		return "", errors.Join(err, removeNodeData(dir))
 	} else if err != nil {
 		return "", fmt.Errorf("%s (seed %d, %s): %w", s.Name, seed, dir, err)
 	}
 	run := r.report(s, name, seed, result)
 	worst := history.Worst(run.Verdicts)
 	r.results, r.runs = append(r.results, worst), append(r.runs, run.Summary(name))
-	r.sum.add(result)
+	r.stats.add(result)
 	fmt.Printf("%-18s %-8s %5.1f s  %6d operations  seed %d\n", s.Name, worst, result.Seconds, len(result.Operations), seed)
 	if worst != history.Pass {
-		show(result.Verdicts)
+		printVerdicts(result.Verdicts)
 		fmt.Println("to reproduce:", run.Command)
 	} else if s.Steady {
-		show(result.Verdicts) // for the measurements
+		printVerdicts(result.Verdicts) // for the measurements
 	}
-	err = errors.Join(draw(dir, run), report.Write(dir, run))
+	err = errors.Join(visualizeFailure(dir, run), report.Write(dir, run))
 	if worst == history.Pass {
-		err = errors.Join(err, forget(dir))
+		err = errors.Join(err, removeNodeData(dir))
 	}
 	return worst, err
 }
 
-// roundTries is how often a round of a soak is tried until it shows something.
-const roundTries = 3
+// maxRoundAttempts limits how often a soak round is run while its result is undecided.
+const maxRoundAttempts = 3
 
-// round tries a round again while it is undecided: a fault that a busy machine couldn't confirm says nothing of the cluster, nor
-// of the other rounds. The last try counts, so that a round passes only when a try has passed. A violation ends it at once.
+// round runs one soak round, and retries it while it is undecided. A fault that could not be
+// confirmed on a busy machine reveals nothing about the cluster, and should not invalidate the
+// other rounds. Only the last attempt counts, so a round passes only if an attempt passed. A
+// violation is never retried.
 func (r *runner) round(try func() (history.Result, error)) (history.Result, error) {
 	for n := 1; ; n++ {
 		result, err := try()
@@ -113,8 +115,8 @@ func (r *runner) round(try func() (history.Result, error)) (history.Result, erro
 			return result, err
 		}
 		last := &r.runs[len(r.runs)-1]
-		fmt.Printf("%s: attempt %d of %d was inconclusive: %s\n", last.Name, n, roundTries, last.Reason)
-		if err != nil || n == roundTries {
+		fmt.Printf("%s: attempt %d of %d was inconclusive: %s\n", last.Name, n, maxRoundAttempts, last.Reason)
+		if err != nil || n == maxRoundAttempts {
 			return result, err
 		}
 		last.Repeated = true
@@ -122,8 +124,8 @@ func (r *runner) round(try func() (history.Result, error)) (history.Result, erro
 	}
 }
 
-// unused returns a name of a folder that isn't there.
-func (r *runner) unused(name string) string {
+// unusedDirName returns name, with a numeric suffix if a directory of that name already exists.
+func (r *runner) unusedDirName(name string) string {
 	free := name
 	for i := 2; ; i++ {
 		if _, err := os.Stat(filepath.Join(r.dir, free)); os.IsNotExist(err) {
@@ -133,19 +135,20 @@ func (r *runner) unused(name string) string {
 	}
 }
 
-// binaryFor returns the binary that a scenario wants.
+// binaryFor returns the kvnode binary for a scenario, with the race detector if the scenario
+// requires it.
 func (r *runner) binaryFor(ctx context.Context, s *scenario.Scenario) (string, error) {
 	if !s.Race {
 		return r.binary, nil
 	}
 	var err error
-	if r.raced == "" {
-		r.raced, err = build(ctx, r.binary+"-race", append(r.flags, "-race")...)
+	if r.raceBinary == "" {
+		r.raceBinary, err = build(ctx, r.binary+"-race", append(r.flags, "-race")...)
 	}
-	return r.raced, err
+	return r.raceBinary, err
 }
 
-// report describes a run.
+// report builds the report of a run.
 func (r *runner) report(s *scenario.Scenario, name string, seed uint64, result *scenario.Result) *report.Run {
 	run := &report.Run{Name: name, Scenario: s.Name, About: s.About, Seed: seed, Backend: string(result.Backend), Started: result.Started, Seconds: result.Seconds,
 		Planted: r.o.planted, Payments: r.o.payments, Command: "go run ./jepsen/cmd/jepsen replay " + filepath.Join(r.dir, name), Machine: machine(),
@@ -155,7 +158,7 @@ func (r *runner) report(s *scenario.Scenario, name string, seed uint64, result *
 	}
 	info, err := buildinfo.ReadFile(r.binary)
 	if err != nil {
-		return run // what isn't known stays empty
+		return run // leave the commit empty
 	}
 	for _, setting := range info.Settings {
 		if setting.Key == "vcs.revision" {
@@ -165,8 +168,8 @@ func (r *runner) report(s *scenario.Scenario, name string, seed uint64, result *
 	return run
 }
 
-// draw draws the first register that failed, if one did.
-func draw(dir string, run *report.Run) error {
+// visualizeFailure writes a visualization of the first register that failed the check, if any.
+func visualizeFailure(dir string, run *report.Run) error {
 	for _, v := range run.Verdicts {
 		if v.Checker != "register" || len(v.Violations) == 0 {
 			continue
@@ -185,8 +188,9 @@ func machine() string {
 	return fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version())
 }
 
-// forget removes the data of a run that nobody will look into; its history stays.
-func forget(dir string) error {
+// removeNodeData deletes the nodes' data and logs of a run that needs no investigation. It keeps
+// the history.
+func removeNodeData(dir string) error {
 	data, err := filepath.Glob(filepath.Join(dir, "n[0-9]*"))
 	for _, d := range append(data, filepath.Join(dir, "data")) {
 		err = errors.Join(err, os.RemoveAll(d))
@@ -194,8 +198,8 @@ func forget(dir string) error {
 	return err
 }
 
-// show prints verdicts, what is wrong in full.
-func show(verdicts []history.Verdict) {
+// printVerdicts prints each verdict and up to 10 of its violations.
+func printVerdicts(verdicts []history.Verdict) {
 	for _, v := range verdicts {
 		fmt.Printf("  %-14s %-8s %s\n", v.Checker, v.Result, v.Text)
 		for i, x := range v.Violations {
@@ -210,12 +214,12 @@ func show(verdicts []history.Verdict) {
 
 func (r *runner) worst() history.Result { return history.WorstOf(r.results...) }
 
-// finish writes the overview and removes the binaries.
+// finish writes the overview page and removes the binaries.
 func (r *runner) finish() error {
 	fmt.Println("report:", filepath.Join(r.dir, "index.html"))
 	err := errors.Join(report.WriteIndex(r.dir, r.runs), os.Remove(r.binary))
-	if r.raced != "" {
-		err = errors.Join(err, os.Remove(r.raced))
+	if r.raceBinary != "" {
+		err = errors.Join(err, os.Remove(r.raceBinary))
 	}
 	if r.o.planted != "" {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(r.dir, r.o.planted)))
@@ -223,8 +227,9 @@ func (r *runner) finish() error {
 	return err
 }
 
-// add counts one run. The longest gap is the longest time without an acknowledged write.
-func (c *counts) add(r *scenario.Result) {
+// add adds one run to the totals. The longest gap is the longest time without an acknowledged
+// write.
+func (c *soakStats) add(r *scenario.Result) {
 	c.rounds++
 	c.operations += len(r.Operations)
 	var ends []int64
@@ -253,21 +258,21 @@ func (c *counts) add(r *scenario.Result) {
 		case history.Leader:
 			leader = e.Node
 		case history.Exited:
-			if c.ended++; e.Node == leader {
-				c.leadersEnded++
+			if c.exits++; e.Node == leader {
+				c.leaderExits++
 				leader = ""
 			}
 		}
 	}
 }
 
-func (r *runner) total() {
-	names := make([]string, 0, len(r.sum.faults))
-	for name, n := range r.sum.faults {
+func (r *runner) printTotals() {
+	names := make([]string, 0, len(r.stats.faults))
+	for name, n := range r.stats.faults {
 		names = append(names, fmt.Sprintf("%s %d", name, n))
 	}
 	slices.Sort(names)
 	fmt.Printf("%d rounds, %d operations, %d responses replayed, %d process exits (%d leaders), "+
 		"longest gap between acknowledged writes %v\nfaults: %s\n",
-		r.sum.rounds, r.sum.operations, r.sum.replayed, r.sum.ended, r.sum.leadersEnded, r.sum.longestGap.Round(time.Millisecond), strings.Join(names, ", "))
+		r.stats.rounds, r.stats.operations, r.stats.replayed, r.stats.exits, r.stats.leaderExits, r.stats.longestGap.Round(time.Millisecond), strings.Join(names, ", "))
 }

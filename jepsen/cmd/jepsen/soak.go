@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// soak runs rounds until the time is over; the last one may end later. Each kind of round gets
-// consecutive seeds, with which it covers all its variants soonest.
+// soak runs rounds until --duration has elapsed; the last round may end later. Each kind of round
+// uses consecutive seeds, which covers all its variants in the fewest rounds.
 func soak(ctx context.Context, o *options, _ []string) (history.Result, error) {
 	unknown := func(kind string) bool { return o.soakRound(kind, o.seed) == nil }
 	if len(o.kinds) == 0 || slices.ContainsFunc(o.kinds, unknown) {
@@ -32,30 +32,31 @@ func soak(ctx context.Context, o *options, _ []string) (history.Result, error) {
 		rounds[kind]++
 		s := o.soakRound(kind, seed)
 		fmt.Printf("seed %d: %s\n", seed, s.About)
-		result, err = r.round(func() (history.Result, error) { return r.one(ctx, s, seed) })
+		result, err = r.round(func() (history.Result, error) { return r.runOne(ctx, s, seed) })
 		if result == history.Fail {
 			fmt.Printf("violation in round %d, after %v\n", i+1, time.Since(began).Round(time.Second))
 		}
 	}
-	r.total()
+	r.printTotals()
 	return r.worst(), errors.Join(err, r.finish())
 }
 
-// soakRound returns a round of a kind, nil if there is no such kind.
+// soakRound returns the scenario for a round of the given kind, or nil if the kind is unknown.
 func (o *options) soakRound(kind string, seed uint64) *scenario.Scenario {
 	switch kind {
 	case "swarm":
-		return scenario.Swarm(o.round, o.nodes, network(seed))
+		return scenario.Swarm(o.round, o.nodes, backendFor(seed))
 	case scenario.SequencesName:
-		return scenario.Sequences(o.round, o.nodes, network(seed), seed)
+		return scenario.Sequences(o.round, o.nodes, backendFor(seed), seed)
 	case scenario.RetentionName:
 		return scenario.Retention(o.duration, o.nodes)
 	}
 	return nil
 }
 
-// network gives every fourth seed the loopback, where links between nodes can have latency.
-func network(seed uint64) cluster.Backend {
+// backendFor selects Loopback for every fourth seed, because only Loopback can add latency between
+// nodes.
+func backendFor(seed uint64) cluster.Backend {
 	if seed%4 == 0 {
 		return cluster.Loopback
 	}

@@ -361,8 +361,7 @@ func TestNodeRemovedWhileDownExitsOnRestart(t *testing.T) {
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
 }
 
-// Leadership is transferred only to a voter whose clock could be read, so a successful transfer
-// proves that reading works.
+// HandOver reads the other voters' clocks to choose the next leader.
 func TestNodesReadEachOthersClocks(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)

@@ -61,7 +61,7 @@ func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 		return n.TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: id})
 	})
 	if err != nil {
-		return nil, changeError(ctx, "transfer leader", err, !didNothing(status.Code(err)))
+		return nil, changeError(ctx, "transfer leader", err, !provesNoEffect(status.Code(err)))
 	}
 	return r.GetLeader(), nil
 }
@@ -102,8 +102,9 @@ func (c *Client) RemoveMember(ctx context.Context, id string) error {
 	})
 }
 
-// changeMembers asks the leader, and whoever leads next when it doesn't any more, until ctx ends: a change that was
-// made already is made again without harm. Once a copy of the request was sent without a clear no, only success is certain.
+// changeMembers sends a membership change to the leader, and retries across leader changes until
+// ctx is done. Retrying is safe because membership changes are idempotent. Once an attempt may have
+// had an effect, any later error has outcome Unknown.
 func (c *Client) changeMembers(ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error) error {
 	sent := false
 	for n := 0; ; n++ {
@@ -115,7 +116,7 @@ func (c *Client) changeMembers(ctx context.Context, op string, change func(conte
 			return struct{}{}, change(ctx, n)
 		})
 		code := status.Code(err)
-		sent = sent || !didNothing(code)
+		sent = sent || !provesNoEffect(code)
 		switch {
 		case err == nil:
 			return nil
@@ -126,8 +127,8 @@ func (c *Client) changeMembers(ctx context.Context, op string, change func(conte
 	}
 }
 
-// didNothing tells whether a status proves that the node did nothing.
-func didNothing(code codes.Code) bool {
+// provesNoEffect reports whether a gRPC status code proves that the node changed nothing.
+func provesNoEffect(code codes.Code) bool {
 	switch code {
 	case codes.FailedPrecondition, codes.Aborted, codes.InvalidArgument, codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied:
 		return true
@@ -135,7 +136,8 @@ func didNothing(code codes.Code) bool {
 	return false
 }
 
-// changeError makes the error of a change of the cluster. Its outcome is unknown when a copy that was sent may have done it.
+// changeError returns the error for a failed cluster change. If sent is true, an attempt may have
+// applied the change, so the outcome is Unknown.
 func changeError(ctx context.Context, op string, err error, sent bool) error {
 	out, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -148,13 +150,13 @@ func changeError(ctx context.Context, op string, err error, sent bool) error {
 	return out
 }
 
-// findLeader returns the client address of the leader.
+// findLeader returns the address on which the leader serves clients.
 func (c *Client) findLeader(ctx context.Context) (string, error) {
 	return queryAny(ctx, c, "find leader", func(ctx context.Context, n kvoncev1.ClusterClient) (string, error) {
 		r, err := n.Status(ctx, &kvoncev1.StatusRequest{})
 		address := r.GetLeader().GetClientAddress()
 		switch {
-		case err == nil && c.foreign(r.GetIncarnation()):
+		case err == nil && c.isOtherCluster(r.GetIncarnation()):
 			err = status.Error(codes.Unavailable, errWrongCluster.Error())
 		case err == nil && address == "":
 			err = status.Error(codes.Unavailable, "no leader is known")
@@ -163,14 +165,15 @@ func (c *Client) findLeader(ctx context.Context) (string, error) {
 	})
 }
 
-// foreign tells whether a node that names its cluster belongs to another one than this client.
-func (c *Client) foreign(incarnation []byte) bool {
+// isOtherCluster reports whether a node's incarnation (cluster ID) differs from the client's. If
+// so, it also asks the connection manager to verify which cluster the endpoints belong to.
+func (c *Client) isOtherCluster(incarnation []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := c.engine.incarnation
 	foreign := len(own) > 0 && len(incarnation) > 0 && !bytes.Equal(own, incarnation)
 	if foreign {
-		c.engine.doubtful = true
+		c.engine.verifyCluster = true
 		c.wakeLocked()
 	}
 	return foreign

@@ -1,6 +1,7 @@
 package client
 
-// attemptTracker combines the attempts of one request into what is known about its effect.
+// attemptTracker tracks the attempts of one request, to determine whether the request may have had
+// an effect.
 type attemptTracker struct {
 	inFlight int  // attempts that were sent and have neither received a response nor been lost
 	lost     bool // the result of some attempt will never be known
@@ -11,7 +12,8 @@ func (a *attemptTracker) send() { a.inFlight++ }
 // refuse records that the cluster reported an attempt as having had no effect.
 func (a *attemptTracker) refuse() { a.inFlight-- }
 
-// lose records that an attempt's result is unknown: its stream closed, or the node could not tell.
+// lose records that an attempt's result is unknown, because its stream closed or the node could not
+// determine it.
 func (a *attemptTracker) lose() { a.inFlight, a.lost = a.inFlight-1, true }
 
 // noEffect reports whether the request has not been applied and never will be unless it is sent

@@ -40,12 +40,13 @@ var (
 	errPlaintextToken = errors.New("cannot send a token to a remote host without TLS" + caHint)
 )
 
-// malformed reports whether a header cannot carry the token.
+// malformed reports whether token contains characters that are not allowed in an HTTP header.
 func malformed(token string) bool {
 	return strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
-// checkToken rejects a malformed token. An unreadable file may still appear before it is needed.
+// checkToken rejects a malformed token. An unreadable token file is not an error yet, because the
+// file may be created before the token is needed.
 func (c *config) checkToken() error {
 	if c.token == nil {
 		return nil
@@ -56,7 +57,7 @@ func (c *config) checkToken() error {
 	return nil
 }
 
-// bearer sends a token with each call (RFC 6750, section 2.1).
+// bearer sends a bearer token with each RPC (RFC 6750, section 2.1).
 type bearer struct {
 	token    func() (string, error)
 	loopback bool // the connection need not be encrypted

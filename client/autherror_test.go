@@ -45,28 +45,28 @@ func (n denyingNode) open(t *testing.T, options ...Option) *Client {
 
 func TestQueriesReportWhyAuthenticationFailed(t *testing.T) {
 	c := denyingNode{status.Error(codes.Unauthenticated, "the token has expired")}.open(t)
-	for _, err := range []error{err1(c.Settings(soon(t))), err1(c.Snapshot(soon(t))), err1(c.Status(soon(t), DefaultEndpoints[0]))} {
+	for _, err := range []error{err1(c.Settings(testCtx(t))), err1(c.Snapshot(testCtx(t))), err1(c.Status(testCtx(t), DefaultEndpoints[0]))} {
 		require.ErrorIs(t, err, ErrUnauthenticated)
 		require.ErrorContains(t, err, "UNAUTHENTICATED: the token has expired")
 	}
 	c = denyingNode{status.Error(codes.PermissionDenied, "scripted")}.open(t)
-	require.ErrorIs(t, err1(c.Status(soon(t), DefaultEndpoints[0])), ErrNotAllowed)
+	require.ErrorIs(t, err1(c.Status(testCtx(t), DefaultEndpoints[0])), ErrNotAllowed)
 }
 
 func TestReadsAndWritesReportWhyAuthenticationFailed(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	registered := f.open(WithEagerRegistration())
-	f.does(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_UNAUTHENTICATED) })
+	f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_UNAUTHENTICATED) })
 	for _, c := range []*Client{registered, f.open()} {
-		for _, err := range []error{err1(c.Get(soon(t), "k")), err1(c.Put(soon(t), "k", nil))} {
+		for _, err := range []error{err1(c.Get(testCtx(t), "k")), err1(c.Put(testCtx(t), "k", nil))} {
 			require.ErrorIs(t, err, ErrUnauthenticated)
 			require.ErrorContains(t, err, "refused by the script")
 		}
 	}
-	f.does(nil)
+	f.setScript(nil)
 }
 
-func TestCauseSurvivesAStreamThatClosesBeforeTheHello(t *testing.T) {
+func TestHandshakeReportsCauseWhenStreamClosesEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		late := grpc.WithStreamInterceptor(func(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 			open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
@@ -74,14 +74,14 @@ func TestCauseSurvivesAStreamThatClosesBeforeTheHello(t *testing.T) {
 			return open(ctx, d, conn, method, options...)
 		})
 		c := denyingNode{status.Error(codes.Unauthenticated, "scripted")}.open(t, WithDialOptions(late))
-		require.ErrorContains(t, err1(c.openSession(soon(t), DefaultEndpoints[0], nil, &kvoncev1.Hello{})), "scripted")
+		require.ErrorContains(t, err1(c.openSession(testCtx(t), DefaultEndpoints[0], nil, &kvoncev1.Hello{})), "scripted")
 	})
 }
 
 func TestTokenWithoutTLSFailsBeforeTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := denyingNode{}.open(t, WithEndpoints("192.0.2.1:4101"), WithToken("kvonce_A"))
-		for _, err := range []error{err1(c.Put(soon(t), "k", nil)), err1(c.Settings(soon(t)))} {
+		for _, err := range []error{err1(c.Put(testCtx(t), "k", nil)), err1(c.Settings(testCtx(t)))} {
 			require.ErrorContains(t, err, "192.0.2.1:4101: cannot send a token to a remote host without TLS")
 			require.NotErrorIs(t, err, context.DeadlineExceeded)
 			require.Equal(t, NotApplied, OutcomeOf(err))
@@ -89,12 +89,12 @@ func TestTokenWithoutTLSFailsBeforeTheDeadline(t *testing.T) {
 	})
 }
 
-func TestTokenFileMistakesAreNamed(t *testing.T) {
+func TestTokenFileErrorsAreDescriptive(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	c := denyingNode{}.open(t, WithTokenFile(path))
-	require.ErrorContains(t, err1(c.Settings(soon(t))), "UNAUTHENTICATED: cannot read the token file: open "+path)
+	require.ErrorContains(t, err1(c.Settings(testCtx(t))), "UNAUTHENTICATED: cannot read the token file: open "+path)
 	require.NoError(t, os.WriteFile(path, []byte("user root\ntoken kvonce_A"), 0o600))
-	err := err1(c.Settings(soon(t)))
+	err := err1(c.Settings(testCtx(t)))
 	require.ErrorContains(t, err, "UNAUTHENTICATED: malformed token")
 	require.NotContains(t, err.Error(), "kvonce_A")
 }

@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// backoff gives growing pauses with jitter, so that many clients don't come back in step.
-type backoff struct{ base, most time.Duration }
+// backoff computes exponentially growing delays with jitter, so that clients do not all retry at
+// the same time.
+type backoff struct{ base, limit time.Duration }
 
-// delay returns the pause before attempt n, counted from 0: between half and all of base doubled n times, at most
-// most.
+// delay returns the delay before attempt n, counted from 0. It is a random duration between d/2 and
+// d, where d is base doubled n times and capped at limit.
 func (b backoff) delay(n int) time.Duration {
-	d := b.most
-	if n = max(n, 0); b.base <= b.most>>n {
+	d := b.limit
+	if n = max(n, 0); b.base <= b.limit>>n {
 		d = b.base << n
 	}
 	return d/2 + rand.N(d/2+1)

@@ -15,10 +15,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// echoNode answers every request at once, whatever it says.
+// echoNode is a fake node that immediately responds to every request with success.
 type echoNode struct {
 	kvoncev1.UnimplementedKVServer
-	frames atomic.Int64 // that it has read
+	frames atomic.Int64 // number of frames received
 }
 
 func (n *echoNode) Session(stream kvoncev1.KV_SessionServer) error {
@@ -38,11 +38,11 @@ func (n *echoNode) Session(stream kvoncev1.KV_SessionServer) error {
 		n.frames.Add(1)
 		out := &kvoncev1.SessionResponse{}
 		for _, r := range frame.GetRequests() {
-			a := &kvoncev1.Response{Tag: r.GetTag(), Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, Index: 1, Term: 1, Result: result}
+			response := &kvoncev1.Response{Tag: r.GetTag(), Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, Index: 1, Term: 1, Result: result}
 			if r.GetRegister() != nil {
-				a.Result = registered
+				response.Result = registered
 			}
-			out.Responses = append(out.Responses, a)
+			out.Responses = append(out.Responses, response)
 		}
 		if err := stream.Send(out); err != nil {
 			return nil
@@ -50,20 +50,22 @@ func (n *echoNode) Session(stream kvoncev1.KV_SessionServer) error {
 	}
 }
 
-// BenchmarkPut measures small puts, 256 at a time, against a node on the loopback interface that does nothing.
-func BenchmarkPut(b *testing.B) { benchmarkPut(b, plainly) }
+// BenchmarkPut measures small puts from 256 goroutines against a no-op node on the loopback
+// interface.
+func BenchmarkPut(b *testing.B) { benchmarkPut(b, unlabeled) }
 
-// BenchmarkJournaledPut does the same with a journal, which is synced before each frame.
-func BenchmarkJournaledPut(b *testing.B) { benchmarkPut(b, plainly, WithJournal(journalPath(b))) }
+// BenchmarkJournaledPut is like BenchmarkPut with a journal, which is fsynced before each frame.
+func BenchmarkJournaledPut(b *testing.B) { benchmarkPut(b, unlabeled, WithJournal(journalPath(b))) }
 
-// BenchmarkLabeledPut gives each put a label of its own, so that its answer is synced too.
+// BenchmarkLabeledPut gives each put a unique label, so its response is fsynced to the journal too.
 func BenchmarkLabeledPut(b *testing.B) {
 	benchmarkPut(b, func(c *Client, i int) Commands { return c.Labeled(strconv.Itoa(i)) }, WithJournal(journalPath(b)))
 }
 
-func plainly(c *Client, _ int) Commands { return c.Commands }
+func unlabeled(c *Client, _ int) Commands { return c.Commands }
 
-// openEcho opens a client of a node on the loopback interface that does nothing, and has it register.
+// openEcho starts an echoNode on the loopback interface and returns a client that is registered
+// with it.
 func openEcho(tb testing.TB, options ...Option) (*Client, *echoNode) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(tb, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// kind is what a call asks for, or what a copy that was sent for it is.
+// kind is the request type of a call, or of one of its attempts.
 type kind uint8
 
 const (
@@ -23,87 +23,94 @@ const (
 	kindTouch
 )
 
-// frameOverhead is more than what a request takes in a frame beside its command, in bytes.
+// frameOverhead is an upper bound on the bytes that a request adds to a frame, excluding its
+// command.
 const frameOverhead = 96
 
-// call is one call of a user, or a registration or close of the library. The engine owns it until done is closed.
+// call is one request made by the application, or a registration or close request made by the
+// client itself. The engine owns it until done is closed.
 type call struct {
 	kind    kind
 	op      string
 	command *kvoncev1.Command
 	read    *kvoncev1.Read
-	// conditional tells that a comparison that doesn't hold is an error of the call.
+	// conditional reports whether a failed comparison is returned as an error.
 	conditional bool
-	// fences is the number of lock checks whose results the caller does not see.
+	// fences is the number of leading lock checks, whose results are hidden from the caller.
 	fences int
-	// size is about what a copy takes in a frame, in bytes.
+	// size is the approximate size of one attempt in a frame, in bytes.
 	size int
-	// trace is the place of the call in a trace, nil for none.
+	// trace is the call's trace context, or nil if it is not traced.
 	trace []byte
 
-	// done is closed when no more will be learned.
+	// done is closed when the call's result is final.
 	done     chan struct{}
 	finished bool
 	response *kvoncev1.Response
 	node     string
 	err      *Error
 
-	// Of writes: the identity and sequence under which copies were sent, and the salt in all of them.
+	// For writes only: the registration and sequence number under which the write was sent, and the
+	// salt that all of its attempts share.
 	identity *identity
 	seq      uint64
 	salt     []byte
-	// label is the caller's, in a journal; empty without one. Decision is what the log decided on the command, until
-	// the journal has it; nil when the command hasn't run.
+	// label is the journal label given to Client.Labeled, or empty. decision holds the cluster's
+	// final response until it is recorded in the journal; it is nil if the command has not run.
 	label    string
 	decision *kvoncev1.Response
-	// sent is when the first copy was sent; zero before.
+	// sent is when the first attempt was sent, or zero if none was.
 	sent time.Time
-	// cluster is the only incarnation that the call may be sent to, nil for any. See again.
+	// cluster, if not nil, is the only cluster incarnation that the call may be sent to. See
+	// newResend.
 	cluster []byte
-	// abandoned tells that the caller was told that the outcome is unknown.
+	// abandoned reports that the caller stopped waiting and was given an Unknown outcome.
 	abandoned bool
-	// disowned tells that nobody wants the grant that the call may bring.
+	// disowned reports that no caller will use the grant that this call may return.
 	disowned bool
-	// cancelling tells that a cancel is sent instead of the request.
+	// cancelling reports that further attempts send a cancellation instead of the request.
 	cancelling bool
-	// reissues counts the registrations under which the call was sent and not applied.
+	// reissues counts how often the call was moved to a new registration without having been
+	// applied.
 	reissues int
 
 	attempts attemptTracker
 	// backoffs counts the retries since the backoff delay was last reset.
 	backoffs int
-	// refusal is what the last refused copy was refused for.
+	// refusal is the response to the last refused attempt.
 	refusal *kvoncev1.Response
 
-	// Where the call waits: in a list of calls never sent, or among those to be sent again.
-	element *list.Element
-	waits   *list.List
-	index   int // in the resend queue; -1 outside
-	due     time.Time
+	// The call's queue position: in a list of unsent calls (element, waitList), or in a resend
+	// queue (index, due).
+	element  *list.Element
+	waitList *list.List
+	index    int // heap index in the resend queue, or -1
+	due      time.Time
 
-	// Of registrations: the secret; of closes: the end that was fixed when the client closed.
-	secret []byte
-	closed *kvoncev1.Close
+	// secret is set for a registration. closeRequest is set for a close, and captures the window at
+	// the time the client was closed.
+	secret       []byte
+	closeRequest *kvoncev1.Close
 }
 
 func newCall(k kind, op string) *call {
 	return &call{kind: k, op: op, size: frameOverhead, done: make(chan struct{}), index: -1}
 }
 
-// newCommand copies what callers may change: a command may be sent after its caller was told that the outcome is unknown, who then uses the bytes for
-// something else.
+// newCommand returns a call with its own copy of the command. The command may be resent after the
+// caller has stopped waiting, and the caller may have reused its buffers by then.
 func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
-	c.command, c.conditional, c.fences = owned(cmd.pb), cmd.conditional, cmd.fences
+	c.command, c.conditional, c.fences = cloneCommand(cmd.pb), cmd.conditional, cmd.fences
 	c.size += c.command.SizeVT()
 	if k == kindWrite {
-		c.salt = drawSalt()
+		c.salt = newSalt()
 	}
 	return c
 }
 
-func owned(c *kvoncev1.Command) *kvoncev1.Command {
-	if k, ok := c.GetKind().(*kvoncev1.Command_Put); ok { // the rest of it was made for this call
+func cloneCommand(c *kvoncev1.Command) *kvoncev1.Command {
+	if k, ok := c.GetKind().(*kvoncev1.Command_Put); ok { // only the value is shared with the caller
 		k.Put.Value = bytes.Clone(k.Put.Value)
 		return c
 	}
@@ -117,15 +124,16 @@ func newRead(op string, r *kvoncev1.Read) *call {
 	return c
 }
 
-// again returns a call with the command of one that was sent and got no answer, for the same cluster. It is for commands
-// alone whose own key makes another copy harmless (G10).
-func (c *call) again() *call {
+// newResend returns a new call that repeats the command of c, whose response was lost, on the same
+// cluster. Use it only for commands that are deduplicated by their own key (G10).
+func (c *call) newResend() *call {
 	next := newCommand(c.kind, command{op: c.op, pb: c.command})
 	next.sent, next.cluster = c.sent, c.identity.incarnation
 	return next
 }
 
-// result turns the end of the call into what its caller gets, now or from Wait.
+// result converts a finished call's response or error into the values returned to its caller,
+// either directly or from UnknownError.Wait.
 func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
 	if err != nil {
 		return Result{}, err
@@ -142,15 +150,15 @@ func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
 	return result, nil
 }
 
-// heldBytes is about what the cluster holds of the answer.
-func (c *call) heldBytes() int {
+// storedBytes estimates how many bytes the cluster uses to store the call's response.
+func (c *call) storedBytes() int {
 	if c.response == nil {
-		return answerOverhead
+		return responseOverhead
 	}
-	return answerOverhead + c.response.SizeVT()
+	return responseOverhead + c.response.SizeVT()
 }
 
-// fail makes the error with which the library itself ends a call.
+// fail returns an error for the call that originates in the client, not in the cluster.
 func (c *call) fail(code Code, o Outcome, message string) *Error {
 	return &Error{Op: c.op, Code: code, Outcome: o, Message: message}
 }

@@ -2,7 +2,7 @@ package client
 
 import "github.com/kvonce/kvonce/transport/kvoncev1"
 
-// responseClass is what the response to one attempt means for the whole request.
+// responseClass describes what the response to one attempt means for the whole request.
 type responseClass uint8
 
 const (
@@ -10,22 +10,23 @@ const (
 	refused responseClass = iota
 	// nonRetryable: this attempt had no effect, and a retry would fail in the same way.
 	nonRetryable
-	// lost: the result of this attempt is unknown; a retry finds it out.
+	// lost: the result of this attempt is unknown; a retry can determine it.
 	lost
-	// answered: the request was applied, and this is its response.
-	answered
-	// gone: the request was applied, but its response is no longer retained.
-	gone
-	// failed: the request was permanently decided as not applied.
+	// appliedWithResponse: the request was applied, and this is its response.
+	appliedWithResponse
+	// appliedResponseGone: the request was applied, but its response is no longer retained.
+	appliedResponseGone
+	// failed: the request was not applied and never will be.
 	failed
-	// expired: the client expired before the request ran, so a new client may send it.
+	// expired: the registration expired before the request ran, so the request may be resent under
+	// a new registration.
 	expired
-	// unknowable: nothing more can be learned.
+	// unknowable: the outcome is unknown, and no retry can determine it.
 	unknowable
 )
 
-// final reports whether the log has decided on the request, or never will.
-func (v responseClass) final() bool { return v >= answered }
+// final reports whether the request has a final result, or one that can never be determined.
+func (v responseClass) final() bool { return v >= appliedWithResponse }
 
 // classify interprets the response to a write, a cancellation or an unregistered command. An
 // unrecognized response gets the less certain class.
@@ -33,9 +34,9 @@ func classify(r *kvoncev1.Response) responseClass {
 	switch r.GetOutcome() {
 	case kvoncev1.Outcome_APPLIED:
 		if r.GetCode() == kvoncev1.Code_OK && r.GetCommand() != nil {
-			return answered
+			return appliedWithResponse
 		}
-		return gone
+		return appliedResponseGone
 	case kvoncev1.Outcome_NOT_APPLIED:
 		if r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED {
 			return expired
@@ -69,7 +70,7 @@ func isAuthFailure(c kvoncev1.Code) bool {
 	return c == kvoncev1.Code_UNAUTHENTICATED || c == kvoncev1.Code_NOT_ALLOWED
 }
 
-// isUnknowable tells the unknown outcomes that asking again can't change.
+// isUnknowable reports whether a code means that no retry can resolve an unknown outcome.
 func isUnknowable(c kvoncev1.Code) bool {
 	switch c {
 	case kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Code_SEQUENCE_REUSED, kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Code_CLIENT_EXPIRED,
@@ -79,7 +80,7 @@ func isUnknowable(c kvoncev1.Code) bool {
 	return false
 }
 
-// endsIdentity tells the decisions after which a client can't go on as who it is.
+// endsIdentity reports whether a code means that the client's registration is no longer usable.
 func endsIdentity(c kvoncev1.Code) bool {
 	switch c {
 	case kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Code_WRONG_SECRET:

@@ -16,16 +16,16 @@ type Client struct {
 	Commands // exactly-once writes
 
 	config config
-	// ctx ends when the client is closed; streams live in it.
+	// ctx is cancelled when the client is closed. All stream contexts derive from it.
 	ctx    context.Context
 	cancel context.CancelFunc
-	// wanted holds a token when the manager should look whether a connection is needed.
-	wanted     chan struct{}
+	// connNeeded wakes the connection manager to check whether a connection is needed.
+	connNeeded chan struct{}
 	goroutines sync.WaitGroup
 	closing    atomic.Bool
 	closed     chan struct{}
-	closeErr   error // set before closed is closed
-	// journal is nil without one.
+	closeErr   error // valid once the closed channel is closed
+	// journal is nil unless WithJournal is used.
 	journal *journal.Journal
 	locks   lockClients
 	watches *watchPool
@@ -34,9 +34,10 @@ type Client struct {
 	// (run) and each stream's sender and receiver take it.
 	mu     sync.Mutex
 	engine *engine
-	// session is the one that new requests go to; nil without a connection.
+	// session receives new requests. It is nil while there is no connection.
 	session *session
-	// labels are in use by a call each; the channel is closed when it has returned.
+	// labels holds the labels that calls are currently using. Each channel is closed when its call
+	// returns.
 	labels map[string]chan struct{}
 }
 
@@ -70,7 +71,7 @@ func Open(ctx context.Context, options ...Option) (*Client, error) {
 
 // newClient returns a client whose connection manager is not running yet.
 func newClient(ctx context.Context, config config) *Client {
-	c := &Client{config: config, wanted: make(chan struct{}, 1), closed: make(chan struct{}), labels: make(map[string]chan struct{})}
+	c := &Client{config: config, connNeeded: make(chan struct{}, 1), closed: make(chan struct{}), labels: make(map[string]chan struct{})}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.Commands = Commands{submit: c.write}
 	c.engine = newEngine(&c.config)
@@ -88,12 +89,12 @@ func (c *Client) awaitRegistration(ctx context.Context, r *call) error {
 	if r.finished {
 		return asError(r.err)
 	}
-	err := c.engine.reason(r)
+	err := c.engine.waitError(r)
 	err.Cause = contextError(ctx)
 	return err
 }
 
-// asError keeps a nil *Error from becoming an error that isn't nil.
+// asError converts err to an error, mapping a nil *Error to a nil interface value.
 func asError(err *Error) error {
 	if err == nil {
 		return nil
@@ -122,7 +123,7 @@ func (c *Client) Unregistered() *Unregistered {
 // Unregistered provides writes without deduplication. See [Client.Unregistered].
 type Unregistered struct{ Commands }
 
-// write runs a command under this client.
+// write runs a command exactly once, under the client's registration.
 func (c *Client) write(ctx context.Context, cmd command) (Result, error) {
 	return c.request(ctx, newCommand(kindWrite, cmd))
 }
@@ -146,7 +147,7 @@ func (c *Client) writeUnregistered(ctx context.Context, cmd command) (Result, er
 	return x.result(c.do(ctx, x))
 }
 
-// await runs a call until it is finished or ctx ends.
+// await submits a call and blocks until it finishes or ctx is done.
 func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
 	if err := c.begin(ctx, x); err != nil {
 		return nil, err
@@ -158,7 +159,7 @@ func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.engine.giveUp(x, contextError(ctx)); err != nil {
+	if err := c.engine.abandon(x, contextError(ctx)); err != nil {
 		return nil, err
 	}
 	return x.response, x.err
@@ -184,16 +185,17 @@ func (c *Client) begin(ctx context.Context, x *call) *Error {
 	return nil
 }
 
-// wakeLocked makes whoever can send look: the sender of the session, or else the manager.
+// wakeLocked wakes the session's sender goroutine, or the connection manager if there is no
+// session.
 func (c *Client) wakeLocked() {
 	if c.session != nil {
 		signal(c.session.wake)
 	} else {
-		signal(c.wanted)
+		signal(c.connNeeded)
 	}
 }
 
-// signal leaves a token in a channel with room for one.
+// signal does a non-blocking send on a channel with capacity 1.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -8,23 +8,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience bounds what must happen, however busy the machine is. What must happen in time is tested in a synctest bubble, where
-// only waiting takes time.
-const patience = 30 * time.Second
+// testTimeout is a generous limit for events that must eventually happen, even on a busy machine.
+// Tests that check timing use a synctest bubble, where time advances only while all goroutines are
+// blocked.
+const testTimeout = 30 * time.Second
 
-// within returns a context for what should be quick.
+// within returns a context that times out after d.
 func within(t testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-func soon(t testing.TB) context.Context { return within(t, patience) }
+func testCtx(t testing.TB) context.Context { return within(t, testTimeout) }
 
 func TestPutGetDelete(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	c := f.open(WithName("shop"))
-	ctx := soon(t)
+	ctx := testCtx(t)
 
 	p, err := c.Put(ctx, "k", []byte("v"))
 	require.NoError(t, err)

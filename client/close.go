@@ -37,7 +37,7 @@ func (c *Client) Close(ctx context.Context) error {
 		c.closeLockClients(ctx) // last, so that writes through a lock finish while it is held
 		c.shutDown()
 		close(c.closed)
-		return c.closeErr // also when ctx has ended meanwhile: this says more
+		return c.closeErr // more informative than ctx.Err(), even if ctx is done
 	}
 	select {
 	case <-c.closed:
@@ -54,7 +54,7 @@ func (c *Client) close(ctx context.Context) error {
 	c.mu.Unlock()
 	c.awaitDrained(ctx)
 	c.mu.Lock()
-	closeCall, unresolved := c.engine.leaveCluster()
+	closeCall, unresolved := c.engine.deregister()
 	c.wakeLocked()
 	c.mu.Unlock()
 	if closeCall == nil {
@@ -67,7 +67,8 @@ func (c *Client) close(ctx context.Context) error {
 	return c.closeResult(ctx, closeCall, unresolved)
 }
 
-// awaitDrained waits until no call is open, keeping some of the time for the close itself.
+// awaitDrained waits until all calls have finished. It reserves part of ctx's remaining time for
+// the close request.
 func (c *Client) awaitDrained(ctx context.Context) {
 	if deadline, ok := ctx.Deadline(); ok {
 		left := time.Until(deadline)
@@ -81,16 +82,19 @@ func (c *Client) awaitDrained(ctx context.Context) {
 	}
 }
 
-// leaveCluster ends all calls that are still open and queues the close of the client, if there is one to close.
-func (e *engine) leaveCluster() (closeCall *call, unresolved *UnresolvedError) {
-	e.last = true
-	e.refuseWaiting(CodeClosed, "") // a grant that came late
-	// The client of a journal lives on while something is unresolved, for the next process to find out.
-	goesOn := e.recorder != nil && (e.stopped != nil || e.id != nil && (e.id.resumed || e.id.window.unresolved > 0))
-	if id := e.id; id != nil && !id.ended && !goesOn {
+// deregister fails all unfinished calls, and queues a close request if the client has a
+// registration that should be closed.
+func (e *engine) deregister() (closeCall *call, unresolved *UnresolvedError) {
+	e.deregistering = true
+	e.failUnsent(CodeClosed, "") // releases of grants that arrived late
+	// A client with a journal stays registered while writes are unresolved, so that the next
+	// process can determine their outcomes.
+	stayRegistered := e.recorder != nil && (e.stopped != nil || e.id != nil && (e.id.resumed || e.id.window.unresolved > 0))
+	if id := e.id; id != nil && !id.ended && !stayRegistered {
 		closeCall = newCall(kindClose, "close")
-		// By what the cluster keeps of a client with something unresolved, an old copy of a journal is found out too.
-		closeCall.closed = &kvoncev1.Close{FirstOutstanding: id.window.first, Unresolved: id.window.unresolved > 0 || e.recorder != nil}
+		// Unresolved makes the cluster keep a tombstone. A client with a journal always sets it,
+		// because the tombstone also detects an outdated copy of the journal.
+		closeCall.closeRequest = &kvoncev1.Close{FirstOutstanding: id.window.first, Unresolved: id.window.unresolved > 0 || e.recorder != nil}
 	}
 	if n := e.endCalls(); n > 0 {
 		unresolved = &UnresolvedError{Unknown: n}
@@ -104,7 +108,7 @@ func (e *engine) leaveCluster() (closeCall *call, unresolved *UnresolvedError) {
 	return closeCall, unresolved
 }
 
-// endCalls ends the calls that are open and returns how many of them have an unknown outcome.
+// endCalls fails all unfinished calls and returns how many of them have an unknown outcome.
 func (e *engine) endCalls() (unknown int) {
 	for _, c := range e.openCalls() {
 		switch {
@@ -113,13 +117,13 @@ func (e *engine) endCalls() (unknown int) {
 			e.finish(c, nil, c.fail(CodeClosed, NotApplied, ""), 0)
 		default:
 			unknown++
-			e.finish(c, nil, c.fail(CodeClosed, Unknown, "the client was closed before the outcome was known"), keep)
+			e.finish(c, nil, c.fail(CodeClosed, Unknown, "the client was closed before the outcome was known"), keepResponse)
 		}
 	}
 	return unknown
 }
 
-// openCalls returns the calls of users that are not finished and have been sent.
+// openCalls returns the application's calls that have been sent and have not finished.
 func (e *engine) openCalls() []*call {
 	open := slices.Concat(e.resends.calls, e.retries.calls)
 	for s := range e.streams {
@@ -149,12 +153,12 @@ func (c *Client) closeResult(ctx context.Context, closeCall *call, unresolved *U
 	if closeCall.finished {
 		return asError(closeCall.err)
 	}
-	err := c.engine.reason(closeCall)
+	err := c.engine.waitError(closeCall)
 	err.Cause = contextError(ctx)
 	return err
 }
 
-// shutDown stops everything and ends whatever waits.
+// shutDown stops all goroutines, fails all remaining calls and closes the journal.
 func (c *Client) shutDown() {
 	c.mu.Lock()
 	c.engine.close()
@@ -163,7 +167,7 @@ func (c *Client) shutDown() {
 	c.watches.close()
 	c.goroutines.Wait()
 	c.mu.Lock()
-	c.engine.last = true
+	c.engine.deregistering = true
 	c.engine.endCalls()
 	c.mu.Unlock()
 	c.closeJournal()

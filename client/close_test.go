@@ -11,117 +11,120 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A client with nothing unresolved says so when it closes, and leaves nothing behind.
-func TestCleanClose(t *testing.T) {
+// Closing a client with no unresolved writes leaves no registration and no tombstone in the
+// cluster.
+func TestCloseDeregistersWithoutATombstone(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	c := f.open()
-	require.NoError(t, c.put(soon(t), "k"))
-	require.NoError(t, c.Close(soon(t)))
+	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, c.Close(testCtx(t)))
 	require.Len(t, f.registry.view().closes, 1)
 	require.EqualValues(t, 2, f.registry.view().closes[0].GetFirstOutstanding())
 	require.False(t, f.registry.view().closes[0].GetUnresolved())
 	require.Empty(t, f.registry.view().clients)
-	require.Empty(t, f.registry.view().tombs)
-	require.NoError(t, c.Close(soon(t)), "closing again gives the same")
+	require.Empty(t, f.registry.view().tombstones)
+	require.NoError(t, c.Close(testCtx(t)), "a second Close returns the same result")
 
 	for name, do := range everyCall(c) {
-		err := do(soon(t))
+		err := do(testCtx(t))
 		require.ErrorIs(t, err, ErrClosed, name)
 		require.Equal(t, NotApplied, OutcomeOf(err), name)
 	}
-	require.ErrorIs(t, second(c.Unregistered().Put(soon(t), "k", nil)), ErrClosed)
-	require.ErrorIs(t, second(c.Settings(soon(t))), ErrClosed)
-	require.ErrorIs(t, second(c.Status(soon(t), f.nodes[0].addr)), ErrClosed)
+	require.ErrorIs(t, errOf(c.Unregistered().Put(testCtx(t), "k", nil)), ErrClosed)
+	require.ErrorIs(t, errOf(c.Settings(testCtx(t))), ErrClosed)
+	require.ErrorIs(t, errOf(c.Status(testCtx(t), f.nodes[0].addr)), ErrClosed)
 }
 
-// A client that never wrote has nobody to tell.
-func TestCloseUnused(t *testing.T) {
+// A client that never wrote has no registration, so Close needs no connection.
+func TestCloseOfUnusedClientNeedsNoConnection(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.nodes[0].stop()
-	require.NoError(t, f.open().Close(soon(t)))
+	require.NoError(t, f.open().Close(testCtx(t)))
 }
 
-// A close whose answer was lost is repeated; that the client is unknown then means that it is closed.
-func TestCloseIsRepeated(t *testing.T) {
+// A close request whose response was lost is retried. An UNKNOWN_CLIENT response to the retry means
+// that the close succeeded.
+func TestCloseIsRetriedAfterLostResponse(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	isClose := func(r *kvoncev1.Request) bool { return r.GetClose() != nil }
-	f.does(once(isClose, always(cutOff)))
+	f.setScript(once(isClose, always(applyAndDisconnect)))
 	c := f.open()
-	require.NoError(t, c.put(soon(t), "k"))
-	require.NoError(t, c.Close(soon(t)))
+	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, c.Close(testCtx(t)))
 	require.Len(t, f.requests(isClose), 2)
 }
 
-// Close waits for requests that their callers have given up.
-func TestCloseWaits(t *testing.T) {
+// Close waits for writes whose callers have stopped waiting.
+func TestCloseWaitsForAbandonedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		release := make(chan struct{})
-		f.does(writes(always(action{apply: true, until: release})))
+		f.setScript(writes(always(action{apply: true, until: release})))
 		c := f.open()
-		u := unknown(t, put(c, "k"))
+		u := requireUnknown(t, put(c, "k"))
 		closed := make(chan error, 1)
-		go func() { closed <- c.Close(soon(t)) }()
-		require.Eventually(t, func() bool { return c.closing.Load() }, patience, time.Millisecond)
+		go func() { closed <- c.Close(testCtx(t)) }()
+		require.Eventually(t, func() bool { return c.closing.Load() }, testTimeout, time.Millisecond)
 		close(release)
 		require.NoError(t, <-closed)
 		require.False(t, f.registry.view().closes[0].GetUnresolved())
-		_, err := u.Wait(soon(t))
-		require.NoError(t, err, "the answer outlives the client")
+		_, err := u.Wait(testCtx(t))
+		require.NoError(t, err, "the response is still available after Close")
 	})
 }
 
-// What is unresolved when the time for closing is over is said, to the caller and to the cluster, whose tombstone keeps
-// the verdict; calls that wait return.
-func TestCloseWithUnresolved(t *testing.T) {
+// If Close times out, it reports the unresolved writes to the caller and to the cluster, which
+// keeps their outcomes in a tombstone. Blocked calls return.
+func TestCloseReportsUnresolvedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(writes(always(ignore)))
+		f.setScript(writes(always(ignore)))
 		c := f.open()
-		u := unknown(t, put(c, "given up"))
+		u := requireUnknown(t, put(c, "given up"))
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(soon(t), "waiting") }()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 2 }, patience, time.Millisecond)
+		go func() { waiting <- c.put(testCtx(t), "waiting") }()
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 2 }, testTimeout, time.Millisecond)
 		id := c.ClientID()
 
 		err := c.Close(within(t, 200*time.Millisecond))
-		var left *UnresolvedError
-		require.ErrorAs(t, err, &left)
-		require.Equal(t, UnresolvedError{ClientID: id, Unknown: 2, Told: true}, *left)
+		var unresolved *UnresolvedError
+		require.ErrorAs(t, err, &unresolved)
+		require.Equal(t, UnresolvedError{ClientID: id, Unknown: 2, Told: true}, *unresolved)
 		require.True(t, f.registry.view().closes[0].GetUnresolved())
 		require.EqualValues(t, 1, f.registry.view().closes[0].GetFirstOutstanding())
-		require.Contains(t, f.registry.view().tombs, id)
-		for _, err := range []error{<-waiting, second(u.Wait(soon(t))), second(u.Cancel(soon(t)))} {
+		require.Contains(t, f.registry.view().tombstones, id)
+		for _, err := range []error{<-waiting, errOf(u.Wait(testCtx(t))), errOf(u.Cancel(testCtx(t)))} {
 			require.ErrorIs(t, err, ErrClosed)
 			require.Equal(t, Unknown, OutcomeOf(err))
 		}
 	})
 }
 
-// Close never hangs: not without a cluster, nor with one that says nothing, nor when it is closed twice at once.
-func TestCloseEnds(t *testing.T) {
-	for name, ruin := range map[string]func(*fakeCluster){
-		"the cluster is down":   func(f *fakeCluster) { f.nodes[0].stop() },
-		"the cluster is silent": func(f *fakeCluster) { f.does(func(*fakeNode, *kvoncev1.Request) action { return ignore }) },
+// Close never hangs, even if the cluster is down or unresponsive, or if Close is called twice
+// concurrently.
+func TestCloseNeverHangs(t *testing.T) {
+	for name, injectFault := range map[string]func(*fakeCluster){
+		"the cluster is down":         func(f *fakeCluster) { f.nodes[0].stop() },
+		"the cluster is unresponsive": func(f *fakeCluster) { f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore }) },
 		"everything is refused": func(f *fakeCluster) {
-			f.does(func(*fakeNode, *kvoncev1.Request) action { return refuseFor(time.Minute) })
+			f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuseFor(time.Minute) })
 		},
-		"nobody is welcomed":     func(f *fakeCluster) { f.nodes[0].silent = true; f.restart() },
-		"streams break for ever": func(f *fakeCluster) { f.does(func(*fakeNode, *kvoncev1.Request) action { return drop }) },
+		"handshakes hang":       func(f *fakeCluster) { f.nodes[0].silent = true; f.restart() },
+		"streams keep breaking": func(f *fakeCluster) { f.setScript(func(*fakeNode, *kvoncev1.Request) action { return disconnect }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeCluster(t, 1)
 				c := f.open()
-				require.NoError(t, c.put(soon(t), "k"))
-				ruin(f)
+				require.NoError(t, c.put(testCtx(t), "k"))
+				injectFault(f)
 				waiting := make(chan error, 1)
-				go func() { waiting <- c.put(soon(t), "k") }()
+				go func() { waiting <- c.put(testCtx(t), "k") }()
 				require.Eventually(t, func() bool {
 					c.mu.Lock()
 					defer c.mu.Unlock()
 					return c.engine.open == 1
-				}, patience, time.Millisecond)
+				}, testTimeout, time.Millisecond)
 				began := time.Now()
 				again := make(chan error, 1)
 				go func() { again <- c.Close(within(t, 50*time.Millisecond)) }()
@@ -134,11 +137,12 @@ func TestCloseEnds(t *testing.T) {
 	}
 }
 
-// A call that was refused and is to be sent again has not been applied when the client closes.
-func TestCloseFoldsRefusedCalls(t *testing.T) {
+// A write that was refused and is waiting for a retry fails with outcome NotApplied when the client
+// closes.
+func TestCloseFailsRefusedWritesAsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(writes(func() action { return refuseFor(time.Minute) }))
+		f.setScript(writes(func() action { return refuseFor(time.Minute) }))
 		c := f.open()
 		waiting := make(chan error, 1)
 		go func() { waiting <- c.put(context.WithoutCancel(t.Context()), "k") }()
@@ -146,7 +150,7 @@ func TestCloseFoldsRefusedCalls(t *testing.T) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			return c.engine.resends.Len() == 1
-		}, patience, time.Millisecond)
+		}, testTimeout, time.Millisecond)
 		require.NoError(t, c.Close(within(t, 100*time.Millisecond)))
 		err := <-waiting
 		require.ErrorIs(t, err, ErrClosed)
@@ -154,30 +158,30 @@ func TestCloseFoldsRefusedCalls(t *testing.T) {
 	})
 }
 
-func TestOptionsAreChecked(t *testing.T) {
+func TestOpenRejectsInvalidOptions(t *testing.T) {
 	for name, o := range map[string]Option{
-		"no endpoints":     WithEndpoints(),
-		"empty endpoints":  WithEndpoints("", " , "),
-		"the HTTP port":    WithEndpoints("a:1", "http://127.0.0.1:4301/"),
-		"it, pinned":       WithPinnedEndpoints("http://127.0.0.1:4301/"),
-		"a long name":      WithName(string(make([]byte, maxNameBytes+1))),
-		"no UTF-8":         WithName("\xff"),
-		"a negative ttl":   WithTTL(-1),
-		"a tiny ttl":       WithTTL(time.Microsecond),
-		"a negative bound": WithMaxUnresolved(-1),
+		"no endpoints":       WithEndpoints(),
+		"empty endpoints":    WithEndpoints("", " , "),
+		"the HTTP port":      WithEndpoints("a:1", "http://127.0.0.1:4301/"),
+		"a pinned HTTP port": WithPinnedEndpoints("http://127.0.0.1:4301/"),
+		"a long name":        WithName(string(make([]byte, maxNameBytes+1))),
+		"invalid UTF-8":      WithName("\xff"),
+		"a negative ttl":     WithTTL(-1),
+		"a tiny ttl":         WithTTL(time.Microsecond),
+		"a negative bound":   WithMaxUnresolved(-1),
 	} {
 		_, err := Open(t.Context(), o)
 		require.Error(t, err, name)
 	}
 }
 
-// A client that has expired and is closed before all verdicts have come leaves the rest to the next process: a label whose command has run
-// doesn't run again (G10).
+// If an expired client is closed before all outcomes are known, its journal keeps the unresolved
+// writes for the next process. A labeled command that has already run does not run again (G10).
 func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
-	f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 		if r.GetWrite().GetSequence() == 1 {
-			return swallow
+			return loseResponse
 		}
 		return serve
 	})
@@ -185,18 +189,18 @@ func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
 	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
 	id := c.ClientID()
 	f.registry.expire()
-	go func() { _ = c.put(soon(t), "k") }() // brings that the client is gone
+	go func() { _ = c.put(testCtx(t), "k") }() // makes the client notice that it has expired
 	require.Eventually(t, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.engine.id.ended
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	var unresolved *UnresolvedError
 	require.ErrorAs(t, c.Close(within(t, 50*time.Millisecond)), &unresolved)
 	require.Equal(t, id, unresolved.ClientID)
 
-	f.does(nil)
-	_, err := f.open(WithJournal(path)).incr(soon(t), "a")
+	f.setScript(nil)
+	_, err := f.open(WithJournal(path)).incr(testCtx(t), "a")
 	require.ErrorIs(t, err, ErrAnswerGone)
 	require.Equal(t, "1", string(f.registry.view().keys["n"]))
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxParallel bounds the connection attempts that run at the same time.
+// maxParallel limits the number of concurrent connection attempts.
 const maxParallel = 3
 
 // dialResult is the result of one connection attempt. The session is nil if it failed.
@@ -31,7 +31,7 @@ type connector struct {
 // connect returns a session, with the leader if possible.
 func (c *Client) connect(ctx context.Context) (*session, error) {
 	c.mu.Lock()
-	c.engine.doubtful = false
+	c.engine.verifyCluster = false
 	id, hello := c.engine.hello()
 	addrs := c.engine.endpoints.round(time.Now())
 	c.mu.Unlock()
@@ -53,18 +53,19 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	return nil, k.err
 }
 
-// hello returns who the client is, for the next stream.
+// hello returns the client's current identity and the handshake message for a new stream.
 func (e *engine) hello() (*identity, *kvoncev1.Hello) {
 	h := &kvoncev1.Hello{Incarnation: e.incarnation}
-	if e.id == nil || e.id.forgotten {
+	if e.id == nil || e.id.clusterLost {
 		return nil, h
 	}
 	h.ClientId, h.Secret = e.id.id, e.id.secret
 	return e.id, h
 }
 
-// roundFailed records a round without a usable endpoint, and fails the waiting calls after
-// maxFatalRounds. An unreachable endpoint proves nothing, because its node may come back.
+// roundFailed records a round of connection attempts that found no usable endpoint. It fails the
+// waiting calls after maxFatalRounds consecutive rounds of permanent failures. An unreachable
+// endpoint is not a permanent failure, because its node may come back.
 func (e *engine) roundFailed(k *connector) {
 	if k.followed || k.unreachable || !k.tlsMismatch && !k.wrongCluster {
 		e.fatalRounds = 0
@@ -74,13 +75,13 @@ func (e *engine) roundFailed(k *connector) {
 		return
 	}
 	if k.tlsMismatch {
-		e.refuseWaiting(CodeUnavailable, "no connection: "+describeConnError(e.connErr.Error()))
+		e.failUnsent(CodeUnavailable, "no connection: "+describeConnError(e.connErr.Error()))
 		return
 	}
-	if e.recorder == nil { // a journal may be right about what is in flight
-		e.giveUpIdentity()
+	if e.recorder == nil { // a journal keeps in-flight requests for its own cluster
+		e.dropIdentity()
 	}
-	e.refuseWaiting(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints and the journal, if any")
+	e.failUnsent(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints and the journal, if any")
 }
 
 // pick returns the first session that does not redirect to another leader. The first redirect is
@@ -114,10 +115,10 @@ func (k *connector) redirect(x *session) string {
 	k.c.mu.Lock()
 	defer k.c.mu.Unlock()
 	e := k.c.engine.endpoints
-	if addr == "" || e.resting(addr, time.Now()) || !e.suggest(addr) {
+	if addr == "" || e.inCooldown(addr, time.Now()) || !e.suggest(addr) {
 		return ""
 	}
-	e.hint = "" // it is tried now
+	e.hint = "" // the caller tries it immediately
 	return addr
 }
 
@@ -128,13 +129,13 @@ func (k *connector) record(ctx context.Context, addr string, err error) {
 	defer k.c.mu.Unlock()
 	switch e := k.c.engine; {
 	case err == nil:
-		e.endpoints.worked(addr)
+		e.endpoints.markReachable(addr)
 	case follow:
 		k.followed = true
 		e.follow(k.hello, next.welcome)
 		e.endpoints.suggest(addr)
 	case ctx.Err() == nil:
-		e.endpoints.failed(addr, time.Now())
+		e.endpoints.markFailed(addr, time.Now())
 		e.config.log.Debug("connection attempt failed", "endpoint", addr, "err", err)
 		switch {
 		case errors.Is(err, errWrongCluster):

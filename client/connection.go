@@ -4,74 +4,75 @@ import (
 	"time"
 )
 
-// run is the manager: it keeps the client on a session while there is something to do.
+// run is the connection manager goroutine. It keeps a session open while the client needs one.
 func (c *Client) run() {
 	for c.awaitDemand() {
-		if !c.pause() {
+		if !c.waitToReconnect() {
 			return
 		}
 		s, err := c.connect(c.ctx)
 		if err != nil {
-			c.note(err)
+			c.recordConnError(err)
 			continue
 		}
 		c.serve(s)
 	}
 }
 
-// awaitDemand waits until a connection is needed. It returns false when the client is closed.
+// awaitDemand blocks until a connection is needed. It returns false if the client is closed.
 func (c *Client) awaitDemand() bool {
 	for c.ctx.Err() == nil {
-		if c.demand() {
+		if c.needsConnection() {
 			return true
 		}
 		select {
-		case <-c.wanted:
+		case <-c.connNeeded:
 		case <-c.ctx.Done():
 		}
 	}
 	return false
 }
 
-func (c *Client) demand() bool {
+func (c *Client) needsConnection() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.engine.wanted()
+	return c.engine.needsConnection()
 }
 
-// pause waits before the next connection: not at all at first, longer and longer while connections bring nothing.
-// It returns false when the client is closed.
-func (c *Client) pause() bool {
-	if d := c.nextPause(); d > 0 {
+// waitToReconnect sleeps before the next connection attempt. The first attempts are immediate, and
+// the delay then grows for as long as no request makes progress. It returns false if the client is
+// closed.
+func (c *Client) waitToReconnect() bool {
+	if d := c.nextReconnectDelay(); d > 0 {
 		c.sleep(c.ctx, d)
 	}
 	return c.ctx.Err() == nil
 }
 
-// freeAttempts is how many connections may follow each other at once although none brings anything: a leader's hint,
-// and one that was out of date.
-const freeAttempts = 3
+// immediateAttempts is the number of consecutive connection attempts that are made without backoff.
+// It is enough to follow a leader hint, even after a stale one.
+const immediateAttempts = 3
 
-func (c *Client) nextPause() time.Duration {
+func (c *Client) nextReconnectDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := c.engine.reconnects
 	c.engine.reconnects++
-	if n < freeAttempts {
+	if n < immediateAttempts {
 		return 0
 	}
-	return c.config.timing.reconnect.delay(n - freeAttempts)
+	return c.config.timing.reconnect.delay(n - immediateAttempts)
 }
 
-// note records why there is no connection.
-func (c *Client) note(err error) {
+// recordConnError records why a round of connection attempts failed.
+func (c *Client) recordConnError(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.engine.connErr = err
 	c.config.log.Debug("no connection", "err", err)
 }
 
-// serve works with a session until it is time to look for another.
+// serve uses a session until it fails or is retired.
 func (c *Client) serve(s *session) {
 	if !c.install(s) {
 		s.discard()
@@ -79,14 +80,15 @@ func (c *Client) serve(s *session) {
 	}
 	c.config.log.Debug("connected", "endpoint", s.stream.addr, "node", s.stream.node)
 	s.start()
-	c.watch(s)
+	c.monitorSession(s)
 	c.mu.Lock()
 	c.session = nil
 	c.mu.Unlock()
 	s.drain(c.config.timing.drain)
 }
 
-// install makes a session the current one, unless the client is another by now.
+// install makes s the current session. It returns false if the client's identity has changed since
+// the handshake.
 func (c *Client) install(s *session) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,18 +100,19 @@ func (c *Client) install(s *session) bool {
 	return true
 }
 
-// watch returns when the session has ended, was retired, or must be given up because its node is silent.
-func (c *Client) watch(s *session) {
+// monitorSession blocks until the session ends or is retired. It closes the session if the node
+// becomes unresponsive.
+func (c *Client) monitorSession(s *session) {
 	ticker := time.NewTicker(c.config.timing.check)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-s.done:
 			return
-		case <-s.stream.gone:
+		case <-s.stream.retiredCh:
 			return
 		case now := <-ticker.C:
-			if s.silent(now) {
+			if s.unresponsive(now) {
 				c.config.log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
 				s.cancel()
 				<-s.done

@@ -16,45 +16,45 @@ import (
 
 func dialer(f *fakeCluster) grpc.DialOption { return grpc.WithContextDialer(f.dial) }
 
-// counted counts connections by address.
-type counted struct {
+// countingDialer counts the connections to a fake cluster.
+type countingDialer struct {
 	f     *fakeCluster
 	dials atomic.Int64
 }
 
-func (d *counted) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (d *countingDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	d.dials.Add(1)
 	return d.f.dial(ctx, addr)
 }
 
-// The library goes where the leader is said to be, also when that endpoint was never configured.
-func TestLeaderIsFollowed(t *testing.T) {
+// The client follows leader hints, even to an address that was not configured.
+func TestClientFollowsLeaderHints(t *testing.T) {
 	f := newFakeCluster(t, 3)
-	f.lead("n3")
+	f.setLeader("n3")
 	c := f.open(WithEndpoints(f.nodes[0].addr))
-	r, err := c.Put(soon(t), "k", nil)
+	r, err := c.Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
 	require.Equal(t, "n3", r.Node)
 
-	f.lead("n2") // the old leader refuses with a hint
-	r, err = c.Put(soon(t), "k", nil)
+	f.setLeader("n2") // the old leader refuses the write and names the new one
+	r, err = c.Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
 	require.Equal(t, "n2", r.Node)
 
-	f.nodes[0].stop() // the only configured one
+	f.nodes[0].stop() // the only configured endpoint
 	f.nodes[1].stop()
-	f.lead("n3")
-	r, err = c.Put(soon(t), "k", nil)
+	f.setLeader("n3")
+	r, err = c.Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
 	require.Equal(t, "n3", r.Node, "addresses from hints are remembered")
 }
 
-// Without hints the endpoints are tried in turn.
-func TestEndpointsInTurn(t *testing.T) {
+// Without leader hints, the client tries the endpoints in turn.
+func TestClientTriesEndpointsInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
-		f.lead("nobody")
-		f.does(func(n *fakeNode, _ *kvoncev1.Request) action {
+		f.setLeader("nobody")
+		f.setScript(func(n *fakeNode, _ *kvoncev1.Request) action {
 			if n.id == "n3" {
 				return serve
 			}
@@ -62,34 +62,34 @@ func TestEndpointsInTurn(t *testing.T) {
 		})
 		timing := defaultTiming()
 		timing.leaderless = 10 * time.Millisecond
-		r, err := f.open(withTiming(timing)).Put(soon(t), "k", nil)
+		r, err := f.open(withTiming(timing)).Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 		require.Equal(t, "n3", r.Node)
 	})
 }
 
-// An address that a node gives for the leader and that can't be reached from here is no obstacle.
-func TestUnreachableHint(t *testing.T) {
+// The client still finds the leader if a hint names an address that it cannot reach.
+func TestClientIgnoresUnreachableLeaderHint(t *testing.T) {
 	f := newFakeCluster(t, 2)
-	f.does(func(n *fakeNode, _ *kvoncev1.Request) action {
+	f.setScript(func(n *fakeNode, _ *kvoncev1.Request) action {
 		if n.id == "n2" {
 			return serve
 		}
 		a := refuse(kvoncev1.Code_NOT_LEADER)
-		a.answer.Leader = &kvoncev1.Leader{NodeId: "n2", ClientAddress: "127.0.0.1:1"}
+		a.response.Leader = &kvoncev1.Leader{NodeId: "n2", ClientAddress: "127.0.0.1:1"}
 		return a
 	})
-	f.lead("n2 by another name")
-	r, err := f.open().Put(soon(t), "k", nil)
+	f.setLeader("n2 by another name")
+	r, err := f.open().Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
 	require.Equal(t, "n2", r.Node)
 }
 
-// A pinned client goes nowhere else.
-func TestPinnedEndpoints(t *testing.T) {
+// A client with pinned endpoints never connects to any other address.
+func TestPinnedClientIgnoresLeaderHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
-		f.lead("n2")
+		f.setLeader("n2")
 		c := f.open(WithPinnedEndpoints(f.nodes[0].addr))
 		err := c.put(within(t, 100*time.Millisecond), "k")
 		require.ErrorIs(t, err, ErrUnavailable)
@@ -97,55 +97,56 @@ func TestPinnedEndpoints(t *testing.T) {
 		for _, s := range f.requests(func(*kvoncev1.Request) bool { return true }) {
 			require.Equal(t, "n1", s.node)
 		}
-		f.does(func(*fakeNode, *kvoncev1.Request) action { return serve })
-		_, err = c.Get(soon(t), "k", Serializable())
+		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return serve })
+		_, err = c.Get(testCtx(t), "k", Serializable())
 		require.ErrorIs(t, err, ErrNotFound)
 	})
 }
 
-// A node that takes the connection and says nothing doesn't hold up the next one.
-func TestHangingEndpoint(t *testing.T) {
+// A node that accepts the connection but never responds does not stop the client from trying the
+// next endpoint.
+func TestClientSkipsUnresponsiveEndpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.nodes[0].silent = true
-		f.lead("n2")
+		f.setLeader("n2")
 		began := time.Now()
-		r, err := f.open().Put(soon(t), "k", nil)
+		r, err := f.open().Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 		require.Equal(t, "n2", r.Node)
 		require.Less(t, time.Since(began), defaultTiming().welcome)
 	})
 }
 
-// A hint at a leader that says nothing is given up, and the node that gave it is used.
-func TestHangingLeader(t *testing.T) {
+// If a hint names an unresponsive leader, the client falls back to the node that gave the hint.
+func TestClientFallsBackWhenHintedLeaderIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		timing := defaultTiming()
 		timing.welcome = 50 * time.Millisecond
 		f := newFakeCluster(t, 2)
 		f.nodes[0].silent = true
-		f.does(func(*fakeNode, *kvoncev1.Request) action { return serve })
-		r, err := f.open(withTiming(timing), WithEndpoints(f.nodes[1].addr)).Put(soon(t), "k", nil)
+		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return serve })
+		r, err := f.open(withTiming(timing), WithEndpoints(f.nodes[1].addr)).Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 		require.Equal(t, "n2", r.Node)
 	})
 }
 
-// Nodes that send the client from one to the other don't make it run hot.
-func TestHintsInCircles(t *testing.T) {
+// Nodes that redirect the client to each other do not cause a busy loop.
+func TestCircularLeaderHintsCauseNoBusyLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
-		f.lead("nobody")
-		f.does(func(n *fakeNode, _ *kvoncev1.Request) action {
+		f.setLeader("nobody")
+		f.setScript(func(n *fakeNode, _ *kvoncev1.Request) action {
 			other := f.nodes[0]
 			if n == other {
 				other = f.nodes[1]
 			}
 			a := refuse(kvoncev1.Code_NOT_LEADER)
-			a.answer.Leader = &kvoncev1.Leader{NodeId: other.id, ClientAddress: other.addr}
+			a.response.Leader = &kvoncev1.Leader{NodeId: other.id, ClientAddress: other.addr}
 			return a
 		})
-		d := &counted{f: f}
+		d := &countingDialer{f: f}
 		c := f.open(WithDialOptions(grpc.WithContextDialer(d.dial)))
 		err := c.put(within(t, 500*time.Millisecond), "k")
 		require.Equal(t, NotApplied, OutcomeOf(err), err)
@@ -154,31 +155,31 @@ func TestHintsInCircles(t *testing.T) {
 	})
 }
 
-// A cluster that is down is tried at growing intervals, and found when it is back.
+// The client reconnects with backoff while the cluster is down, and succeeds once it is back.
 func TestReconnectBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
 		for _, n := range f.nodes {
 			n.stop()
 		}
-		d := &counted{f: f}
+		d := &countingDialer{f: f}
 		c := f.open(WithDialOptions(grpc.WithContextDialer(d.dial)))
 		err := c.put(within(t, 600*time.Millisecond), "k")
 		require.ErrorIs(t, err, ErrUnavailable)
 		require.Less(t, d.dials.Load(), int64(20))
 		f.nodes[1].start()
-		f.lead("n2")
-		require.NoError(t, c.put(soon(t), "k"))
+		f.setLeader("n2")
+		require.NoError(t, c.put(testCtx(t), "k"))
 	})
 }
 
-// Moving to another node waits for the last answers on the old stream, so that a request that is refused there can
-// still fold.
+// After switching nodes, the client waits for the remaining responses on the old stream. A request
+// that is refused there is then known to have had no effect.
 func TestOldStreamIsDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
 		release := make(chan struct{})
-		f.does(func(n *fakeNode, r *kvoncev1.Request) action {
+		f.setScript(func(n *fakeNode, r *kvoncev1.Request) action {
 			if n.id == "n2" || isRegister(r) {
 				return serve
 			}
@@ -192,9 +193,9 @@ func TestOldStreamIsDrained(t *testing.T) {
 		slow := make(chan error, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { slow <- c.put(ctx, "slow") }()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, patience, time.Millisecond)
-		f.lead("n2")
-		require.NoError(t, c.put(soon(t), "quick"), "which makes the client move")
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
+		f.setLeader("n2")
+		require.NoError(t, c.put(testCtx(t), "quick"), "this write makes the client switch nodes")
 		close(release)
 		require.NoError(t, <-slow)
 		cancel()
@@ -202,18 +203,18 @@ func TestOldStreamIsDrained(t *testing.T) {
 	})
 }
 
-func TestEndpointsOrder(t *testing.T) {
+func TestEndpointsAreOrderedByHintAndLastFailure(t *testing.T) {
 	now := time.Unix(100, 0)
 	e := newEndpoints([]string{"a", "b", "c", "a"}, false)
 	require.Equal(t, []string{"a", "b", "c"}, e.round(now))
 	require.True(t, e.suggest("d"))
 	require.Equal(t, []string{"d", "a", "b", "c"}, e.round(now))
-	require.Equal(t, []string{"a", "b", "c", "d"}, e.round(now), "a hint counts once")
-	e.failed("a", now)
-	e.leave("b", now.Add(time.Second))
-	require.Equal(t, []string{"c", "d", "a", "b"}, e.round(now), "the longest unused first")
+	require.Equal(t, []string{"a", "b", "c", "d"}, e.round(now), "a hint applies to one round only")
+	e.markFailed("a", now)
+	e.markUnusable("b", now.Add(time.Second))
+	require.Equal(t, []string{"c", "d", "a", "b"}, e.round(now), "recently unusable addresses come last")
 	require.True(t, e.suggest("a"))
-	require.Equal(t, []string{"c", "d", "a", "b"}, e.round(now.Add(hintRest/2)), "a hint at what has just failed isn't followed")
+	require.Equal(t, []string{"c", "d", "a", "b"}, e.round(now.Add(hintCooldown/2)), "a hint for an address that just failed is ignored")
 	require.True(t, e.suggest("b"))
 	require.Equal(t, []string{"b", "c", "d", "a"}, e.round(now.Add(time.Second)))
 	for i := range 40 {
@@ -223,7 +224,7 @@ func TestEndpointsOrder(t *testing.T) {
 	require.False(t, newEndpoints([]string{"a"}, true).suggest("b"))
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffDoublesUpToItsLimit(t *testing.T) {
 	b := backoff{50 * time.Millisecond, 2 * time.Second}
 	for n, want := range []time.Duration{50, 100, 200, 400, 800, 1600, 2000, 2000} {
 		for range 50 {

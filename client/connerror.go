@@ -11,7 +11,7 @@ import (
 
 const caHint = ": specify the cluster's CA certificate (--tls-ca, client.WithTLS)"
 
-// wireStatus is what gRPC writes before the message of a status.
+// wireStatus matches the prefix that gRPC adds to a status message.
 var wireStatus = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
 // describeConnError strips gRPC's wrapping from a connection error and explains common mistakes.

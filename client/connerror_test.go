@@ -12,8 +12,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Whoever takes the HTTP port for that of clients is told so.
-func TestPortThatIsntForClients(t *testing.T) {
+// Connecting to the HTTP port instead of the gRPC client port returns an error that explains the
+// mistake.
+func TestConnectingToHTTPPortExplainsTheMistake(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	address := server.Listener.Addr().String()
@@ -24,7 +25,7 @@ func TestPortThatIsntForClients(t *testing.T) {
 	require.ErrorContains(t, err, "UNAVAILABLE: the endpoint does not speak gRPC: use a node's client port")
 }
 
-func TestReasonStandsAlone(t *testing.T) {
+func TestDescribeConnErrorStripsGRPCWrapping(t *testing.T) {
 	for text, reason := range map[string]string{
 		`a:1: rpc error: code = Unavailable desc = connection error: desc = "transport: Error while dialing: dial tcp a:1: connect: connection refused"`: "a:1: dial tcp a:1: connect: connection refused",
 		`connection error: desc = "transport: authentication handshake failed: x509: \"a\""`:                                                             `authentication handshake failed: x509: "a"`,
@@ -35,17 +36,18 @@ func TestReasonStandsAlone(t *testing.T) {
 	}
 }
 
-// A client that moves from node to node in a cluster without a leader may have no connection when its time is over.
-func TestRefusedRegistrationIsTheReason(t *testing.T) {
+// In a cluster without a leader, the client switches between nodes and may have no connection when
+// the call times out. The error must still report the refused registration.
+func TestTimeoutErrorReportsRefusedRegistration(t *testing.T) {
 	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming()})
 	e.registering = newCall(kindRegister, "register")
 	e.registering.refusal = &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY, Message: "the cluster has no leader"}
-	require.EqualError(t, e.reason(newCall(kindWrite, "put")), "put: NOT_READY: registration: the cluster has no leader (outcome not_applied)")
+	require.EqualError(t, e.waitError(newCall(kindWrite, "put")), "put: NOT_READY: registration: the cluster has no leader (outcome not_applied)")
 	e.registering.refusal = &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "this node is not the leader"}
-	require.ErrorContains(t, e.reason(newCall(kindWrite, "put")), "registration: this node is not the leader; no leader is known")
+	require.ErrorContains(t, e.waitError(newCall(kindWrite, "put")), "registration: this node is not the leader; no leader is known")
 }
 
-func TestTokenFileAsEditorsSaveIt(t *testing.T) {
+func TestTokenFileIgnoresWhitespaceAndBOM(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	for _, text := range []string{"kvonce_A", " kvonce_A\n", "\ufeffkvonce_A\r\n"} {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
@@ -57,7 +59,7 @@ func TestTokenFileAsEditorsSaveIt(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoTokenIsRefusedAtOnce(t *testing.T) {
+func TestOpenRejectsMalformedToken(t *testing.T) {
 	for _, text := range []string{"user root\ntoken kvonce_A", "“kvonce_A”", "\xff\xfek\x00"} {
 		_, err := Open(t.Context(), WithToken(text))
 		require.ErrorContains(t, err, "malformed token")

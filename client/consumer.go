@@ -7,8 +7,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxRepeats bounds under how many requests a call about a message is sent whose answers are lost one after the other.
-const maxRepeats = 8
+// maxResends limits how often an inbox call is resent as a new request after its response was lost.
+const maxResends = 8
 
 // Consumer deduplicates messages from an at-least-once queue. It records each message key in the
 // cluster's inbox atomically with the message's transaction, so any process detects a redelivery
@@ -19,18 +19,19 @@ const maxRepeats = 8
 type Consumer struct {
 	client *Client
 	name   string
-	// exclusive makes Handle begin a message before its handler runs.
+	// exclusive makes Handle acquire a lease before it runs the handler.
 	exclusive, extended, external bool
-	lease, span                   uint64 // in milliseconds
+	lease, idempotencyWindow      uint64 // in milliseconds
 	// maxAttempts is 0 for no limit. maxAttemptsSet distinguishes that choice from the default.
 	maxAttempts    uint64
 	maxAttemptsSet bool
 	backoff        backoff
 	// holdsMessages is set under Run, which retries in process instead of through the broker.
 	holdsMessages bool
-	// invalid is why no message can be begun, nil when one can.
+	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
+	// started.
 	invalid error
-	observe func(Decision) // nil when nobody observes
+	observe func(Decision) // set by WithObserver, or nil
 }
 
 // Consumer returns the consumer with the given name, of at most 1,024 bytes. All processes that
@@ -57,8 +58,8 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 	if err != nil {
 		return Receipt{}, err
 	}
-	a, err := c.process(ctx, &m, txn, recordOf(options))
-	return a.receipt(), err
+	resp, err := c.process(ctx, &m, txn, recordOf(options))
+	return resp.receipt(), err
 }
 
 func (c *Consumer) process(ctx context.Context, m *Message, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
@@ -89,28 +90,29 @@ func RecordResult(result []byte) RecordOption { return func(r *record) { r.resul
 // By default, a failed comparison changes nothing and the message can be processed again.
 func RecordFailed() RecordOption { return func(r *record) { r.failed = true } }
 
-// call asks the cluster about a message, and observes what it says.
+// call sends an inbox call for a message, and reports the result to the log and the observer.
 func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.InboxCall) (inboxResponse, error) {
 	k.Consumer, k.MessageKey = []byte(c.name), []byte(m.Key)
 	start := time.Now()
-	a, failure := c.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}}})
+	resp, failure := c.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}}})
 	var err error
 	if failure != nil {
 		err = failure
 	} else {
-		err = a.failure(op, m)
+		err = resp.failure(op, m)
 	}
-	c.note(op, m, &a, err, time.Since(start))
-	if a.result().GetStatus() == kvoncev1.InboxResult_STALE {
-		c.logStale(m, a.result().GetSameSequence())
+	c.reportDecision(op, m, &resp, err, time.Since(start))
+	if resp.result().GetStatus() == kvoncev1.InboxResult_STALE {
+		c.logStale(m, resp.result().GetSameSequence())
 	}
-	if a.result().GetWantsPayload() && len(m.Body) > 0 {
-		c.attach(ctx, m, a.payloadLimit())
+	if resp.result().GetWantsPayload() && len(m.Body) > 0 {
+		c.attach(ctx, m, resp.payloadLimit())
 	}
-	return a, err
+	return resp, err
 }
 
-// logStale makes a dropped message visible, with a warning if the producer is probably at fault.
+// logStale logs that a stale message was dropped, as a warning if the producer is probably at
+// fault.
 func (c *Consumer) logStale(m *Message, sameSequence bool) {
 	log := c.client.config.log.With("consumer", c.name, "key", m.Key, "entity", m.Entity, "sequence", m.Sequence)
 	switch {
@@ -123,7 +125,8 @@ func (c *Consumer) logStale(m *Message, sameSequence bool) {
 	}
 }
 
-// attach gives a new dead letter the beginning of the message. Without it the dead letter still has both fingerprints.
+// attach adds a prefix of the message body to a new dead letter. A failure is only logged, because
+// the dead letter still has both fingerprints.
 func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	_, err := c.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
 		Fingerprint: m.fingerprint(), Payload: m.payload(limit), PayloadBytes: uint64(len(m.Body))}}})
@@ -132,31 +135,33 @@ func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	}
 }
 
-// submit sends a call until the cluster has answered it or ctx ends. When an answer can't be had any more, because the client
-// has expired, say, another request asks the same: the message key keeps it from taking effect twice.
+// submit sends an inbox call and waits until the cluster responds or ctx is done. If the response
+// is permanently lost, for example because the registration expired, submit resends the command as
+// a new request. That is safe because the cluster deduplicates by message key.
 func (c *Consumer) submit(ctx context.Context, cmd command) (inboxResponse, *Error) {
 	x := newCommand(kindWrite, cmd)
-	for repeats := 0; ; repeats++ {
+	for resends := 0; ; resends++ {
 		r, err := c.client.do(ctx, x)
 		if err == nil {
-			return inboxResponse{response: r, node: x.node, sent: x.sent, repeated: repeats > 0}, nil
+			return inboxResponse{response: r, node: x.node, sent: x.sent, resent: resends > 0}, nil
 		}
-		again := err.Outcome != NotApplied && losesAnswer(err.Code) && repeats < maxRepeats && ctx.Err() == nil
-		if repeats > 0 || err.Outcome == Applied { // decided, but nobody knows what
+		resend := err.Outcome != NotApplied && isResponseLost(err.Code) && resends < maxResends && ctx.Err() == nil
+		if resends > 0 || err.Outcome == Applied { // a request may have run, but its result is lost
 			err.Outcome = Unknown
 		}
-		if !again {
+		if !resend {
 			if cmd.pb.GetInbox().GetBegin() != nil {
 				c.client.disown(x)
 			}
 			return inboxResponse{}, err
 		}
-		x = x.again()
+		x = x.newResend()
 	}
 }
 
-// losesAnswer tells the codes with which a request may have run and its answer can't be had.
-func losesAnswer(code Code) bool {
+// isResponseLost reports whether a code means that the request may have run and its response cannot
+// be retrieved.
+func isResponseLost(code Code) bool {
 	switch code {
 	case wireCode(kvoncev1.Code_ANSWER_GONE), wireCode(kvoncev1.Code_STALE_SEQUENCE), wireCode(kvoncev1.Code_UNKNOWN_CLIENT),
 		wireCode(kvoncev1.Code_CLIENT_EXPIRED):

@@ -31,19 +31,19 @@ func WithLease(d time.Duration) ConsumerOption {
 // the lease.
 func WithExtension() ConsumerOption { return func(c *Consumer) { c.extended = true } }
 
-// WithExternal declares that the work has external side effects, and implies a lease. span is the
+// WithExternal declares that the work has external side effects, and implies a lease. window is the
 // idempotency window: how long the downstream system retains idempotency keys. Send
 // [Grant.IdempotencyKey] with every downstream request.
 //
 // While the window lasts, a message is retried with the same key after a crash, a cancellation or a
 // timeout, and under [Consumer.Run] after any other error too. It becomes uncertain if the window
 // may have elapsed, or if under [Consumer.Handle] the work fails in another way without [NotSent].
-// It then does not run again until an operator resolves it. Use a span of 0 if the downstream
+// It then does not run again until an operator resolves it. Use a window of 0 if the downstream
 // system does not deduplicate: a message is then uncertain as soon as its first worker fails.
-func WithExternal(span time.Duration) ConsumerOption {
+func WithExternal(window time.Duration) ConsumerOption {
 	return func(c *Consumer) {
 		c.exclusive, c.external = true, true
-		c.span, c.invalid = c.milliseconds("idempotency window (WithExternal)", span)
+		c.idempotencyWindow, c.invalid = c.milliseconds("idempotency window (WithExternal)", window)
 	}
 }
 

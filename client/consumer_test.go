@@ -18,13 +18,14 @@ import (
 
 var payment = Message{Key: "order-9527/payment", Body: []byte("USD 100"), CorrelationID: "9527"}
 
-// afterLoss loses the answer to the first write and does something before the next one is decided.
+// afterLoss returns a script that applies the first write but loses its response, and calls then
+// before it serves the second write.
 func afterLoss(then func()) script {
 	var n atomic.Int32
 	return writes(func() action {
 		switch n.Add(1) {
 		case 1:
-			return cutOff
+			return applyAndDisconnect
 		case 2:
 			then()
 		}
@@ -32,27 +33,27 @@ func afterLoss(then func()) script {
 	})
 }
 
-// effects counts the transactions that ran.
+// effects returns how many times a transaction was applied.
 func (f *fakeCluster) effects(t *Txn) int {
 	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &t.txn}}
 	return f.registry.view().effects[command.String()]
 }
 
-// A message whose answer can't be had any more is asked for again by another request: it takes effect once, and its
-// recorded result is found (G10).
-func TestG10MessageOutlivesItsRequest(t *testing.T) {
+// If an inbox call's response is permanently lost, the client resends the call as a new request.
+// The message takes effect once, and the call returns its stored result (G10).
+func TestG10InboxCallIsResentAfterItsResponseIsLost(t *testing.T) {
 	for name, loss := range map[string]func(*fakeRegistry){
-		"the client has expired": (*fakeRegistry).expire,
-		"the client is unknown":  (*fakeRegistry).wipe,
-		"the answer was dropped": func(g *fakeRegistry) { g.each(func(c *fakeClient) { c.answers[c.first].had = true }) },
-		"the sequence is stale":  func(g *fakeRegistry) { g.each(func(c *fakeClient) { delete(c.answers, c.first); c.first++ }) },
+		"the client has expired":     (*fakeRegistry).expire,
+		"the client is unknown":      (*fakeRegistry).wipe,
+		"the response was discarded": func(g *fakeRegistry) { g.each(func(c *fakeClient) { c.responses[c.first].acked = true }) },
+		"the sequence is stale":      func(g *fakeRegistry) { g.each(func(c *fakeClient) { delete(c.responses, c.first); c.first++ }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.does(afterLoss(func() { loss(f.registry) }))
+			f.setScript(afterLoss(func() { loss(f.registry) }))
 			c := f.open()
 			txn := c.Txn().Then(OpPut("debited", []byte("100")))
-			r, err := c.Consumer("payments").Process(soon(t), payment, txn, RecordResult([]byte("receipt 1")))
+			r, err := c.Consumer("payments").Process(testCtx(t), payment, txn, RecordResult([]byte("receipt 1")))
 			require.NoError(t, err)
 			require.True(t, r.Duplicate)
 			require.Equal(t, "receipt 1", string(r.Result))
@@ -70,10 +71,11 @@ func (g *fakeRegistry) each(do func(*fakeClient)) {
 	}
 }
 
-// Another cluster doesn't know which messages are done.
-func TestG10MessageGoesToNoOtherCluster(t *testing.T) {
+// An inbox call is never resent to another cluster, which would not know that the message was
+// already processed.
+func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(afterLoss(func() {
+	f.setScript(afterLoss(func() {
 		f.registry.wipe()
 		f.registry.mu.Lock()
 		defer f.registry.mu.Unlock()
@@ -82,24 +84,24 @@ func TestG10MessageGoesToNoOtherCluster(t *testing.T) {
 	}))
 	c := f.open()
 	txn := c.Txn().Then(OpPut("debited", []byte("100")))
-	_, err := c.Consumer("payments").Process(soon(t), payment, txn)
+	_, err := c.Consumer("payments").Process(testCtx(t), payment, txn)
 	require.ErrorIs(t, err, ErrWrongCluster)
 	require.Equal(t, Unknown, OutcomeOf(err))
 	require.Equal(t, 1, f.effects(txn))
 }
 
-// A call about a message that was decided, but whose answers are never to be had, ends with what is known: nothing.
-func TestMessageWithoutAnswerIsUnknown(t *testing.T) {
+// If every response to an inbox call is lost, the call fails with outcome Unknown after maxResends.
+func TestInboxCallIsUnknownWhenAllResponsesAreLost(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(writes(always(say(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED))))
-	_, err := f.open().Consumer("payments").Process(soon(t), payment, nil)
+	f.setScript(writes(always(respondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED))))
+	_, err := f.open().Consumer("payments").Process(testCtx(t), payment, nil)
 	require.ErrorIs(t, err, ErrAnswerGone)
 	require.Equal(t, Unknown, OutcomeOf(err))
-	require.Len(t, f.requests(isWrite), maxRepeats+1)
+	require.Len(t, f.requests(isWrite), maxResends+1)
 }
 
 func granted(now, until uint64) action {
-	return action{answer: &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, ClusterTimeMs: now,
+	return action{response: &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, ClusterTimeMs: now,
 		Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{Succeeded: true, Inbox: &kvoncev1.InboxResult{
 			Status: kvoncev1.InboxResult_GRANTED, Fence: 7, UntilMs: until}}}}}
 }
@@ -111,34 +113,34 @@ func owners(f *fakeCluster) (list []string) {
 	return list
 }
 
-// One attempt to begin is one grant, under whatever registration its copies are sent, and its lease counts from the first
-// of them.
-func TestBeginIsOneAttempt(t *testing.T) {
+// All retries of one Begin call use the same owner ID, even across registrations, so they get one
+// grant. The lease is measured from the first attempt.
+func TestBeginRetriesShareOneGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(held{}.script)
+		f.setScript(muteWrites{}.script)
 		c := f.open().Consumer("payments")
-		answers := make(chan inboxResponse, 1)
+		responses := make(chan inboxResponse, 1)
 		go func() {
-			a, err := c.begin(soon(t), &payment)
+			a, err := c.begin(testCtx(t), &payment)
 			if err != nil {
 				t.Error(err)
 			}
-			answers <- a
+			responses <- a
 		}()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		seen := time.Now()
 		f.registry.expire()
-		f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 			if isWrite(r) && len(f.registry.view().clients) > 0 {
 				return granted(1000, 61_000)
 			}
 			return serve
 		})
 		f.restart()
-		a := <-answers
+		a := <-responses
 		require.True(t, a.sent.Before(seen))
-		require.Equal(t, time.Minute, a.left())
+		require.Equal(t, time.Minute, a.leaseRemaining())
 		sent := owners(f)
 		require.Greater(t, len(sent), 2)
 		require.Len(t, sent[0], ownerBytes)
@@ -148,41 +150,43 @@ func TestBeginIsOneAttempt(t *testing.T) {
 	})
 }
 
-// A replayed grant whose lease is over is none: it is given back, so that external work isn't uncertain, and another attempt takes over.
-func TestGrantThatIsOverIsNone(t *testing.T) {
+// If a replayed grant has already expired, Begin releases it, so that the message does not become
+// uncertain, and requests a new one.
+func TestBeginReleasesAnExpiredGrantAndRetries(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	var n atomic.Int32
-	f.does(writes(func() action {
+	f.setScript(writes(func() action {
 		if n.Add(1) == 1 {
 			return granted(61_000, 61_000)
 		}
 		return granted(61_000, 121_000)
 	}))
 	var log bytes.Buffer
-	g, done, err := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, nil)))).Consumer("payments").Begin(soon(t), payment)
+	g, done, err := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, nil)))).Consumer("payments").Begin(testCtx(t), payment)
 	require.NoError(t, err)
 	require.Nil(t, done)
 	require.NoError(t, g.Context().Err())
 	require.Contains(t, log.String(), "lease expired before the grant arrived")
 	sent := f.requests(isWrite)
 	require.Len(t, sent, 3)
-	back := sent[1].request.GetWrite().GetCommand().GetInbox().GetAbandon()
-	require.EqualValues(t, 7, back.GetFence())
-	require.True(t, back.GetNotSent())
+	abandon := sent[1].request.GetWrite().GetCommand().GetInbox().GetAbandon()
+	require.EqualValues(t, 7, abandon.GetFence())
+	require.True(t, abandon.GetNotSent())
 	require.NotEqual(t, owners(f)[0], owners(f)[2])
 }
 
-// Nobody would hold a grant whose worker has given up: no later copy of the Begin brings one.
-func TestBeginOfAWorkerThatGaveUp(t *testing.T) {
+// Once the caller stops waiting, Begin is cancelled, so that a later retry cannot acquire a grant
+// that no worker holds.
+func TestBeginIsCancelledWhenCallerStopsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(writes(always(ignore)))
+		f.setScript(writes(always(ignore)))
 		k := f.open()
 		_, _, err := k.Consumer("payments", WithExternal(0)).Begin(within(t, 100*time.Millisecond), payment)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		f.does(nil)
+		f.setScript(nil)
 		f.restart()
-		require.NoError(t, k.Close(soon(t)), "it is resolved")
+		require.NoError(t, k.Close(testCtx(t)), "the Begin call must be resolved")
 		require.Empty(t, f.registry.view().effects)
 	})
 }
@@ -193,13 +197,13 @@ func (c *Client) isClosing() bool {
 	return c.engine.closing
 }
 
-// A grant that comes after its worker has given up is given back, also by a client that closes: the message needn't wait for the lease, nor for
-// an operator.
-func TestGrantThatComesTooLateIsGivenBack(t *testing.T) {
-	for name, closes := range map[string]bool{"goes on": false, "closes": true} {
+// A grant that arrives after its caller stopped waiting is released, even while the client is
+// closing. The message then does not have to wait for the lease to expire or for an operator.
+func TestGrantIsReleasedIfItArrivesAfterCallerLeft(t *testing.T) {
+	for name, closes := range map[string]bool{"stays open": false, "closes": true} {
 		t.Run(name, func(t *testing.T) {
 			f, late := newFakeCluster(t, 1), make(chan struct{})
-			f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 				if r.GetWrite().GetCommand().GetInbox().GetBegin() == nil && r.GetCancel() == nil {
 					return serve
 				}
@@ -215,17 +219,17 @@ func TestGrantThatComesTooLateIsGivenBack(t *testing.T) {
 			require.Equal(t, Unknown, OutcomeOf(err))
 			closed := make(chan error, 1)
 			if closes {
-				go func() { closed <- c.Close(soon(t)) }()
-				require.Eventually(t, c.isClosing, patience, time.Millisecond)
+				go func() { closed <- c.Close(testCtx(t)) }()
+				require.Eventually(t, c.isClosing, testTimeout, time.Millisecond)
 			}
 			close(late)
 			isAbandon := func(r *kvoncev1.Request) bool { return r.GetWrite().GetCommand().GetInbox().GetAbandon() != nil }
-			require.Eventually(t, func() bool { return len(f.requests(isAbandon)) == 1 }, patience, time.Millisecond)
-			back := f.requests(isAbandon)[0].request.GetWrite().GetCommand().GetInbox()
-			require.Equal(t, payment.Key, string(back.GetMessageKey()))
-			require.Equal(t, "payments", string(back.GetConsumer()))
-			require.EqualValues(t, 7, back.GetAbandon().GetFence())
-			require.True(t, back.GetAbandon().GetNotSent())
+			require.Eventually(t, func() bool { return len(f.requests(isAbandon)) == 1 }, testTimeout, time.Millisecond)
+			abandon := f.requests(isAbandon)[0].request.GetWrite().GetCommand().GetInbox()
+			require.Equal(t, payment.Key, string(abandon.GetMessageKey()))
+			require.Equal(t, "payments", string(abandon.GetConsumer()))
+			require.EqualValues(t, 7, abandon.GetAbandon().GetFence())
+			require.True(t, abandon.GetAbandon().GetNotSent())
 			if closes {
 				require.NoError(t, <-closed)
 			}
@@ -233,26 +237,26 @@ func TestGrantThatComesTooLateIsGivenBack(t *testing.T) {
 	}
 }
 
-func TestGrantEndsWithItsLease(t *testing.T) {
+func TestGrantContextIsCancelledWhenLeaseExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(writes(always(granted(1000, 1100))))
-		g, _, err := f.open().Consumer("payments").Begin(soon(t), payment)
+		f.setScript(writes(always(granted(1000, 1100))))
+		g, _, err := f.open().Consumer("payments").Begin(testCtx(t), payment)
 		require.NoError(t, err)
 		select {
 		case <-g.Context().Done():
-		case <-soon(t).Done():
-			t.Fatal("the context goes on")
+		case <-testCtx(t).Done():
+			t.Fatal("the context was not cancelled")
 		}
 		require.ErrorIs(t, context.Cause(g.Context()), ErrLeaseOver)
-		require.ErrorIs(t, g.Extend(soon(t)), ErrLeaseOver)
+		require.ErrorIs(t, g.Extend(testCtx(t)), ErrLeaseOver)
 	})
 }
 
-// What a handler left running stops with Handle, also when the message couldn't be given back.
-func TestGrantEndsWithHandle(t *testing.T) {
+// The handler's context is cancelled when Handle returns, even if the grant could not be released.
+func TestGrantContextIsCancelledWhenHandleReturns(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 		switch k := r.GetWrite().GetCommand().GetInbox(); {
 		case k.GetBegin() != nil:
 			return granted(1000, 3_600_000)
@@ -261,20 +265,21 @@ func TestGrantEndsWithHandle(t *testing.T) {
 		}
 		return serve
 	})
-	var left context.Context
+	var handlerCtx context.Context
 	_, err := f.open().Consumer("payments", WithLease(0)).Handle(context.Background(), payment, func(ctx context.Context, _ *Work) ([]byte, error) {
-		left = ctx
+		handlerCtx = ctx
 		return nil, errors.New("it broke")
 	})
 	require.ErrorContains(t, err, "it broke")
-	require.ErrorIs(t, left.Err(), context.Canceled)
+	require.ErrorIs(t, handlerCtx.Err(), context.Canceled)
 }
 
-// A worker that dies while it gives a message back holds it up for seconds, not for the cluster's whole lease.
-func TestFailureWithoutLeaseIsBrief(t *testing.T) {
+// Recording a failure uses a short lease, so a worker that crashes at that point blocks the message
+// for seconds, not for the cluster's default lease.
+func TestRecordingAFailureUsesAShortLease(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(writes(always(granted(1000, 6000))))
-	_, err := f.open().Consumer("payments").Handle(soon(t), payment, func(context.Context, *Work) ([]byte, error) {
+	f.setScript(writes(always(granted(1000, 6000))))
+	_, err := f.open().Consumer("payments").Handle(testCtx(t), payment, func(context.Context, *Work) ([]byte, error) {
 		return nil, errors.New("it broke")
 	})
 	require.ErrorContains(t, err, "it broke")
@@ -282,18 +287,18 @@ func TestFailureWithoutLeaseIsBrief(t *testing.T) {
 	require.Equal(t, uint64(5000), begin.GetLeaseMs())
 }
 
-// What is logged and observed of a message names it and never shows its content.
-func TestDecisionsAreObserved(t *testing.T) {
+// Logs and observers identify a message, but never include its body or result.
+func TestDecisionsAreLoggedAndObservedWithoutPayloads(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	var log bytes.Buffer
 	k := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))))
 	var seen []Decision
 	c := k.Consumer("payments", WithObserver(func(d Decision) { seen = append(seen, d) }))
 	for range 2 {
-		_, err := c.Process(soon(t), payment, nil, RecordResult([]byte("secret result")))
+		_, err := c.Process(testCtx(t), payment, nil, RecordResult([]byte("secret result")))
 		require.NoError(t, err)
 	}
-	require.NoError(t, k.Close(soon(t))) // nobody writes to the log any more
+	require.NoError(t, k.Close(testCtx(t))) // stops all writes to the log buffer
 	require.Len(t, seen, 2)
 	require.Equal(t, "processed", seen[0].Status)
 	require.Equal(t, "duplicate", seen[1].Status)
@@ -303,28 +308,30 @@ func TestDecisionsAreObserved(t *testing.T) {
 	require.NotContains(t, log.String(), "secret")
 }
 
-// A program that forgets the sequence of an entity loses all messages of it but the first. The log says so, and only then.
+// If a program sets Entity but not Sequence, every message after the entity's first is dropped as
+// stale. The client warns about sequence 0 in that case only.
 func TestStaleWithoutSequenceIsLogged(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	stale := granted(1000, 0)
-	stale.answer.GetCommand().GetInbox().Status = kvoncev1.InboxResult_STALE
-	f.does(writes(always(stale)))
+	stale.response.GetCommand().GetInbox().Status = kvoncev1.InboxResult_STALE
+	f.setScript(writes(always(stale)))
 	for sequence, warned := range map[uint64]bool{0: true, 7: false} {
 		var log bytes.Buffer
 		k := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		_, err := k.Consumer("addresses").Process(soon(t), Message{Key: "a-1", Entity: "alice", Sequence: sequence}, nil)
+		_, err := k.Consumer("addresses").Process(testCtx(t), Message{Key: "a-1", Entity: "alice", Sequence: sequence}, nil)
 		require.ErrorIs(t, err, ErrStale)
-		require.NoError(t, k.Close(soon(t))) // nobody writes to the log any more
+		require.NoError(t, k.Close(testCtx(t))) // stops all writes to the log buffer
 		require.Equal(t, warned, strings.Contains(log.String(), "has sequence 0"), log.String())
 	}
 }
 
-// That the last request of a call was refused says nothing of those before.
-func TestRefusedRepeatIsUnknown(t *testing.T) {
+// The outcome stays Unknown if a resent inbox call is refused, because an earlier request may have
+// been applied.
+func TestRefusedResendLeavesOutcomeUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		lose := afterLoss(f.registry.expire)
-		f.does(func(n *fakeNode, r *kvoncev1.Request) action {
+		f.setScript(func(n *fakeNode, r *kvoncev1.Request) action {
 			if isWrite(r) && len(f.requests(isWrite)) > 2 {
 				return refuse(kvoncev1.Code_BUSY)
 			}
@@ -337,13 +344,13 @@ func TestRefusedRepeatIsUnknown(t *testing.T) {
 	})
 }
 
-// A client that has stopped because its journal is an old copy takes no messages either.
-func TestMessageOfAStoppedClient(t *testing.T) {
+// A client that has stopped because its journal is outdated also rejects inbox calls.
+func TestStoppedClientRejectsInboxCalls(t *testing.T) {
 	k := newFakeCluster(t, 1).open()
 	k.mu.Lock()
 	k.engine.stop(wireCode(kvoncev1.Code_STALE_SEQUENCE), outdatedMessage)
 	k.mu.Unlock()
-	_, err := k.Consumer("payments").Process(soon(t), payment, nil)
+	_, err := k.Consumer("payments").Process(testCtx(t), payment, nil)
 	require.ErrorIs(t, err, ErrJournalOutdated)
 	require.Equal(t, NotApplied, OutcomeOf(err))
 }

@@ -32,7 +32,7 @@ func (c *Consumer) validate(op string) error {
 	case c.name == "" || len(c.name) > maxConsumerBytes:
 		return invalidOption(op, fmt.Sprintf("the consumer name has %d bytes; it must have 1 to %d",
 			len(c.name), maxConsumerBytes))
-	case max(c.lease, c.span) > maxDurationMs:
+	case max(c.lease, c.idempotencyWindow) > maxDurationMs:
 		return invalidOption(op, "WithLease and WithExternal accept at most 100 years")
 	}
 	return nil
@@ -46,7 +46,7 @@ func (m *Message) validateFingerprint() error {
 	}
 	return invalidOption("handle", fmt.Sprintf(
 		"message %q: Message.Fingerprint has %d bytes, but the limit is %d; use a shorter hash",
-		label(m.Key), len(m.Fingerprint), maxFingerprintBytes))
+		sanitizeText(m.Key), len(m.Fingerprint), maxFingerprintBytes))
 }
 
 // validate returns an error that matches ErrInvalid if no consumer could process the message.
@@ -86,8 +86,9 @@ func (c *Consumer) forRun(ctx context.Context) (*Consumer, error) {
 	return &held, nil
 }
 
-// preflight looks for configuration errors before Run receives a message, which would spend one of
-// its deliveries. What the cluster cannot report now is found by the first attempt.
+// preflight checks for configuration errors before Run receives a message, so that such an error
+// does not use up one of the message's delivery attempts. If the cluster cannot be queried now, the
+// first attempt at a message detects the error instead.
 func (c *Consumer) preflight(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -97,7 +98,7 @@ func (c *Consumer) preflight(ctx context.Context) error {
 	case actionFor(err) == actionStop:
 		return err
 	}
-	if c.lease == 0 && c.span == 0 {
+	if c.lease == 0 && c.idempotencyWindow == 0 {
 		return nil
 	}
 	settings, err := c.client.Settings(ctx)
@@ -116,9 +117,9 @@ func (c *Consumer) checkSettings(settings []*kvoncev1.SettingInfo) error {
 		return invalidOption("run", c.leaseTooLong(limit))
 	}
 	lease, skew := cmp.Or(c.lease, values["inbox_lease_ms"]), values["max_clock_skew_ms"]
-	if minimum := skew + max(skew, lease); c.span > 0 && c.span < minimum {
+	if minimum := skew + max(skew, lease); c.idempotencyWindow > 0 && c.idempotencyWindow < minimum {
 		return invalidOption("run", fmt.Sprintf("WithExternal(%v) is too short: the lease and max_clock_skew_ms require %v",
-			between(0, c.span), between(0, minimum)))
+			between(0, c.idempotencyWindow), between(0, minimum)))
 	}
 	return nil
 }
@@ -128,7 +129,8 @@ func (c *Consumer) leaseTooLong(limitMs uint64) string {
 		between(0, c.lease), between(0, limitMs))
 }
 
-// explainLimit names the setting if Begin failed because the lease is too long.
+// explainLimit adds the name of the relevant setting to the error if Begin failed because the lease
+// is too long.
 func (c *Consumer) explainLimit(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Code != wireCode(kvoncev1.Code_INVALID_COMMAND) || e.Limit == 0 || c.lease <= e.Limit {

@@ -14,13 +14,15 @@ type Spans struct {
 	// Retention is how long a completed message is deduplicated. A later redelivery is processed
 	// again. 0 uses the cluster's default.
 	Retention time.Duration
-	// ResultRetention is how long the result is stored: at most Retention, which 0 selects.
+	// ResultRetention is how long the result is stored. It must not exceed Retention. 0 means the
+	// same as Retention.
 	ResultRetention time.Duration
 	// RedeliveryHorizon is the queue's maximum redelivery delay. Retention and EntityRetention must
 	// exceed it. 0 keeps the horizon declared earlier, if any; [Inbox.ResetConsumer] clears it.
 	// Below feature level 3, repeat the horizon in every declaration.
 	RedeliveryHorizon time.Duration
-	// EntityRetention is how long an entity's last sequence number is stored. 0 selects Retention.
+	// EntityRetention is how long an entity's last sequence number is stored. 0 means the same as
+	// Retention.
 	EntityRetention time.Duration
 }
 
@@ -61,7 +63,7 @@ func (x Inbox) setConsumer(ctx context.Context, name string, s *kvoncev1.Spans) 
 // declaration and no messages; such a consumer uses the cluster's defaults.
 func (x Inbox) Consumer(ctx context.Context, name string, options ...ReadOption) (ConsumerSettings, error) {
 	const op = "consumer"
-	r, err := x.query(ctx, op, options, consumersQuestion(name, &kvoncev1.ListConsumers{Only: true}))
+	r, err := x.query(ctx, op, options, consumersQuery(name, &kvoncev1.ListConsumers{Only: true}))
 	if err != nil {
 		return ConsumerSettings{}, err
 	}
@@ -77,13 +79,13 @@ func (x Inbox) Consumers(ctx context.Context, options ...ReadOption) iter.Seq2[C
 	return listing[*kvoncev1.Consumer, ConsumerSettings]{
 		op: "consumers", elements: (*kvoncev1.InboxView).GetConsumers, convert: consumerSettingsOf,
 		after: func(last *kvoncev1.Consumer, limit uint64) *kvoncev1.InboxRead {
-			return consumersQuestion(string(last.GetName()), &kvoncev1.ListConsumers{Limit: limit})
+			return consumersQuery(string(last.GetName()), &kvoncev1.ListConsumers{Limit: limit})
 		},
 	}.read(ctx, x, options)
 }
 
-func consumersQuestion(name string, which *kvoncev1.ListConsumers) *kvoncev1.InboxRead {
-	return &kvoncev1.InboxRead{Consumer: []byte(name), Kind: &kvoncev1.InboxRead_Consumers{Consumers: which}}
+func consumersQuery(name string, filter *kvoncev1.ListConsumers) *kvoncev1.InboxRead {
+	return &kvoncev1.InboxRead{Consumer: []byte(name), Kind: &kvoncev1.InboxRead_Consumers{Consumers: filter}}
 }
 
 func consumerSettingsOf(c *kvoncev1.Consumer, _ uint64) ConsumerSettings {

@@ -42,13 +42,13 @@ func (x Inbox) DeadLettersOf(ctx context.Context, consumer, key string, options 
 	return x.deadLetters(ctx, consumer, &kvoncev1.ListDeadLetters{MessageKey: []byte(key), Payloads: true}, options)
 }
 
-func (x Inbox) deadLetters(ctx context.Context, consumer string, which *kvoncev1.ListDeadLetters, options []ReadOption) iter.Seq2[DeadLetter, error] {
+func (x Inbox) deadLetters(ctx context.Context, consumer string, filter *kvoncev1.ListDeadLetters, options []ReadOption) iter.Seq2[DeadLetter, error] {
 	return listing[*kvoncev1.DeadLetter, DeadLetter]{
 		op: "dead letters", elements: (*kvoncev1.InboxView).GetDeadLetters,
 		convert: func(d *kvoncev1.DeadLetter, now uint64) DeadLetter { return deadLetterOf(consumer, d, now) },
 		after: func(last *kvoncev1.DeadLetter, limit uint64) *kvoncev1.InboxRead {
 			return &kvoncev1.InboxRead{Consumer: []byte(consumer), Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{
-				MessageKey: which.GetMessageKey(), Payloads: which.GetPayloads(), Limit: limit,
+				MessageKey: filter.GetMessageKey(), Payloads: filter.GetPayloads(), Limit: limit,
 				AfterMessageKey: last.GetMessageKey(), AfterFingerprint: last.GetFingerprint()}}}
 		},
 	}.read(ctx, x, options)
@@ -85,11 +85,11 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	}
 	m := d.call()
 	m.Kind = &kvoncev1.InboxCall_Redrive{Redrive: &kvoncev1.Redrive{Fingerprint: d.Fingerprint, NewMessageKey: []byte(newKey), RedriveKey: requestKey}}
-	a, err := x.client.Consumer(d.Consumer).submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}})
+	resp, err := x.client.Consumer(d.Consumer).submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}})
 	if err != nil {
 		return Redriven{}, err
 	}
-	return Redriven{metaOf(a.node, a.response), a.result().GetPayload(), a.result().GetPayloadBytes()}, nil
+	return Redriven{metaOf(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
 }
 
 // Retry readmits a rejected message under its original key and resets its failure count. It does
@@ -111,7 +111,7 @@ func (x Inbox) Discard(ctx context.Context, d DeadLetter) (Meta, error) {
 	return x.change(ctx, "discard", m)
 }
 
-// call returns a call about the dead letter's message.
+// call returns an inbox call that is addressed to the dead letter's message.
 func (d *DeadLetter) call() *kvoncev1.InboxCall {
 	return &kvoncev1.InboxCall{Consumer: []byte(d.Consumer), MessageKey: []byte(d.Key)}
 }

@@ -43,7 +43,8 @@
 //
 // [Client.Lock] acquires a distributed lock, and [Client.Election] elects a leader. Write through
 // the [Lock], so that the cluster rejects the writes of a holder that was paused, and stop when
-// [Lock.Context] is done. A key that is written with [Ephemeral] is deleted when its client is gone.
+// [Lock.Context] is done. A key that is written with [Ephemeral] is deleted when its client is
+// gone.
 //
 // # Journals
 //

@@ -22,8 +22,8 @@ type Leader struct {
 	Token uint64 // the fencing token, which increases with each new leader
 }
 
-// Leadership is a won election. Its context is cancelled when the leadership is lost, and its
-// writes are fenced. See [Lock].
+// Leadership is held by the winner of an election. Its context is cancelled when the leadership is
+// lost, and its writes are fenced. See [Lock].
 type Leadership struct{ *Lock }
 
 // Resign lets the next candidate become the leader. See [Lock.Unlock].
@@ -89,14 +89,15 @@ func (e *Election) Watch(ctx context.Context) iter.Seq2[Leader, error] {
 	}
 }
 
-// candidates mirrors the queue of a lock.
+// candidates is a local copy of a lock's queue, kept up to date by a watch.
 type candidates struct {
 	name     string
 	byKey    map[string]KeyValue
 	reported *KeyValue // nil before the first listing is complete
 }
 
-// apply returns the leaders that a batch brings, in order. A transaction or listing counts as a whole.
+// apply applies a watch batch and returns the resulting leader changes, in order. Intermediate
+// states within a transaction or a listing are not reported.
 func (c *candidates) apply(batch WatchBatch) (leaders []Leader) {
 	if batch.Reset {
 		clear(c.byKey)

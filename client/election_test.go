@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestElection(t *testing.T) {
+func TestElectionReportsEachLeaderChange(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		ctx, election := t.Context(), f.Election("job")
 		f.store("job#00000000000000000000", "not a candidate")

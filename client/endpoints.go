@@ -7,28 +7,30 @@ import (
 )
 
 const (
-	// maxLearned bounds the addresses that are known from hints alone.
+	// maxLearned limits the number of addresses that are learned from leader hints rather than
+	// configured.
 	maxLearned = 16
-	// hintRest is how long after a failed attempt a hint at the same address isn't followed: what a node calls the
-	// leader's address may be of no use from here.
-	hintRest = time.Second
+	// hintCooldown is how long leader hints for an address are ignored after a connection to it
+	// failed. The address that the leader advertises may be unreachable from this machine.
+	hintCooldown = time.Second
 )
 
-// endpoints decides where to connect.
+// endpoints tracks the known node addresses and chooses the order in which to try them.
 type endpoints struct {
 	pinned     bool
 	configured []string
-	// learned are addresses that nodes gave as the leader's, oldest first.
+	// learned holds the leader addresses that nodes have reported, oldest first.
 	learned []string
-	// hint is the address to try first, once.
+	// hint is the address to try first in the next round only.
 	hint string
-	// failures says when no node could be reached at an address, left when one was reached and was of no use.
-	failures, left map[string]time.Time
+	// failures holds the time of the last connection failure at each address. lastUnusable also
+	// covers nodes that were reachable but could not serve requests.
+	failures, lastUnusable map[string]time.Time
 }
 
 func newEndpoints(configured []string, pinned bool) *endpoints {
 	return &endpoints{pinned: pinned, configured: distinct(configured),
-		failures: make(map[string]time.Time), left: make(map[string]time.Time)}
+		failures: make(map[string]time.Time), lastUnusable: make(map[string]time.Time)}
 }
 
 // distinct concatenates lists of addresses and keeps the first occurrence of each.
@@ -41,7 +43,8 @@ func distinct(lists ...[]string) (addrs []string) {
 	return addrs
 }
 
-// suggest takes an address to be tried first next time, and reports whether it will be considered.
+// suggest makes addr the first address to try in the next round. It returns false if the endpoints
+// are pinned and addr is not one of them.
 func (e *endpoints) suggest(addr string) bool {
 	known := slices.Contains(e.configured, addr)
 	if e.pinned && !known {
@@ -58,42 +61,45 @@ func (e *endpoints) learn(addr string) {
 	e.learned = append(e.learned, addr)
 	if len(e.learned) > maxLearned {
 		delete(e.failures, e.learned[0])
-		delete(e.left, e.learned[0])
+		delete(e.lastUnusable, e.learned[0])
 		e.learned = e.learned[1:]
 	}
 }
 
-// failed notes that no node could be reached at an address, or not for long.
-func (e *endpoints) failed(addr string, now time.Time) { e.failures[addr], e.left[addr] = now, now }
-
-// worked notes that a node answered at an address.
-func (e *endpoints) worked(addr string) { delete(e.failures, addr) }
-
-// leave notes that the node at an address was of no use.
-func (e *endpoints) leave(addr string, now time.Time) { e.left[addr] = now }
-
-// resting reports whether an attempt at an address failed so lately that a hint at it isn't followed.
-func (e *endpoints) resting(addr string, now time.Time) bool {
-	t, ok := e.failures[addr]
-	return ok && now.Sub(t) < hintRest
+// markFailed records that a connection to addr failed or broke.
+func (e *endpoints) markFailed(addr string, now time.Time) {
+	e.failures[addr], e.lastUnusable[addr] = now, now
 }
 
-// round returns the addresses to try, in order: the hint, then those that were of no use longest ago or never, those
-// that were configured before those that were learned.
+// markReachable records that the node at addr responded.
+func (e *endpoints) markReachable(addr string) { delete(e.failures, addr) }
+
+// markUnusable records that the node at addr could not serve requests.
+func (e *endpoints) markUnusable(addr string, now time.Time) { e.lastUnusable[addr] = now }
+
+// inCooldown reports whether a connection to addr failed within the last hintCooldown.
+func (e *endpoints) inCooldown(addr string, now time.Time) bool {
+	t, ok := e.failures[addr]
+	return ok && now.Sub(t) < hintCooldown
+}
+
+// round returns the addresses to try, in order. The hint comes first, then addresses that have
+// never been unusable, then the rest, least recently unusable first. In a tie, configured addresses
+// precede learned ones.
 func (e *endpoints) round(now time.Time) []string {
 	addrs := slices.Concat(e.configured, e.learned)
-	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.age(a), e.age(b)) })
+	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.sortKey(a), e.sortKey(b)) })
 	hint := e.hint
 	e.hint = ""
-	if hint != "" && !e.resting(hint, now) {
+	if hint != "" && !e.inCooldown(hint, now) {
 		addrs = append([]string{hint}, slices.DeleteFunc(addrs, func(a string) bool { return a == hint })...)
 	}
 	return addrs
 }
 
-// age orders addresses by when they were last of no use.
-func (e *endpoints) age(addr string) int64 {
-	t, ok := e.left[addr]
+// sortKey returns when addr was last unusable, in Unix nanoseconds, or 0 if it never was.
+func (e *endpoints) sortKey(addr string) int64 {
+	t, ok := e.lastUnusable[addr]
 	if !ok {
 		return 0
 	}

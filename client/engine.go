@@ -12,44 +12,52 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxReissues bounds under how many registrations a call is sent that one after the other expire before it runs.
+// maxReissues limits how often a call is moved to a new registration because the previous one
+// expired before the call ran.
 const maxReissues = 8
 
-// engine is the protocol state of a client: its identity, what waits, what is on its way. It is stepped under the
-// client's lock, by the callers, the sender and the receiver. It does no I/O, starts nothing, and has no clock of its
-// own, so that whole histories of it can be tested in no time.
+// engine is the client's protocol state machine. It holds the identity, the queued calls and the
+// requests in flight. Callers and the sender and receiver goroutines drive it while holding the
+// client's mutex. It does no I/O, starts no goroutines and takes the time as an argument, so tests
+// can simulate long histories quickly.
 type engine struct {
 	config    *config
 	endpoints *endpoints
 
 	id          *identity
 	registering *call
-	// eager asks for a registration though no write waits.
+	// eager requests a registration even if no write is waiting.
 	eager bool
-	// incarnation of the cluster that the client has settled on; nil while it knows none.
+	// incarnation identifies the cluster that the client is bound to. It is nil until one is known.
 	incarnation []byte
-	// doubtful tells that a node said to belong to another cluster, so that a connection must find out.
-	doubtful bool
+	// verifyCluster is set when a node reported a different cluster. It forces a connection
+	// attempt, to check which cluster the endpoints belong to.
+	verifyCluster bool
 
-	// stream is where new requests go, nil without a connection; streams has those too that are left but not gone.
+	// stream receives new requests, and is nil without a connection. streams also includes retired
+	// streams that are still open.
 	stream  *stream
 	streams map[*stream]struct{}
-	// writes have no sequence yet; others are reads and unregistered commands that were never sent.
+	// writes holds the writes that have no sequence number yet. others holds the reads and
+	// unregistered commands that have not been sent yet.
 	writes, others list.List
-	// resends are writes, retries everything else, of which another copy is to be sent.
+	// resends holds the writes that need another attempt, and retries holds all other such calls.
 	resends, retries resendQueue
 
-	// open counts the calls of users that aren't finished, abandoned those of them whose callers have given up.
+	// open counts the application's unfinished calls. abandoned counts those whose callers have
+	// stopped waiting.
 	open, abandoned int
-	kept            responseCache
+	lateResponses   responseCache
 
 	closing bool
-	// last tells that the close of the client itself is on its way.
-	last bool
-	// drained is closed when the client is closing and no call is open.
+	// deregistering reports that Close has stopped waiting for calls and is ending the
+	// registration.
+	deregistering bool
+	// drained is closed when the client is closing and all calls have finished.
 	drained chan struct{}
 
-	// lastEntry is when the last own entry was sent that the log has applied; nextTouch when the next touch is due.
+	// lastEntry is the send time of this client's latest request that reached the Raft log.
+	// nextTouch is the earliest time for the next keepalive (a Touch request).
 	lastEntry, nextTouch time.Time
 	touching             bool
 
@@ -59,11 +67,13 @@ type engine struct {
 	// fatalRounds counts consecutive rounds in which every endpoint failed permanently.
 	fatalRounds int
 
-	// recorder is nil without a journal.
+	// recorder is nil if the client has no journal.
 	recorder *recorder
-	// secret is that of a registration of which the journal doesn't know whether it was made.
+	// secret is restored from the journal when the previous process sent a registration but did not
+	// record its result.
 	secret []byte
-	// stopped is why the client accepts no more calls. With journalErr it also sends nothing.
+	// stopped, if set, is the reason why the client accepts no more calls. If journalErr is set
+	// too, the client also sends nothing more.
 	stopped    *Error
 	journalErr error
 }
@@ -73,7 +83,7 @@ func newEngine(c *config) *engine {
 		drained: make(chan struct{}), resends: resendQueue{ordered: c.ordered}, eager: c.eager}
 }
 
-// add takes a call in.
+// add queues a new call, or returns an error if the client cannot accept it.
 func (e *engine) add(c *call) *Error {
 	switch {
 	case e.closing:
@@ -87,19 +97,19 @@ func (e *engine) add(c *call) *Error {
 	}
 	e.open++
 	if c.kind == kindWrite {
-		c.wait(&e.writes)
+		c.enqueue(&e.writes)
 	} else {
-		c.wait(&e.others)
+		c.enqueue(&e.others)
 	}
 	return nil
 }
 
-func (c *call) wait(l *list.List) { c.waits, c.element = l, l.PushBack(c) }
+func (c *call) enqueue(l *list.List) { c.waitList, c.element = l, l.PushBack(c) }
 
-// dequeue takes a call out of wherever it waits.
+// dequeue removes a call from whichever queue it is in.
 func (e *engine) dequeue(c *call) {
 	if c.element != nil {
-		c.waits.Remove(c.element)
+		c.waitList.Remove(c.element)
 		c.element = nil
 	}
 	e.queueOf(c).remove(c)
@@ -112,45 +122,46 @@ func (e *engine) queueOf(c *call) *resendQueue {
 	return &e.retries
 }
 
-// wanted reports whether there is something to do on a connection.
-func (e *engine) wanted() bool {
-	return e.journalErr == nil && (e.id != nil || e.doubtful || e.needsIdentity() || e.others.Len() > 0 || e.retries.Len() > 0)
+// needsConnection reports whether the client has work that requires a connection.
+func (e *engine) needsConnection() bool {
+	return e.journalErr == nil && (e.id != nil || e.verifyCluster || e.needsIdentity() || e.others.Len() > 0 || e.retries.Len() > 0)
 }
 
 func (e *engine) needsIdentity() bool {
 	return e.id == nil && (e.registering != nil || e.writes.Len() > 0 || e.eager)
 }
 
-// finish ends a call: with a response, or an error. Held is what the window is told.
-func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, held int) {
+// finish completes a call with a response or an error. storedBytes is passed to window.resolve.
+func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, storedBytes int) {
 	e.dequeue(c)
 	c.finished, c.response, c.err = true, r, err
 	if c.seq != 0 {
-		if c.identity == e.id && !e.last { // what a closing client gives up stays unresolved in its journal
+		if c.identity == e.id && !e.deregistering { // calls failed by Close stay unresolved in the journal
 			e.recorder.resolved(c)
 		}
-		c.identity.window.resolve(c.seq, held)
+		c.identity.window.resolve(c.seq, storedBytes)
 	}
 	close(c.done)
 	if c.abandoned {
 		e.abandoned--
-		e.kept.add(c)
-		e.giveBack(c)
+		e.lateResponses.add(c)
+		e.releaseDisowned(c)
 	}
 	if c.kind != kindRegister && c.kind != kindClose {
 		e.open--
 	}
-	e.settle()
+	e.updateLifecycle()
 }
 
-// settle lets go of an identity that has ended once the last of its requests is resolved, and notes when a closing
-// client has nothing left. What a closing client gives up isn't resolved: its identity stays in the journal.
-func (e *engine) settle() {
+// updateLifecycle drops an ended identity once all of its requests are resolved, and closes
+// e.drained once a closing client has no unfinished calls. Calls that Close fails are not resolved,
+// so their identity stays in the journal.
+func (e *engine) updateLifecycle() {
 	e.endLifetime(e.id)
-	if e.id != nil && e.id.ended && !e.id.resumed && !e.last && e.id.window.unresolved == 0 {
+	if e.id != nil && e.id.ended && !e.id.resumed && !e.deregistering && e.id.window.unresolved == 0 {
 		e.config.log.Warn("client registration is no longer valid; the next write registers a new client", "client", e.id.id)
 		e.id = nil
-		e.recorder.note(journal.Ended())
+		e.recorder.record(journal.Ended())
 		if e.stream != nil && e.stream.identity != nil {
 			e.stream.retire()
 		}
@@ -164,16 +175,17 @@ func (e *engine) settle() {
 	}
 }
 
-// again queues a call of which another copy must be sent.
-func (e *engine) again(c *call, s *stream, now time.Time) {
+// retryWithBackoff schedules another attempt of a call, honoring any delay that the cluster
+// requested.
+func (e *engine) retryWithBackoff(c *call, s *stream, now time.Time) {
 	due := time.Time{}
 	if s == nil || !s.retired {
 		due = now.Add(e.config.timing.refused.delay(c.backoffs))
 		c.backoffs++
 	}
 	if after := c.refusal.GetRetryAfterMs(); after > 0 {
-		wish := min(time.Duration(after)*time.Millisecond, e.config.timing.maxRetry)
-		due = now.Add(max(wish, due.Sub(now)))
+		requested := min(time.Duration(after)*time.Millisecond, e.config.timing.maxRetry)
+		due = now.Add(max(requested, due.Sub(now)))
 	}
 	e.resend(c, due)
 }
@@ -187,17 +199,18 @@ func (e *engine) resend(c *call, due time.Time) {
 	case c.kind == kindRead || c.attempts.noEffect():
 		e.finish(c, nil, c.fail(CodeJournalFailed, NotApplied, e.journalErr.Error()), 0)
 	default:
-		e.finish(c, nil, c.fail(CodeJournalFailed, Unknown, e.journalErr.Error()), keep)
+		e.finish(c, nil, c.fail(CodeJournalFailed, Unknown, e.journalErr.Error()), keepResponse)
 	}
 }
 
-// giveUp ends a call for its caller. It returns the error with the folded outcome, or nil when the call was finished
-// already. A write whose outcome is unknown goes on without its caller.
-func (e *engine) giveUp(c *call, cause error) *Error {
+// abandon handles a caller that has stopped waiting. It returns an error whose outcome covers all
+// attempts so far, or nil if the call has already finished. A write with an unknown outcome
+// continues in the background.
+func (e *engine) abandon(c *call, cause error) *Error {
 	if c.finished {
 		return nil
 	}
-	err := e.reason(c)
+	err := e.waitError(c)
 	err.Cause = cause
 	switch {
 	case c.attempts.noEffect() || c.kind == kindRead:
@@ -209,20 +222,20 @@ func (e *engine) giveUp(c *call, cause error) *Error {
 		e.abandoned++
 	default:
 		err.Outcome = Unknown
-		e.finish(c, nil, err, keep)
+		e.finish(c, nil, err, keepResponse)
 	}
 	return err
 }
 
-// reason says what a call was waiting for.
-func (e *engine) reason(c *call) *Error {
+// waitError returns an error that describes what an unfinished call is waiting for.
+func (e *engine) waitError(c *call) *Error {
 	switch {
 	case c.attempts.inFlight > 0 || c.attempts.lost:
-		return c.unanswered("the request was sent but no response arrived")
+		return c.noResponseError("the request was sent but no response arrived")
 	case c.refusal != nil:
-		return e.refusedBy(c, c.refusal)
-	case e.unregistered(c):
-		err := e.refusedBy(c, e.registering.refusal)
+		return e.refusalError(c, c.refusal)
+	case e.registrationRefused(c):
+		err := e.refusalError(c, e.registering.refusal)
 		err.Message = "registration: " + err.Message
 		return err
 	case e.stream == nil && e.connErr == nil:
@@ -237,25 +250,28 @@ func (e *engine) reason(c *call) *Error {
 	return c.fail(CodeNotSent, NotApplied, "")
 }
 
-// unregistered tells whether a write waits because nodes that could be reached refused to register the client.
-func (e *engine) unregistered(c *call) bool {
+// registrationRefused reports whether a write is waiting because reachable nodes refused to
+// register the client.
+func (e *engine) registrationRefused(c *call) bool {
 	return c.kind == kindWrite && e.id == nil && e.registering != nil && e.registering.refusal != nil && (e.stream != nil || e.connErr == nil)
 }
 
-// unanswered makes the error of a call of which nobody knows whether it ran, and says what keeps the client from finding out.
-func (c *call) unanswered(message string) *Error {
+// noResponseError returns the error for a call that may or may not have run. If its retry failed
+// authentication or authorization, the message includes that.
+func (c *call) noResponseError(message string) *Error {
 	if isAuthFailure(c.refusal.GetCode()) {
 		message += "; the retry was denied: " + c.refusal.GetMessage()
 	}
 	return c.fail(CodeUnanswered, Unknown, message)
 }
 
-// refusedBy makes the error of a call of which every copy was refused. The node may have named a leader that can't be reached from
-// here at the address that it advertises.
-func (e *engine) refusedBy(c *call, r *kvoncev1.Response) *Error {
+// refusalError returns the error for a call whose attempts were all refused. The message also
+// reports if no leader is known, or if the leader's advertised address is unreachable from this
+// machine.
+func (e *engine) refusalError(c *call, r *kvoncev1.Response) *Error {
 	err := responseError(c, "", r, NotApplied)
 	addr := r.GetLeader().GetClientAddress()
-	if _, unreached := e.endpoints.failures[addr]; unreached {
+	if _, unreachable := e.endpoints.failures[addr]; unreachable {
 		err.Message += fmt.Sprintf("; the leader advertises %s, which is unreachable", addr)
 	} else if r.GetCode() == kvoncev1.Code_NOT_LEADER && addr == "" {
 		err.Message += "; no leader is known"
@@ -269,7 +285,7 @@ func (e *engine) hasCapacity() bool {
 	return e.id.window.hasCapacity() && (limit == 0 || e.abandoned < limit)
 }
 
-// cancel sends a cancel for an abandoned request in place of further copies.
+// cancel makes all further attempts of an abandoned request send a cancellation instead.
 func (e *engine) cancel(c *call, now time.Time) {
 	if c.finished || c.cancelling {
 		return
@@ -279,8 +295,8 @@ func (e *engine) cancel(c *call, now time.Time) {
 	e.resend(c, now)
 }
 
-// reissue prepares a call, of which the log said that it never ran under its identity, to be sent under the next one:
-// before the calls that were never sent, in its old place among those that were.
+// reissue requeues a write that is known not to have run, so that it is sent under the next
+// registration. Reissued writes keep their original order and precede writes that were never sent.
 func (e *engine) reissue(c *call) {
 	e.dequeue(c)
 	before := e.writes.Front()
@@ -290,42 +306,44 @@ func (e *engine) reissue(c *call) {
 			break
 		}
 	}
-	c.waits = &e.writes
+	c.waitList = &e.writes
 	if before == nil {
 		c.element = e.writes.PushBack(c)
 	} else {
 		c.element = e.writes.InsertBefore(c, before)
 	}
-	c.attempts, c.refusal, c.backoffs, c.salt = attemptTracker{}, nil, 0, drawSalt()
+	c.attempts, c.refusal, c.backoffs, c.salt = attemptTracker{}, nil, 0, newSalt()
 	c.reissues++
 	e.recorder.resolved(c)
 	c.identity.window.resolve(c.seq, 0)
-	e.settle()
+	e.updateLifecycle()
 }
 
 const clusterGone = "the request was sent to a cluster that has since been replaced"
 
-// giveUpIdentity gives up an identity whose cluster is out of reach for good. What was sent and not refused is unknown.
-func (e *engine) giveUpIdentity() {
+// dropIdentity discards a registration whose cluster is permanently unreachable. Writes that were
+// sent and not refused fail with outcome Unknown.
+func (e *engine) dropIdentity() {
 	id := e.id
 	if id == nil {
 		return
 	}
-	id.ended, id.forgotten = true, true
+	id.ended, id.clusterLost = true, true
 	e.config.log.Warn("all endpoints belong to another cluster; dropping the client registration", "client", id.id)
 	e.releaseUnapplied()
 	for _, c := range slices.Clone(e.resends.calls) {
-		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keep)
+		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
 	}
-	e.settle()
+	e.updateLifecycle()
 }
 
-// registered takes on a new identity. The stream goes: its hello named no client.
+// registered installs the identity from a successful registration. The caller must retire the
+// current stream, because its handshake had no client ID.
 func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.id = newIdentity(c.secret, r)
 	e.id.resumed, e.secret = e.secret != nil, nil
 	e.id.confirmed = c.sent
-	e.recorder.note(journal.Registered(r))
+	e.recorder.record(journal.Registered(r))
 	e.incarnation = r.GetIncarnation()
 	e.registering, e.eager = nil, false
 	e.touching = false
@@ -333,20 +351,20 @@ func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.config.log.Debug("registered", "client", e.id.id, "name", e.config.name)
 }
 
-// touchInterval is how long the client may go without an entry in the log.
+// touchInterval returns how long the client may go without a log entry before it sends a keepalive.
 func (e *engine) touchInterval() time.Duration {
 	return time.Duration(e.id.ttlMs) * time.Millisecond / 3
 }
 
-// close refuses what was never sent, and everything from now on.
+// close fails all unsent calls and makes the engine reject new ones.
 func (e *engine) close() {
 	e.closing, e.eager = true, false
-	e.refuseWaiting(CodeClosed, "")
-	e.settle()
+	e.failUnsent(CodeClosed, "")
+	e.updateLifecycle()
 }
 
-// refuseWaiting ends the calls that were never sent.
-func (e *engine) refuseWaiting(code Code, message string) {
+// failUnsent fails all calls that have not been sent yet.
+func (e *engine) failUnsent(code Code, message string) {
 	for _, l := range []*list.List{&e.writes, &e.others} {
 		for l.Len() > 0 {
 			c := l.Front().Value.(*call)
@@ -366,12 +384,12 @@ func (k *responseCache) add(c *call) {
 		return
 	}
 	k.calls = append(k.calls, c)
-	k.bytes += c.heldBytes()
+	k.bytes += c.storedBytes()
 	for len(k.calls) > MaxKeptAnswers || k.bytes > MaxKeptBytes {
 		old := k.calls[0]
 		k.calls[0] = nil
 		k.calls = k.calls[1:]
-		k.bytes -= old.heldBytes()
+		k.bytes -= old.storedBytes()
 		old.err = responseError(old, old.node, old.response, Applied)
 		old.err.Code, old.err.Message = wireCode(kvoncev1.Code_ANSWER_GONE), "the response was evicted from the client's cache; call Wait sooner"
 		old.response = nil

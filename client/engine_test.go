@@ -14,38 +14,39 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// history is an engine in front of a registry, with a network between them that does its worst: copies are held back,
-// overtaken, lost, delivered long after their stream is gone; answers are lost; nodes refuse or don't know.
+// history simulates an engine and a fake registry connected by a hostile network. Requests are
+// delayed, reordered, lost, or delivered long after their stream has closed. Responses are lost,
+// and nodes refuse requests or report unknown outcomes.
 type history struct {
-	t        *rapid.T
-	registry *fakeRegistry
-	engine   *engine
-	now      time.Time
-	stream   *stream
-	transit  []copyInTransit
-	answers  []answerInTransit
-	calls    []*storied
-	// wiped tells that the registry has forgotten clients.
+	t         *rapid.T
+	registry  *fakeRegistry
+	engine    *engine
+	now       time.Time
+	stream    *stream
+	transit   []requestInTransit
+	responses []responseInTransit
+	calls     []*trackedCall
+	// wiped reports that the registry has lost its client records.
 	wiped bool
 }
 
-type copyInTransit struct {
+type requestInTransit struct {
 	stream  *stream
 	secret  []byte
 	id      uint64
 	request *kvoncev1.Request
 }
 
-type answerInTransit struct {
+type responseInTransit struct {
 	stream   *stream
 	response *kvoncev1.Response
 }
 
-// storied is a call with what its caller was told.
-type storied struct {
-	call *call
-	key  string
-	told Outcome
+// trackedCall is a call together with the outcome that was reported to its caller.
+type trackedCall struct {
+	call     *call
+	key      string
+	reported Outcome
 }
 
 func newHistory(t *rapid.T, ordered bool) *history {
@@ -53,19 +54,20 @@ func newHistory(t *rapid.T, ordered bool) *history {
 	h := &history{t: t, registry: newFakeRegistry(), engine: newEngine(config), now: time.Unix(1, 0)}
 	config.maxUnresolved = rapid.IntRange(0, 2).Draw(t, "maxUnresolved")
 	h.registry.window = rapid.Uint64Range(1, 4).Draw(t, "window")
-	h.registry.answerCap = rapid.SampledFrom([]int{1, 400, 1 << 20}).Draw(t, "answerCap")
+	h.registry.responseQuota = rapid.SampledFrom([]int{1, 400, 1 << 20}).Draw(t, "answerCap")
 	return h
 }
 
 func (h *history) add() {
 	key := fmt.Sprintf("key %d", len(h.calls))
 	cmd := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{Key: []byte(key)}}}
-	s := &storied{call: newCommand(kindWrite, command{op: "put", pb: cmd}), key: cmd.String()}
+	s := &trackedCall{call: newCommand(kindWrite, command{op: "put", pb: cmd}), key: cmd.String()}
 	require.Nil(h.t, h.engine.add(s.call))
 	h.calls = append(h.calls, s)
 }
 
-// connect gives the engine a link, as its hello says. A client of an earlier cluster hears first which one took its place.
+// connect gives the engine a new stream. If the cluster has been replaced, the engine first
+// switches to the new cluster, as it would in a real handshake.
 func (h *history) connect() {
 	id, hello := h.engine.hello()
 	if len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(h.registry.incarnation) {
@@ -86,10 +88,10 @@ func (h *history) send() {
 	}
 }
 
-// transmit puts the copies of a frame on their way.
+// transmit puts a frame's requests in transit.
 func (h *history) transmit(frame []*kvoncev1.Request) {
 	for _, r := range frame {
-		c := copyInTransit{stream: h.stream, request: proto.CloneOf(r)}
+		c := requestInTransit{stream: h.stream, request: proto.CloneOf(r)}
 		if id := h.stream.identity; id != nil {
 			c.id, c.secret = id.id, id.secret
 		}
@@ -104,10 +106,10 @@ func (h *history) drop() {
 	}
 }
 
-// takeCopy removes and returns any copy in transit.
-func (h *history) takeCopy() (copyInTransit, bool) {
+// takeRequest removes and returns a random request in transit.
+func (h *history) takeRequest() (requestInTransit, bool) {
 	if len(h.transit) == 0 {
-		return copyInTransit{}, false
+		return requestInTransit{}, false
 	}
 	i := rapid.IntRange(0, len(h.transit)-1).Draw(h.t, "copy")
 	c := h.transit[i]
@@ -115,27 +117,28 @@ func (h *history) takeCopy() (copyInTransit, bool) {
 	return c, true
 }
 
-// deliver puts a copy into the log.
+// deliver applies a random request in transit to the registry.
 func (h *history) deliver() {
-	if c, ok := h.takeCopy(); ok {
-		h.answers = append(h.answers, answerInTransit{c.stream, h.registry.apply(c.id, c.secret, c.request)})
+	if c, ok := h.takeRequest(); ok {
+		h.responses = append(h.responses, responseInTransit{c.stream, h.registry.apply(c.id, c.secret, c.request)})
 	}
 }
 
 func (h *history) refuse() {
-	if c, ok := h.takeCopy(); ok {
+	if c, ok := h.takeRequest(); ok {
 		r := refusal(rapid.SampledFrom([]kvoncev1.Code{kvoncev1.Code_NOT_LEADER, kvoncev1.Code_BUSY, kvoncev1.Code_TRANSFERRING,
 			kvoncev1.Code_INVALID_ARGUMENT}).Draw(h.t, "code"))
 		r.Tag = c.request.GetTag()
-		h.answers = append(h.answers, answerInTransit{c.stream, r})
+		h.responses = append(h.responses, responseInTransit{c.stream, r})
 	}
 }
 
-// doubt answers that nobody knows, and leaves the copy in transit or not.
-func (h *history) doubt() {
-	if c, ok := h.takeCopy(); ok {
+// respondUnknown responds to a random request with an unknown outcome. The request may stay in
+// transit and be applied later.
+func (h *history) respondUnknown() {
+	if c, ok := h.takeRequest(); ok {
 		r := &kvoncev1.Response{Tag: c.request.GetTag(), Code: kvoncev1.Code_LEADERSHIP_LOST, Outcome: kvoncev1.Outcome_UNKNOWN}
-		h.answers = append(h.answers, answerInTransit{c.stream, r})
+		h.responses = append(h.responses, responseInTransit{c.stream, r})
 		if rapid.Bool().Draw(h.t, "still on its way") {
 			c.stream = &stream{}
 			h.transit = append(h.transit, c)
@@ -143,24 +146,24 @@ func (h *history) doubt() {
 	}
 }
 
-// receive lets an answer arrive, on a stream that is still there.
+// receive passes a random response to the engine, unless its stream has closed.
 func (h *history) receive() {
-	if len(h.answers) == 0 {
+	if len(h.responses) == 0 {
 		return
 	}
-	i := rapid.IntRange(0, len(h.answers)-1).Draw(h.t, "answer")
-	a := h.answers[i]
-	h.answers = append(h.answers[:i:i], h.answers[i+1:]...)
+	i := rapid.IntRange(0, len(h.responses)-1).Draw(h.t, "answer")
+	a := h.responses[i]
+	h.responses = append(h.responses[:i:i], h.responses[i+1:]...)
 	if a.stream == h.stream {
 		h.engine.receive(a.stream, a.response, h.now)
 	}
 }
 
-// giveUp ends the context of a caller.
+// abandon simulates a timeout of a random caller.
 func (h *history) giveUp() {
 	for _, s := range h.pick() {
-		if s.told == 0 && !s.call.finished {
-			s.told = h.engine.giveUp(s.call, context.DeadlineExceeded).Outcome
+		if s.reported == 0 && !s.call.finished {
+			s.reported = h.engine.abandon(s.call, context.DeadlineExceeded).Outcome
 		}
 	}
 }
@@ -173,7 +176,7 @@ func (h *history) cancel() {
 	}
 }
 
-func (h *history) pick() []*storied {
+func (h *history) pick() []*trackedCall {
 	if len(h.calls) == 0 {
 		return nil
 	}
@@ -181,26 +184,26 @@ func (h *history) pick() []*storied {
 	return h.calls[i : i+1]
 }
 
-// check compares what was told with what happened.
+// check verifies the reported outcomes against what the registry actually applied.
 func (h *history) check() {
 	for _, s := range h.calls {
 		ran := h.registry.effects[s.key]
 		require.LessOrEqual(h.t, ran, 1, "G1, G10: %s took effect twice", s.key)
-		told := s.told
+		reported := s.reported
 		if s.call.finished {
-			told = Applied
+			reported = Applied
 			if s.call.err != nil {
-				told = s.call.err.Outcome
+				reported = s.call.err.Outcome
 			}
-			if s.told != Unknown && s.told != 0 {
-				require.Equal(h.t, s.told, told, "an outcome that was final has changed")
+			if s.reported != Unknown && s.reported != 0 {
+				require.Equal(h.t, s.reported, reported, "an outcome that was final has changed")
 			}
 		}
-		switch told {
+		switch reported {
 		case Applied:
-			require.Equal(h.t, 1, ran, "G4: applied was told of %s", s.key)
+			require.Equal(h.t, 1, ran, "G4: %s was reported as applied", s.key)
 		case NotApplied:
-			require.Zero(h.t, ran, "G4: not applied was told of %s", s.key)
+			require.Zero(h.t, ran, "G4: %s was reported as not applied", s.key)
 		}
 	}
 	require.Equal(h.t, h.open(), h.engine.open)
@@ -215,9 +218,9 @@ func (h *history) open() (n int) {
 	return n
 }
 
-// settle lets everything through and requires that every call ends.
+// settle makes the network healthy and requires that every call finishes.
 func (h *history) settle() {
-	for len(h.answers) > 0 {
+	for len(h.responses) > 0 {
 		h.receive()
 	}
 	for round := 0; h.open() > 0; round++ {
@@ -225,14 +228,14 @@ func (h *history) settle() {
 		h.healthyRound(h.send)
 		h.check()
 	}
-	for ; len(h.transit) > 0; h.transit = h.transit[1:] { // the last late copies
+	for ; len(h.transit) > 0; h.transit = h.transit[1:] { // deliver the remaining delayed requests
 		c := h.transit[0]
 		h.registry.apply(c.id, c.secret, c.request)
 	}
 	h.check()
 }
 
-// healthyRound sends what there is to send, and lets everything through.
+// healthyRound sends all pending requests and delivers every request and response.
 func (h *history) healthyRound(send func()) {
 	h.now = h.now.Add(time.Second)
 	if h.stream == nil {
@@ -252,15 +255,16 @@ func (h *history) healthyRound(send func()) {
 	}
 }
 
-// around is what happens around a client, whatever it does.
-func (h *history) around() map[string]func(*rapid.T) {
+// environmentActions returns the network and cluster events that can occur regardless of what the
+// client does.
+func (h *history) environmentActions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"connect":   func(*rapid.T) { h.drop(); h.connect() },
 		"deliver":   func(*rapid.T) { h.deliver() },
 		"deliver 2": func(*rapid.T) { h.deliver() },
 		"deliver 3": func(*rapid.T) { h.deliver() },
 		"refuse":    func(*rapid.T) { h.refuse() },
-		"doubt":     func(*rapid.T) { h.doubt() },
+		"doubt":     func(*rapid.T) { h.respondUnknown() },
 		"receive":   func(*rapid.T) { h.receive() },
 		"receive 2": func(*rapid.T) { h.receive() },
 		"receive 3": func(*rapid.T) { h.receive() },
@@ -273,27 +277,29 @@ func (h *history) around() map[string]func(*rapid.T) {
 				h.registry.wipe()
 				h.wiped = true
 			case 4:
-				h.succeed()
+				h.replaceCluster()
 			}
 		},
 	}
 }
 
-// succeed makes another cluster take the place of this one. What is on its way reaches neither.
-func (h *history) succeed() {
+// replaceCluster replaces the cluster with a restored one. Requests and responses in transit are
+// lost.
+func (h *history) replaceCluster() {
 	h.drop()
-	h.transit, h.answers, h.wiped = nil, nil, true
-	h.registry.succeed(fmt.Sprintf("cluster %d", h.registry.index))
+	h.transit, h.responses, h.wiped = nil, nil, true
+	h.registry.restoreAs(fmt.Sprintf("cluster %d", h.registry.index))
 }
 
-// Whatever the network, the nodes and the callers do: a request takes effect at most once (G1) and under one identity
-// (G10), what a caller is told holds (G4), and once the cluster is healthy every request is resolved.
-func TestEngineHistories(t *testing.T) {
+// Under any behavior of the network, nodes and callers, a request takes effect at most once (G1)
+// and under one identity (G10), and reported outcomes are correct (G4). Once the cluster is
+// healthy, every request is resolved.
+func TestEngineGuaranteesHoldUnderRandomFaults(t *testing.T) {
 	for _, ordered := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ordered=%v", ordered), func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
 				h := newHistory(t, ordered)
-				actions := h.around()
+				actions := h.environmentActions()
 				actions["call"] = func(*rapid.T) { h.add() }
 				actions["send"] = func(*rapid.T) { h.send() }
 				actions["send again"] = func(*rapid.T) { h.send() }
@@ -307,8 +313,9 @@ func TestEngineHistories(t *testing.T) {
 	}
 }
 
-// What is due on a link without room waits for an answer, not for the clock: the sender would look again and again.
-func TestFullLinkHasNothingDue(t *testing.T) {
+// A retry that is due on a full stream must wait for a response, not for a timer. Otherwise the
+// sender would spin.
+func TestFullStreamSchedulesNoImmediateWakeup(t *testing.T) {
 	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)})
 	e.id = newIdentity(nil, &kvoncev1.Registered{ClientId: 1, TtlMs: 300_000, Window: 1024})
 	l, now := newStream("a", "n", e.id), time.Unix(1, 0)

@@ -28,8 +28,8 @@ func (ephemeralOption) applyPut(p *putRequest) error { p.ephemeral = true; retur
 // [Client.Unregistered] or a message's transaction.
 func Ephemeral() PutOption { return ephemeralOption{} }
 
-// wroteEphemeral reports whether a command writes an ephemeral key, given whether its comparisons
-// held.
+// wroteEphemeral reports whether a command writes an ephemeral key. For a transaction, succeeded
+// selects the branch to check.
 func wroteEphemeral(c *kvoncev1.Command, succeeded bool) bool {
 	if !succeeded {
 		return hasEphemeralOp(c.GetTxn().GetElseOps())

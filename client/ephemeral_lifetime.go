@@ -9,16 +9,16 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// clockStepMargin covers the steps of cluster time. An entry's timestamp can lag real time by up to
-// 200 ms, which the leader's clock then makes up.
+// clockStepMargin allows for cluster time advancing in steps. An entry's timestamp can lag real
+// time by up to 200 ms, and the leader's clock later catches up.
 const clockStepMargin = 250 * time.Millisecond
 
-// checksPerLifetime is how often a lifetime reads the clock before its deadline. A single timer would
-// fire late by as long as the machine has slept.
+// checksPerLifetime is how many times a lifetime checks the clock before its deadline. A single
+// timer is not enough, because it fires late if the machine is suspended.
 const checksPerLifetime = 20
 
-// safeDuration returns how long after sending a successful request a registration certainly
-// exists. A tenth of the TTL allows for clocks that run at different rates.
+// safeDuration returns how long a registration is guaranteed to exist after a successful request
+// was sent. It subtracts 10% of the TTL to allow for clock drift.
 func safeDuration(ttl time.Duration) time.Duration { return ttl - ttl/10 - clockStepMargin }
 
 // lifetime is a context that is cancelled before the cluster can expire a registration, and with it
@@ -27,7 +27,7 @@ func safeDuration(ttl time.Duration) time.Duration { return ttl - ttl/10 - clock
 type lifetime struct {
 	context.Context
 	cancel context.CancelCauseFunc
-	code   Code // of the cause
+	code   Code // error code of the cancellation cause
 	// incarnation identifies the cluster of the registration.
 	incarnation []byte
 	duration    time.Duration
@@ -60,13 +60,14 @@ func (l *lifetime) checkPeriodically() {
 	}
 }
 
-// Err reads the clock, because the timer may not have fired yet after a process pause.
+// Err implements [context.Context]. It checks the deadline first, because the timer may not have
+// fired yet after a process pause.
 func (l *lifetime) Err() error {
 	l.check()
 	return l.Context.Err()
 }
 
-// Done reads the clock, like Err.
+// Done implements [context.Context]. Like Err, it checks the deadline first.
 func (l *lifetime) Done() <-chan struct{} {
 	l.check()
 	return l.Context.Done()
@@ -77,7 +78,8 @@ func (l *lifetime) Done() <-chan struct{} {
 func (l *lifetime) check() {
 	deadline, now := l.validUntil(), time.Now()
 	if !now.Before(deadline) || !now.Round(0).Before(deadline) {
-		// Also if it has ended already: a concurrent end may not have reached the locks' contexts yet.
+		// Call end even if the lifetime has already ended: a concurrent call may not have cancelled
+		// the locks' contexts yet.
 		l.end(fmt.Sprintf("the registration was not renewed for %v; the cluster was unreachable, the token was "+
 			"rejected, or this process was suspended", l.duration), nil)
 	}
@@ -120,8 +122,9 @@ func (c *Client) lifetimeLocked(id *identity) *lifetime {
 	return id.lifetime
 }
 
-// confirm records a successful write or keepalive. The TTL restarted no earlier than when the
-// attempt was sent or, for a replayed response, when the first attempt was.
+// confirm records that a successful write or keepalive restarted the registration's TTL. That
+// happened no earlier than this attempt's send time or, for a replayed response, the first
+// attempt's send time.
 func (id *identity) confirm(f attempt, r *kvoncev1.Response) {
 	sent := f.at
 	if f.call != nil && r.GetReplayed() {
@@ -136,24 +139,26 @@ func (id *identity) confirm(f attempt, r *kvoncev1.Response) {
 	}
 }
 
-// endLifetime notifies the owners of an identity's ephemeral keys if it has ended or is closing.
+// endLifetime cancels an identity's lifetime if the identity has ended or the client is closing.
+// That notifies the owners of its ephemeral keys.
 func (e *engine) endLifetime(id *identity) {
 	switch {
 	case id == nil || id.lifetime == nil:
 	case e.closing:
 		id.lifetime.end("", ErrClosed)
-	case id.forgotten || e.behind(id):
+	case id.clusterLost || e.fromOldCluster(id):
 		id.lifetime.end("the cluster was restored or replaced", nil)
 	case id.ended:
 		id.lifetime.end("the registration expired", nil)
 	}
 }
 
-// abandonLapsedIdentity stops using a registration whose keys were reported as lost. It may have
-// survived an outage, and would otherwise keep keys that have no owner any more.
+// abandonLapsedIdentity stops using a registration whose ephemeral keys were reported as lost. The
+// registration may have survived an outage, and renewing it would keep those keys alive without an
+// owner.
 func (e *engine) abandonLapsedIdentity() {
 	if id := e.id; id != nil && id.lifetime != nil && !id.ended && !e.closing && id.lifetime.Err() != nil {
 		id.ended = true
-		e.settle()
+		e.updateLifecycle()
 	}
 }

@@ -43,7 +43,7 @@ func TestEphemeralKeyLastsUntilClose(t *testing.T) {
 	})
 }
 
-func TestKeyReportedAsLostDoesNotOutliveAnOutage(t *testing.T) {
+func TestEphemeralKeyReportedAsLostIsDeletedAfterOutage(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c, link := f.overFaultyLink(WithTTL(ownerTTL * 4))
 		lifetime, id := f.putEphemeral(c, "abandoned"), c.ClientID()
@@ -95,7 +95,7 @@ func TestLifetimeIsMeasuredFromWhenARequestWasSent(t *testing.T) {
 	require.Equal(t, retry.at, id.confirmed)
 }
 
-func TestEphemeralRejectsWhatCannotEndWithTheClient(t *testing.T) {
+func TestEphemeralRejectsUnsupportedCombinations(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		ctx, journaled := t.Context(), f.another(WithJournal(filepath.Join(t.TempDir(), "journal")))
 		requireInvalid := func(err error, reason string) {

@@ -145,7 +145,7 @@ func named(name, text string) error { return &sentinelError{name, text} }
 
 func wireCode(c kvoncev1.Code) Code { return Code(c.String()) }
 
-// clusterCode returns the code that a gRPC status of the service Cluster stands for.
+// clusterCode maps a gRPC status code from the Cluster service to a Code.
 func clusterCode(status fmt.Stringer) Code {
 	return cmp.Or(Code(codes.OfGRPC(status.String()).Name), CodeUnavailable)
 }
@@ -207,7 +207,7 @@ func withoutOutcomes(text string, err error) string {
 // Is reports whether e matches a sentinel error such as [ErrNotFound].
 func (e *Error) Is(target error) bool {
 	if target == ErrAnswerGone && e.Outcome == Applied {
-		return true // an applied request with an error has lost its answer, whatever the code
+		return true // an applied request fails only if its response is lost
 	}
 	if target == ErrPaused {
 		return e.paused
@@ -231,7 +231,7 @@ func OutcomeOf(err error) Outcome {
 	return Unknown
 }
 
-// contextError returns what ended a context, such that errors.Is finds both the cause and the plain error.
+// contextError returns an error that matches both ctx.Err() and context.Cause(ctx).
 func contextError(ctx context.Context) error {
 	cause, err := context.Cause(ctx), ctx.Err()
 	if errors.Is(cause, err) {
@@ -240,7 +240,7 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// responseError makes the error that a response stands for.
+// responseError converts a failure response into an *Error with the given outcome.
 func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error {
 	return &Error{
 		Op: c.op, Code: wireCode(r.GetCode()), Outcome: o, Message: r.GetMessage(), Limit: r.GetLimit(),

@@ -14,9 +14,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Every code and outcome that a node can send has a meaning, and none claims more than the response: only the log's
-// decisions are final (outcome rules, and STALE, REUSED and UNKNOWN_CLIENT, of which nothing more can be learned).
-func TestVerdicts(t *testing.T) {
+// classify handles every combination of code and outcome, and never claims more certainty than the
+// response has. Only decisions from the Raft log are final, along with STALE_SEQUENCE,
+// SEQUENCE_REUSED and UNKNOWN_CLIENT, which no retry can resolve.
+func TestClassifyCoversEveryCodeAndOutcome(t *testing.T) {
 	for number := range kvoncev1.Code_name {
 		code := kvoncev1.Code(number)
 		for o := range kvoncev1.Outcome_name {
@@ -24,7 +25,7 @@ func TestVerdicts(t *testing.T) {
 			v := classify(&kvoncev1.Response{Code: code, Outcome: outcome})
 			switch outcome {
 			case kvoncev1.Outcome_APPLIED:
-				require.Equal(t, gone, v, "%v %v", code, outcome)
+				require.Equal(t, appliedResponseGone, v, "%v %v", code, outcome)
 			case kvoncev1.Outcome_NOT_APPLIED:
 				require.Contains(t, []responseClass{failed, expired}, v, "%v %v", code, outcome)
 				require.Equal(t, code == kvoncev1.Code_CLIENT_EXPIRED, v == expired)
@@ -36,16 +37,17 @@ func TestVerdicts(t *testing.T) {
 			}
 		}
 	}
-	withAnswer := &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED,
+	withResult := &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED,
 		Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{}}}
-	require.Equal(t, answered, classify(withAnswer))
+	require.Equal(t, appliedWithResponse, classify(withResult))
 	require.Equal(t, nonRetryable, classify(&kvoncev1.Response{Code: kvoncev1.Code_UNKNOWN_COMMAND, Outcome: kvoncev1.Outcome_REFUSED}), "an upgrade takes longer than a call")
 	require.Equal(t, lost, classify(&kvoncev1.Response{Code: 999, Outcome: 99}), "from a node of a later version")
 	require.Equal(t, refused, classify(&kvoncev1.Response{Code: 999, Outcome: kvoncev1.Outcome_REFUSED}))
 }
 
-// The table of codes names errors of this package by the names of their variables.
-func TestConditionsAreThoseOfTheTable(t *testing.T) {
+// The table in package codes refers to this package's sentinel errors by variable name. The two
+// sets must match.
+func TestSentinelErrorsMatchTheCodeTable(t *testing.T) {
 	inTable := map[string]bool{}
 	for row := range codes.Rows() {
 		if row.Err != "" {
@@ -66,8 +68,8 @@ func TestConditionsAreThoseOfTheTable(t *testing.T) {
 	require.Equal(t, inTable, declared)
 }
 
-// What errors.Is finds is what the table says, and nothing else.
-func TestErrorsAreConditions(t *testing.T) {
+// errors.Is matches exactly the sentinel error that the table in package codes lists for a code.
+func TestErrorsMatchOnlyTheirSentinel(t *testing.T) {
 	for _, c := range []struct {
 		code Code
 		is   error
@@ -90,7 +92,7 @@ func TestOutcomeOf(t *testing.T) {
 	require.Equal(t, Applied, OutcomeOf(nil))
 	require.Equal(t, Unknown, OutcomeOf(errors.New("from elsewhere")))
 	require.Equal(t, Unknown, OutcomeOf(&UnresolvedError{}))
-	require.Equal(t, NotApplied, OutcomeOf(&UnknownError{err: &Error{Outcome: NotApplied}}), "what the inner error says")
+	require.Equal(t, NotApplied, OutcomeOf(&UnknownError{err: &Error{Outcome: NotApplied}}), "the outcome comes from the wrapped error")
 	require.Equal(t, []string{"applied", "not_applied", "unknown"}, []string{Applied.String(), NotApplied.String(), Unknown.String()})
 }
 
@@ -101,8 +103,8 @@ func TestErrorText(t *testing.T) {
 	require.EqualError(t, &Error{Op: "get", Code: CodeNotFound, Outcome: NotApplied}, "get: NOT_FOUND (outcome not_applied)")
 }
 
-// A nil *Error must not become an error.
-func TestNilErrors(t *testing.T) {
+// A nil error pointer must convert to a nil error interface.
+func TestNilErrorPointersConvertToNil(t *testing.T) {
 	require.NoError(t, asError(nil))
 	require.NoError(t, asUnresolved(nil))
 }

@@ -51,7 +51,7 @@ func ExampleUnknownError_Wait() {
 	}
 }
 
-// Cancel makes an unknown outcome final: either the request has run, or it never will.
+// Cancel resolves an unknown outcome: either the write has already run, or it never will.
 func ExampleUnknownError_Cancel() {
 	c, err := client.Open(context.Background())
 	if err != nil {

@@ -8,21 +8,22 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// frame gathers what can be sent on a stream now.
+// frame collects the requests that can be sent on a stream now, as one gRPC message.
 type frame struct {
 	e        *engine
 	s        *stream
 	now      time.Time
 	requests []*kvoncev1.Request
 	bytes    int
-	// progress of all requests but the first, which alone names received answers.
+	// progress is shared by the frame's requests. Only the first request also acknowledges ranges
+	// of received responses.
 	progress *kvoncev1.Progress
 }
 
-// collect returns the requests to send on a stream in one frame, none if there are none.
+// collect returns the requests to send in the stream's next frame, or nil if there are none.
 func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	e.abandonLapsedIdentity()
-	if e.behind(e.id) {
+	if e.fromOldCluster(e.id) {
 		e.releaseUnapplied()
 	}
 	if s.retired || s.identity != e.id {
@@ -31,15 +32,16 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	f := &frame{e: e, s: s, now: now}
 	e.register(now)
 	f.touch()
-	f.due(&e.retries)
-	f.due(&e.resends)
-	f.fresh()
-	f.numbered()
+	f.sendDue(&e.retries)
+	f.sendDue(&e.resends)
+	f.sendUnsequenced()
+	f.sendNewWrites()
 	return f.requests
 }
 
-// next returns when there may be something to send on a stream though nothing else happens; zero for never. What has no room waits for an
-// answer, which wakes the sender.
+// next returns when the next retry or keepalive is due on a stream, or the zero time if none is. It
+// ignores requests that do not fit on the stream, because the response that frees capacity wakes
+// the sender.
 func (e *engine) next(s *stream) time.Time {
 	var next time.Time
 	for _, t := range []time.Time{e.retries.next(s), e.resends.next(s), e.touchDue(s)} {
@@ -50,11 +52,12 @@ func (e *engine) next(s *stream) time.Time {
 	return next
 }
 
-// idle reports that a stream is in use, and that its sender has nothing to do until the next touch.
+// idle reports whether s is the current stream and its sender has nothing to do until the next
+// keepalive.
 func (e *engine) idle(s *stream) bool {
 	queued := e.writes.Len() + e.others.Len() + e.resends.Len() + e.retries.Len()
 	return queued == 0 && s == e.stream && !s.retired && s.hasCapacity(frameOverhead) &&
-		!e.touching && !e.closing && !e.doubtful && !e.needsIdentity() && !e.behind(e.id)
+		!e.touching && !e.closing && !e.verifyCluster && !e.needsIdentity() && !e.fromOldCluster(e.id)
 }
 
 func (q *resendQueue) next(s *stream) time.Time {
@@ -65,13 +68,13 @@ func (q *resendQueue) next(s *stream) time.Time {
 	return due
 }
 
-// touchDue returns when a touch is to be sent, zero for not at all.
+// touchDue returns when the next keepalive is due, or the zero time if none should be sent.
 func (e *engine) touchDue(s *stream) time.Time {
-	if e.id == nil || e.id.ended || e.touching || e.last || s.identity != e.id || !s.hasCapacity(frameOverhead) {
+	if e.id == nil || e.id.ended || e.touching || e.deregistering || s.identity != e.id || !s.hasCapacity(frameOverhead) {
 		return time.Time{}
 	}
 	due := e.lastEntry.Add(e.touchInterval())
-	if e.id.lifetime != nil { // failed writes do not extend it
+	if e.id.lifetime != nil { // failed writes do not extend the lifetime
 		due = e.id.confirmed.Add(e.touchInterval())
 	}
 	if e.nextTouch.After(due) {
@@ -95,26 +98,27 @@ func (f *frame) add(k kind, c *call, r *kvoncev1.Request) {
 	f.bytes += size
 }
 
-// progressed returns the client's progress, for one request.
-func (f *frame) progressed() *kvoncev1.Progress {
+// nextProgress returns the Progress message for the frame's next request. It tells the cluster
+// which stored responses it may discard.
+func (f *frame) nextProgress() *kvoncev1.Progress {
 	window := f.e.id.window
 	if f.progress != nil {
 		return f.progress
 	}
 	f.progress = &kvoncev1.Progress{FirstOutstanding: window.first}
-	if ranges := window.received(); ranges != nil {
+	if ranges := window.takeAcks(); ranges != nil {
 		return &kvoncev1.Progress{FirstOutstanding: window.first, Received: ranges}
 	}
 	return f.progress
 }
 
-// register makes a registration when one is needed.
+// register queues a registration request if one is needed and none is pending.
 func (e *engine) register(now time.Time) {
 	if !e.needsIdentity() || e.registering != nil {
 		return
 	}
 	e.registering = newCall(kindRegister, "register")
-	e.registering.secret = drawSecret()
+	e.registering.secret = newSecret()
 	if e.secret != nil {
 		e.registering.secret = e.secret
 	}
@@ -127,12 +131,12 @@ func (f *frame) touch() {
 		return
 	}
 	f.e.touching = true
-	f.e.id.window.forget()
-	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: f.progressed()}}})
+	f.e.id.window.resetAcks()
+	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: f.nextProgress()}}})
 }
 
-// due sends what is to be sent again and has waited long enough.
-func (f *frame) due(q *resendQueue) {
+// sendDue adds the retries in q whose backoff has elapsed to the frame.
+func (f *frame) sendDue(q *resendQueue) {
 	for {
 		c, due := q.head()
 		if c == nil || due.After(f.now) || !f.hasCapacity(c.size) {
@@ -143,8 +147,8 @@ func (f *frame) due(q *resendQueue) {
 	}
 }
 
-// fresh sends reads and unregistered commands for the first time.
-func (f *frame) fresh() {
+// sendUnsequenced adds the first attempts of reads and unregistered commands to the frame.
+func (f *frame) sendUnsequenced() {
 	for f.e.others.Len() > 0 {
 		c := f.e.others.Front().Value.(*call)
 		if !f.hasCapacity(c.size) {
@@ -155,9 +159,9 @@ func (f *frame) fresh() {
 	}
 }
 
-// numbered gives sequences to writes and sends them, as long as the window has room. An ordered client first sends
-// what must be sent again.
-func (f *frame) numbered() {
+// sendNewWrites assigns sequence numbers to queued writes and adds them to the frame, while the
+// window has capacity. An ordered client sends no new write while retries are queued.
+func (f *frame) sendNewWrites() {
 	e := f.e
 	if e.id != nil && e.id.resumed {
 		f.probe()
@@ -176,36 +180,36 @@ func (f *frame) numbered() {
 			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), 0)
 			continue
 		}
-		f.number(c)
+		f.assignAndSend(c)
 	}
 }
 
-// number sends a write for the first time.
-func (f *frame) number(c *call) {
+// assignAndSend assigns a write its sequence number and adds its first attempt to the frame.
+func (f *frame) assignAndSend(c *call) {
 	c.identity, c.seq = f.e.id, f.e.id.window.assign()
 	f.e.recorder.sent(c)
 	f.send(c)
 }
 
-// send sends a copy of a call.
+// send adds one attempt of a call to the frame.
 func (f *frame) send(c *call) {
 	r := &kvoncev1.Request{Trace: c.trace}
 	k := c.kind
 	switch {
 	case c.cancelling:
 		k = kindCancel
-		r.Kind = &kvoncev1.Request_Cancel{Cancel: &kvoncev1.Cancel{Sequence: c.seq, Progress: f.progressed(), Salt: c.salt, Command: c.command}}
+		r.Kind = &kvoncev1.Request_Cancel{Cancel: &kvoncev1.Cancel{Sequence: c.seq, Progress: f.nextProgress(), Salt: c.salt, Command: c.command}}
 	case k == kindWrite:
-		r.Kind = &kvoncev1.Request_Write{Write: &kvoncev1.Write{Sequence: c.seq, Progress: f.progressed(), Salt: c.salt, Command: c.command}}
+		r.Kind = &kvoncev1.Request_Write{Write: &kvoncev1.Write{Sequence: c.seq, Progress: f.nextProgress(), Salt: c.salt, Command: c.command}}
 	case k == kindUnregistered:
 		r.Kind = &kvoncev1.Request_Unregistered{Unregistered: c.command}
 	case k == kindRead:
 		r.Kind = &kvoncev1.Request_Read{Read: c.read}
 	case k == kindRegister:
-		f.e.recorder.note(journal.Registering(c.secret))
+		f.e.recorder.record(journal.Registering(c.secret))
 		r.Kind = &kvoncev1.Request_Register{Register: f.e.registration(c)}
 	case k == kindClose:
-		r.Kind = &kvoncev1.Request_Close{Close: c.closed}
+		r.Kind = &kvoncev1.Request_Close{Close: c.closeRequest}
 	}
 	f.add(k, c, r)
 }

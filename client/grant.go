@@ -35,11 +35,12 @@ type Grant struct {
 	tracked, maybeSent bool
 	failures           uint64
 
-	parent context.Context
-	mu     sync.Mutex
-	until  time.Time // when the lease ends here
-	over   error     // why the grant has ended, nil while it hasn't
-	// The context is made when it is first asked for; whoever does without it pays for no timer.
+	parent   context.Context
+	mu       sync.Mutex
+	deadline time.Time // when the lease expires, by the local clock
+	endCause error     // why the grant ended, or nil while it is active
+	// The context and its timer are created lazily, so callers that never use Context do not pay
+	// for them.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
@@ -52,66 +53,69 @@ type Grant struct {
 // worker crashes, the lease expires.
 func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, error) {
 	for {
-		a, err := c.begin(ctx, &m)
+		resp, err := c.begin(ctx, &m)
 		if err != nil {
 			return nil, nil, c.explainLimit(err)
 		}
-		if a.result().GetStatus() != kvoncev1.InboxResult_GRANTED {
-			r := a.receipt()
+		if resp.result().GetStatus() != kvoncev1.InboxResult_GRANTED {
+			r := resp.receipt()
 			return nil, &r, nil
 		}
-		end := a.sent.Add(a.left())
-		g := c.grant(ctx, &m, &a, end)
+		end := resp.sent.Add(resp.leaseRemaining())
+		g := c.grant(ctx, &m, &resp, end)
 		if time.Now().Before(end) {
 			return g, nil, nil
 		}
-		c.client.config.log.Warn("lease expired before the grant arrived; retrying", "consumer", c.name, "key", m.Key, "lease", a.left())
-		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true}) // the next attempt finds out
+		c.client.config.log.Warn("lease expired before the grant arrived; retrying", "consumer", c.name, "key", m.Key, "lease", resp.leaseRemaining())
+		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true}) // on failure, the next Begin reports the state
 	}
 }
 
-// begin makes one attempt. Its nonce is in all its copies, so that they get one grant.
+// begin sends one Begin call. All of its retries carry the same random owner ID, so they receive
+// the same grant.
 func (c *Consumer) begin(ctx context.Context, m *Message) (inboxResponse, error) {
-	if c.invalid != nil { // the message is blameless, and must come again
+	if c.invalid != nil { // a configuration error: the message must be redelivered
 		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
 	}
 	return c.call(ctx, "begin", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{
 		Delivery: m.delivery(), Owner: random(ownerBytes), LeaseMs: c.lease,
-		External: c.external, SpanMs: c.span}}})
+		External: c.external, SpanMs: c.idempotencyWindow}}})
 }
 
-// disown has a Begin cancelled whose caller has given up, or the grant given back that it brings: nobody would hold it, and external work would be
-// uncertain though it never began.
+// disown cancels a Begin call whose caller has stopped waiting, and releases the grant if one was
+// issued. Otherwise no worker would hold the grant, and a message with external side effects would
+// become uncertain although its work never started.
 func (c *Client) disown(begin *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	begin.disowned = true
 	c.engine.cancel(begin, time.Now())
-	c.engine.giveBack(begin)
+	c.engine.releaseDisowned(begin)
 	c.wakeLocked()
 }
 
-// giveBack returns the grant of a Begin that was disowned, once it has come.
-func (e *engine) giveBack(begin *call) {
+// releaseDisowned queues an Abandon call if a disowned Begin call has received a grant.
+func (e *engine) releaseDisowned(begin *call) {
 	i := begin.response.GetCommand().GetInbox()
 	if !begin.disowned || i.GetStatus() != kvoncev1.InboxResult_GRANTED || e.stopped != nil {
 		return
 	}
 	message := begin.command.GetInbox()
-	back := newCommand(kindWrite, command{op: "abandon", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{
+	release := newCommand(kindWrite, command{op: "abandon", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{
 		Consumer: message.GetConsumer(), MessageKey: message.GetMessageKey(),
 		Kind: &kvoncev1.InboxCall_Abandon{Abandon: &kvoncev1.Abandon{Fence: i.GetFence(), NotSent: true}}}}}})
 	e.open++
-	back.wait(&e.writes)
+	release.enqueue(&e.writes)
 }
 
-// grant counts the lease on this machine's monotonic clock, from the first send: cluster time never runs faster, so that
-// the lease can't be over in the cluster before it is over here.
-func (c *Consumer) grant(ctx context.Context, m *Message, a *inboxResponse, end time.Time) *Grant {
-	i := a.result()
-	return &Grant{consumer: c, message: *m, lease: a.left(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
+// grant builds a Grant from a Begin response. The lease is measured on the local monotonic clock,
+// from the first attempt's send time. Cluster time never runs faster, so the lease expires locally
+// no later than it does in the cluster.
+func (c *Consumer) grant(ctx context.Context, m *Message, resp *inboxResponse, end time.Time) *Grant {
+	i := resp.result()
+	return &Grant{consumer: c, message: *m, lease: resp.leaseRemaining(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
 		tracked: i.GetFeatureLevel() >= failureTrackingLevel, maybeSent: i.GetMaybeSent(), failures: i.GetFailures(),
-		payloadLimit: a.payloadLimit(), parent: ctx, until: end}
+		payloadLimit: resp.payloadLimit(), parent: ctx, deadline: end}
 }
 
 // Context returns a context that is cancelled when the lease expires (with cause [ErrLeaseOver]) or
@@ -123,25 +127,26 @@ func (g *Grant) Context() context.Context {
 		return g.ctx
 	}
 	g.ctx, g.cancel = context.WithCancelCause(g.parent)
-	g.timer = time.AfterFunc(time.Until(g.until), func() {
+	g.timer = time.AfterFunc(time.Until(g.deadline), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.settle() // the lease may just have been prolonged
+		g.checkEndedLocked() // the lease may just have been extended
 	})
-	g.settle()
+	g.checkEndedLocked()
 	return g.ctx
 }
 
-// settle ends the context of a grant that has ended, and returns why it has, nil when it hasn't. The lock is held.
-func (g *Grant) settle() error {
-	if g.over == nil && !time.Now().Before(g.until) {
-		g.over = ErrLeaseOver
+// checkEndedLocked returns why the grant has ended, or nil if it is still active. It cancels the
+// context of an ended grant. The caller must hold g.mu.
+func (g *Grant) checkEndedLocked() error {
+	if g.endCause == nil && !time.Now().Before(g.deadline) {
+		g.endCause = ErrLeaseOver
 	}
-	if g.over != nil && g.ctx != nil {
+	if g.endCause != nil && g.ctx != nil {
 		g.timer.Stop()
-		g.cancel(g.over)
+		g.cancel(g.endCause)
 	}
-	return g.over
+	return g.endCause
 }
 
 // Fence returns the grant's fencing token. Every later grant, for any message, has a higher one. A
@@ -162,7 +167,7 @@ func (g *Grant) MaybeSent() bool {
 	if g.tracked {
 		return g.maybeSent
 	}
-	return g.consumer.span > 0 && g.attempt > 1
+	return g.consumer.idempotencyWindow > 0 && g.attempt > 1
 }
 
 // IdempotencyKey returns the key to send with every downstream request, for example in an
@@ -190,18 +195,19 @@ func (g *Grant) StepKey(step string) string {
 // outlast the idempotency window, and [ErrFenced] if another worker has taken over. It does not
 // revive a grant whose context is done.
 func (g *Grant) Extend(ctx context.Context) error {
-	a, err := g.call(ctx, "extend", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: &kvoncev1.Extend{
+	resp, err := g.call(ctx, "extend", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: &kvoncev1.Extend{
 		Fence: g.fence, LeaseMs: g.consumer.lease}}})
 	if err != nil {
 		return err
 	}
-	if over := g.prolong(a.sent.Add(a.left())); over != nil {
-		return &Error{Op: "extend", Code: CodeLeaseOver, Outcome: NotApplied, Cause: over}
+	if cause := g.extendDeadline(resp.sent.Add(resp.leaseRemaining())); cause != nil {
+		return &Error{Op: "extend", Code: CodeLeaseOver, Outcome: NotApplied, Cause: cause}
 	}
 	return nil
 }
 
-// keepAlive renews the lease in the background, if the consumer does so, until stop is called.
+// keepAlive renews the lease in the background until stop is called. It does nothing unless the
+// consumer has lease extension enabled.
 func (g *Grant) keepAlive() (stop func()) {
 	if !g.consumer.extended {
 		return func() {}
@@ -215,7 +221,8 @@ func (g *Grant) keepAlive() (stop func()) {
 	}
 }
 
-// extendUntil renews the lease after each third of it, until ctx is done or the cluster declines.
+// extendUntil renews the lease whenever a third of it has elapsed, until ctx is done or the cluster
+// rejects the renewal.
 func (g *Grant) extendUntil(ctx context.Context) {
 	for wait := g.untilRenewal(); ; {
 		select {
@@ -245,21 +252,22 @@ func (g *Grant) untilRenewal() time.Duration {
 func (g *Grant) remaining() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return time.Until(g.until)
+	return time.Until(g.deadline)
 }
 
-// prolong moves the end of the lease, unless the grant has ended: then it returns why.
-func (g *Grant) prolong(until time.Time) error {
+// extendDeadline moves the lease's local deadline forward. If the grant has already ended, it
+// returns the cause instead.
+func (g *Grant) extendDeadline(until time.Time) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if over := g.settle(); over != nil {
-		return over
+	if cause := g.checkEndedLocked(); cause != nil {
+		return cause
 	}
-	if until.After(g.until) { // of two answers the earlier one may come last
-		g.until = until
+	if until.After(g.deadline) { // responses can arrive out of order
+		g.deadline = until
 	}
 	if g.timer != nil {
-		g.timer.Reset(time.Until(g.until))
+		g.timer.Reset(time.Until(g.deadline))
 	}
 	return nil
 }
@@ -272,17 +280,17 @@ func (g *Grant) Complete(ctx context.Context, t *Txn, options ...RecordOption) (
 	if err != nil {
 		return Receipt{}, err
 	}
-	a, err := g.complete(ctx, txn, recordOf(options))
-	return a.receipt(), err
+	resp, err := g.complete(ctx, txn, recordOf(options))
+	return resp.receipt(), err
 }
 
 func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
-	a, err := g.call(ctx, "complete", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{
+	resp, err := g.call(ctx, "complete", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{
 		Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed}}})
 	if err == nil {
 		g.end(context.Canceled)
 	}
-	return a, err
+	return resp, err
 }
 
 // Abandon releases the grant without completing the message. reason determines what happens next:
@@ -302,12 +310,13 @@ func (g *Grant) Abandon(ctx context.Context, reason error) error {
 	return err
 }
 
-// failureText is empty only for nil, because the cluster counts a failure only if it has a text.
+// failureText returns the error text to store for a failure. It is empty only for a nil reason,
+// because the cluster does not count a failure without a text.
 func failureText(reason error) string {
 	if reason == nil {
 		return ""
 	}
-	return cmp.Or(label(fmt.Sprint(reason)), "unspecified error")
+	return cmp.Or(sanitizeText(fmt.Sprint(reason)), "unspecified error")
 }
 
 func (g *Grant) abandon(ctx context.Context, x *kvoncev1.Abandon) (inboxResponse, error) {
@@ -315,8 +324,8 @@ func (g *Grant) abandon(ctx context.Context, x *kvoncev1.Abandon) (inboxResponse
 	if x.GiveUp {
 		x.Payload, x.PayloadBytes = g.message.payload(g.payloadLimit), uint64(len(g.message.Body))
 	}
-	a, err := g.call(ctx, "abandon", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Abandon{Abandon: x}})
-	switch a.result().GetStatus() {
+	resp, err := g.call(ctx, "abandon", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Abandon{Abandon: x}})
+	switch resp.result().GetStatus() {
 	case kvoncev1.InboxResult_DEAD:
 		if x.GiveUp {
 			err = nil
@@ -327,31 +336,33 @@ func (g *Grant) abandon(ctx context.Context, x *kvoncev1.Abandon) (inboxResponse
 			err = &Error{Op: "abandon", Code: CodeNotGivenUp, Outcome: NotApplied, Message: "an earlier attempt may have had an external side effect"}
 		}
 	}
-	return a, err
+	return resp, err
 }
 
-// release ends a grant whose work may have been sent, and keeps the idempotency window open.
+// release ends a grant whose work may have reached the downstream system, and keeps the idempotency
+// window open.
 func (g *Grant) release(ctx context.Context, reason string) (inboxResponse, error) {
 	return g.call(ctx, "release", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Release{Release: &kvoncev1.Release{
 		Fence: g.fence, Reason: reason}}})
 }
 
-// call makes a call under the fence of the grant, whose context ends when the call shows that the grant is over.
+// call sends an inbox call for the grant's message. It ends the grant if the response shows that
+// the grant is no longer held.
 func (g *Grant) call(ctx context.Context, op string, k *kvoncev1.InboxCall) (inboxResponse, error) {
-	a, err := g.consumer.call(ctx, op, &g.message, k)
+	resp, err := g.consumer.call(ctx, op, &g.message, k)
 	var decided *MessageError
 	if errors.As(err, &decided) && !errors.Is(err, ErrCompareFailed) && !errors.Is(err, ErrNotExtended) {
 		g.end(err)
 	}
-	return a, err
+	return resp, err
 }
 
-// end ends the grant, and its context with it. The first cause counts.
+// end ends the grant and cancels its context. Only the first cause is kept.
 func (g *Grant) end(cause error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.settle() == nil {
-		g.over = cause
-		g.settle()
+	if g.checkEndedLocked() == nil {
+		g.endCause = cause
+		g.checkEndedLocked()
 	}
 }

@@ -34,10 +34,10 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 var errNotSent, errGiveUp = errors.New("nothing was sent"), errors.New("message is permanently rejected")
 
 // markedError wraps a handler's error with errNotSent or errGiveUp.
-type markedError struct{ reason, what error }
+type markedError struct{ reason, mark error }
 
 func (i *markedError) Error() string   { return i.reason.Error() }
-func (i *markedError) Unwrap() []error { return []error{i.reason, i.what} }
+func (i *markedError) Unwrap() []error { return []error{i.reason, i.mark} }
 
 // NotSent wraps a non-nil error to declare that this attempt had no external side effect, so the
 // message is safe to retry. Never use it after a timeout: the request may have arrived.
@@ -55,7 +55,7 @@ func isNotSent(reason error) bool {
 	case *Error:
 		return false
 	case *markedError:
-		return x.what == errNotSent || isNotSent(x.reason)
+		return x.mark == errNotSent || isNotSent(x.reason)
 	case interface{ Unwrap() error }:
 		return isNotSent(x.Unwrap())
 	case interface{ Unwrap() []error }:
@@ -82,7 +82,8 @@ func isGiveUp(reason error) bool {
 //
 // By default h also runs for duplicates; only its transaction is deduplicated. It must have no side
 // effects unless you use [WithExternal]. With that option or [WithLease], h runs only under a
-// [Grant], with the grant's context. h runs again if a key that it read with [Work.Get] has changed.
+// [Grant], with the grant's context. h runs again if a key that it read with [Work.Get] has
+// changed.
 //
 // If h succeeds, Handle records the result even if ctx is done, which takes up to 5 more seconds.
 //

@@ -16,13 +16,13 @@ const gracePeriod = 5 * time.Second
 type task struct {
 	consumer *Consumer
 	message  Message
-	// Once any of interrupts is done, no handler may start, but a running one continues.
+	// No handler may start once any context in interrupts is done. A running handler continues.
 	interrupts []context.Context
-	// unrecorded is the work of a handler that succeeded without a grant while the cluster could not
-	// accept the result.
+	// unrecorded holds the result of a handler that succeeded without a grant, but that the cluster
+	// could not accept yet. The next attempt commits it without rerunning the handler.
 	unrecorded   *Work
 	waits, races int
-	// Below feature level 3, these counts replace those of the cluster.
+	// Below feature level 3 the cluster does not count failures, so the task counts locally.
 	failures, grants, unsentGrants uint64
 }
 

@@ -102,7 +102,7 @@ func TestTaskDoesNotCountShutdownsOrOutages(t *testing.T) {
 	})
 }
 
-func TestTaskKeepsAResultThatMustWait(t *testing.T) {
+func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 	for name, obstacle := range map[string]struct{ begin, end func(*inboxFixture) }{
 		"outage": {(*inboxFixture).stopServing, (*inboxFixture).serve},
 		"full key space": {

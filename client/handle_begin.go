@@ -13,7 +13,7 @@ func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	if g == nil {
 		return nil, done, err
 	}
-	g.parent = ctx // a handler that has started outlives an interruption
+	g.parent = ctx // an interruption does not cancel a running handler
 	if t.consumer.extended && g.untilRenewal() <= 0 {
 		renewing, cancel := context.WithTimeout(waiting, g.remaining())
 		defer cancel()
@@ -43,7 +43,7 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 	}
 }
 
-// interruption returns why the handler must not start under g, or nil.
+// interruption returns the reason why the handler must not start under g, or nil if it may.
 func (t *task) interruption(g *Grant) error {
 	for _, ctx := range append(slices.Clip(t.interrupts), g.Context()) {
 		if ctx.Err() != nil {

@@ -8,13 +8,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Redelivery delays that Handle requests for a message that has not itself failed.
+// Redelivery delays that Handle requests when the message must wait for a reason other than a
+// handler failure.
 const (
 	retryAfter     = time.Second
 	uncertainAfter = time.Minute
 )
 
-// pollBackoff paces Run while it waits for the cluster or another worker.
+// pollBackoff is the backoff that Run uses while it waits for the cluster or another worker.
 var pollBackoff = backoff{50 * time.Millisecond, 5 * time.Second}
 
 // nextAction is what must happen to a message after an attempt.
@@ -62,7 +63,7 @@ func hasCodeOf(err error, targets ...error) bool {
 	return ok && slices.ContainsFunc(targets, e.Is)
 }
 
-// isTxnFailure reports whether the cluster rejected what a handler produced.
+// isTxnFailure reports whether the cluster rejected a handler's transaction or result.
 func isTxnFailure(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Op == "begin" {

@@ -56,7 +56,8 @@ func everyInboxResponse() (all []*kvoncev1.Response) {
 	return all
 }
 
-// goAction returns what the Go client tells the queue after response, or "" while it holds a grant.
+// goAction returns the action that the Go client reports to the queue after response, or "" while
+// it holds a grant.
 func goAction(t *testing.T, op string, response *kvoncev1.Response) string {
 	r := &inboxResponse{response: response}
 	err := r.failure(op, &Message{})

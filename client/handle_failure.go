@@ -21,7 +21,8 @@ type attemptFailure struct {
 	err error
 	// action is actionRetry, unless a shutdown, the cluster or the configuration is at fault.
 	action nextAction
-	// interrupted marks a cancellation or timeout, which must be no worse than a crash.
+	// interrupted marks a cancellation or timeout. The message is then as retryable as after a
+	// crash.
 	interrupted        bool
 	inCommit, lostRace bool
 }
@@ -36,7 +37,8 @@ func commitFailure(err error) *attemptFailure {
 // handlerFailure decides whether a handler's error is the fault of the message.
 func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err error) *attemptFailure {
 	f := &attemptFailure{err: err, action: actionRetry, interrupted: handlerCtx.Err() != nil || isInterruption(err)}
-	// A deadline on Handle limits one message, so exceeding it is a failure. On Run it is a shutdown.
+	// A deadline on Handle limits one message, so exceeding it is a failure. On Run it is a
+	// shutdown.
 	shutdown := errors.Is(ctx.Err(), context.Canceled) || ctx.Err() != nil && t.consumer.holdsMessages
 	cause := context.Cause(handlerCtx)
 	renewalFailed := t.consumer.extended && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
@@ -86,7 +88,7 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 	return d
 }
 
-// beginBriefly requests a short lease, so that a crash does not hold up the message for long.
+// beginBriefly requests a short lease, so that a worker crash does not block the message for long.
 func (t *task) beginBriefly(ctx context.Context) (*Grant, *Receipt, error) {
 	brief := *t.consumer
 	brief.lease = uint64(gracePeriod.Milliseconds())
@@ -100,7 +102,7 @@ func (t *task) beginBriefly(ctx context.Context) (*Grant, *Receipt, error) {
 // fail ends a grant after a failure.
 func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) disposition {
 	c := t.consumer
-	if !c.holdsMessages { // Handle leaves waiting for the cluster to the broker
+	if !c.holdsMessages { // under Handle, the broker redelivers after an outage
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, gracePeriod)
 		defer cancel()
@@ -111,14 +113,15 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 	}
 	retryable := c.holdsMessages || f.interrupted || f.lostRace
 	switch {
-	case c.span == 0 || !retryable || isGiveUp(f.err):
-		a, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
-		return t.afterRelease(f, Unknown, &a, err)
+	case c.idempotencyWindow == 0 || !retryable || isGiveUp(f.err):
+		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
+		return t.afterRelease(f, Unknown, &resp, err)
 	case g.tracked:
-		a, err := g.release(ctx, f.recordedText())
-		return t.afterRelease(f, Unknown, &a, err)
+		resp, err := g.release(ctx, f.recordedText())
+		return t.afterRelease(f, Unknown, &resp, err)
 	}
-	// Abandon would either make the message uncertain or erase its window, so the lease must expire.
+	// Abandon would either make the message uncertain or erase its window, so the lease must
+	// expire.
 	d := t.retryAfterFailure(f, handlerFailed(Unknown, f.err, nil))
 	d.delay, d.rerun = max(d.delay, g.remaining()), false
 	return d
@@ -137,7 +140,7 @@ func (t *task) count(g *Grant, f *attemptFailure) {
 	switch {
 	case g.tracked:
 		t.failures = g.failures
-	case !t.consumer.holdsMessages: // the grants of earlier deliveries are the only evidence
+	case !t.consumer.holdsMessages: // estimate failures from the grants of earlier deliveries
 		t.failures = g.attempt - min(g.attempt, t.grants)
 	}
 	if f.counts() {
@@ -146,30 +149,31 @@ func (t *task) count(g *Grant, f *attemptFailure) {
 	}
 }
 
-// failUnsent ends a grant that had no external side effect, and rejects the message if it is due.
+// failUnsent ends a grant that had no external side effect. It rejects the message permanently if
+// the handler returned GiveUp or the attempt limit is reached.
 func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disposition {
 	if reason := t.rejection(g, f); reason != nil {
-		a, err := g.abandon(ctx, &kvoncev1.Abandon{NotSent: true, GiveUp: true, Reason: failureText(reason)})
-		if a.result().GetStatus() == kvoncev1.InboxResult_DEAD {
+		resp, err := g.abandon(ctx, &kvoncev1.Abandon{NotSent: true, GiveUp: true, Reason: failureText(reason)})
+		if resp.result().GetStatus() == kvoncev1.InboxResult_DEAD {
 			f.err = reason
 		}
 		if !hasCodeOf(err, ErrInboxFull) {
-			return t.afterRelease(f, NotApplied, &a, err)
+			return t.afterRelease(f, NotApplied, &resp, err)
 		}
 		f.err = fmt.Errorf("%w; cannot store a dead letter: %w", f.err, err)
 	}
-	a, err := g.abandon(ctx, &kvoncev1.Abandon{NotSent: true, Reason: f.recordedText()})
+	resp, err := g.abandon(ctx, &kvoncev1.Abandon{NotSent: true, Reason: f.recordedText()})
 	if err == nil {
 		t.unsentGrants++
 	}
-	return t.afterRelease(f, NotApplied, &a, err)
+	return t.afterRelease(f, NotApplied, &resp, err)
 }
 
 // rejection returns the reason to reject the message permanently, or nil to retry it.
 func (t *task) rejection(g *Grant, f *attemptFailure) error {
 	maybeSent := g.maybeSent
 	if !g.tracked {
-		maybeSent = t.consumer.span > 0 && g.attempt > t.unsentGrants+1
+		maybeSent = t.consumer.idempotencyWindow > 0 && g.attempt > t.unsentGrants+1
 	}
 	switch limit := t.consumer.maxAttempts; {
 	case isGiveUp(f.err):
@@ -181,12 +185,12 @@ func (t *task) rejection(g *Grant, f *attemptFailure) error {
 }
 
 // afterRelease returns the disposition for the cluster's response to Abandon or Release.
-func (t *task) afterRelease(f *attemptFailure, o Outcome, a *inboxResponse, err error) disposition {
-	if a.completed() {
-		return t.dispose(a.receipt(), nil)
+func (t *task) afterRelease(f *attemptFailure, o Outcome, resp *inboxResponse, err error) disposition {
+	if resp.completed() {
+		return t.dispose(resp.receipt(), nil)
 	}
 	failed := handlerFailed(o, f.err, err)
-	if s := a.result().GetStatus(); s == kvoncev1.InboxResult_DEAD || s == kvoncev1.InboxResult_UNCERTAIN {
+	if s := resp.result().GetStatus(); s == kvoncev1.InboxResult_DEAD || s == kvoncev1.InboxResult_UNCERTAIN {
 		failed.Code = statusCode(s)
 		if s == kvoncev1.InboxResult_UNCERTAIN {
 			failed.Outcome = Unknown
@@ -211,9 +215,9 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 }
 
 // handlerFailed combines a handler's error with the error from releasing its grant, if any.
-func handlerFailed(o Outcome, cause, also error) *Error {
-	if also != nil {
-		cause = fmt.Errorf("%w; %w", cause, also)
+func handlerFailed(o Outcome, cause, releaseErr error) *Error {
+	if releaseErr != nil {
+		cause = fmt.Errorf("%w; %w", cause, releaseErr)
 	}
 	return &Error{Op: "handle", Code: CodeHandlerFailed, Outcome: o, Cause: cause}
 }

@@ -179,7 +179,7 @@ func applying(op Op) Handler {
 	}
 }
 
-// preceded calls before at the start of each run of h.
+// preceded returns a handler that calls before and then h.
 func preceded(before func(), h Handler) Handler {
 	return func(ctx context.Context, w *Work) ([]byte, error) {
 		before()

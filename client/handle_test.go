@@ -230,10 +230,10 @@ func TestHandleLogsIgnoredOptionsAndStaleMessages(t *testing.T) {
 func TestHandleNeverAcknowledgesAnUnknownStatus(t *testing.T) {
 	for _, s := range []kvoncev1.InboxResult_Status{0, 99, kvoncev1.InboxResult_ABANDONED} {
 		f, response := newFakeCluster(t, 1), granted(0, 0)
-		response.answer.GetCommand().GetInbox().Status = s
-		f.does(writes(always(response)))
+		response.response.GetCommand().GetInbox().Status = s
+		f.setScript(writes(always(response)))
 		for mode, options := range localModes {
-			out := handleOnce(soon(t), f.open().Consumer(mode, options...), payment, returning(nil))
+			out := handleOnce(testCtx(t), f.open().Consumer(mode, options...), payment, returning(nil))
 			require.ErrorContains(t, out.err, string(CodeUnknownStatus))
 			require.Equal(t, Unknown, OutcomeOf(out.err))
 			require.Equal(t, handled{err: out.err, delay: time.Second}, *out)

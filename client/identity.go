@@ -13,22 +13,27 @@ const (
 	saltBytes   = 16
 )
 
-// identity is a registered client as its owner knows it: all that must be kept to go on as this client.
+// identity is the client-side state of a registration: everything needed to keep sending requests
+// under one client ID.
 type identity struct {
 	id          uint64
 	secret      []byte
 	incarnation []byte
 	ttlMs       uint64
 	window      *window
-	// ended reports that the log has ended this client, or that its lifetime is over and it is left to
-	// expire. Its unresolved requests are still retried; no new ones are sent.
+	// ended reports that the cluster has ended this registration, or that its lifetime has passed
+	// and the client is letting it expire. Its unresolved requests are still retried; no new ones
+	// are sent.
 	ended bool
-	// forgotten tells that the cluster itself is no more: nothing can be asked.
-	forgotten bool
-	// resumed tells that the identity comes from a journal which may be an old copy; probe is the request that finds out.
+	// clusterLost reports that the registration's cluster is gone, so its requests cannot be
+	// resolved.
+	clusterLost bool
+	// resumed reports that the identity was loaded from a journal that may be an outdated copy.
+	// probe is the request that checks this.
 	resumed bool
 	probe   *call
-	// confirmed is when the latest request was sent that certainly restarted the TTL in the cluster.
+	// confirmed is the send time of the latest request that is known to have restarted the TTL in
+	// the cluster.
 	confirmed time.Time
 	// lifetime is nil until the identity has written an ephemeral key.
 	lifetime *lifetime
@@ -39,20 +44,20 @@ func newIdentity(secret []byte, r *kvoncev1.Registered) *identity {
 		window: newWindow(r.GetWindow())}
 }
 
-// drawSecret draws the secret of a registration.
-func drawSecret() []byte { return random(secretBytes) }
+// newSecret generates a random secret for a registration.
+func newSecret() []byte { return random(secretBytes) }
 
-// verifierOf returns what a registration shows of a secret.
+// verifierOf returns the hash that a registration request sends in place of the secret.
 func verifierOf(secret []byte) []byte {
 	v := sha256.Sum256(secret)
 	return v[:]
 }
 
-// drawSalt draws the salt of a request, which tells it from any other with the same content.
-func drawSalt() []byte { return random(saltBytes) }
+// newSalt generates a random salt, which distinguishes a request from others with the same content.
+func newSalt() []byte { return random(saltBytes) }
 
 func random(n int) []byte {
 	b := make([]byte, n)
-	_, _ = rand.Read(b) // never fails, says crypto/rand
+	_, _ = rand.Read(b) // documented never to fail
 	return b
 }

@@ -15,12 +15,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A registration whose answer was lost is repeated with the same verifier: one client comes of it.
-func TestRegistrationIsRepeated(t *testing.T) {
+// A registration whose response was lost is retried with the same verifier, so only one client is
+// created.
+func TestRetriedRegistrationCreatesOneClient(t *testing.T) {
 	f := newFakeCluster(t, 3)
-	f.does(once(isRegister, always(cutOff)))
+	f.setScript(once(isRegister, always(applyAndDisconnect)))
 	c := f.open(WithName("shop"), WithTTL(time.Minute), WithOrdered())
-	require.NoError(t, c.put(soon(t), "k"))
+	require.NoError(t, c.put(testCtx(t), "k"))
 	require.Len(t, f.registry.view().clients, 1)
 	require.EqualValues(t, 1, c.ClientID())
 	sent := f.requests(isRegister)
@@ -30,20 +31,21 @@ func TestRegistrationIsRepeated(t *testing.T) {
 	require.Equal(t, "shop", b.GetName())
 	require.EqualValues(t, 60_000, b.GetTtlMs())
 	require.True(t, b.GetOrdered())
-	require.Zero(t, sent[1].client, "nobody is named in the hello of a registration")
+	require.Zero(t, sent[1].client, "the handshake before a registration has no client ID")
 }
 
-// A verifier that is another client's, before an id is known, is drawn anew.
-func TestVerifierUsed(t *testing.T) {
+// If another client already uses the verifier, the registration is retried with a new one.
+func TestRegistrationReplacesAVerifierThatIsInUse(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(once(isRegister, func() action { return refuse(kvoncev1.Code_VERIFIER_USED) }))
-	require.NoError(t, f.open().put(soon(t), "k"))
+	f.setScript(once(isRegister, func() action { return refuse(kvoncev1.Code_VERIFIER_USED) }))
+	require.NoError(t, f.open().put(testCtx(t), "k"))
 	sent := f.requests(isRegister)
 	require.NotEqual(t, sent[0].request.GetRegister().GetVerifier(), sent[1].request.GetRegister().GetVerifier())
 }
 
-// A cluster that is full refuses, and the registration is tried until the caller's context ends; the error says why.
-func TestClientsFull(t *testing.T) {
+// While the client registry is full, the registration is retried until the caller's context is
+// done. The error reports the reason.
+func TestRegistrationIsRetriedWhileRegistryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.registry.maxClients = 0
@@ -54,7 +56,7 @@ func TestClientsFull(t *testing.T) {
 		require.Equal(t, NotApplied, OutcomeOf(err))
 
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(soon(t), "k") }()
+		go func() { waiting <- c.put(testCtx(t), "k") }()
 		f.registry.mu.Lock()
 		f.registry.maxClients = 1
 		f.registry.mu.Unlock()
@@ -62,60 +64,61 @@ func TestClientsFull(t *testing.T) {
 	})
 }
 
-// A registration that can't be made fails the writes that wait for it, and the next one tries again.
-func TestRegistrationRefused(t *testing.T) {
+// A rejected registration fails the writes that are waiting for it. The next write registers again.
+func TestRejectedRegistrationFailsWaitingWrites(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(once(isRegister, func() action { return refuse(kvoncev1.Code_INVALID) }))
+	f.setScript(once(isRegister, func() action { return refuse(kvoncev1.Code_INVALID) }))
 	c := f.open(WithTTL(time.Hour))
-	err := c.put(soon(t), "k")
+	err := c.put(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrInvalid)
 	require.Equal(t, NotApplied, OutcomeOf(err))
-	require.NoError(t, c.put(soon(t), "k"))
+	require.NoError(t, c.put(testCtx(t), "k"))
 }
 
-// With eager registration Open returns a registered client, or an error.
+// With eager registration, Open returns either a registered client or an error.
 func TestEagerRegistration(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	require.NotZero(t, f.open(WithEagerRegistration()).ClientID())
 
-	f.does(func(*fakeNode, *kvoncev1.Request) action { return ignore })
+	f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore })
 	_, err := Open(within(t, 50*time.Millisecond), WithEndpoints(f.endpoints()...), WithDialOptions(dialer(f)), WithEagerRegistration())
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	f.does(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_INVALID) })
-	_, err = Open(soon(t), WithEndpoints(f.endpoints()...), WithDialOptions(dialer(f)), WithEagerRegistration())
+	f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_INVALID) })
+	_, err = Open(testCtx(t), WithEndpoints(f.endpoints()...), WithDialOptions(dialer(f)), WithEagerRegistration())
 	require.ErrorIs(t, err, ErrInvalid)
 }
 
-// Reads register nobody.
+// Reads do not register the client.
 func TestReadsDoNotRegister(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	c := f.open()
-	_, err := c.Get(soon(t), "k")
+	_, err := c.Get(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrNotFound)
 	require.Empty(t, f.requests(isRegister))
-	require.NoError(t, c.put(soon(t), "k"))
-	_, err = c.Get(soon(t), "k")
+	require.NoError(t, c.put(testCtx(t), "k"))
+	_, err = c.Get(testCtx(t), "k")
 	require.NoError(t, err)
 }
 
-// held answers no write.
-type held struct{ apply bool }
+// muteWrites is a script that never responds to writes. It applies them only if apply is set.
+type muteWrites struct{ apply bool }
 
-func (h held) script(_ *fakeNode, r *kvoncev1.Request) action {
+func (h muteWrites) script(_ *fakeNode, r *kvoncev1.Request) action {
 	if isWrite(r) {
 		return action{apply: h.apply, mute: true}
 	}
 	return serve
 }
 
-// A client that expired gets a verdict on each request: what took effect is applied, with its answer gone; what didn't
-// is sent under the next registration while its caller waits (G4, G10).
-func TestExpiry(t *testing.T) {
+// An expired client learns the outcome of each request. A write that ran is reported as Applied,
+// without its response. A write that did not run is resent under the next registration if its
+// caller is still waiting (G4, G10).
+func TestExpiredClientResendsOnlyWritesThatDidNotRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		var before atomic.Bool
 		before.Store(true)
-		f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 			if isWrite(r) && before.Load() {
 				return action{apply: strings.HasPrefix(string(r.GetWrite().GetCommand().GetPut().GetKey()), "ran"), mute: true}
 			}
@@ -126,9 +129,9 @@ func TestExpiry(t *testing.T) {
 		for _, key := range []string{"ran 1", "lost 1", "ran 2", "lost 2"} {
 			result := make(chan error, 1)
 			results[key] = result
-			go func() { result <- c.put(soon(t), key) }()
+			go func() { result <- c.put(testCtx(t), key) }()
 		}
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 4 }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 4 }, testTimeout, time.Millisecond)
 		old := c.ClientID()
 		before.Store(false)
 		f.registry.expire()
@@ -152,11 +155,11 @@ func TestExpiry(t *testing.T) {
 		for _, s := range f.requests(func(r *kvoncev1.Request) bool { return string(r.GetWrite().GetCommand().GetPut().GetKey()) == "lost 1" }) {
 			salts[fmt.Sprintf("%d %x", s.client, s.request.GetWrite().GetSalt())] = true
 		}
-		require.Len(t, salts, 2, "another request, with another salt")
+		require.Len(t, salts, 2, "a reissued write must have a new salt")
 	})
 }
 
-// restart breaks every stream.
+// restart restarts all nodes, which breaks every stream.
 func (f *fakeCluster) restart() {
 	for _, n := range f.nodes {
 		n.stop()
@@ -164,28 +167,29 @@ func (f *fakeCluster) restart() {
 	}
 }
 
-// The verdict on a request that its caller has given up is its end: it isn't sent under another registration.
-func TestG10ExpiryOfAbandonedRequests(t *testing.T) {
+// After the client expires, a write whose caller has stopped waiting gets its final outcome. It is
+// not resent under a new registration.
+func TestG10AbandonedWritesAreNotResentAfterExpiry(t *testing.T) {
 	for _, ran := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ran=%v", ran), func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.does(held{apply: ran}.script)
+			f.setScript(muteWrites{apply: ran}.script)
 			c := f.open()
-			u := unknown(t, put(c, "k"))
+			u := requireUnknown(t, put(c, "k"))
 			require.Eventually(t, func() bool {
 				return len(f.requests(isWrite)) == 1 && ran == (f.registry.view().keys["k"] != nil)
-			}, patience, time.Millisecond, "the request is there before the client expires")
-			f.does(nil)
+			}, testTimeout, time.Millisecond, "the request must arrive before the client expires")
+			f.setScript(nil)
 			f.registry.expire()
 			f.restart()
-			_, err := u.Wait(soon(t))
+			_, err := u.Wait(testCtx(t))
 			require.ErrorIs(t, err, ErrClientExpired)
 			want := NotApplied
 			if ran {
 				want = Applied
 			}
 			require.Equal(t, want, OutcomeOf(err))
-			require.NoError(t, c.put(soon(t), "next"))
+			require.NoError(t, c.put(testCtx(t), "next"))
 			require.Equal(t, ran, f.registry.view().keys["k"] != nil)
 			for _, s := range f.requests(isWrite) {
 				if string(s.request.GetWrite().GetCommand().GetPut().GetKey()) == "k" {
@@ -196,15 +200,15 @@ func TestG10ExpiryOfAbandonedRequests(t *testing.T) {
 	}
 }
 
-// The requests of an ordered client that never ran are sent under the next registration in their order, before calls
-// that were never sent.
-func TestExpiryKeepsTheOrder(t *testing.T) {
+// After an ordered client expires, the writes that did not run are resent under the next
+// registration in their original order, before any write that was never sent.
+func TestOrderedClientKeepsWriteOrderAfterExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.registry.window = 6
 		var before atomic.Bool
 		before.Store(true)
-		f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 			if isWrite(r) && before.Load() {
 				return ignore
 			}
@@ -212,9 +216,9 @@ func TestExpiryKeepsTheOrder(t *testing.T) {
 		})
 		c := f.open(WithOrdered())
 		var calls sync.WaitGroup
-		for i := range 9 { // six are sent, three wait
+		for i := range 9 { // six are sent, and three wait for the window
 			calls.Go(func() {
-				if _, err := c.Append(soon(t), "log", []byte{'a' + byte(i)}); err != nil {
+				if _, err := c.Append(testCtx(t), "log", []byte{'a' + byte(i)}); err != nil {
 					t.Error(err)
 				}
 			})
@@ -222,7 +226,7 @@ func TestExpiryKeepsTheOrder(t *testing.T) {
 				c.mu.Lock()
 				defer c.mu.Unlock()
 				return c.engine.open == i+1 && (i >= 6 || len(f.requests(isWrite)) == i+1)
-			}, patience, time.Millisecond)
+			}, testTimeout, time.Millisecond)
 		}
 		f.registry.expire()
 		before.Store(false)
@@ -232,104 +236,104 @@ func TestExpiryKeepsTheOrder(t *testing.T) {
 	})
 }
 
-// A call is sent under a bounded number of registrations.
-func TestExpiryAgainAndAgain(t *testing.T) {
+// A write is moved to a new registration at most maxReissues times.
+func TestReissuesAfterRepeatedExpiryAreLimited(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 		if isWrite(r) {
 			f.registry.expire()
 		}
 		return serve
 	})
-	err := f.open().put(soon(t), "k")
+	err := f.open().put(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrClientExpired)
 	require.Equal(t, NotApplied, OutcomeOf(err))
 	require.Len(t, f.requests(isWrite), maxReissues+1)
 }
 
-// A client that the cluster doesn't know isn't taken for a new one (G8): what was sent is unknown for good, and only new
-// calls get a new registration (G10).
-func TestG10UnknownClient(t *testing.T) {
+// The cluster does not treat an unknown client as a new one (G8). Writes that were already sent
+// stay Unknown permanently, and only new calls use a new registration (G10).
+func TestG10WritesOfUnknownClientAreNotResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(held{}.script)
+		f.setScript(muteWrites{}.script)
 		c := f.open()
 		sent := make(chan error, 1)
-		go func() { sent <- c.put(soon(t), "k") }()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, patience, time.Millisecond)
+		go func() { sent <- c.put(testCtx(t), "k") }()
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		old := c.ClientID()
-		f.does(nil)
+		f.setScript(nil)
 		f.registry.wipe()
 		f.restart()
 		err := <-sent
 		require.ErrorIs(t, err, ErrUnknownClient)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		require.NoError(t, c.put(soon(t), "next"))
+		require.NoError(t, c.put(testCtx(t), "next"))
 		require.NotEqual(t, old, c.ClientID())
 		require.Nil(t, f.registry.view().keys["k"])
 	})
 }
 
-// An idle client that expired registers anew for the next write, and nothing is lost or said.
-func TestExpiryOfIdleClient(t *testing.T) {
+// An idle client that has expired registers again on its next write, without returning an error.
+func TestIdleClientRegistersAgainAfterExpiry(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	require.NoError(t, c.put(soon(t), "a"))
+	require.NoError(t, c.put(testCtx(t), "a"))
 	f.registry.expire()
-	require.NoError(t, c.put(soon(t), "b"))
+	require.NoError(t, c.put(testCtx(t), "b"))
 	require.EqualValues(t, 2, c.ClientID())
 }
 
-// When another cluster answers at every endpoint, requests that were sent are unknown, and no other goes there: the client stays
-// with its cluster, which may come back.
-func TestClusterIsGone(t *testing.T) {
+// If every endpoint belongs to another cluster, writes that were sent fail as Unknown, and no
+// request goes to that cluster. The client stays bound to its own cluster, which may come back.
+func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
-		f.does(held{}.script)
+		f.setScript(muteWrites{}.script)
 		c := f.open()
 		sent := make(chan error, 1)
-		go func() { sent <- c.put(soon(t), "k") }()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, patience, time.Millisecond)
-		f.does(nil)
-		own := f.registry.rename([]byte("fedcba9876543210"))
+		go func() { sent <- c.put(testCtx(t), "k") }()
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
+		f.setScript(nil)
+		own := f.registry.setIncarnation([]byte("fedcba9876543210"))
 		f.restart()
 		err := <-sent
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, Unknown, OutcomeOf(err))
 		for range 3 {
-			err = c.put(soon(t), "next")
+			err = c.put(testCtx(t), "next")
 			require.ErrorIs(t, err, ErrWrongCluster)
 			require.Equal(t, NotApplied, OutcomeOf(err))
 		}
 		require.Empty(t, f.registry.view().keys)
-		f.registry.rename(own)
+		f.registry.setIncarnation(own)
 		f.restart()
-		require.NoError(t, c.put(soon(t), "next"))
+		require.NoError(t, c.put(testCtx(t), "next"))
 		for _, s := range f.requests(isWrite)[1:] {
 			require.NotEqual(t, "k", string(s.request.GetWrite().GetCommand().GetPut().GetKey()), "never to another cluster")
 		}
 	})
 }
 
-// When the only node that answers is of another cluster, the silence of the others proves nothing: calls wait for them, and those
-// that can't say why.
+// If the only reachable node belongs to another cluster, the unreachable nodes may still come back.
+// Calls wait for them, and a call that times out reports ErrWrongCluster.
 func TestClientStaysWithItsClusterWhileItIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.nodes[2].wrong = true
 		c := f.open()
-		require.NoError(t, c.put(soon(t), "a"))
+		require.NoError(t, c.put(testCtx(t), "a"))
 		id := c.ClientID()
 		f.nodes[0].stop()
 		f.nodes[1].stop()
-		synctest.Wait() // until the client has noticed
+		synctest.Wait() // wait until the client has noticed the outage
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		err := c.put(ctx, "b")
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(soon(t), "c") }()
+		go func() { waiting <- c.put(testCtx(t), "c") }()
 		synctest.Wait()
 		f.nodes[0].start()
 		f.nodes[1].start()
@@ -338,40 +342,42 @@ func TestClientStaysWithItsClusterWhileItIsDown(t *testing.T) {
 	})
 }
 
-// One endpoint of another cluster among good ones costs nobody anything.
-func TestOneWrongEndpoint(t *testing.T) {
+// One endpoint that belongs to another cluster does not affect a client whose other endpoints are
+// correct.
+func TestClientToleratesOneEndpointOfAnotherCluster(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	f.nodes[1].wrong = true
 	c := f.open(WithEndpoints(f.nodes[2].addr, f.nodes[0].addr, f.nodes[1].addr))
-	require.NoError(t, c.put(soon(t), "a"))
+	require.NoError(t, c.put(testCtx(t), "a"))
 	id := c.ClientID()
 	for range 3 {
 		f.nodes[0].stop()
 		f.nodes[0].start()
-		require.NoError(t, c.put(soon(t), "b"))
+		require.NoError(t, c.put(testCtx(t), "b"))
 	}
 	require.Equal(t, id, c.ClientID())
 }
 
-// An ordered client's requests run in the order of their sequences, although copies are refused and streams break.
-func TestOrderedClient(t *testing.T) {
+// An ordered client's writes are applied in sequence order, even when attempts are refused and
+// streams break.
+func TestOrderedClientKeepsWriteOrderUnderFaults(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	var n atomic.Int64
-	f.does(writes(func() action {
+	f.setScript(writes(func() action {
 		switch n.Add(1) % 17 {
 		case 3:
 			return refuse(kvoncev1.Code_BUSY)
 		case 9:
-			return drop
+			return disconnect
 		case 14:
-			return cutOff
+			return applyAndDisconnect
 		}
 		return serve
 	}))
 	timing := defaultTiming()
 	timing.reconnect = backoff{time.Millisecond, 5 * time.Millisecond}
 	c := f.open(WithOrdered(), withTiming(timing))
-	require.NoError(t, c.put(soon(t), "warm"))
+	require.NoError(t, c.put(testCtx(t), "warm"))
 	want := ""
 	var calls sync.WaitGroup
 	for i := range 40 {
@@ -379,17 +385,17 @@ func TestOrderedClient(t *testing.T) {
 		want += letter
 		queued := c.queued()
 		calls.Go(func() {
-			if _, err := c.Append(soon(t), "log", []byte(letter)); err != nil {
+			if _, err := c.Append(testCtx(t), "log", []byte(letter)); err != nil {
 				t.Error(err)
 			}
 		})
-		require.Eventually(t, func() bool { return c.queued() > queued }, patience, 100*time.Microsecond)
+		require.Eventually(t, func() bool { return c.queued() > queued }, testTimeout, 100*time.Microsecond)
 	}
 	calls.Wait()
 	require.Equal(t, want, string(f.registry.view().keys["log"]))
 }
 
-// queued counts the calls that have been taken in since the client registered.
+// queued returns a counter that increases with each write that the client accepts.
 func (c *Client) queued() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -116,7 +116,8 @@ func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
 	}
 }
 
-// between returns the span from one cluster time to another, 0 when that is before.
+// between returns the duration between two cluster times in milliseconds, or 0 if to is before
+// from.
 func between(from, to uint64) time.Duration {
 	return time.Duration(to-min(from, to)) * time.Millisecond
 }
@@ -156,13 +157,14 @@ func (x Inbox) Stats(ctx context.Context, options ...ReadOption) (*kvoncev1.Inbo
 	return r.GetRead().GetInbox().GetStats(), err
 }
 
-// change makes a call that changes something, under this client.
+// change sends an inbox call that modifies state, as an ordinary exactly-once write.
 func (x Inbox) change(ctx context.Context, op string, m *kvoncev1.InboxCall) (Meta, error) {
 	r, err := x.client.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}})
 	return r.Meta, explainUnknownCall(err)
 }
 
-// explainUnknownCall names the remedy when a node of version 0.2.0 or older rejects a newer call.
+// explainUnknownCall adds upgrade advice to the error when a node of version 0.2.0 or older rejects
+// a newer call.
 func explainUnknownCall(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Code != wireCode(kvoncev1.Code_INVALID_ARGUMENT) || !strings.Contains(e.Message, "of an unknown kind") {
@@ -179,22 +181,24 @@ func (x Inbox) query(ctx context.Context, op string, options []ReadOption, reque
 	return r, err
 }
 
-// listing reads a list of the inbox a page at a time: W is an element on the wire, T what the caller gets.
+// listing reads an inbox list one page at a time. W is the protobuf element type, and T is the type
+// returned to the caller.
 type listing[W, T any] struct {
 	op string
-	// after asks for at most limit elements after the last one of the page before; that is zero for the first page.
+	// after builds the request for up to limit elements that follow last. For the first page, last
+	// is the zero value.
 	after    func(last W, limit uint64) *kvoncev1.InboxRead
 	elements func(*kvoncev1.InboxView) []W
-	// convert turns an element into what it was at a cluster time.
+	// convert converts an element. Durations are computed relative to the cluster time now.
 	convert func(element W, now uint64) T
 }
 
 func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var last W
-		left := readOptionsOf(options).limit
+		remaining := readOptionsOf(options).limit
 		for {
-			r, err := x.query(ctx, l.op, options, l.after(last, left))
+			r, err := x.query(ctx, l.op, options, l.after(last, remaining))
 			if err != nil {
 				var none T
 				yield(none, err)
@@ -206,10 +210,10 @@ func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) 
 					return
 				}
 			}
-			if !r.GetRead().GetMore() || len(page) == 0 || uint64(len(page)) == left {
+			if !r.GetRead().GetMore() || len(page) == 0 || uint64(len(page)) == remaining {
 				return
 			}
-			left -= min(left, uint64(len(page)))
+			remaining -= min(remaining, uint64(len(page)))
 		}
 	}
 }

@@ -35,6 +35,6 @@ func (x Inbox) ResumeAll(ctx context.Context) (Meta, error) {
 // AllPaused reports whether consumers are paused unless individually resumed, as after
 // [Inbox.PauseAll] or a restore with --pause-consumers. See also [ConsumerSettings].
 func (x Inbox) AllPaused(ctx context.Context, options ...ReadOption) (bool, error) {
-	r, err := x.query(ctx, "consumers", options, consumersQuestion("", &kvoncev1.ListConsumers{Limit: 1}))
+	r, err := x.query(ctx, "consumers", options, consumersQuery("", &kvoncev1.ListConsumers{Limit: 1}))
 	return r.GetRead().GetInbox().GetAllPaused(), err
 }

@@ -13,21 +13,22 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A program passes on what a person wrote into its configuration.
-func TestEndpointsAsTyped(t *testing.T) {
+// Endpoints may be given as they appear in a configuration file: comma-separated, with spaces and a
+// trailing comma.
+func TestEndpointsAcceptCommaSeparatedLists(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	list := " " + strings.Join(f.endpoints(), ", ") + ","
 	for _, o := range []Option{WithEndpoints(list), WithPinnedEndpoints(strings.Split(list, ",")...)} {
-		_, err := f.open(o).Put(soon(t), "k", []byte("v"))
+		_, err := f.open(o).Put(testCtx(t), "k", []byte("v"))
 		require.NoError(t, err)
 	}
 	_, err := Open(t.Context(), WithEndpoints("http://127.0.0.1:4301/"))
 	require.ErrorContains(t, err, "is an HTTP URL; use host:port")
-	_, err = f.open().Status(soon(t), "http://127.0.0.1:4301/")
+	_, err = f.open().Status(testCtx(t), "http://127.0.0.1:4301/")
 	require.ErrorIs(t, err, ErrInvalid)
 }
 
-func TestLoopbackHasNoProxy(t *testing.T) {
+func TestLoopbackAddressesAreRecognized(t *testing.T) {
 	for addr, want := range map[string]bool{
 		"127.0.0.1:4101": true, "127.8.8.8:1": true, "[::1]:4101": true, ":4101": true, "localhost:4101": true, "LocalHost.:4101": true, "n1.localhost:4101": true,
 		"10.0.0.1:4101": false, "kv.example.org:4101": false, "localhost.example.org:4101": false, "dns:///localhost": false,
@@ -36,24 +37,25 @@ func TestLoopbackHasNoProxy(t *testing.T) {
 	}
 }
 
-// A message whose own key is too long can never be taken, and its queue hears so.
-func TestKeyOfAMessageTooLong(t *testing.T) {
+// A message whose key is too long can never be processed, so Handle tells the queue to dead-letter
+// it.
+func TestHandleDeadLettersMessageWithOversizedKey(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	q := &queue{}
-	_, err := f.open().Consumer("c").Handle(soon(t), Message{Key: strings.Repeat("m", 4097), Delivery: q}, func(context.Context, *Work) ([]byte, error) { return nil, nil })
+	q := &fakeDelivery{}
+	_, err := f.open().Consumer("c").Handle(testCtx(t), Message{Key: strings.Repeat("m", 4097), Delivery: q}, func(context.Context, *Work) ([]byte, error) { return nil, nil })
 	require.ErrorIs(t, err, ErrKeyTooLong)
-	require.Equal(t, "dead letter", q.said)
+	require.Equal(t, "dead letter", q.action)
 	require.ErrorIs(t, q.reason, ErrInvalid)
 }
 
-// Whoever can't write learns which address was tried, and whose it is.
-func TestErrorsNameTheAddress(t *testing.T) {
+// The error of a failed write names the unreachable address, and whether the leader advertised it.
+func TestErrorsNameTheUnreachableAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		const gone = "passthrough:///kv9.example.org:4101"
-		f.does(func(*fakeNode, *kvoncev1.Request) action {
+		f.setScript(func(*fakeNode, *kvoncev1.Request) action {
 			a := refuse(kvoncev1.Code_NOT_LEADER)
-			a.answer.Leader = &kvoncev1.Leader{NodeId: "n9", ClientAddress: gone}
+			a.response.Leader = &kvoncev1.Leader{NodeId: "n9", ClientAddress: gone}
 			return a
 		})
 		_, err := f.open().Put(within(t, 3*time.Second), "k", nil)
@@ -63,15 +65,16 @@ func TestErrorsNameTheAddress(t *testing.T) {
 		require.Equal(t, NotApplied, OutcomeOf(err))
 	})
 	e := newEngine(&config{endpoints: []string{"a:1"}})
-	e.endpoints.failed("b:2", time.Now())
+	e.endpoints.markFailed("b:2", time.Now())
 	refusal := &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "it doesn't lead", Leader: &kvoncev1.Leader{ClientAddress: "b:2"}}
-	require.ErrorContains(t, e.refusedBy(newCall(kindRead, "get"), refusal), "it doesn't lead; the leader advertises b:2, which is unreachable")
+	require.ErrorContains(t, e.refusalError(newCall(kindRead, "get"), refusal), "it doesn't lead; the leader advertises b:2, which is unreachable")
 }
 
-// A negative duration never becomes one that isn't there, which means for ever. Nothing is sent.
-func TestNegativeDurationsAreRefused(t *testing.T) {
+// A negative duration is rejected before anything is sent. It must not be treated as 0, which means
+// no limit.
+func TestNegativeDurationsAreRejected(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	c, ctx := f.open(), soon(t)
+	c, ctx := f.open(), testCtx(t)
 	put := OpPut("k", nil, TTL(-1))
 	for name, call := range map[string]func() error{
 		"put":         func() error { _, err := c.Put(ctx, "k", nil, TTL(-1), ReturnPrevious()); return err },
@@ -108,32 +111,34 @@ func TestNegativeDurationsAreRefused(t *testing.T) {
 	require.Empty(t, f.requests(func(*kvoncev1.Request) bool { return true }))
 }
 
-// An invalid option is no fault of the message, which must not end among the dead letters of its queue.
-func TestMessagesOutliveAnOptionThatCannotBe(t *testing.T) {
+// An invalid consumer option is not the message's fault, so the message must be retried, not
+// dead-lettered.
+func TestInvalidConsumerOptionDoesNotDeadLetterMessages(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	q := &queue{}
-	_, err := f.open().Consumer("c", WithLease(-1)).Handle(soon(t), Message{Key: "m", Delivery: q}, nil)
+	q := &fakeDelivery{}
+	_, err := f.open().Consumer("c", WithLease(-1)).Handle(testCtx(t), Message{Key: "m", Delivery: q}, nil)
 	require.ErrorIs(t, err, ErrInvalid)
-	require.Equal(t, "retry", q.said)
+	require.Equal(t, "retry", q.action)
 }
 
-type queue struct {
-	said   string
+type fakeDelivery struct {
+	action string
 	reason error
 }
 
-func (q *queue) Ack() error                { q.said = "ack"; return nil }
-func (q *queue) Retry(time.Duration) error { q.said = "retry"; return nil }
-func (q *queue) DeadLetter(r error) error  { q.said, q.reason = "dead letter", r; return nil }
+func (q *fakeDelivery) Ack() error                { q.action = "ack"; return nil }
+func (q *fakeDelivery) Retry(time.Duration) error { q.action = "retry"; return nil }
+func (q *fakeDelivery) DeadLetter(r error) error  { q.action, q.reason = "dead letter", r; return nil }
 
-// Who doesn't want to wait for room hears at once that there is none, and when there may be some.
-func TestWithoutWaitingForRoom(t *testing.T) {
+// With WithoutWaitingForRoom, a write fails immediately if the client registry is full, and the
+// error reports when to retry.
+func TestWithoutWaitingForRoomFailsFastWhenRegistryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.registry.maxClients = 0
 		c := f.open(WithoutWaitingForRoom())
 		begin := time.Now()
-		_, err := c.Put(soon(t), "k", []byte("v"))
+		_, err := c.Put(testCtx(t), "k", []byte("v"))
 		require.ErrorIs(t, err, ErrClientsFull)
 		require.ErrorContains(t, err, "try again in 20ms")
 		require.Equal(t, NotApplied, OutcomeOf(err))
@@ -142,7 +147,7 @@ func TestWithoutWaitingForRoom(t *testing.T) {
 		f.registry.mu.Lock()
 		f.registry.maxClients = 1
 		f.registry.mu.Unlock()
-		_, err = c.Put(soon(t), "k", []byte("v"))
-		require.NoError(t, err, "the next write asks again")
+		_, err = c.Put(testCtx(t), "k", []byte("v"))
+		require.NoError(t, err, "the next write retries the registration")
 	})
 }

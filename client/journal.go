@@ -12,53 +12,53 @@ import (
 
 var errOrdered = errors.New("was created with a different WithOrdered setting; open it with the original one")
 
-// recorder gathers what the engine does, until the journal is written next. It does no I/O. A client without a journal
-// has none, and a nil recorder records nothing.
+// recorder buffers the engine's state changes until the next journal write. It does no I/O. A
+// client without a journal has a nil recorder, which records nothing.
 type recorder struct {
 	changes []journal.Change
-	// labeled are the unresolved requests that have a label.
+	// labeled holds the unresolved requests that have a label, by label.
 	labeled map[string]*call
-	// now is the latest cluster time that a response had, in milliseconds.
+	// now is the latest cluster time seen in a response, in milliseconds.
 	now uint64
 }
 
-func (r *recorder) note(c journal.Change) {
+func (r *recorder) record(c journal.Change) {
 	if r != nil {
 		r.changes = append(r.changes, c)
 	}
 }
 
-// sent notes a request that is given a sequence.
+// sent records a request that has been assigned a sequence number.
 func (r *recorder) sent(c *call) {
 	if r == nil {
 		return
 	}
-	r.note(journal.Sent(c.label, &kvoncev1.Write{Sequence: c.seq, Salt: c.salt, Command: c.command}))
+	r.record(journal.Sent(c.label, &kvoncev1.Write{Sequence: c.seq, Salt: c.salt, Command: c.command}))
 	if c.label != "" {
 		r.labeled[c.label] = c
 	}
 }
 
-// resolved notes that a request is resolved, with what the log has decided if it has run.
+// resolved records that a request is resolved, along with its response if it ran.
 func (r *recorder) resolved(c *call) {
 	if r == nil {
 		return
 	}
-	r.note(journal.Resolved(c.seq, c.label, c.decision, r.now))
+	r.record(journal.Resolved(c.seq, c.label, c.decision, r.now))
 	c.decision = nil
 	if c.label != "" {
 		delete(r.labeled, c.label)
 	}
 }
 
-// take hands out what has gathered.
+// take returns the buffered changes and clears the buffer.
 func (r *recorder) take() []journal.Change {
 	changes := r.changes
 	r.changes = nil
 	return changes
 }
 
-// openJournal opens the journal and makes the engine go on where the last process was stopped.
+// openJournal opens the journal and restores the engine state that the previous process left.
 func (c *Client) openJournal() error {
 	j, err := journal.Open(c.config.journal)
 	if err != nil {
@@ -69,14 +69,15 @@ func (c *Client) openJournal() error {
 		err = c.engine.restore(s)
 	}
 	if err != nil {
-		_ = j.Close() // nothing was written
+		_ = j.Close() // nothing was written, so the error is irrelevant
 		return err
 	}
 	c.journal = j
 	return nil
 }
 
-// journalError is why a client with a journal can't be opened. What has run under a label nobody knows without the file.
+// journalError returns the error for a journal that cannot be opened. If the file is unreadable,
+// the outcome is Unknown, because only the journal records which labeled commands have run.
 func journalError(err error) error {
 	if errors.Is(err, ErrJournalLocked) || errors.Is(err, errOrdered) {
 		return fmt.Errorf("client: journal %w", err)
@@ -84,8 +85,9 @@ func journalError(err error) error {
 	return &Error{Op: "open", Code: CodeJournalFailed, Outcome: Unknown, Cause: err}
 }
 
-// restore takes on what a journal holds. What was in flight is cancelled under its own sequence: it has run, and then
-// the cancel brings its answer, or it never will.
+// restore loads the state from a journal. Each request that was in flight is cancelled under its
+// original sequence number. If it has already run, the cancellation returns its response; otherwise
+// it never runs.
 func (e *engine) restore(s *journal.State) error {
 	e.recorder = &recorder{labeled: make(map[string]*call)}
 	e.incarnation, e.secret = s.Incarnation, s.Secret
@@ -99,7 +101,7 @@ func (e *engine) restore(s *journal.State) error {
 		return errOrdered
 	}
 	e.id, e.secret, e.eager = newIdentity(s.Secret, s.Registered), nil, false
-	e.id.resumed, e.id.ended = true, e.behind(e.id)
+	e.id.resumed, e.id.ended = true, e.fromOldCluster(e.id)
 	e.id.window.restore(s)
 	for _, r := range s.Requests {
 		e.restoreCall(r)
@@ -111,7 +113,7 @@ func (e *engine) restore(s *journal.State) error {
 func (e *engine) restoreCall(r journal.Request) {
 	c := newCommand(kindWrite, command{op: "resume", pb: r.Write.GetCommand()})
 	c.label, c.salt, c.identity, c.seq = r.Label, r.Write.GetSalt(), e.id, r.Write.GetSequence()
-	c.attempts.lost = true // nobody knows what was sent
+	c.attempts.lost = true // the previous process may have sent it
 	e.orphan(c)
 	e.resends.add(c, time.Time{})
 	if c.label != "" {
@@ -119,14 +121,15 @@ func (e *engine) restoreCall(r journal.Request) {
 	}
 }
 
-// orphan takes in a request that no caller waits for, to be cancelled.
+// orphan adds a request that has no waiting caller and marks it for cancellation.
 func (e *engine) orphan(c *call) {
 	c.cancelling, c.abandoned = true, true
 	e.open++
 	e.abandoned++
 }
 
-// restore makes the window that of a journal: what was used and isn't unresolved is resolved.
+// restore rebuilds the window from a journal. Every used sequence number is resolved, unless the
+// journal lists it as unresolved.
 func (w *window) restore(s *journal.State) {
 	w.first = s.Next
 	if len(s.Requests) > 0 {
@@ -137,66 +140,68 @@ func (w *window) restore(s *journal.State) {
 	}
 	for seq := w.first; seq < s.Next; seq++ {
 		if !slices.ContainsFunc(s.Requests, func(r journal.Request) bool { return r.Write.GetSequence() == seq }) {
-			w.resolve(seq, keep)
+			w.resolve(seq, keepResponse)
 		}
 	}
 }
 
-// probe asks for the next sequence, by a cancel, before anything new is sent under an identity that comes from a journal,
-// or under the next one. If it has been used, the journal is an old copy and doesn't know what was done since.
+// probe checks whether the journal is outdated by cancelling the next sequence number. If that
+// number has already been used, the journal is an old copy that lacks later requests. No new write
+// is sent, under this registration or the next, until the probe finishes.
 func (f *frame) probe() {
 	id := f.e.id
-	if id.probe != nil || f.e.last || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
+	if id.probe != nil || f.e.deregistering || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
 		return
 	}
 	id.probe = newCommand(kindWrite, command{op: "resume", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}})
 	f.e.orphan(id.probe)
-	f.number(id.probe)
+	f.assignAndSend(id.probe)
 }
 
 const outdatedMessage = "the journal is an outdated copy that lacks later requests; check which were applied, then remove it"
 
-// examine notes what the journal must know of a response: the decision on a command that may have run, and whether the
-// journal itself is an old copy. Then the client stops: under another identity it would do again what the lost part of
-// the journal says is done.
-func (e *engine) examine(c *call, v responseClass, r *kvoncev1.Response) {
+// recordResponse captures the final response of a command that may have run, for the journal. It
+// stops the client if the response shows that the journal is outdated: under a new registration,
+// the client could repeat commands that only the missing part of the journal records as done.
+func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Response) {
 	e.recorder.now = max(e.recorder.now, r.GetClusterTimeMs())
-	if v.final() && v != expired && r.GetCode() != kvoncev1.Code_CANCELLED || v == nonRetryable && !c.attempts.noEffect() {
+	if class.final() && class != expired && r.GetCode() != kvoncev1.Code_CANCELLED || class == nonRetryable && !c.attempts.noEffect() {
 		c.decision = r
 	}
-	if c == c.identity.probe && (v.final() || v == nonRetryable) {
+	if c == c.identity.probe && (class.final() || class == nonRetryable) {
 		c.identity.resumed = false
 	}
 	if code := outdatedBy(c, r); code != kvoncev1.Code_OK {
-		e.recorder.note(journal.Outdated(code.String()))
+		e.recorder.record(journal.Outdated(code.String()))
 		e.stop(wireCode(code), outdatedMessage)
 	}
 }
 
-// outdatedBy returns the code that says that the journal doesn't know all that its client has done, and OK for none.
+// outdatedBy returns the code that shows the journal to be outdated, or OK if the response does not
+// show that.
 func outdatedBy(c *call, r *kvoncev1.Response) kvoncev1.Code {
 	switch code := r.GetCode(); {
 	case code == kvoncev1.Code_STALE_SEQUENCE || code == kvoncev1.Code_SEQUENCE_REUSED:
 		return code
 	case code == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN:
-		return kvoncev1.Code_STALE_SEQUENCE // the client had passed a sequence that is unresolved here
+		return kvoncev1.Code_STALE_SEQUENCE // the client has already acknowledged this sequence
 	case c == c.identity.probe && r.GetOutcome() == kvoncev1.Outcome_APPLIED:
-		return kvoncev1.Code_SEQUENCE_REUSED // a cancel can't have taken effect
+		return kvoncev1.Code_SEQUENCE_REUSED // the probe is a cancellation, so another request was applied
 	}
 	return kvoncev1.Code_OK
 }
 
-// stop refuses all calls from now on, and those that were never sent.
+// stop fails all unsent calls and makes the engine reject new ones with the given code.
 func (e *engine) stop(code Code, message string) {
 	if e.stopped == nil {
 		e.stopped = &Error{Code: code, Message: message}
 		e.config.log.Error("client stopped", "code", code, "reason", message)
 	}
-	e.refuseWaiting(code, message)
+	e.failUnsent(code, message)
 }
 
-// persist returns when the journal has all that the engine has done, so that a frame may go by it. A frame of reads goes
-// by nothing.
+// persist writes all pending changes to the journal before a frame is sent. A frame that contains
+// only reads needs no journal write.
 func (c *Client) persist(frame []*kvoncev1.Request) error {
 	if c.journal == nil || !slices.ContainsFunc(frame, func(r *kvoncev1.Request) bool { return r.GetRead() == nil }) {
 		return nil
@@ -212,7 +217,8 @@ func (c *Client) sync() error {
 	})
 }
 
-// journalFailed takes in that the journal couldn't be written, so that a frame was not sent and none will be.
+// journalFailed stops the client after a journal write error. The given frame was not sent, and no
+// later frame will be.
 func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
@@ -232,12 +238,12 @@ func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
 	}
 }
 
-// closeJournal writes what is left and closes the file.
+// closeJournal flushes the pending changes and closes the journal.
 func (c *Client) closeJournal() {
 	if c.journal == nil {
 		return
 	}
-	if err := c.sync(); err != nil { // what is missing is found out by the next process
+	if err := c.sync(); err != nil { // the next process resolves whatever is missing
 		c.config.log.Error("failed to flush the journal", "err", err)
 	}
 	if err := c.journal.Close(); err != nil {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fillDisk makes every write to a file that this process has open fail, as on a full disk.
+// fillDisk makes all further writes to the open file at path fail, as on a full disk.
 func fillDisk(t *testing.T, path string) {
 	t.Helper()
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
@@ -34,52 +34,53 @@ func fillDisk(t *testing.T, path string) {
 	require.Equal(t, 1, found)
 }
 
-// A request that the journal can't take is not sent, and after that nothing is: what a disk has after a failed write,
-// nobody knows. What was in flight before still gets its answer.
-func TestJournalOnFullDisk(t *testing.T) {
+// A request that cannot be journaled is not sent, and neither is any later one, because the file's
+// state after a failed write is unknown. A request that was already in flight still gets its
+// response.
+func TestClientStopsSendingWhenJournalDiskIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, path := newFakeCluster(t, 1), journalPath(t)
 		late := make(chan struct{})
-		f.does(writes(always(action{apply: true, until: late})))
+		f.setScript(writes(always(action{apply: true, until: late})))
 		c := f.open(WithJournal(path))
 		earlier := make(chan error, 1)
-		go func() { earlier <- c.put(soon(t), "earlier") }()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, patience, time.Millisecond)
+		go func() { earlier <- c.put(testCtx(t), "earlier") }()
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		fillDisk(t, path)
 		for range 2 {
-			err := c.put(soon(t), "k")
+			err := c.put(testCtx(t), "k")
 			require.ErrorIs(t, err, ErrJournalFailed)
 			require.Equal(t, NotApplied, OutcomeOf(err))
 		}
-		_, err := c.incr(soon(t), "a")
+		_, err := c.incr(testCtx(t), "a")
 		require.ErrorIs(t, err, ErrJournalFailed)
 		close(late)
 		require.NoError(t, <-earlier)
 		require.Len(t, f.requests(isWrite), 1)
-		require.NoError(t, c.Close(soon(t)))
-		require.Empty(t, f.registry.view().closes, "the journal still says that the client lives")
+		require.NoError(t, c.Close(testCtx(t)))
+		require.Empty(t, f.registry.view().closes, "the client must stay registered, as its journal records")
 
-		_, err = f.open(WithJournal(path)).incr(soon(t), "a")
-		require.NoError(t, err, "there is room again")
+		_, err = f.open(WithJournal(path)).incr(testCtx(t), "a")
+		require.NoError(t, err, "the disk has free space again")
 		require.Nil(t, f.registry.view().keys["k"])
 	})
 }
 
-// A request of which a copy was lost can't be sent again when the journal fails. Its caller doesn't wait for ever, and isn't told more than is
-// known.
-func TestJournalFailureEndsWhatCannotBeResolved(t *testing.T) {
+// After a journal failure, a request with a lost attempt cannot be retried. Its caller must not
+// block forever, and gets outcome Unknown.
+func TestJournalFailureFailsUnresolvedWritesAsUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, path := newFakeCluster(t, 1), journalPath(t)
-		f.does(writes(always(swallow)))
+		f.setScript(writes(always(loseResponse)))
 		c := f.open(WithJournal(path))
 		const calls = 3
 		ended := make(chan error, calls)
 		for i := range calls {
 			go func() { ended <- c.put(context.Background(), strconv.Itoa(i)) }()
 		}
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == calls }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == calls }, testTimeout, time.Millisecond)
 		f.nodes[0].stop()
-		synctest.Wait() // until the client knows that the copies are lost
+		synctest.Wait() // wait until the client has noticed the lost attempts
 		fillDisk(t, path)
 		later := make(chan error, 1)
 		go func() { later <- c.put(context.Background(), "later") }()
@@ -91,8 +92,8 @@ func TestJournalFailureEndsWhatCannotBeResolved(t *testing.T) {
 			case err := <-ended:
 				require.ErrorIs(t, err, ErrJournalFailed)
 				require.Equal(t, Unknown, OutcomeOf(err))
-			case <-soon(t).Done():
-				t.Fatal("a caller waits for ever")
+			case <-testCtx(t).Done():
+				t.Fatal("a caller is blocked forever")
 			}
 		}
 	})

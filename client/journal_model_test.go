@@ -16,14 +16,16 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// durableHistory is a history whose client has a journal and is killed at any point. What it had sent stays on its way.
+// durableHistory is a history whose client has a journal and can crash at any point. Requests that
+// it has sent stay in transit after a crash.
 type durableHistory struct {
 	*history
 	path    string
 	journal *journal.Journal
-	// labels that were asked for, with the first answer that was read from the journal.
+	// labels maps each label that was used to the first response read for it from the journal, or
+	// to nil.
 	labels map[string]*kvoncev1.Response
-	// waiting are the calls of this process that aren't finished.
+	// waiting holds the current process's calls, by label.
 	waiting map[string]*call
 }
 
@@ -33,7 +35,7 @@ func newDurableHistory(t *rapid.T, path string, ordered bool) *durableHistory {
 	return h
 }
 
-// restart begins a process.
+// restart simulates a new process that resumes from the journal.
 func (h *durableHistory) restart() {
 	var err error
 	h.journal, err = journal.Open(h.path)
@@ -49,10 +51,11 @@ func (h *durableHistory) crash() {
 	h.restart()
 }
 
-// close ends a process as Close does when its time is over, after the cluster was told or not.
-func (h *durableHistory) close(told bool) {
+// close simulates a Close that times out, followed by a restart. notifyCluster selects whether the
+// close request reaches the cluster.
+func (h *durableHistory) close(notifyCluster bool) {
 	h.engine.close()
-	if closeCall, _ := h.engine.leaveCluster(); closeCall != nil && told {
+	if closeCall, _ := h.engine.deregister(); closeCall != nil && notifyCluster {
 		h.healthyRound(func() { h.send(0) })
 	}
 	h.engine.endCalls()
@@ -60,18 +63,19 @@ func (h *durableHistory) close(told bool) {
 	h.crash()
 }
 
-// send sends a frame as a session does, and may be killed before and after the journal has it.
-func (h *durableHistory) send(killed int) {
+// send sends a frame as a session does. The process crashes before the journal write if crashPoint
+// is 1, and after it if crashPoint is 2.
+func (h *durableHistory) send(crashPoint int) {
 	if h.stream == nil {
 		return
 	}
 	frame := h.engine.collect(h.stream, h.now)
-	if killed == 1 {
+	if crashPoint == 1 {
 		h.crash()
 		return
 	}
 	require.NoError(h.t, h.journal.Write(h.engine.recorder.take))
-	if killed == 2 {
+	if crashPoint == 2 {
 		h.crash()
 		return
 	}
@@ -82,8 +86,8 @@ func (h *durableHistory) send(killed int) {
 	}
 }
 
-// checkFrame requires that the journal has each request that is sent, and that what is told to the cluster as resolved is
-// resolved there.
+// checkFrame requires that every write in the frame is in the journal, and that the frame
+// acknowledges only sequence numbers that the journal has as resolved.
 func (h *durableHistory) checkFrame(frame []*kvoncev1.Request) {
 	s, err := h.journal.Load()
 	require.NoError(h.t, err)
@@ -98,8 +102,8 @@ func (h *durableHistory) checkFrame(frame []*kvoncev1.Request) {
 		progress := cmp.Or(r.GetWrite().GetProgress(), r.GetCancel().GetProgress(), r.GetTouch().GetProgress())
 		for seq := range unresolved {
 			require.LessOrEqual(h.t, progress.GetFirstOutstanding(), seq)
-			for _, named := range progress.GetReceived() {
-				require.False(h.t, named.GetLow() <= seq && seq <= named.GetHigh(), "%d is named as received", seq)
+			for _, acked := range progress.GetReceived() {
+				require.False(h.t, acked.GetLow() <= seq && seq <= acked.GetHigh(), "%d is acknowledged but unresolved", seq)
 			}
 		}
 	}
@@ -109,8 +113,8 @@ func incrementOf(label string) *kvoncev1.Command {
 	return &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: &kvoncev1.Increment{Key: []byte(label), Delta: 1}}}
 }
 
-// ask does what Client.labeled does, without waiting.
-func (h *durableHistory) ask(label string) {
+// submitLabeled is a non-blocking version of Client.labeled.
+func (h *durableHistory) submitLabeled(label string) {
 	if h.engine.recorder.labeled[label] != nil || h.inUse(label) {
 		return
 	}
@@ -118,10 +122,10 @@ func (h *durableHistory) ask(label string) {
 	known, err := h.journal.Find(label)
 	require.NoError(h.t, err)
 	if known.Answer != nil {
-		h.answered(label, known.Answer)
+		h.checkResponse(label, known.Answer)
 		return
 	}
-	require.Nil(h.t, h.labels[label], "the answer of %s is lost", label)
+	require.Nil(h.t, h.labels[label], "the response for %s was lost", label)
 	h.labels[label] = nil
 	c := newCommand(kindWrite, command{op: "increment", pb: incrementOf(label)})
 	c.label = label
@@ -130,42 +134,43 @@ func (h *durableHistory) ask(label string) {
 	}
 }
 
-// inUse tells whether a caller waits under a label.
+// inUse reports whether a caller is waiting for a call with the label.
 func (h *durableHistory) inUse(label string) bool {
 	c := h.waiting[label]
 	return c != nil && !c.finished && !c.abandoned
 }
 
-// answered checks an answer against what happened, and against the first one (G1, G3, G4).
-func (h *durableHistory) answered(label string, a *kvoncev1.Response) {
+// checkResponse verifies a journaled response against what the registry applied, and against the
+// first response for the label (G1, G3, G4).
+func (h *durableHistory) checkResponse(label string, response *kvoncev1.Response) {
 	ran := h.registry.effects[incrementOf(label).String()]
-	switch a.GetOutcome() {
+	switch response.GetOutcome() {
 	case kvoncev1.Outcome_APPLIED:
-		require.Equal(h.t, 1, ran, "%s", a)
-		if a.GetCommand() != nil {
-			require.EqualValues(h.t, 1, a.GetCommand().GetOps()[0].GetNumber())
+		require.Equal(h.t, 1, ran, "%s", response)
+		if response.GetCommand() != nil {
+			require.EqualValues(h.t, 1, response.GetCommand().GetOps()[0].GetNumber())
 		}
 	case kvoncev1.Outcome_NOT_APPLIED:
-		require.Fail(h.t, "an increment can't fail", "%s", a)
+		require.Fail(h.t, "an increment can't fail", "%s", response)
 	case kvoncev1.Outcome_UNKNOWN:
-		require.True(h.t, h.wiped, "only a cluster that forgot the client leaves it unknown: %s", a)
+		require.True(h.t, h.wiped, "the outcome may be unknown only if the cluster lost the client's record: %s", response)
 	}
 	if first := h.labels[label]; first != nil {
-		require.True(h.t, proto.Equal(first, a), "%s became %s", first, a)
+		require.True(h.t, proto.Equal(first, response), "%s became %s", first, response)
 	}
-	h.labels[label] = a
+	h.labels[label] = response
 }
 
 func (h *durableHistory) check() {
-	require.Nil(h.t, h.engine.stopped, "the journal is no old copy")
+	require.Nil(h.t, h.engine.stopped, "the journal must not be reported as outdated")
 	for label := range h.labels {
 		require.LessOrEqual(h.t, h.registry.effects[incrementOf(label).String()], 1, "%s took effect twice", label)
 	}
 }
 
-// settle asks for every label until it has its answer, with a cluster that is healthy.
+// settle makes the network healthy and resubmits every label until it has a response.
 func (h *durableHistory) settle() {
-	for len(h.answers) > 0 {
+	for len(h.responses) > 0 {
 		h.receive()
 	}
 	for round := 0; !h.complete(); round++ {
@@ -178,15 +183,15 @@ func (h *durableHistory) settle() {
 func (h *durableHistory) complete() bool {
 	all := true
 	for label := range h.labels {
-		h.ask(label)
+		h.submitLabeled(label)
 		all = all && h.labels[label] != nil
 	}
 	return all
 }
 
-// A client that is killed at any point, before and after each write of its journal, with copies on their way that arrive
-// whenever they like: every label takes effect once, and has one answer for ever.
-func TestJournalHistories(t *testing.T) {
+// The client crashes at random points, before and after journal writes, while its requests arrive
+// with arbitrary delays. Every label must take effect once and always return the same response.
+func TestJournalGuaranteesHoldUnderRandomCrashes(t *testing.T) {
 	for _, ordered := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ordered=%v", ordered), func(t *testing.T) {
 			t.Parallel()
@@ -202,7 +207,7 @@ func TestJournalHistories(t *testing.T) {
 				t.Repeat(h.actions())
 				h.settle()
 				h.crash()
-				require.True(t, h.complete(), "the next process has all answers")
+				require.True(t, h.complete(), "the next process has all responses")
 			})
 		})
 	}
@@ -210,14 +215,14 @@ func TestJournalHistories(t *testing.T) {
 
 func (h *durableHistory) actions() map[string]func(*rapid.T) {
 	label := rapid.SampledFrom([]string{"a", "b", "c", "d", "e", "f"})
-	actions := h.around()
-	actions["ask"] = func(t *rapid.T) { h.ask(label.Draw(t, "label")) }
+	actions := h.environmentActions()
+	actions["ask"] = func(t *rapid.T) { h.submitLabeled(label.Draw(t, "label")) }
 	actions["ask again"] = actions["ask"]
 	actions["send"] = func(*rapid.T) { h.send(0) }
 	actions["send again"] = actions["send"]
 	actions["give up"] = func(t *rapid.T) {
 		if l := label.Draw(t, "label"); h.inUse(l) {
-			h.engine.giveUp(h.waiting[l], context.DeadlineExceeded)
+			h.engine.abandon(h.waiting[l], context.DeadlineExceeded)
 		}
 	}
 	actions["close"] = func(t *rapid.T) {

@@ -16,11 +16,12 @@ type Commands struct {
 	submit func(context.Context, command) (Result, error)
 }
 
-// command is what a method of Commands asks for.
+// command is a write request built by a method of Commands.
 type command struct {
 	op string
 	pb *kvoncev1.Command
-	// conditional makes a comparison that doesn't hold an error, whenever the answer comes.
+	// conditional makes a failed comparison an error, even if the response is obtained later
+	// through UnknownError.Wait.
 	conditional bool
 	// fences is the number of lock checks that precede the caller's operations.
 	fences int
@@ -89,7 +90,7 @@ type DeleteResult struct {
 // IncrementResult is the result of [Commands.Increment] and [Commands.IncrementWithMin].
 type IncrementResult struct {
 	Meta
-	// Value is the number after the increment.
+	// Value is the key's value after the increment.
 	Value int64
 }
 
@@ -132,8 +133,9 @@ func (o ttlOption) applyPut(p *putRequest) (err error) {
 // a TTL, or with 0, removes any expiry; increments and appends preserve it. d must not be negative.
 func TTL(d time.Duration) PutOption { return ttlOption(d) }
 
-// milliseconds rounds up, so that a short time doesn't become none, which means for ever. So it would for a negative one, which
-// is an error that names what it was for.
+// milliseconds converts d to milliseconds. It rounds up, because a short duration must not become
+// 0, which means no limit. For the same reason it rejects a negative duration; what names the value
+// in the error.
 func milliseconds(what string, d time.Duration) (uint64, error) {
 	if d < 0 {
 		return 0, fmt.Errorf("invalid %s %v: must not be negative", what, d)
@@ -151,7 +153,7 @@ func (c Commands) Put(ctx context.Context, key string, value []byte, options ...
 	if p.ephemeral {
 		cmd.Kind = &kvoncev1.Command_PutEphemeral{PutEphemeral: p.Put}
 	}
-	r, err := c.one(ctx, "put", key, cmd)
+	r, err := c.submitForKey(ctx, "put", key, cmd)
 	return PutResult{r.Meta, r.first().Previous, r.Lifetime}, err
 }
 
@@ -168,7 +170,7 @@ func putOf(key string, value []byte, options []PutOption) (p putRequest, err err
 
 // Delete removes a key. If the key does not exist, it succeeds with Deleted set to 0.
 func (c Commands) Delete(ctx context.Context, key string, options ...DeleteOption) (DeleteResult, error) {
-	r, err := c.one(ctx, "delete", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(key, options)}})
+	r, err := c.submitForKey(ctx, "delete", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(key, options)}})
 	return DeleteResult{r.Meta, r.first().Deleted, r.first().Previous}, err
 }
 
@@ -200,24 +202,24 @@ func (c Commands) DeletePrefix(ctx context.Context, prefix string) (DeleteResult
 // as 0. The key's TTL is preserved.
 func (c Commands) Increment(ctx context.Context, key string, delta int64) (IncrementResult, error) {
 	i := &kvoncev1.Increment{Key: []byte(key), Delta: delta}
-	r, err := c.one(ctx, "increment", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: i}})
+	r, err := c.submitForKey(ctx, "increment", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: i}})
 	return IncrementResult{r.Meta, r.first().Number}, err
 }
 
 // IncrementWithMin is like [Commands.Increment], but changes nothing and returns [ErrBelowMin] if
-// the result would be less than least.
+// the result would be less than minimum.
 //
 //	c.IncrementWithMin(ctx, "stock", -3, 0) // take 3 only if at least 3 are in stock
-func (c Commands) IncrementWithMin(ctx context.Context, key string, delta, least int64) (IncrementResult, error) {
-	i := &kvoncev1.IncrementWithMin{Key: []byte(key), Delta: delta, Min: least}
-	r, err := c.one(ctx, "increment", key, &kvoncev1.Command{Kind: &kvoncev1.Command_IncrementWithMin{IncrementWithMin: i}})
+func (c Commands) IncrementWithMin(ctx context.Context, key string, delta, minimum int64) (IncrementResult, error) {
+	i := &kvoncev1.IncrementWithMin{Key: []byte(key), Delta: delta, Min: minimum}
+	r, err := c.submitForKey(ctx, "increment", key, &kvoncev1.Command{Kind: &kvoncev1.Command_IncrementWithMin{IncrementWithMin: i}})
 	return IncrementResult{r.Meta, r.first().Number}, err
 }
 
 // Append appends suffix to a value. A missing key is treated as empty. The key's TTL is preserved.
 func (c Commands) Append(ctx context.Context, key string, suffix []byte) (AppendResult, error) {
 	a := &kvoncev1.Append{Key: []byte(key), Suffix: suffix}
-	r, err := c.one(ctx, "append", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Append{Append: a}})
+	r, err := c.submitForKey(ctx, "append", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Append{Append: a}})
 	return AppendResult{r.Meta, r.first().Length}, err
 }
 
@@ -238,13 +240,13 @@ func (c Commands) SetSettings(ctx context.Context, settings map[string]uint64) (
 	for name, value := range settings {
 		s.Settings = append(s.Settings, &kvoncev1.SetSettings_Setting{Name: name, Value: value})
 	}
-	sortSettings(s.Settings) // the same command whatever the order of the map
+	sortSettings(s.Settings) // map iteration order must not affect the command
 	r, err := c.submit(ctx, command{op: "set settings", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: s}}})
 	return r.Meta, err
 }
 
-// one submits a command on one key.
-func (c Commands) one(ctx context.Context, op, key string, cmd *kvoncev1.Command) (Result, error) {
+// submitForKey submits a single-key command, after checking that the key is not empty.
+func (c Commands) submitForKey(ctx context.Context, op, key string, cmd *kvoncev1.Command) (Result, error) {
 	if key == "" {
 		return Result{}, keyEmpty(op)
 	}
@@ -255,7 +257,7 @@ func keyEmpty(op string) error {
 	return &Error{Op: op, Code: wireCode(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the key is empty"}
 }
 
-// first returns the result of a plain command's operation.
+// first returns the result of the first operation, or the zero value if there is none.
 func (r *Result) first() OpResult {
 	if len(r.Ops) == 0 {
 		return OpResult{}

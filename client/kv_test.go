@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What goes over the wire for a call, and what comes back to the caller.
-func TestCommands(t *testing.T) {
+// Each write method sends the expected command and converts the response into its result type.
+func TestCommandsEncodeRequestsAndDecodeResults(t *testing.T) {
 	var got *kvoncev1.Command
 	result := &kvoncev1.Response{Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{Revision: 9, Succeeded: true, Ops: []*kvoncev1.OpResult{{
 		Deleted: 2, Number: -3, Length: 4, Previous: &kvoncev1.KeyValue{Key: []byte("k"), Value: []byte("old"), Version: 5, TtlMs: 1500},
@@ -66,7 +66,8 @@ func TestCommands(t *testing.T) {
 	require.Equal(t, `set_settings:{settings:{name:"page_keys" value:5} settings:{name:"window" value:4}}`, wire(got))
 }
 
-// wire shows a message without the random spaces that protobuf puts into its text.
+// wire returns a command in protobuf text format, without the extra spaces that protobuf inserts at
+// random.
 func wire(cmd *kvoncev1.Command) string {
 	var out []rune
 	for _, r := range cmd.String() {
@@ -77,7 +78,7 @@ func wire(cmd *kvoncev1.Command) string {
 	return string(out)
 }
 
-func TestTxnOnTheWire(t *testing.T) {
+func TestTxnEncodesComparisonsAndOperations(t *testing.T) {
 	var got *kvoncev1.Command
 	c := Commands{submit: func(_ context.Context, cmd command) (Result, error) {
 		got = cmd.pb
@@ -100,11 +101,11 @@ func TestTxnOnTheWire(t *testing.T) {
 		`else_ops:{range:{start:"o" end:"p" limit:6}}}`, wire(got))
 }
 
-// A comparison that fails is decided: nothing happened, and nothing will.
+// A failed comparison is final: the write had no effect and never will.
 func TestCompareAndSwap(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	ctx := soon(t)
+	ctx := testCtx(t)
 	_, err := c.CompareAndSwap(ctx, Absent("k"), []byte("1"))
 	require.NoError(t, err)
 	_, err = c.CompareAndSwap(ctx, Absent("k"), []byte("2"))
@@ -116,35 +117,36 @@ func TestCompareAndSwap(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "3", string(g.Value))
 	r, err := c.Txn().If(Absent("k")).Then(OpPut("k", nil)).Commit(ctx)
-	require.NoError(t, err, "which branch of a transaction runs is no error")
+	require.NoError(t, err, "a failed comparison in a transaction is not an error")
 	require.False(t, r.Succeeded)
 }
 
-// A comparison that failed is an error for whoever waits for a late answer too: a nil error would say that the swap happened.
-func TestCompareAndSwapAnsweredLate(t *testing.T) {
+// Wait and Cancel also return an error for a failed comparison, because a nil error would mean that
+// the swap happened.
+func TestCompareAndSwapFailureIsReportedByWaitAndCancel(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	require.NoError(t, c.put(soon(t), "k"))
-	f.does(writes(func() action { return ignore }))
-	swap := func(ctx context.Context) error { return second(c.CompareAndSwap(ctx, Absent("k"), []byte("2"))) }
-	waited, cancelled := unknown(t, swap), unknown(t, swap)
-	f.does(nil)
+	require.NoError(t, c.put(testCtx(t), "k"))
+	f.setScript(writes(func() action { return ignore }))
+	swap := func(ctx context.Context) error { return errOf(c.CompareAndSwap(ctx, Absent("k"), []byte("2"))) }
+	waited, cancelled := requireUnknown(t, swap), requireUnknown(t, swap)
+	f.setScript(nil)
 	f.nodes[0].stop()
 	f.nodes[0].start()
 	for _, resolve := range []func(context.Context) (Result, error){waited.Wait, cancelled.Cancel} {
-		r, err := resolve(soon(t))
+		r, err := resolve(testCtx(t))
 		require.Error(t, err)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		require.False(t, r.Succeeded)
 	}
-	require.ErrorIs(t, err1(waited.Wait(soon(t))), ErrCompareFailed)
+	require.ErrorIs(t, err1(waited.Wait(testCtx(t))), ErrCompareFailed)
 }
 
-// Ranges are read page by page, to the end or as far as the caller wants.
-func TestList(t *testing.T) {
+// Ranges are read page by page, until the end of the range or until the caller stops.
+func TestListReadsRangesInPages(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	ctx := soon(t)
+	ctx := testCtx(t)
 	for i := range 5 {
 		require.NoError(t, c.put(ctx, fmt.Sprintf("p/%d", i)))
 	}
@@ -175,26 +177,27 @@ func keys(t *testing.T, seq func(func(KeyValue, error) bool)) (found []string) {
 	return found
 }
 
-// Reads are asked again until they are answered (they change nothing), in the form that the caller wants.
+// Reads have no effect, so they are retried until they get a result. They are sent with the
+// consistency that the caller chose.
 func TestReadsAreRetried(t *testing.T) {
 	f := newFakeCluster(t, 2)
 	var n atomic.Int32
-	f.does(func(*fakeNode, *kvoncev1.Request) action {
+	f.setScript(func(*fakeNode, *kvoncev1.Request) action {
 		switch n.Add(1) {
 		case 1:
 			return refuse(kvoncev1.Code_NOT_READY)
 		case 2:
-			return drop
+			return disconnect
 		case 3:
-			return say(kvoncev1.Code_TIMEOUT, kvoncev1.Outcome_UNKNOWN)
+			return respondWith(kvoncev1.Code_TIMEOUT, kvoncev1.Outcome_UNKNOWN)
 		}
 		return serve
 	})
 	c := f.open()
-	_, err := c.Get(soon(t), "k")
+	_, err := c.Get(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrNotFound)
 	require.EqualValues(t, 4, n.Load())
-	_, err = c.Get(soon(t), "k", MaxAge(3*time.Second))
+	_, err = c.Get(testCtx(t), "k", MaxAge(3*time.Second))
 	require.ErrorIs(t, err, ErrNotFound)
 	seen := f.requests(func(*kvoncev1.Request) bool { return true })
 	require.Equal(t, kvoncev1.Consistency_LINEARIZABLE, seen[0].request.GetRead().GetConsistency())
@@ -203,27 +206,27 @@ func TestReadsAreRetried(t *testing.T) {
 	require.EqualValues(t, 3000, last.GetMaxAgeMs())
 }
 
-// A read that was refused for good isn't asked again.
-func TestReadFailures(t *testing.T) {
+// A read that is permanently rejected is not retried.
+func TestPermanentReadFailuresAreNotRetried(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
 	for code, want := range map[kvoncev1.Code]error{
 		kvoncev1.Code_TOO_OLD: ErrTooOld, kvoncev1.Code_INVALID_ARGUMENT: ErrInvalid, kvoncev1.Code_ANSWER_GONE: ErrAnswerGone,
 	} {
-		f.does(func(*fakeNode, *kvoncev1.Request) action { return refuse(code) })
+		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(code) })
 		before := len(f.requests(func(*kvoncev1.Request) bool { return true }))
-		_, err := c.Get(soon(t), "k", Serializable())
+		_, err := c.Get(testCtx(t), "k", Serializable())
 		require.ErrorIs(t, err, want)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		require.Len(t, f.requests(func(*kvoncev1.Request) bool { return true }), before+1)
 	}
 }
 
-func TestAdmin(t *testing.T) {
+func TestAdminQueriesAndLeaderTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		c := f.open(WithName("shop"), WithEagerRegistration())
-		ctx := soon(t)
+		ctx := testCtx(t)
 		s, err := c.Status(ctx, f.nodes[2].addr)
 		require.NoError(t, err)
 		require.Equal(t, "n3", s.GetNodeId())

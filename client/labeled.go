@@ -47,7 +47,7 @@ func (c *Client) Forget(ctx context.Context, label string) error {
 		c.mu.Unlock()
 		return x.fail(CodeUnanswered, Unknown, "the request with this label is still unresolved")
 	}
-	c.engine.recorder.note(journal.Forget(label))
+	c.engine.recorder.record(journal.Forget(label))
 	c.mu.Unlock()
 	if err := c.sync(); err != nil {
 		return x.fail(CodeJournalFailed, NotApplied, err.Error())
@@ -55,7 +55,8 @@ func (c *Client) Forget(ctx context.Context, label string) error {
 	return nil
 }
 
-// claim waits until no other call uses the label of x, and returns what lets go of it.
+// claim blocks until no other call is using the label of x, claims the label, and returns a
+// function that releases it.
 func (c *Client) claim(ctx context.Context, x *call) (release func(), err error) {
 	switch {
 	case c.journal == nil:
@@ -64,7 +65,7 @@ func (c *Client) claim(ctx context.Context, x *call) (release func(), err error)
 		return nil, x.fail(CodeLabelInvalid, NotApplied, "a label must be 1 to 1024 bytes long")
 	}
 	for {
-		used := c.take(x.label)
+		used := c.tryClaim(x.label)
 		if used == nil {
 			return func() { c.release(x.label) }, nil
 		}
@@ -78,8 +79,9 @@ func (c *Client) claim(ctx context.Context, x *call) (release func(), err error)
 	}
 }
 
-// take takes a label, or returns the channel that is closed when whoever uses it lets go.
-func (c *Client) take(label string) (used chan struct{}) {
+// tryClaim claims a label and returns nil. If the label is in use, it instead returns a channel
+// that is closed when the label is released.
+func (c *Client) tryClaim(label string) (used chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if used = c.labels[label]; used == nil {
@@ -95,26 +97,26 @@ func (c *Client) release(label string) {
 	delete(c.labels, label)
 }
 
-// labeled returns the answer that the label of x has, or runs x.
+// labeled returns the journaled response for the label of x if there is one, and otherwise runs x.
 func (c *Client) labeled(ctx context.Context, x *call) (Result, error) {
 	if err := c.awaitEarlier(ctx, x); err != nil {
 		return Result{}, err
 	}
-	known, err := c.find(x)
+	entry, err := c.find(x)
 	switch {
 	case err != nil:
 		return Result{}, err
-	case known.Command != nil && !proto.Equal(known.Command, x.command):
+	case entry.Command != nil && !proto.Equal(entry.Command, x.command):
 		return Result{}, x.labelUsed()
-	case known.Answer != nil:
-		return c.replay(ctx, x, known.Answer)
+	case entry.Answer != nil:
+		return c.replay(ctx, x, entry.Answer)
 	}
 	result, err := c.request(ctx, x)
 	var outdated *Error
 	if errors.Is(err, ErrJournalOutdated) && errors.As(err, &outdated) {
-		outdated.Outcome = Unknown // what the journal has lost may say that it has run
+		outdated.Outcome = Unknown // the missing part of the journal may record that it ran
 	}
-	_ = c.sync() // the answer holds; the next process asks for it again
+	_ = c.sync() // the result stays valid; the next process can fetch it again
 	return result, err
 }
 
@@ -122,8 +124,8 @@ func (c *call) labelUsed() *Error {
 	return c.fail(CodeLabelUsed, NotApplied, "the label is already used for a different command; choose a new label")
 }
 
-// awaitEarlier waits until an earlier request with the label of x is resolved: one whose caller gave up, or that of a
-// process that was killed.
+// awaitEarlier blocks until any earlier request with the label of x is resolved. Such a request was
+// left by a caller that stopped waiting or by a process that was killed.
 func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 	c.mu.Lock()
 	earlier := c.engine.recorder.labeled[x.label]
@@ -144,14 +146,14 @@ func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 		return nil
 	case <-ctx.Done():
 		c.mu.Lock()
-		err := earlier.unanswered("an earlier request with this label is still unresolved")
+		err := earlier.noResponseError("an earlier request with this label is still unresolved")
 		c.mu.Unlock()
 		err.Cause = contextError(ctx)
 		return &UnknownError{err: err, client: c, call: earlier}
 	}
 }
 
-// find returns what the journal has on the label of x, after all that was resolved before.
+// find flushes the pending changes to the journal and then looks up the label of x.
 func (c *Client) find(x *call) (journal.Entry, error) {
 	if c.closing.Load() {
 		return journal.Entry{}, x.fail(CodeClosed, Unknown, "the client was closed before the label was looked up")
@@ -160,36 +162,39 @@ func (c *Client) find(x *call) (journal.Entry, error) {
 	if err != nil {
 		return journal.Entry{}, x.fail(CodeJournalFailed, Unknown, err.Error())
 	}
-	known, err := c.journal.Find(x.label)
+	entry, err := c.journal.Find(x.label)
 	if err != nil {
-		return known, x.fail(CodeJournalFailed, Unknown, err.Error())
+		return entry, x.fail(CodeJournalFailed, Unknown, err.Error())
 	}
-	return known, nil
+	return entry, nil
 }
 
-// replay returns the answer that the journal has. A node must have confirmed that the cluster is the one that gave it: another may not have the
-// effect, and when it took the place of that one, the journal knows better now.
-func (c *Client) replay(ctx context.Context, x *call, answer *kvoncev1.Response) (Result, error) {
+// replay returns a response from the journal. It first sends a read to verify that the cluster is
+// the one that produced the response, because another cluster may lack the effect. It then looks up
+// the label again, because switching to a restored cluster updates the journal.
+func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Response) (Result, error) {
 	read := &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(x.label)}}, Consistency: kvoncev1.Consistency_SERIALIZABLE}
-	if _, err := c.do(ctx, newRead(x.op, read)); err != nil && err.Code != wireCode(kvoncev1.Code_NOT_ALLOWED) { // a user who may not read is told so by the same cluster
+	// A permission error also confirms the cluster.
+	if _, err := c.do(ctx, newRead(x.op, read)); err != nil && err.Code != wireCode(kvoncev1.Code_NOT_ALLOWED) {
 		err.Outcome, err.Message = Unknown, "the journal has a response, but its cluster could not be verified: "+err.Message
 		return Result{}, err
 	}
-	known, err := c.find(x)
+	entry, err := c.find(x)
 	if err != nil {
 		return Result{}, err
 	}
-	if known.Answer != nil { // not forgotten meanwhile
-		answer = known.Answer
+	if entry.Answer != nil { // unless the label was removed in the meantime
+		response = entry.Answer
 	}
-	answer.Replayed = true
-	if classify(answer) == answered {
-		return x.result(answer, nil)
+	response.Replayed = true
+	if classify(response) == appliedWithResponse {
+		return x.result(response, nil)
 	}
-	return x.result(nil, responseError(x, "", answer, outcomeOf(answer.GetOutcome())))
+	return x.result(nil, responseError(x, "", response, outcomeOf(response.GetOutcome())))
 }
 
-// outcomeOf reads the outcome of a decision; a refusal of the last copy leaves the request unknown.
+// outcomeOf converts a protocol outcome. REFUSED maps to Unknown, because it describes only the
+// last attempt.
 func outcomeOf(decision kvoncev1.Outcome) Outcome {
 	switch decision {
 	case kvoncev1.Outcome_APPLIED:

@@ -54,7 +54,8 @@ type Lock struct {
 	released atomic.Bool
 }
 
-// lockContext reads the clock like the lifetime that it is derived from.
+// lockContext is a lock's context. Like the lifetime it derives from, it checks the deadline in Err
+// and Done.
 type lockContext struct {
 	context.Context
 	lifetime *lifetime
@@ -127,7 +128,8 @@ func lockNameEmpty(op string) error {
 	return &Error{Op: op, Code: wireCode(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the name is empty"}
 }
 
-// newLock returns the lock for the first entry of a queue, and calls done when it is no longer held.
+// newLock returns the lock for the first entry of a queue, and calls done when it is no longer
+// held.
 func (c *Client) newLock(entry *queueEntry, done func()) *Lock {
 	l := &Lock{entry: entry, ctx: lockContext{lifetime: entry.lifetime}}
 	l.ctx.Context, l.cancel = context.WithCancelCause(entry.lifetime)

@@ -13,7 +13,7 @@ const lockClientIdle = time.Minute
 
 // lockClients holds the internal clients that own the keys of a client's locks, one for each TTL.
 // They have no journal, so their registrations end with the process. A lock is tied to the lifetime
-// of the registration that created its key; a later registration only serves later calls.
+// of the registration that created its key; a new registration does not take over existing locks.
 type lockClients struct {
 	mu    sync.Mutex
 	byTTL map[time.Duration]*lockClient
@@ -63,7 +63,7 @@ func (c *Client) openLockClient(ttl time.Duration) *Client {
 		config.name = name
 	}
 	owner := newClient(c.ctx, config)
-	for _, addr := range slices.Backward(c.known()) { // the configured nodes may have been replaced
+	for _, addr := range slices.Backward(c.knownAddrs()) { // the configured nodes may have been replaced
 		owner.engine.endpoints.suggest(addr)
 	}
 	owner.goroutines.Go(owner.run)
@@ -81,7 +81,7 @@ func (c *Client) closeIfUnused(lc *lockClient) {
 	if unused {
 		ctx, cancel := context.WithTimeout(c.ctx, ttl)
 		defer cancel()
-		_ = lc.Close(ctx) // otherwise it expires
+		_ = lc.Close(ctx) // on failure, the registration expires
 	}
 }
 
@@ -95,7 +95,7 @@ func (c *Client) closeLockClients(ctx context.Context) {
 	for _, lc := range open {
 		lc.idle.Stop()
 		closing.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, lc.config.ttl) // after that, expiry is as fast
+			ctx, cancel := context.WithTimeout(ctx, lc.config.ttl) // after one TTL the locks expire anyway
 			defer cancel()
 			if err := lc.Close(ctx); err != nil {
 				c.config.log.Warn("failed to confirm the release of locks; they expire after their TTL", "ttl", lc.config.ttl, "err", err)

@@ -8,7 +8,8 @@ import (
 )
 
 // OpCheckLock fails the whole transaction with [ErrLockLost] unless lockKey, from [Lock.Key], holds
-// its lock. Use it to fence a message's transaction; the write methods of a [Lock] add it themselves.
+// its lock. Use it to fence a message's transaction; the write methods of a [Lock] add it
+// themselves.
 func OpCheckLock(lockKey string) Op {
 	return Op{pb: &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
 }

@@ -26,14 +26,15 @@ type queueEntry struct {
 	name, key string
 	token     uint64
 
-	// ahead has the nearest keys ahead of this one, in order. They existed at revision, or later.
-	// more reports that there may be others before them.
+	// ahead holds the nearest keys ahead of this one in the queue, in order, as observed at
+	// revision or later. more reports that other keys may precede them.
 	ahead    []string
 	more     bool
 	revision uint64
 }
 
-// joinQueue appends an entry to a lock's queue. Unless o.noWait is set, it waits out a suspension.
+// joinQueue appends an entry to a lock's queue. If locks are suspended after a restore, it waits
+// for the suspension to end, unless o.noWait is set.
 func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*queueEntry, error) {
 	for {
 		entry, err := c.joinOnce(ctx, name, o)
@@ -68,7 +69,7 @@ func (c *Client) joinOnce(ctx context.Context, name string, o lockOptions) (*que
 		go c.undoJoin(name, &UnknownError{err: failure, client: c, call: x})
 	}
 	failure = withOp("lock", failure)
-	failure.Outcome = NotApplied // whatever became of the key, the caller does not hold the lock
+	failure.Outcome = NotApplied // the key may exist, but the caller does not hold the lock
 	return nil, failure
 }
 
@@ -83,8 +84,8 @@ func (c *Client) newQueueEntry(name string, joined Result) *queueEntry {
 	return e
 }
 
-// undoJoin removes the key that a join with an unknown result may have created. If the key cannot be
-// determined, only the end of the registration removes it.
+// undoJoin removes the key that a join with an unknown result may have created. If the key cannot
+// be determined, only the end of the registration removes it.
 func (c *Client) undoJoin(name string, join *UnknownError) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.config.ttl)
 	defer cancel()
@@ -99,7 +100,8 @@ func (c *Client) undoJoin(name string, join *UnknownError) {
 	}
 }
 
-// remove deletes the entry's key, but not in a restored cluster, which has no such entry.
+// remove deletes the entry's key. The delete is never sent to a restored cluster, which has no such
+// entry.
 func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
 	x := newCommand(kindWrite, command{op: "unlock", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}})
 	x.cluster = e.lifetime.incarnation
@@ -107,8 +109,9 @@ func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
 	return r.first().Deleted > 0, err
 }
 
-// leave removes the entry when no caller waits for the result. If that fails, it gives up the
-// registration and the other locks that share it, because the key would block the lock forever.
+// leave removes the entry when no caller waits for the result. If that fails, it abandons the
+// registration, and with it the other locks that share it, because the key would otherwise block
+// the lock forever.
 func (e *queueEntry) leave() {
 	ctx, cancel := context.WithTimeout(e.owner.ctx, e.owner.config.ttl)
 	defer cancel()

@@ -59,8 +59,9 @@ func TestLockExcludesConcurrentHolders(t *testing.T) {
 	})
 }
 
-// The keys that a waiter knows of leave, but others that it was not told about remain.
-func TestLockWaitsForPredecessorsItWasNotToldAbout(t *testing.T) {
+// A waiter initially knows only its nearest predecessors. When they leave the queue, it must keep
+// waiting for the keys further ahead.
+func TestLockWaitsForUnwatchedPredecessors(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		holder := f.mustLock(f.Client)
 		impatient, giveUp := context.WithCancel(t.Context())
@@ -125,20 +126,21 @@ func TestLockContextIsCancelledBeforeTheNextGrant(t *testing.T) {
 	})
 }
 
-func TestLockContextReadsTheClockAfterAPause(t *testing.T) {
+func TestLockContextDetectsExpiryAfterProcessPause(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c, link := f.overFaultyLink()
 		l := f.mustLock(c)
 		link.cut()
 		<-time.After(time.Second)
-		l.entry.lifetime.timer.Stop() // as if the process had not run it yet
+		l.entry.lifetime.timer.Stop() // as if the process was paused before the timer fired
 		<-time.After(time.Until(l.ValidUntil()))
 		require.Error(t, l.Context().Err())
 	})
 }
 
-// Timers stand still while the machine sleeps, so the deadline can pass long before its timer fires.
-func TestLifetimeWakesItsWaitersSoonAfterTheMachineSlept(t *testing.T) {
+// Timers do not advance while the machine is suspended, so the deadline can pass long before its
+// timer fires.
+func TestLifetimeIsCancelledPromptlyAfterSystemSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLifetime(&identity{ttlMs: uint64(DefaultLockTTL.Milliseconds()), confirmed: time.Now()}, codeLockLost)
 		done := l.Done()

@@ -61,8 +61,8 @@ func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 		}
 		before := len(e.ahead)
 		e.ahead = slices.DeleteFunc(e.ahead, func(key string) bool { return removes(batch, key) })
-		// The first removal normally means that the unknown keys are gone too. Confirming that now
-		// keeps the read out of the handoff.
+		// After the first removal, the unwatched keys further ahead are normally gone too. Read the
+		// queue now to confirm that, so that the read does not delay the lock handoff.
 		if e.more && len(e.ahead) < before {
 			if err := e.readPredecessors(ctx); err != nil {
 				return err

@@ -47,15 +47,16 @@ func (m *Message) fingerprint() []byte {
 }
 
 func (m *Message) delivery() *kvoncev1.Delivery {
-	return &kvoncev1.Delivery{Fingerprint: m.fingerprint(), Entity: []byte(m.Entity), Sequence: m.Sequence, CorrelationId: label(m.CorrelationID)}
+	return &kvoncev1.Delivery{Fingerprint: m.fingerprint(), Entity: []byte(m.Entity), Sequence: m.Sequence, CorrelationId: sanitizeText(m.CorrelationID)}
 }
 
-// label makes a text one that the wire and the cluster take.
-func label(text string) string {
+// sanitizeText truncates text to maxLabelBytes and removes invalid UTF-8, so that protobuf and the
+// cluster accept it.
+func sanitizeText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxLabelBytes)], "")
 }
 
-// payload returns what a dead letter is given of the body.
+// payload returns the prefix of the body that is stored in a dead letter.
 func (m *Message) payload(limit int) []byte { return m.Body[:min(len(m.Body), limit)] }
 
 // Receipt describes a completed message.
@@ -95,8 +96,8 @@ var (
 	ErrNotGivenUp = named("ErrNotGivenUp", "message cannot be permanently rejected")
 	// ErrInboxFull means that an inbox quota is exhausted. The error's message names the setting.
 	ErrInboxFull = named("ErrInboxFull", "inbox is full")
-	// ErrPaused means that an operator has paused the consumer. The error also matches ErrInboxFull,
-	// which is how older clients know to retry.
+	// ErrPaused means that an operator has paused the consumer. The error also matches
+	// ErrInboxFull, which is how older clients know to retry.
 	ErrPaused = errors.New("consumer is paused")
 	// ErrAttemptsExhausted means that the message has just reached the limit of [WithMaxAttempts].
 	// The error also matches ErrDead.
@@ -126,24 +127,26 @@ func (e *MessageError) Error() string { return e.err.Error() }
 // Unwrap returns the underlying [*Error], which has the code and outcome.
 func (e *MessageError) Unwrap() error { return e.err }
 
-// inboxResponse is the response to a call about a message.
+// inboxResponse is the response to an inbox call.
 type inboxResponse struct {
 	response *kvoncev1.Response
 	node     string
-	// sent is when the first copy of the call was sent.
+	// sent is when the call's first attempt was sent.
 	sent time.Time
-	// repeated tells that an earlier request may have done what was asked.
-	repeated bool
+	// resent reports that the call was resent as a new request, so an earlier request may have been
+	// applied.
+	resent bool
 }
 
 func (r *inboxResponse) result() *kvoncev1.InboxResult { return r.response.GetCommand().GetInbox() }
 
-// left returns how much cluster time a lease had left when the response was made.
-func (r *inboxResponse) left() time.Duration {
+// leaseRemaining returns the cluster time that was left on the lease when the response was
+// generated.
+func (r *inboxResponse) leaseRemaining() time.Duration {
 	return time.Duration(r.result().GetUntilMs()-min(r.result().GetUntilMs(), r.response.GetClusterTimeMs())) * time.Millisecond
 }
 
-// failure returns the error that the response stands for, nil for none.
+// failure converts the response's message status into an error, or returns nil on success.
 func (r *inboxResponse) failure(op string, m *Message) error {
 	i := r.result()
 	standing, ok := i.GetStatus().Standing()
@@ -155,12 +158,12 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 	now := time.Now()
 	switch i.GetStatus() {
 	case kvoncev1.InboxResult_IN_PROGRESS:
-		e.err.RetryAfter = r.left()
-		e.Until = now.Add(r.left())
+		e.err.RetryAfter = r.leaseRemaining()
+		e.Until = now.Add(r.leaseRemaining())
 	case kvoncev1.InboxResult_NOT_EXTENDED:
-		e.Until = now.Add(r.left())
+		e.Until = now.Add(r.leaseRemaining())
 	case kvoncev1.InboxResult_FENCED:
-		if r.repeated { // an earlier copy may have finished the message, so long ago that it is forgotten
+		if r.resent { // an earlier request may have completed the message, whose record has since expired
 			e.err.Outcome = Unknown
 		}
 	}

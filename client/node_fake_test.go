@@ -19,36 +19,36 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// action is what a node does with a request.
+// action describes how a fake node handles a request.
 type action struct {
-	// answer is given without asking the registry.
-	answer *kvoncev1.Response
-	// apply asks the registry; its answer is given unless mute.
+	// response, if set, is returned without consulting the registry.
+	response *kvoncev1.Response
+	// apply passes the request to the registry. mute suppresses the response.
 	apply, mute bool
-	// hangUp ends the stream after this.
+	// hangUp closes the stream after the request is handled.
 	hangUp bool
-	// until delays the answer.
+	// until, if set, delays the response until the channel is closed.
 	until <-chan struct{}
 }
 
 var (
-	serve   = action{apply: true}
-	ignore  = action{}
-	swallow = action{apply: true, mute: true}
-	drop    = action{hangUp: true}
-	cutOff  = action{apply: true, mute: true, hangUp: true}
+	serve              = action{apply: true}
+	ignore             = action{}
+	loseResponse       = action{apply: true, mute: true}
+	disconnect         = action{hangUp: true}
+	applyAndDisconnect = action{apply: true, mute: true, hangUp: true}
 )
 
-func say(code kvoncev1.Code, o kvoncev1.Outcome) action {
-	return action{answer: &kvoncev1.Response{Code: code, Outcome: o, Message: "said by the script"}}
+func respondWith(code kvoncev1.Code, o kvoncev1.Outcome) action {
+	return action{response: &kvoncev1.Response{Code: code, Outcome: o, Message: "said by the script"}}
 }
 
-func refuse(code kvoncev1.Code) action { return action{answer: refusal(code)} }
+func refuse(code kvoncev1.Code) action { return action{response: refusal(code)} }
 
-// script decides what a node does with a request.
+// script chooses a fake node's action for each request.
 type script func(n *fakeNode, r *kvoncev1.Request) action
 
-// fakeCluster is a few nodes in front of one registry.
+// fakeCluster is a set of fake nodes that share one fake registry.
 type fakeCluster struct {
 	t        testing.TB
 	registry *fakeRegistry
@@ -57,17 +57,17 @@ type fakeCluster struct {
 	mu     sync.Mutex
 	leader string
 	script script
-	// seen holds every request that reached a node, in order.
-	seen []seen
+	// seenRequest holds every request that reached a node, in order.
+	seen []seenRequest
 }
 
-type seen struct {
+type seenRequest struct {
 	node    string
 	client  uint64
 	request *kvoncev1.Request
 }
 
-// fakeNode serves the KV service on an address of a network of its own.
+// fakeNode serves the KV and Cluster services on an in-memory listener.
 type fakeNode struct {
 	kvoncev1.UnimplementedKVServer
 	kvoncev1.UnimplementedClusterServer
@@ -77,9 +77,9 @@ type fakeNode struct {
 	mu     sync.Mutex
 	lis    *bufconn.Listener
 	server *grpc.Server
-	// silent nodes take streams and don't welcome anybody.
+	// silent makes the node accept streams but never complete the handshake.
 	silent bool
-	// wrong nodes belong to another cluster.
+	// wrong makes the node claim to belong to another cluster.
 	wrong bool
 }
 
@@ -90,7 +90,7 @@ func newFakeCluster(t testing.TB, nodes int) *fakeCluster {
 	return f
 }
 
-// startFakeCluster is for examples, which have no testing.TB.
+// startFakeCluster starts a fake cluster without a testing.TB, for use in examples.
 func startFakeCluster(nodes int) *fakeCluster {
 	f := &fakeCluster{registry: newFakeRegistry(), leader: "n1"}
 	for i := range nodes {
@@ -107,7 +107,8 @@ func (f *fakeCluster) stop() {
 	}
 }
 
-// StartExampleCluster starts a node for an example, and returns the option that leads to it and what stops it.
+// StartExampleCluster starts a fake node for an example. It returns an option that connects to the
+// node, and a function that stops it.
 func StartExampleCluster() (Option, func()) {
 	f := startFakeCluster(1)
 	return WithDialOptions(grpc.WithContextDialer(f.dial)), f.stop
@@ -121,7 +122,7 @@ func (n *fakeNode) start() {
 	kvoncev1.RegisterKVServer(n.server, n)
 	kvoncev1.RegisterClusterServer(n.server, n)
 	server, lis := n.server, n.lis
-	go func() { _ = server.Serve(lis) }() // ends with an error when the test stops the node
+	go func() { _ = server.Serve(lis) }() // may return an error when the test stops the node
 }
 
 func (n *fakeNode) stop() {
@@ -156,7 +157,7 @@ func (f *fakeCluster) endpoints() (addrs []string) {
 	return addrs
 }
 
-// open opens a client that is closed with the test.
+// open opens a client that is closed when the test ends.
 func (f *fakeCluster) open(options ...Option) *Client {
 	f.t.Helper()
 	options = append([]Option{
@@ -169,19 +170,20 @@ func (f *fakeCluster) open(options ...Option) *Client {
 	f.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
-		_ = c.Close(ctx) // tests of Close have closed it already
+		_ = c.Close(ctx) // some tests have already closed the client
 	})
 	return c
 }
 
-// does sets what nodes do with requests.
-func (f *fakeCluster) does(s script) {
+// setScript sets how the nodes handle requests. A nil script restores the default behavior.
+func (f *fakeCluster) setScript(s script) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.script = s
 }
 
-// ignoreFirst leaves the first write without an answer.
+// ignoreFirst is a script that ignores the write with sequence number 1 and serves all other
+// requests.
 func ignoreFirst(_ *fakeNode, r *kvoncev1.Request) action {
 	if r.GetWrite().GetSequence() == 1 {
 		return ignore
@@ -189,7 +191,7 @@ func ignoreFirst(_ *fakeNode, r *kvoncev1.Request) action {
 	return serve
 }
 
-func (f *fakeCluster) lead(id string) {
+func (f *fakeCluster) setLeader(id string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.leader = id
@@ -206,8 +208,8 @@ func (f *fakeCluster) leaderHint() *kvoncev1.Leader {
 	return nil
 }
 
-// requests returns the requests that have reached nodes and that match.
-func (f *fakeCluster) requests(match func(*kvoncev1.Request) bool) (found []seen) {
+// requests returns the matching requests that the nodes have received.
+func (f *fakeCluster) requests(match func(*kvoncev1.Request) bool) (found []seenRequest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range f.seen {
@@ -222,7 +224,7 @@ func isWrite(r *kvoncev1.Request) bool { return r.GetWrite() != nil }
 
 func (f *fakeCluster) decide(n *fakeNode, client uint64, r *kvoncev1.Request) action {
 	f.mu.Lock()
-	f.seen = append(f.seen, seen{n.id, client, r})
+	f.seen = append(f.seen, seenRequest{n.id, client, r})
 	s, leader := f.script, f.leader
 	f.mu.Unlock()
 	if s != nil {
@@ -236,11 +238,11 @@ func (f *fakeCluster) decide(n *fakeNode, client uint64, r *kvoncev1.Request) ac
 
 func (f *fakeCluster) notLeader() action {
 	a := refuse(kvoncev1.Code_NOT_LEADER)
-	a.answer.Leader = f.leaderHint()
+	a.response.Leader = f.leaderHint()
 	return a
 }
 
-// Session serves a stream.
+// Session implements the Session RPC.
 func (n *fakeNode) Session(stream kvoncev1.KV_SessionServer) error {
 	frame, err := stream.Recv()
 	if err != nil {
@@ -262,7 +264,7 @@ func (n *fakeNode) Session(stream kvoncev1.KV_SessionServer) error {
 		if err != nil {
 			return nil
 		}
-		if s.take(frame.GetRequests()) {
+		if s.handleRequests(frame.GetRequests()) {
 			return nil
 		}
 	}
@@ -290,7 +292,7 @@ func (n *fakeNode) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	return &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: incarnation, NodeId: n.id, Leader: n.cluster.leaderHint()}
 }
 
-// fakeStream answers on one stream.
+// fakeStream is the server side of one session stream.
 type fakeStream struct {
 	node  *fakeNode
 	hello *kvoncev1.Hello
@@ -300,12 +302,12 @@ type fakeStream struct {
 	stream kvoncev1.KV_SessionServer
 }
 
-// take deals with the requests of a frame, and reports whether to hang up.
-func (s *fakeStream) take(requests []*kvoncev1.Request) bool {
+// handleRequests handles the requests of one frame, and reports whether to close the stream.
+func (s *fakeStream) handleRequests(requests []*kvoncev1.Request) bool {
 	out := &kvoncev1.SessionResponse{}
 	for _, r := range requests {
 		a := s.node.cluster.decide(s.node, s.hello.GetClientId(), r)
-		response := a.answer
+		response := a.response
 		if a.apply {
 			response = s.node.cluster.registry.apply(s.hello.GetClientId(), s.hello.GetSecret(), r)
 		}
@@ -341,15 +343,15 @@ func (s *fakeStream) later(until <-chan struct{}, r *kvoncev1.Response) {
 func (s *fakeStream) send(out *kvoncev1.SessionResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_ = s.stream.Send(out) // the client may be gone
+	_ = s.stream.Send(out) // the client may have disconnected
 }
 
-// Status says who leads.
+// Status returns the node's ID and the current leader.
 func (n *fakeNode) Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
 	return &kvoncev1.StatusResponse{NodeId: n.id, Leader: n.cluster.leaderHint()}, nil
 }
 
-// GetSettings has one setting.
+// GetSettings returns a single fixed setting.
 func (n *fakeNode) GetSettings(context.Context, *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
 	return &kvoncev1.GetSettingsResponse{Settings: []*kvoncev1.SettingInfo{{Name: "window", Value: 1024}}}, nil
 }
@@ -366,8 +368,8 @@ func (n *fakeNode) ListClients(context.Context, *kvoncev1.ListClientsRequest) (*
 	return out, nil
 }
 
-// TransferLeader changes the leader at once.
+// TransferLeader changes the leader immediately.
 func (n *fakeNode) TransferLeader(_ context.Context, r *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
-	n.cluster.lead(r.GetNodeId())
+	n.cluster.setLeader(r.GetNodeId())
 	return &kvoncev1.TransferLeaderResponse{Leader: n.cluster.leaderHint()}, nil
 }

@@ -34,9 +34,9 @@ func (d Decision) LogValue() slog.Value {
 		slog.Uint64("attempt", d.Attempt), slog.Uint64("fence", d.Fence), slog.Duration("elapsed", d.Elapsed))
 }
 
-// note logs a decision and tells the observer, if anybody listens.
-func (c *Consumer) note(op string, m *Message, a *inboxResponse, err error, elapsed time.Duration) {
-	i := a.result()
+// reportDecision logs the result of an inbox call and passes it to the observer, if there is one.
+func (c *Consumer) reportDecision(op string, m *Message, resp *inboxResponse, err error, elapsed time.Duration) {
+	i := resp.result()
 	level := slog.LevelDebug
 	switch i.GetStatus() {
 	case kvoncev1.InboxResult_CONFLICT, kvoncev1.InboxResult_UNCERTAIN, kvoncev1.InboxResult_DEAD:

@@ -56,29 +56,29 @@ type config struct {
 	token         func() (string, error)
 	dial          []grpc.DialOption
 	log           *slog.Logger
-	tracer        trace.Tracer // nil for none
+	tracer        trace.Tracer // nil disables tracing
 	timing        timing
-	forLocks      bool // the client holds the locks of another one; see lockClients
+	forLocks      bool // an internal client that holds locks; see lockClients
 }
 
-// timing holds the durations that the library works with.
+// timing holds the client's internal timeouts and backoff settings.
 type timing struct {
-	welcome    time.Duration // from the start of a connection attempt to the node's welcome
-	stagger    time.Duration // until the next endpoint is tried beside an attempt that hangs
-	silence    time.Duration // without any answer while requests are unanswered
-	answer     time.Duration // one request without an answer; above the node's own limit of 10 s
-	drain      time.Duration // for the last answers on a stream that has been left
-	leaderless time.Duration // with a node that is in touch with no leader
-	check      time.Duration // between looks at silence
+	welcome    time.Duration // timeout for connecting and completing the handshake
+	stagger    time.Duration // delay before the next endpoint is tried in parallel
+	silence    time.Duration // timeout for any response while requests are in flight
+	response   time.Duration // timeout for one request; above the node's own 10 s limit
+	drain      time.Duration // wait for the last responses on a retired stream
+	leaderless time.Duration // how long to stay on a node that has no leader
+	check      time.Duration // interval between checks for an unresponsive node
 	reconnect  backoff
 	refused    backoff
-	maxRetry   time.Duration // the most that retry_after is honoured, so that room made early is found
+	maxRetry   time.Duration // cap on retry_after, in case capacity is freed sooner
 }
 
 func defaultTiming() timing {
 	return timing{
-		welcome: 2 * time.Second, stagger: headStart, silence: 2 * time.Second,
-		answer: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
+		welcome: 2 * time.Second, stagger: staggerDelay, silence: 2 * time.Second,
+		response: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
 		reconnect: backoff{30 * time.Millisecond, 500 * time.Millisecond},
 		refused:   backoff{10 * time.Millisecond, 250 * time.Millisecond},
 		maxRetry:  10 * time.Second,
@@ -127,8 +127,8 @@ func WithJournal(path string) Option { return func(c *config) { c.journal = path
 
 // WithTLS enables TLS; the default is plain text. RootCAs must contain the cluster's certificate
 // authority, and each node's certificate must be valid for the host in its address.
-func WithTLS(with *tls.Config) Option {
-	return func(c *config) { c.tls = with }
+func WithTLS(tlsConfig *tls.Config) Option {
+	return func(c *config) { c.tls = tlsConfig }
 }
 
 // WithDialOptions adds gRPC options, such as a dialer, to every connection. Transport credentials
@@ -141,7 +141,7 @@ func WithDialOptions(o ...grpc.DialOption) Option {
 // never logged. A [Consumer] logs message keys.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.log = l } }
 
-// withTiming replaces the durations that the library works with.
+// withTiming replaces the client's internal timeouts, for tests.
 func withTiming(t timing) Option { return func(c *config) { c.timing = t } }
 
 func configOf(options []Option) (config, error) {

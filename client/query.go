@@ -46,8 +46,8 @@ func queryAny[R any](ctx context.Context, c *Client, op string, request func(con
 // a lagging node may not know a new token or permission yet.
 func firstSuccess[R any](ctx context.Context, c *Client, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
 	last := errors.New("no request was sent")
-	wanted := func() bool { return ctx.Err() == nil && c.ctx.Err() == nil }
-	for n, fatalRounds := 0, 0; wanted(); n++ {
+	active := func() bool { return ctx.Err() == nil && c.ctx.Err() == nil }
+	for n, fatalRounds := 0, 0; active(); n++ {
 		fatalRounds++
 		var denied error
 		for r, err := range round {
@@ -61,7 +61,7 @@ func firstSuccess[R any](ctx context.Context, c *Client, op string, final []code
 			if !isTLSMismatch(err) {
 				fatalRounds = 0
 			}
-			if last = err; !wanted() {
+			if last = err; !active() {
 				break
 			}
 		}
@@ -79,8 +79,9 @@ func firstSuccess[R any](ctx context.Context, c *Client, op string, final []code
 	return none, queryError(ctx, op, last)
 }
 
-// bestDenial returns the denial to report after another error, or nil if there has been none. It
-// prefers that of a node that recognized the user.
+// bestDenial returns the more informative authentication or permission error of earlier and err, or
+// nil if neither is one. It prefers a permission error, which comes from a node that recognized the
+// user.
 func bestDenial(earlier, err error) error {
 	if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unauthenticated && earlier == nil {
 		return err
@@ -91,13 +92,13 @@ func bestDenial(earlier, err error) error {
 // searchKnown returns a sequence that searches the currently known nodes each time it is iterated.
 func searchKnown[R any](ctx context.Context, c *Client, parallel int, try func(context.Context, string) (R, error)) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
-		s := search[R]{untried: c.known(), parallel: parallel, stagger: c.config.timing.stagger, try: try}
+		s := search[R]{untried: c.knownAddrs(), parallel: parallel, stagger: c.config.timing.stagger, try: try}
 		s.results(ctx)(yield)
 	}
 }
 
-// known returns the addresses of nodes, each once, the current one first.
-func (c *Client) known() []string {
+// knownAddrs returns all known node addresses without duplicates, starting with the connected node.
+func (c *Client) knownAddrs() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.engine
@@ -125,7 +126,8 @@ func queryError(ctx context.Context, op string, err error) *Error {
 	}
 	if ctx.Err() != nil {
 		out.Cause = contextError(ctx)
-		if code == codes.Canceled || code == codes.DeadlineExceeded { // the transport says how it ended the call
+		// Replace gRPC's message, which only repeats the cause.
+		if code == codes.Canceled || code == codes.DeadlineExceeded {
 			out.Message = "the node did not respond"
 		}
 	}

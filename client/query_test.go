@@ -18,15 +18,17 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What a node does goes by its host. Names in their place would be looked up by gRPC.
+// The host in an address selects the fake node's behavior. These are IP addresses because gRPC
+// would resolve host names.
 const (
-	wellHost   = "127.0.0.1"
-	downHost   = "127.0.0.2"
-	silentHost = "127.0.0.3"
-	slowHost   = "127.0.0.4"
+	healthyHost = "127.0.0.1"
+	downHost    = "127.0.0.2"
+	silentHost  = "127.0.0.3"
+	slowHost    = "127.0.0.4"
 )
 
-// dialByHost connects to nodes in memory. Those that answer name themselves as the leader.
+// dialByHost returns an option that connects to in-memory nodes. Each node that responds reports
+// itself as the leader.
 func dialByHost(t *testing.T) Option {
 	return WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 		switch host, _, _ := strings.Cut(addr, ":"); host {
@@ -36,28 +38,28 @@ func dialByHost(t *testing.T) Option {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		case slowHost:
-			time.Sleep(3 * headStart)
+			time.Sleep(3 * staggerDelay)
 		}
 		port, s := bufconn.Listen(1<<16), grpc.NewServer()
-		kvoncev1.RegisterClusterServer(s, &operator{address: addr})
+		kvoncev1.RegisterClusterServer(s, &fakeLeader{address: addr})
 		go func() { _ = s.Serve(port) }()
 		t.Cleanup(s.Stop)
 		return port.DialContext(ctx)
 	}))
 }
 
-func TestSilentNodesDoNotHoldUpAQuestion(t *testing.T) {
-	hosts := strings.NewReplacer("well", wellHost, "down", downHost, "silent", silentHost, "slow", slowHost)
+func TestUnresponsiveNodesDoNotBlockAQuery(t *testing.T) {
+	hosts := strings.NewReplacer("well", healthyHost, "down", downHost, "silent", silentHost, "slow", slowHost)
 	for endpoints, want := range map[string]struct {
 		from  string
 		after time.Duration
 	}{
 		"well:1 well:2":            {"well:1", 0},
 		"down:1 down:2 well:3":     {"well:3", 0},
-		"silent:1 silent:2 well:3": {"well:3", 2 * headStart},
-		"silent:1 silent:1 well:2": {"well:2", headStart},
-		"silent:1 down:2 well:3":   {"well:3", headStart},
-		"slow:1 silent:2 down:3":   {"slow:1", 3 * headStart},
+		"silent:1 silent:2 well:3": {"well:3", 2 * staggerDelay},
+		"silent:1 silent:1 well:2": {"well:2", staggerDelay},
+		"silent:1 down:2 well:3":   {"well:3", staggerDelay},
+		"slow:1 silent:2 down:3":   {"slow:1", 3 * staggerDelay},
 	} {
 		t.Run(endpoints, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -65,7 +67,7 @@ func TestSilentNodesDoNotHoldUpAQuestion(t *testing.T) {
 				require.NoError(t, err)
 				defer c.Close(t.Context())
 				began := time.Now()
-				leader, err := c.findLeader(soon(t))
+				leader, err := c.findLeader(testCtx(t))
 				require.NoError(t, err)
 				require.Equal(t, hosts.Replace(want.from), leader)
 				require.Equal(t, want.after, time.Since(began))
@@ -74,11 +76,11 @@ func TestSilentNodesDoNotHoldUpAQuestion(t *testing.T) {
 	}
 }
 
-func TestDenialIsFinalOnlyAfterAllNodesWereAsked(t *testing.T) {
+func TestDenialIsFinalOnlyAfterAllNodesWereTried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1).open()
 		query := func(responses ...codes.Code) error {
-			return err1(firstSuccess(soon(t), c, "settings", nil, func(yield func(int, error) bool) {
+			return err1(firstSuccess(testCtx(t), c, "settings", nil, func(yield func(int, error) bool) {
 				for i, code := range responses {
 					if !yield(i, status.Error(code, "scripted")) {
 						return

@@ -17,7 +17,7 @@ type readOptions struct {
 	keysOnly bool
 	// consistent streams all pages from one revision.
 	consistent bool
-	// invalid is why the read can't be sent, nil when it can.
+	// invalid is the error from an invalid option, or nil.
 	invalid error
 }
 
@@ -51,7 +51,7 @@ type GetResult struct {
 
 // Age is an upper bound on the staleness of a read.
 type Age struct {
-	// Age is 0 for a linearizable read.
+	// Age is the maximum staleness. It is 0 for a linearizable read.
 	Age time.Duration
 	// AgeKnown reports whether Age is valid. It is always true for a linearizable read.
 	AgeKnown bool
@@ -93,7 +93,8 @@ func readOptionsOf(options []ReadOption) *readOptions {
 	return o
 }
 
-// read asks for what the options hold, and returns the node that answered.
+// read sends the read described by o, and returns the ID of the node that responded along with its
+// response.
 func (c *Client) read(ctx context.Context, op string, o *readOptions) (node string, r *kvoncev1.Response, err error) {
 	if o.invalid != nil {
 		return "", nil, invalidField(op, o.invalid.Error())
@@ -116,8 +117,8 @@ func (c *Client) readPage(ctx context.Context, op string, o *readOptions) (Page,
 }
 
 // List iterates over the keys that start with prefix, in byte order, and stops after an error. The
-// result is not a snapshot: each page is read at its own revision, unless [Consistent] is given. See
-// also [Client.Pages], and [WatchWithListing] for a listing followed by the changes.
+// result is not a snapshot: each page is read at its own revision, unless [Consistent] is given.
+// See also [Client.Pages], and [WatchWithListing] for a listing followed by the changes.
 func (c *Client) List(ctx context.Context, prefix string, options ...ReadOption) iter.Seq2[KeyValue, error] {
 	return c.Range(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...)
 }
@@ -125,7 +126,7 @@ func (c *Client) List(ctx context.Context, prefix string, options ...ReadOption)
 // Range is like [Client.List] for the keys in [start, end). An empty end means no upper bound.
 func (c *Client) Range(ctx context.Context, start, end string, options ...ReadOption) iter.Seq2[KeyValue, error] {
 	return func(yield func(KeyValue, error) bool) {
-		left, limited := readOptionsOf(options).limit, readOptionsOf(options).limit > 0
+		remaining, limited := readOptionsOf(options).limit, readOptionsOf(options).limit > 0
 		for page, err := range c.Pages(ctx, start, end, options...) {
 			if err != nil {
 				yield(KeyValue{}, err)
@@ -135,7 +136,7 @@ func (c *Client) Range(ctx context.Context, start, end string, options ...ReadOp
 				if !yield(kv, nil) {
 					return
 				}
-				if left--; limited && left == 0 {
+				if remaining--; limited && remaining == 0 {
 					return
 				}
 			}
@@ -155,7 +156,7 @@ func (c *Client) Pages(ctx context.Context, start, end string, options ...ReadOp
 			if !yield(page, err) || err != nil || !page.More || len(page.KeyValues) == 0 {
 				return
 			}
-			start = page.KeyValues[len(page.KeyValues)-1].Key + "\x00" // the first key after the last one
+			start = page.KeyValues[len(page.KeyValues)-1].Key + "\x00" // the smallest key after the last one
 		}
 	}
 }

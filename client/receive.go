@@ -8,30 +8,30 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// receive takes in a response.
+// receive handles one response from a stream.
 func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 	f, ok := s.take(r.GetTag(), now)
 	if !ok {
 		return
 	}
 	s.checkAuth(r)
-	e.steer(s, r, now)
-	e.observe(s, f, r)
+	e.checkNode(s, r, now)
+	e.updateIdentity(s, f, r)
 	switch f.kind {
 	case kindTouch:
-		e.touched(r, now)
+		e.handleTouchResponse(r, now)
 	case kindRegister:
-		e.registerAnswered(s, f.call, r, now)
+		e.handleRegisterResponse(s, f.call, r, now)
 	case kindClose:
-		e.closeAnswered(s, f.call, r, now)
+		e.handleCloseResponse(s, f.call, r, now)
 	case kindRead:
-		e.readAnswered(s, f.call, r, now)
+		e.handleReadResponse(s, f.call, r, now)
 	case kindUnregistered:
-		e.unregisteredAnswered(s, f.call, r, now)
+		e.handleUnregisteredResponse(s, f.call, r, now)
 	default:
-		e.writeAnswered(s, f, r, now)
+		e.handleWriteResponse(s, f, r, now)
 	}
-	e.settle()
+	e.updateLifecycle()
 }
 
 // checkAuth makes an authentication failure retryable if the stream's token was valid until now.
@@ -46,55 +46,59 @@ func (s *stream) checkAuth(r *kvoncev1.Response) {
 	}
 }
 
-// tokenPause lies between two questions about a lost copy while the token isn't good.
-const tokenPause = time.Second
+// authRetryDelay is the delay between retries of a write with an unknown outcome while
+// authentication or authorization fails.
+const authRetryDelay = time.Second
 
-// awaitToken has a request go on of which an earlier copy was lost: whoever comes with a better token, or with more rights, still finds out whether
-// it ran.
+// awaitToken makes an authentication or authorization failure retryable, for a request with a lost
+// earlier attempt. A retry with a new token or more permissions can still determine whether the
+// request ran.
 func (s *stream) awaitToken(r *kvoncev1.Response) responseClass {
-	r.RetryAfterMs = max(r.GetRetryAfterMs(), uint64(tokenPause.Milliseconds()))
+	r.RetryAfterMs = max(r.GetRetryAfterMs(), uint64(authRetryDelay.Milliseconds()))
 	s.retire()
 	return refused
 }
 
-// steer decides whether the node is still the right one to ask.
-func (e *engine) steer(s *stream, r *kvoncev1.Response, now time.Time) {
+// checkNode retires the stream if a response shows that the client should switch to another node.
+func (e *engine) checkNode(s *stream, r *kvoncev1.Response, now time.Time) {
 	switch r.GetCode() {
 	case kvoncev1.Code_NOT_LEADER:
 		addr := s.redirect(r.GetLeader())
-		if addr != "" && !e.endpoints.resting(addr, now) && e.endpoints.suggest(addr) {
+		if addr != "" && !e.endpoints.inCooldown(addr, now) && e.endpoints.suggest(addr) {
 			e.leave(s, now)
 			return
 		}
-		e.unready(s, now)
+		e.markLeaderless(s, now)
 	case kvoncev1.Code_NOT_READY, kvoncev1.Code_TRANSFERRING, kvoncev1.Code_TIMEOUT, kvoncev1.Code_LEADERSHIP_LOST:
-		e.unready(s, now)
+		e.markLeaderless(s, now)
 	case kvoncev1.Code_SHUTTING_DOWN, kvoncev1.Code_WRONG_CLUSTER:
 		e.leave(s, now)
 	default:
 		if r.GetOutcome() != kvoncev1.Outcome_REFUSED {
-			e.reconnects, s.unready = 0, time.Time{}
+			e.reconnects, s.leaderlessSince = 0, time.Time{}
 		}
 	}
 }
 
-// unready leaves a node that has been without a leader for too long.
-func (e *engine) unready(s *stream, now time.Time) {
-	if s.unready.IsZero() {
-		s.unready = now
-	} else if now.Sub(s.unready) > e.config.timing.leaderless {
+// markLeaderless records that a node has no usable leader, and retires its stream if that lasts too
+// long.
+func (e *engine) markLeaderless(s *stream, now time.Time) {
+	if s.leaderlessSince.IsZero() {
+		s.leaderlessSince = now
+	} else if now.Sub(s.leaderlessSince) > e.config.timing.leaderless {
 		e.leave(s, now)
 	}
 }
 
-// leave retires the stream to a node that is of no use.
+// leave retires the stream to a node that cannot serve requests.
 func (e *engine) leave(s *stream, now time.Time) {
-	e.endpoints.leave(s.addr, now)
+	e.endpoints.markUnusable(s.addr, now)
 	s.retire()
 }
 
-// observe notes what a response says about the client as such: that it was heard of in the log, or is no more.
-func (e *engine) observe(s *stream, f attempt, r *kvoncev1.Response) {
+// updateIdentity updates the registration's state from a response, which may show that the
+// registration was renewed or has ended.
+func (e *engine) updateIdentity(s *stream, f attempt, r *kvoncev1.Response) {
 	if s.identity == nil && f.kind != kindRegister {
 		return
 	}
@@ -105,81 +109,82 @@ func (e *engine) observe(s *stream, f attempt, r *kvoncev1.Response) {
 		s.identity.confirm(f, r)
 	}
 	if s.identity == e.id && e.id != nil && !e.id.ended && endsIdentity(r.GetCode()) && f.kind != kindClose {
-		e.id.ended = true // settled when this response has been taken in
+		e.id.ended = true // receive calls updateLifecycle after handling the response
 	}
 }
 
-func (e *engine) touched(r *kvoncev1.Response, now time.Time) {
+func (e *engine) handleTouchResponse(r *kvoncev1.Response, now time.Time) {
 	e.touching = false
 	if r.GetCode() != kvoncev1.Code_OK {
 		e.nextTouch = now.Add(e.config.timing.refused.delay(20))
 	}
 }
 
-// writeAnswered takes in the response to a copy of a write or cancel.
-func (e *engine) writeAnswered(s *stream, f attempt, r *kvoncev1.Response, now time.Time) {
+// handleWriteResponse handles the response to one attempt of a write or a cancellation.
+func (e *engine) handleWriteResponse(s *stream, f attempt, r *kvoncev1.Response, now time.Time) {
 	c := f.call
 	if c.finished {
 		return
 	}
-	e.inherit(c, r)
-	v := classify(r)
+	e.translateOldClusterError(c, r)
+	class := classify(r)
 	c.node = s.node
 	c.refusal = nil
-	if v == lost {
+	if class == lost {
 		c.attempts.lose()
 	} else {
 		c.attempts.refuse()
 	}
-	if v == nonRetryable && c.attempts.lost && isAuthFailure(r.GetCode()) {
-		v = s.awaitToken(r)
+	if class == nonRetryable && c.attempts.lost && isAuthFailure(r.GetCode()) {
+		class = s.awaitToken(r)
 	}
 	if e.recorder != nil {
-		e.examine(c, v, r)
+		e.recordResponse(c, class, r)
 	}
-	switch v {
+	switch class {
 	case refused, lost:
-		e.writeAgain(s, f, r, v, now)
+		e.retryWrite(s, f, r, class, now)
 	case nonRetryable:
 		e.endNonRetryable(c, r)
 	case expired:
 		e.expire(c, r)
-	case answered:
-		e.finish(c, r, nil, answerOverhead+r.SizeVT())
-	case gone:
-		e.finish(c, nil, responseError(c, s.node, r, Applied), answerOverhead)
+	case appliedWithResponse:
+		e.finish(c, r, nil, responseOverhead+r.SizeVT())
+	case appliedResponseGone:
+		e.finish(c, nil, responseError(c, s.node, r, Applied), responseOverhead)
 	case failed:
-		e.finish(c, nil, responseError(c, s.node, r, NotApplied), answerOverhead)
+		e.finish(c, nil, responseError(c, s.node, r, NotApplied), responseOverhead)
 	case unknowable:
-		e.finish(c, nil, responseError(c, s.node, r, Unknown), keep)
+		e.finish(c, nil, responseError(c, s.node, r, Unknown), keepResponse)
 	}
 }
 
-// writeAgain queues another copy, unless a cancel that is on its way settles the matter.
-func (e *engine) writeAgain(s *stream, f attempt, r *kvoncev1.Response, v responseClass, now time.Time) {
+// retryWrite schedules another attempt of a write, unless a cancellation in flight will resolve it.
+func (e *engine) retryWrite(s *stream, f attempt, r *kvoncev1.Response, class responseClass, now time.Time) {
 	c := f.call
-	if v == refused {
+	if class == refused {
 		c.refusal = r
 	}
 	if r.GetCode() == kvoncev1.Code_ANSWERS_FULL {
-		c.identity.window.forget()
+		c.identity.window.resetAcks()
 	}
 	if c.index < 0 && (c.attempts.inFlight == 0 || f.kind == kindCancel) {
-		e.again(c, s, now)
+		e.retryWithBackoff(c, s, now)
 	}
 }
 
-// endNonRetryable ends a call of which no copy can succeed. When an earlier copy is lost it may have run, and there is no
-// way left to find out.
+// endNonRetryable fails a call that no retry can fix. If an earlier attempt was lost, the call may
+// have run, and its outcome stays unknown.
 func (e *engine) endNonRetryable(c *call, r *kvoncev1.Response) {
 	if c.attempts.noEffect() {
 		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
 	} else {
-		e.finish(c, nil, responseError(c, c.node, r, Unknown), keep)
+		e.finish(c, nil, responseError(c, c.node, r, Unknown), keepResponse)
 	}
 }
 
-// expire ends a call that never ran under a client that is gone, or moves it to the next client while its caller waits.
+// expire handles a write whose registration expired before the write ran. It moves the write to the
+// next registration if the caller is still waiting, and fails it otherwise.
 func (e *engine) expire(c *call, r *kvoncev1.Response) {
 	if c.abandoned || e.closing || c.reissues >= maxReissues {
 		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
@@ -188,9 +193,9 @@ func (e *engine) expire(c *call, r *kvoncev1.Response) {
 	e.reissue(c)
 }
 
-// readAnswered takes in the response to a read. Reads change nothing, so that whatever isn't an answer or the
-// request's own fault is a reason to ask again.
-func (e *engine) readAnswered(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
+// handleReadResponse handles the response to a read. Reads have no effect, so every failure is
+// retried unless the request itself is at fault.
+func (e *engine) handleReadResponse(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if c.finished {
 		return
 	}
@@ -203,7 +208,7 @@ func (e *engine) readAnswered(s *stream, c *call, r *kvoncev1.Response, now time
 		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
 	default:
 		c.refusal = r
-		e.again(c, s, now)
+		e.retryWithBackoff(c, s, now)
 	}
 }
 
@@ -214,31 +219,31 @@ func readFails(r *kvoncev1.Response) bool {
 	return r.GetCode() == kvoncev1.Code_TOO_OLD || r.GetCode() == kvoncev1.Code_ANSWER_GONE
 }
 
-// unregisteredAnswered takes in the response to a command without a client. It may be sent again only when its one
-// copy was refused.
-func (e *engine) unregisteredAnswered(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
+// handleUnregisteredResponse handles the response to a write without deduplication. Such a write is
+// retried only if its attempt was refused.
+func (e *engine) handleUnregisteredResponse(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if c.finished {
 		return
 	}
 	c.node = s.node
 	c.attempts.refuse()
 	switch classify(r) {
-	case answered:
+	case appliedWithResponse:
 		e.finish(c, r, nil, 0)
-	case gone:
+	case appliedResponseGone:
 		e.finish(c, nil, responseError(c, s.node, r, Applied), 0)
 	case failed, expired, nonRetryable:
 		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
 	case refused:
 		c.refusal = r
-		e.again(c, s, now)
+		e.retryWithBackoff(c, s, now)
 	default:
 		e.finish(c, nil, responseError(c, s.node, r, Unknown), 0)
 	}
 }
 
-// registerAnswered takes in the response to a registration.
-func (e *engine) registerAnswered(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
+// handleRegisterResponse handles the response to a registration request.
+func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if c.finished || c != e.registering {
 		return
 	}
@@ -253,15 +258,16 @@ func (e *engine) registerAnswered(s *stream, c *call, r *kvoncev1.Response, now 
 	case isNonRetryable(r.GetCode()) || r.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED || full && e.config.failWhenFull:
 		e.registrationFailed(c, r)
 	default:
-		e.registerAgain(s, c, r, now)
+		e.retryRegistration(s, c, r, now)
 	}
 }
 
-// registerAgain queues another copy of a registration. The secret stays, so that a registration whose answer was lost
-// isn't made twice, unless the cluster says that it is another client's.
-func (e *engine) registerAgain(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
+// retryRegistration schedules another registration attempt, if a registration is still needed. It
+// reuses the secret, so that a lost response does not create a second client, unless the cluster
+// reports that another client uses that secret.
+func (e *engine) retryRegistration(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if r.GetCode() == kvoncev1.Code_VERIFIER_USED {
-		c.secret = drawSecret()
+		c.secret = newSecret()
 	}
 	if e.writes.Len() == 0 && !e.eager {
 		e.registering = nil
@@ -269,10 +275,10 @@ func (e *engine) registerAgain(s *stream, c *call, r *kvoncev1.Response, now tim
 		return
 	}
 	c.refusal = r
-	e.again(c, s, now)
+	e.retryWithBackoff(c, s, now)
 }
 
-// registrationFailed fails the calls that wait for a registration that can't be made.
+// registrationFailed fails a rejected registration and all writes that are waiting for it.
 func (e *engine) registrationFailed(c *call, r *kvoncev1.Response) {
 	e.registering, e.eager = nil, false
 	e.finish(c, nil, responseError(c, "", r, NotApplied), 0)
@@ -284,7 +290,7 @@ func (e *engine) registrationFailed(c *call, r *kvoncev1.Response) {
 	}
 }
 
-// retireAll retires a stream and the current one.
+// retireAll retires both s and the current stream.
 func (e *engine) retireAll(s *stream) {
 	s.retire()
 	if e.stream != nil {
@@ -292,25 +298,26 @@ func (e *engine) retireAll(s *stream) {
 	}
 }
 
-// closeAnswered takes in the response to a close. A client that is gone has been closed, by this or an earlier copy.
-func (e *engine) closeAnswered(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
+// handleCloseResponse handles the response to a close request. An unknown or expired client counts
+// as closed, because an earlier attempt may have closed it.
+func (e *engine) handleCloseResponse(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if c.finished {
 		return
 	}
 	c.attempts.refuse()
 	switch {
 	case r.GetOutcome() == kvoncev1.Outcome_APPLIED || endsIdentity(r.GetCode()):
-		e.recorder.note(journal.Ended())
+		e.recorder.record(journal.Ended())
 		e.finish(c, r, nil, 0)
 	case isNonRetryable(r.GetCode()):
 		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
 	default:
 		c.refusal = r
-		e.again(c, s, now)
+		e.retryWithBackoff(c, s, now)
 	}
 }
 
-// drop takes in that a stream is gone: what is pending on it is lost.
+// drop removes a closed stream and treats all attempts in flight on it as lost.
 func (e *engine) drop(s *stream, now time.Time) {
 	s.retire()
 	delete(e.streams, s)
@@ -318,7 +325,7 @@ func (e *engine) drop(s *stream, now time.Time) {
 		e.stream = nil
 	}
 	if s.identity != nil {
-		s.identity.window.forget()
+		s.identity.window.resetAcks()
 	}
 	for _, f := range s.takeAll() {
 		if f.kind == kindTouch {
@@ -332,42 +339,43 @@ func (e *engine) drop(s *stream, now time.Time) {
 	}
 }
 
-// takeAll empties the stream, in the order in which the copies were sent.
+// takeAll removes and returns all attempts in flight on the stream, in the order in which they were
+// sent.
 func (s *stream) takeAll() []attempt {
 	tags := make([]uint64, 0, len(s.pending))
 	for tag := range s.pending {
 		tags = append(tags, tag)
 	}
 	slices.Sort(tags)
-	flights := make([]attempt, len(tags))
+	attempts := make([]attempt, len(tags))
 	for i, tag := range tags {
-		flights[i] = s.pending[tag]
+		attempts[i] = s.pending[tag]
 	}
 	clear(s.pending)
 	s.bytes = 0
-	return flights
+	return attempts
 }
 
-// lose deals with a call of which a copy was lost.
+// lose retries or fails a call after one of its attempts was lost.
 func (e *engine) lose(c *call, now time.Time) {
 	c.refusal = nil
 	switch {
 	case c.kind == kindUnregistered:
 		e.finish(c, nil, c.fail(CodeUnanswered, Unknown, "the connection was lost before the response arrived"), 0)
-	case c.kind == kindWrite && c.identity.forgotten:
-		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keep)
+	case c.kind == kindWrite && c.identity.clusterLost:
+		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
 	case c.index < 0:
 		e.resend(c, now)
 	}
 }
 
-// install takes in that a stream is ready.
+// install makes s the current stream and lets queued retries be sent without further backoff.
 func (e *engine) install(s *stream, incarnation []byte) {
 	e.stream, e.streams[s] = s, struct{}{}
 	e.connErr, e.fatalRounds = nil, 0
 	if e.incarnation == nil && len(incarnation) > 0 {
 		e.incarnation = incarnation
 	}
-	e.resends.hurry()
-	e.retries.hurry()
+	e.resends.clearBackoff()
+	e.retries.clearBackoff()
 }

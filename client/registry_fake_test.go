@@ -13,27 +13,27 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// fakeRegistry is the cluster's side in small: the rules that the log decides by, over a map of keys. It is no kinder
-// than the real one.
+// fakeRegistry is a minimal model of the cluster: the client registry's rules on top of a map of
+// keys. It is as strict as the real registry.
 type fakeRegistry struct {
-	mu          sync.Mutex
-	incarnation []byte
-	replaced    []byte // the cluster whose place this one took
-	last        *kvoncev1.Succession
-	window      uint64
-	answerCap   int
-	ttlMs       uint64
-	maxClients  int
+	mu            sync.Mutex
+	incarnation   []byte
+	replaced      []byte // incarnation of the cluster that this one replaced
+	last          *kvoncev1.Succession
+	window        uint64
+	responseQuota int
+	ttlMs         uint64
+	maxClients    int
 
 	index, revision, lastID uint64
 	keys                    map[string][]byte
 	clients                 map[uint64]*fakeClient
-	tombs                   map[uint64]*fakeClient
+	tombstones              map[uint64]*fakeClient
 	// ran counts how often each request took effect.
 	ran map[fakeRequest]int
-	// effects counts how often each command took effect, whatever it ran under.
+	// effects counts how often each command took effect, across all clients and sequence numbers.
 	effects map[string]int
-	// messages holds the answers about messages that are done.
+	// messages holds the stored responses of completed messages, by message key.
 	messages map[string]*kvoncev1.Response
 	touches  int
 	closes   []*kvoncev1.Close
@@ -47,20 +47,20 @@ type fakeClient struct {
 	name      string
 	ordered   bool
 	sent      bool
-	inherited bool // from the cluster before
-	answers   map[uint64]*fakeAnswer
+	inherited bool // restored from the previous cluster
+	responses map[uint64]*storedResponse
 }
 
-type fakeAnswer struct {
+type storedResponse struct {
 	fingerprint string
 	response    *kvoncev1.Response
-	had         bool
+	acked       bool
 }
 
 func newFakeRegistry() *fakeRegistry {
 	return &fakeRegistry{
-		incarnation: []byte("0123456789abcdef"), window: 1024, answerCap: 8 << 20, ttlMs: 300_000, maxClients: 1000,
-		keys: map[string][]byte{}, clients: map[uint64]*fakeClient{}, tombs: map[uint64]*fakeClient{},
+		incarnation: []byte("0123456789abcdef"), window: 1024, responseQuota: 8 << 20, ttlMs: 300_000, maxClients: 1000,
+		keys: map[string][]byte{}, clients: map[uint64]*fakeClient{}, tombstones: map[uint64]*fakeClient{},
 		ran: map[fakeRequest]int{}, effects: map[string]int{}, messages: map[string]*kvoncev1.Response{},
 	}
 }
@@ -69,7 +69,7 @@ func refusal(code kvoncev1.Code) *kvoncev1.Response {
 	return &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_REFUSED, Message: "refused by the script"}
 }
 
-// apply decides on a request as the log does.
+// apply processes a request as the cluster's state machine would.
 func (g *fakeRegistry) apply(id uint64, secret []byte, r *kvoncev1.Request) *kvoncev1.Response {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -104,7 +104,8 @@ func (g *fakeRegistry) decided(code kvoncev1.Code, o kvoncev1.Outcome) *kvoncev1
 	return &kvoncev1.Response{Code: code, Outcome: o, Index: g.index, Term: 1}
 }
 
-// find returns a client, or the decision on a request of one that isn't there.
+// find returns a registered client. If there is none, or the secret is wrong, it returns the
+// response for the request instead.
 func (g *fakeRegistry) find(id uint64, verifier string, seq uint64) (*fakeClient, *kvoncev1.Response) {
 	if c, ok := g.clients[id]; ok {
 		if c.verifier != verifier {
@@ -112,7 +113,7 @@ func (g *fakeRegistry) find(id uint64, verifier string, seq uint64) (*fakeClient
 		}
 		return c, nil
 	}
-	t, ok := g.tombs[id]
+	t, ok := g.tombstones[id]
 	switch {
 	case !ok:
 		return nil, g.decided(kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Outcome_UNKNOWN)
@@ -120,12 +121,12 @@ func (g *fakeRegistry) find(id uint64, verifier string, seq uint64) (*fakeClient
 		return nil, refusal(kvoncev1.Code_WRONG_SECRET)
 	case t.inherited && seq < t.first:
 		return nil, g.decided(kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Outcome_UNKNOWN)
-	case t.inherited && t.answers[seq] != nil:
-		return nil, t.answers[seq].replay(t.answers[seq].fingerprint)
+	case t.inherited && t.responses[seq] != nil:
+		return nil, t.responses[seq].replay(t.responses[seq].fingerprint)
 	case seq < t.first, t.inherited:
 		return nil, g.decided(kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Outcome_UNKNOWN)
 	}
-	if a := t.answers[seq]; a != nil && a.response.Outcome == kvoncev1.Outcome_APPLIED {
+	if a := t.responses[seq]; a != nil && a.response.Outcome == kvoncev1.Outcome_APPLIED {
 		return nil, g.decided(kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Outcome_APPLIED)
 	}
 	return nil, g.decided(kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Outcome_NOT_APPLIED)
@@ -135,14 +136,14 @@ func (g *fakeRegistry) request(id uint64, verifier string, seq uint64, p *kvonce
 	if seq == 0 || p.GetFirstOutstanding() == 0 || p.GetFirstOutstanding() > seq {
 		return refusal(kvoncev1.Code_INVALID)
 	}
-	c, gone := g.find(id, verifier, seq)
-	if gone != nil {
-		return gone
+	c, rejection := g.find(id, verifier, seq)
+	if rejection != nil {
+		return rejection
 	}
 	c.sent = true
 	c.advance(p)
 	fingerprint := fingerprintOf(salt, cmd)
-	switch a := c.answers[seq]; {
+	switch a := c.responses[seq]; {
 	case seq < c.first:
 		return g.decided(kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Outcome_UNKNOWN)
 	case a != nil:
@@ -151,18 +152,18 @@ func (g *fakeRegistry) request(id uint64, verifier string, seq uint64, p *kvonce
 		return refusal(kvoncev1.Code_WINDOW_EXCEEDED)
 	case cancel:
 		out := g.decided(kvoncev1.Code_CANCELLED, kvoncev1.Outcome_NOT_APPLIED)
-		c.answers[seq] = &fakeAnswer{fingerprint, out, false}
+		c.responses[seq] = &storedResponse{fingerprint, out, false}
 		return proto.CloneOf(out)
 	case c.ordered && seq != c.next():
 		out := refusal(kvoncev1.Code_OUT_OF_ORDER)
 		out.ExpectedSequence = c.next()
 		return out
-	case seq != c.first && c.bytes()+answerOverhead > g.answerCap:
+	case seq != c.first && c.bytes()+responseOverhead > g.responseQuota:
 		return refusal(kvoncev1.Code_ANSWERS_FULL)
 	}
 	g.ran[fakeRequest{id, seq}]++
 	out := g.run(cmd)
-	c.answers[seq] = &fakeAnswer{fingerprint, out, false}
+	c.responses[seq] = &storedResponse{fingerprint, out, false}
 	return proto.CloneOf(out)
 }
 
@@ -174,13 +175,13 @@ func fingerprintOf(salt []byte, cmd *kvoncev1.Command) string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(slices.Clone(salt), b...)))
 }
 
-func (a *fakeAnswer) replay(fingerprint string) *kvoncev1.Response {
+func (a *storedResponse) replay(fingerprint string) *kvoncev1.Response {
 	out := proto.CloneOf(a.response)
 	out.Replayed = true
 	switch {
 	case fingerprint != a.fingerprint:
 		return &kvoncev1.Response{Code: kvoncev1.Code_SEQUENCE_REUSED, Outcome: kvoncev1.Outcome_UNKNOWN}
-	case a.had:
+	case a.acked:
 		out.Code, out.Result = kvoncev1.Code_ANSWER_GONE, nil
 	}
 	return out
@@ -188,28 +189,28 @@ func (a *fakeAnswer) replay(fingerprint string) *kvoncev1.Response {
 
 func (c *fakeClient) advance(p *kvoncev1.Progress) {
 	c.first = max(c.first, p.GetFirstOutstanding())
-	for seq, a := range c.answers {
+	for seq, a := range c.responses {
 		if seq < c.first {
-			delete(c.answers, seq)
+			delete(c.responses, seq)
 		}
 		for _, r := range p.GetReceived() {
-			a.had = a.had || seq >= r.GetLow() && seq <= r.GetHigh()
+			a.acked = a.acked || seq >= r.GetLow() && seq <= r.GetHigh()
 		}
 	}
 }
 
 func (c *fakeClient) next() uint64 {
 	next := c.first
-	for c.answers[next] != nil {
+	for c.responses[next] != nil {
 		next++
 	}
 	return next
 }
 
 func (c *fakeClient) bytes() (n int) {
-	for _, a := range c.answers {
-		n += answerOverhead
-		if !a.had {
+	for _, a := range c.responses {
+		n += responseOverhead
+		if !a.acked {
 			n += proto.Size(a.response)
 		}
 	}
@@ -217,9 +218,9 @@ func (c *fakeClient) bytes() (n int) {
 }
 
 func (g *fakeRegistry) touch(id uint64, verifier string, p *kvoncev1.Progress) *kvoncev1.Response {
-	c, gone := g.find(id, verifier, 1)
-	if gone != nil {
-		return gone
+	c, rejection := g.find(id, verifier, 1)
+	if rejection != nil {
+		return rejection
 	}
 	c.advance(p)
 	return g.decided(kvoncev1.Code_OK, kvoncev1.Outcome_APPLIED)
@@ -241,7 +242,7 @@ func (g *fakeRegistry) register(r *kvoncev1.Register) *kvoncev1.Response {
 	}
 	g.lastID++
 	c := &fakeClient{id: g.lastID, first: 1, verifier: string(r.GetVerifier()), name: r.GetName(), ordered: r.GetOrdered(),
-		answers: map[uint64]*fakeAnswer{}}
+		responses: map[uint64]*storedResponse{}}
 	g.clients[c.id] = c
 	return g.registration(c)
 }
@@ -254,53 +255,55 @@ func (g *fakeRegistry) registration(c *fakeClient) *kvoncev1.Response {
 }
 
 func (g *fakeRegistry) close(id uint64, verifier string, r *kvoncev1.Close) *kvoncev1.Response {
-	c, gone := g.find(id, verifier, r.GetFirstOutstanding())
-	if gone != nil {
-		return gone
+	c, rejection := g.find(id, verifier, r.GetFirstOutstanding())
+	if rejection != nil {
+		return rejection
 	}
 	g.closes = append(g.closes, r)
 	c.advance(&kvoncev1.Progress{FirstOutstanding: r.GetFirstOutstanding()})
 	delete(g.clients, id)
-	if len(c.answers) > 0 || r.GetUnresolved() {
-		g.tombs[id] = c
+	if len(c.responses) > 0 || r.GetUnresolved() {
+		g.tombstones[id] = c
 	}
 	return g.decided(kvoncev1.Code_OK, kvoncev1.Outcome_APPLIED)
 }
 
-// expire makes tombstones of all clients.
+// expire replaces all clients with tombstones.
 func (g *fakeRegistry) expire() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, c := range g.clients {
-		g.tombs[id] = c
+		g.tombstones[id] = c
 	}
 	clear(g.clients)
 }
 
-// succeed makes another cluster take the place of this one, with all that it has.
-func (g *fakeRegistry) succeed(incarnation string) {
+// restoreAs simulates a restore: a cluster with a new incarnation replaces this one and keeps all
+// of its data.
+func (g *fakeRegistry) restoreAs(incarnation string) {
 	g.expire()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, t := range g.tombs {
+	for _, t := range g.tombstones {
 		t.inherited = true
 	}
 	g.replaced, g.incarnation, g.last = g.incarnation, []byte(incarnation), &kvoncev1.Succession{LastIndex: g.index, LastTerm: 1}
 }
 
-// wipe makes the registry forget that there ever were clients.
+// wipe deletes all clients and tombstones.
 func (g *fakeRegistry) wipe() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	clear(g.clients)
-	clear(g.tombs)
+	clear(g.tombstones)
 }
 
-// view returns a copy of what tests look at, while nodes go on.
+// view returns a copy of the state that tests inspect, which is safe to read while the nodes are
+// running.
 func (g *fakeRegistry) view() *fakeRegistry {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return &fakeRegistry{keys: maps.Clone(g.keys), clients: maps.Clone(g.clients), tombs: maps.Clone(g.tombs),
+	return &fakeRegistry{keys: maps.Clone(g.keys), clients: maps.Clone(g.clients), tombstones: maps.Clone(g.tombstones),
 		effects: maps.Clone(g.effects), closes: slices.Clone(g.closes)}
 }
 
@@ -310,7 +313,7 @@ func (g *fakeRegistry) set(key, value string) {
 	g.keys[key] = []byte(value)
 }
 
-// run runs a command.
+// run applies a command to the keys and returns its response.
 func (g *fakeRegistry) run(cmd *kvoncev1.Command) *kvoncev1.Response {
 	g.effects[cmd.String()]++
 	op := &kvoncev1.OpResult{}
@@ -350,7 +353,7 @@ func (g *fakeRegistry) commandResult(succeeded bool, ops ...*kvoncev1.OpResult) 
 	return out
 }
 
-// txn knows comparisons of values and of existence, and puts.
+// txn applies a transaction. It supports only value and existence comparisons, and put operations.
 func (g *fakeRegistry) txn(t *kvoncev1.Txn) *kvoncev1.Response {
 	ok := true
 	for _, c := range t.GetCompares() {
@@ -399,7 +402,7 @@ func (g *fakeRegistry) read(r *kvoncev1.Read) *kvoncev1.Response {
 	return out
 }
 
-// process knows one call of the inbox, and one consumer.
+// process handles an inbox call. It supports only Process, and ignores the consumer name.
 func (g *fakeRegistry) process(m *kvoncev1.InboxCall) *kvoncev1.Response {
 	if done, ok := g.messages[string(m.GetMessageKey())]; ok {
 		out := proto.CloneOf(done)
@@ -412,10 +415,10 @@ func (g *fakeRegistry) process(m *kvoncev1.InboxCall) *kvoncev1.Response {
 	return out
 }
 
-// rename makes the cluster another one, and returns what it was.
-func (g *fakeRegistry) rename(incarnation []byte) (was []byte) {
+// setIncarnation changes the cluster's incarnation and returns the previous one.
+func (g *fakeRegistry) setIncarnation(incarnation []byte) (previous []byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	was, g.incarnation = g.incarnation, incarnation
-	return was
+	previous, g.incarnation = g.incarnation, incarnation
+	return previous
 }

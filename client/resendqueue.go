@@ -5,19 +5,20 @@ import (
 	"time"
 )
 
-// resendQueue holds the calls of which a copy was sent and another must be. An unordered client sends each when its
-// pause is over. An ordered one sends them by sequence, once the pause of all is over: out of order they would be
-// refused again.
+// resendQueue is a heap of calls that need another attempt. An unordered client resends each call
+// when its own backoff has elapsed. An ordered client waits until all backoffs have elapsed and
+// then resends in sequence order, because the cluster would refuse writes that are out of order.
 type resendQueue struct {
-	ordered bool
-	pause   time.Time // of an ordered client
-	calls   []*call
+	ordered   bool
+	notBefore time.Time // end of the latest backoff; ordered clients only
+	calls     []*call
 }
 
-// Len, Less, Swap, Push and Pop implement heap.Interface.
+// Len implements heap.Interface.
 func (q *resendQueue) Len() int { return len(q.calls) }
 
-// Less orders by pause, then by sequence.
+// Less orders calls by due time and then by sequence number. An ordered client uses only the
+// sequence number.
 func (q *resendQueue) Less(i, j int) bool {
 	a, b := q.calls[i], q.calls[j]
 	if !q.ordered && !a.due.Equal(b.due) {
@@ -26,20 +27,20 @@ func (q *resendQueue) Less(i, j int) bool {
 	return a.seq < b.seq
 }
 
-// Swap swaps two calls.
+// Swap implements heap.Interface.
 func (q *resendQueue) Swap(i, j int) {
 	q.calls[i], q.calls[j] = q.calls[j], q.calls[i]
 	q.calls[i].index, q.calls[j].index = i, j
 }
 
-// Push appends a call.
+// Push implements heap.Interface.
 func (q *resendQueue) Push(x any) {
 	c := x.(*call)
 	c.index = len(q.calls)
 	q.calls = append(q.calls, c)
 }
 
-// Pop removes the last call.
+// Pop implements heap.Interface.
 func (q *resendQueue) Pop() any {
 	last := len(q.calls) - 1
 	c := q.calls[last]
@@ -49,11 +50,11 @@ func (q *resendQueue) Pop() any {
 	return c
 }
 
-// add queues a call, to be sent at due.
+// add queues a call to be sent at the due time, or reschedules it if it is already queued.
 func (q *resendQueue) add(c *call, due time.Time) {
 	c.due = due
-	if q.ordered && due.After(q.pause) {
-		q.pause = due
+	if q.ordered && due.After(q.notBefore) {
+		q.notBefore = due
 	}
 	if c.index >= 0 {
 		heap.Fix(q, c.index)
@@ -62,32 +63,33 @@ func (q *resendQueue) add(c *call, due time.Time) {
 	heap.Push(q, c)
 }
 
-// remove takes a call out, if it is in.
+// remove removes a call from the queue, if it is queued.
 func (q *resendQueue) remove(c *call) {
 	if c.index >= 0 {
 		heap.Remove(q, c.index)
 	}
 }
 
-// head returns the call to send next and when, nil when there is none.
+// head returns the next call to send and its due time, or nil if the queue is empty.
 func (q *resendQueue) head() (*call, time.Time) {
 	if len(q.calls) == 0 {
 		return nil, time.Time{}
 	}
 	if q.ordered {
-		return q.calls[0], q.pause
+		return q.calls[0], q.notBefore
 	}
 	return q.calls[0], q.calls[0].due
 }
 
-// hurry ends the pauses, except those that the cluster asked for.
-func (q *resendQueue) hurry() {
-	q.pause = time.Time{}
+// clearBackoff makes all calls due immediately, except those for which the cluster requested a
+// delay.
+func (q *resendQueue) clearBackoff() {
+	q.notBefore = time.Time{}
 	for _, c := range q.calls {
 		if c.refusal.GetRetryAfterMs() == 0 {
 			c.due = time.Time{}
-		} else if q.ordered && c.due.After(q.pause) {
-			q.pause = c.due
+		} else if q.ordered && c.due.After(q.notBefore) {
+			q.notBefore = c.due
 		}
 	}
 	heap.Init(q)

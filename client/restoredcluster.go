@@ -8,7 +8,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// successorError reports a node of a restored or recovered cluster that replaces the client's.
+// successorError reports that a node belongs to a restored or recovered cluster that replaces the
+// client's cluster.
 type successorError struct{ welcome *kvoncev1.Welcome }
 
 func (*successorError) Error() string {
@@ -19,25 +20,27 @@ func (*successorError) Error() string {
 // the responses that it restored, but applies nothing new under the old registration.
 func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
 	if !bytes.Equal(from.GetIncarnation(), e.incarnation) {
-		return // another node was first
+		return // already switched after another node's response
 	}
 	e.config.log.Warn("cluster was restored or recovered; switching to the new cluster", "node", w.GetNodeId())
 	e.incarnation = w.GetIncarnation()
-	e.recorder.note(journal.Followed(w.GetIncarnation(), w.GetSuccession()))
+	e.recorder.record(journal.Followed(w.GetIncarnation(), w.GetSuccession()))
 	if e.id != nil {
 		e.id.ended = true
-		e.settle()
+		e.updateLifecycle()
 	}
 }
 
-// behind tells whether an identity belongs to a cluster before this one.
-func (e *engine) behind(id *identity) bool {
+// fromOldCluster reports whether an identity was registered with a cluster that the current one has
+// replaced.
+func (e *engine) fromOldCluster(id *identity) bool {
 	return id != nil && e.incarnation != nil && !bytes.Equal(id.incarnation, e.incarnation)
 }
 
-// inherit reads what a successor says of a request that it doesn't know: the cluster before may have run it.
-func (e *engine) inherit(c *call, r *kvoncev1.Response) {
-	if r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN && e.behind(c.identity) {
+// translateOldClusterError rewrites the response to WRONG_CLUSTER when a restored cluster has no
+// record of a request that was sent to the old cluster. The old cluster may have run the request.
+func (e *engine) translateOldClusterError(c *call, r *kvoncev1.Response) {
+	if r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN && e.fromOldCluster(c.identity) {
 		r.Code, r.Message = kvoncev1.Code_WRONG_CLUSTER, clusterGone
 	}
 }

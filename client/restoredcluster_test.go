@@ -12,30 +12,31 @@ import (
 
 const successor = "fedcba9876543210"
 
-// What was on its way when the cluster was replaced gets the answer that the next one knows, or is unknown. What never ran goes on, later calls
-// too, and nothing runs twice (G1, G10).
-func TestG1ClientFollowsTheNextCluster(t *testing.T) {
+// A write that was in flight when the cluster was restored gets its response if the new cluster has
+// it, and is Unknown otherwise. Writes that certainly did not run, and later writes, go to the new
+// cluster. Nothing runs twice (G1, G10).
+func TestG1ClientFollowsARestoredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
-		f.nodes[1].wrong = true // an endpoint of a stranger
+		f.nodes[1].wrong = true // this endpoint belongs to an unrelated cluster
 		c := f.open()
-		require.NoError(t, c.put(soon(t), "before"))
+		require.NoError(t, c.put(testCtx(t), "before"))
 		errs := map[string]chan error{}
-		for key, does := range map[string]action{"ran": swallow, "lost": ignore, "refused": refuse(kvoncev1.Code_NOT_READY)} {
-			f.does(writes(always(does)))
+		for key, behavior := range map[string]action{"ran": loseResponse, "lost": ignore, "refused": refuse(kvoncev1.Code_NOT_READY)} {
+			f.setScript(writes(always(behavior)))
 			errs[key] = make(chan error, 1)
-			go func() { errs[key] <- c.put(soon(t), key) }()
+			go func() { errs[key] <- c.put(testCtx(t), key) }()
 			synctest.Wait()
 		}
-		f.registry.succeed(successor)
-		f.does(nil)
+		f.registry.restoreAs(successor)
+		f.setScript(nil)
 		f.restart()
 		require.NoError(t, <-errs["ran"])
 		require.NoError(t, <-errs["refused"])
 		err := <-errs["lost"]
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		require.NoError(t, c.put(soon(t), "after"))
+		require.NoError(t, c.put(testCtx(t), "after"))
 		require.EqualValues(t, 2, c.ClientID())
 		keys := f.registry.view().keys
 		require.Len(t, keys, 4)
@@ -46,71 +47,73 @@ func TestG1ClientFollowsTheNextCluster(t *testing.T) {
 	})
 }
 
-// Who only reads, and who asks about members alone, follows too.
-func TestReadersFollowTheNextCluster(t *testing.T) {
+// A client that only reads or only makes administrative queries also switches to a restored
+// cluster.
+func TestReadOnlyClientFollowsARestoredCluster(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	_, err := c.Get(soon(t), "k")
+	_, err := c.Get(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrNotFound)
-	f.registry.succeed(successor)
+	f.registry.restoreAs(successor)
 	f.restart()
-	_, err = c.findLeader(soon(t))
+	_, err = c.findLeader(testCtx(t))
 	require.NoError(t, err)
-	_, err = c.Get(soon(t), "k")
+	_, err = c.Get(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrNotFound)
 }
 
-// A journal goes over with its client, in the same process or in the next one. An answer whose effect the next cluster doesn't have is no answer.
-func TestG10JournalFollowsTheNextCluster(t *testing.T) {
+// A journal follows its client to a restored cluster, in the same process or a later one. A
+// journaled response is not replayed if the restore lost its effect.
+func TestG10JournalFollowsARestoredCluster(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
-	n, err := c.incr(soon(t), "kept")
+	n, err := c.incr(testCtx(t), "kept")
 	require.NoError(t, err)
 	require.EqualValues(t, 1, n)
-	f.does(writes(always(swallow)))
+	f.setScript(writes(always(loseResponse)))
 	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "ran")) })
-	f.does(writes(always(ignore)))
+	f.setScript(writes(always(ignore)))
 	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "in flight")) })
 	c.crash(t)
-	f.does(nil)
-	f.registry.succeed(successor)
+	f.setScript(nil)
+	f.registry.restoreAs(successor)
 
 	for range 2 {
 		c = f.open(WithJournal(path))
 		for label, want := range map[string]int64{"kept": 1, "ran": 2} {
-			n, err := c.incr(soon(t), label)
+			n, err := c.incr(testCtx(t), label)
 			require.NoError(t, err, label)
 			require.Equal(t, want, n, label)
 		}
-		_, err = c.incr(soon(t), "in flight")
+		_, err = c.incr(testCtx(t), "in flight")
 		require.ErrorIs(t, err, ErrWrongCluster)
-		require.Equal(t, Unknown, OutcomeOf(err), "never again by itself")
+		require.Equal(t, Unknown, OutcomeOf(err), "the write must not be resent automatically")
 		c.crash(t)
 	}
 
 	c = f.open(WithJournal(path))
-	n, err = c.incr(soon(t), "late")
+	n, err = c.incr(testCtx(t), "late")
 	require.NoError(t, err)
 	require.EqualValues(t, 3, n)
-	f.registry.succeed("the third cluster")
-	f.registry.last.LastIndex = 1 // from a backup
+	f.registry.restoreAs("the third cluster")
+	f.registry.last.LastIndex = 1 // restored from an old backup
 	f.restart()
-	_, err = c.incr(soon(t), "late")
+	_, err = c.incr(testCtx(t), "late")
 	require.ErrorIs(t, err, ErrWrongCluster)
 	require.Equal(t, Unknown, OutcomeOf(err))
-	require.NoError(t, c.Forget(soon(t), "late"))
-	_, err = c.incr(soon(t), "late")
-	require.NoError(t, err, "the caller asked for it")
+	require.NoError(t, c.Forget(testCtx(t), "late"))
+	_, err = c.incr(testCtx(t), "late")
+	require.NoError(t, err, "the label can be reused after Forget")
 }
 
-// A request that its caller has given up and that never ran ends with its cluster. It isn't sent to the next one, beside what the caller does
-// again (G10).
-func TestG10AbandonedRequestsEndWithTheirCluster(t *testing.T) {
+// A write that never ran and whose caller has stopped waiting is not resent to a restored cluster.
+// It would duplicate the caller's own retry (G10).
+func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		c := f.open(WithJournal(journalPath(t)), WithMaxUnresolved(1))
 		late := make(chan struct{})
-		f.does(writes(func() action {
+		f.setScript(writes(func() action {
 			a := refuse(kvoncev1.Code_NOT_READY)
 			a.until = late
 			return a
@@ -118,29 +121,30 @@ func TestG10AbandonedRequestsEndWithTheirCluster(t *testing.T) {
 		f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
 		close(late)
 		synctest.Wait()
-		f.registry.succeed(successor)
-		f.does(nil)
+		f.registry.restoreAs(successor)
+		f.setScript(nil)
 		f.restart()
-		n, err := c.incr(soon(t), "a")
+		n, err := c.incr(testCtx(t), "a")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, n)
-		require.NoError(t, c.Close(soon(t)))
+		require.NoError(t, c.Close(testCtx(t)))
 		require.Equal(t, "1", string(f.registry.view().keys["n"]))
 	})
 }
 
-// A 0.2.0 node that was restored alone claims succession although it will never have a quorum.
+// A single restored node of version 0.2.0 claims to replace the cluster, although it will never
+// have a quorum.
 func TestClientIgnoresASuccessorWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		c := f.open()
-		require.NoError(t, c.put(soon(t), "before"))
+		require.NoError(t, c.put(testCtx(t), "before"))
 		f.mu.Lock()
 		f.leader = ""
 		f.mu.Unlock()
-		f.registry.succeed(successor)
+		f.registry.restoreAs(successor)
 		f.restart()
-		_, err := c.Get(soon(t), "before")
+		_, err := c.Get(testCtx(t), "before")
 		require.Error(t, err)
 		c.mu.Lock()
 		defer c.mu.Unlock()

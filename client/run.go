@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// brokerShutdownTimeout bounds the last settlements, and then Source.Close.
+	// brokerShutdownTimeout limits the final Ack and Release calls at shutdown, and separately
+	// Source.Close.
 	brokerShutdownTimeout = 5 * time.Second
 	// minBrokerCalls is the lowest limit on concurrent broker calls of one kind. With a latency of
 	// 100 ms, it allows a heartbeat for each of 10,000 pending messages every 8 seconds.
@@ -53,14 +54,16 @@ func (c *Consumer) Run(ctx context.Context, source Source, h Handler, options ..
 	return r.run(ctx, source)
 }
 
-// attemptFunc makes the next attempt at one message.
+// attemptFunc makes the next attempt to process one message.
 type attemptFunc func(context.Context) disposition
 
-// attemptFactory prepares the attempts at m. They start no handler once any of interrupts is done.
+// attemptFactory returns the attemptFunc for m. That function starts no handler once any context in
+// interrupts is done.
 type attemptFactory func(m Message, interrupts ...context.Context) attemptFunc
 
-// runner is the state of one Run call. The calling goroutine receives. Each message gets its own
-// goroutine once it is the oldest in its queues, and holds a handler slot only during an attempt.
+// runner is the state of one Run call. The calling goroutine receives messages from the source.
+// Each message gets its own goroutine once it is the oldest in its queues, and holds a handler slot
+// only during an attempt.
 type runner struct {
 	consumer    string
 	config      runConfig
@@ -167,7 +170,7 @@ func (r *runner) receive(source Source) {
 	}
 }
 
-// drain returns when every message is settled.
+// drain blocks until every message has been acknowledged or released.
 func (r *runner) drain(cancelHandlers, cancelBrokerCalls context.CancelFunc) {
 	settled := make(chan struct{})
 	go func() {

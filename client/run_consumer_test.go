@@ -99,14 +99,14 @@ func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
 	c, source := newFakeCluster(t, 1).open(), newFakeSource(t)
 	payments := c.Consumer("payments")
 	for cause, err := range map[string]error{
-		"WithConcurrency(0)":      payments.Run(soon(t), source, countMessage, WithConcurrency(0)),
-		"WithMaxPending(0)":       payments.Run(soon(t), source, countMessage, WithMaxPending(0)),
-		"WithMaxPendingBytes(-1)": payments.Run(soon(t), source, countMessage, WithMaxPendingBytes(-1)),
-		"WithDrainTimeout(-1s)":   payments.Run(soon(t), source, countMessage, WithDrainTimeout(-time.Second)),
-		"handler":                 payments.Run(soon(t), source, nil),
-		"source":                  payments.Run(soon(t), nil, countMessage),
-		"name":                    c.Consumer("").Run(soon(t), source, countMessage),
-		"lease":                   c.Consumer("payments", WithLease(-time.Second)).Run(soon(t), source, countMessage),
+		"WithConcurrency(0)":      payments.Run(testCtx(t), source, countMessage, WithConcurrency(0)),
+		"WithMaxPending(0)":       payments.Run(testCtx(t), source, countMessage, WithMaxPending(0)),
+		"WithMaxPendingBytes(-1)": payments.Run(testCtx(t), source, countMessage, WithMaxPendingBytes(-1)),
+		"WithDrainTimeout(-1s)":   payments.Run(testCtx(t), source, countMessage, WithDrainTimeout(-time.Second)),
+		"handler":                 payments.Run(testCtx(t), source, nil),
+		"source":                  payments.Run(testCtx(t), nil, countMessage),
+		"name":                    c.Consumer("").Run(testCtx(t), source, countMessage),
+		"lease":                   c.Consumer("payments", WithLease(-time.Second)).Run(testCtx(t), source, countMessage),
 	} {
 		require.ErrorContains(t, err, cause)
 		require.Equal(t, NotApplied, OutcomeOf(err), cause)

@@ -11,7 +11,8 @@ const brokerCallTimeout = 30 * time.Second
 
 var deadLetterBackoff = backoff{time.Second, 30 * time.Second}
 
-// admit takes responsibility for settling a received message.
+// admit adds a received message to the pending set, and starts processing it if no earlier message
+// must finish first.
 func (r *runner) admit(envelope Envelope) {
 	p := &pendingMessage{Envelope: envelope}
 	p.Message.Delivery = nil
@@ -34,7 +35,7 @@ func (r *runner) admit(envelope Envelope) {
 	}
 }
 
-// consume takes a message from its first attempt to its settlement.
+// consume processes a message and then acknowledges or releases it.
 func (r *runner) consume(p *pendingMessage) {
 	if p.stopWatching != nil {
 		p.stopWatching()
@@ -44,8 +45,8 @@ func (r *runner) consume(p *pendingMessage) {
 		r.startSuccessors(p)
 		r.ack(p)
 	} else {
-		// The shutdown or loss of ownership also applies to the rest of p's order key, which
-		// therefore cannot overtake p. A message that only shares its entity may still be owned.
+		// The shutdown or loss of ownership also applies to later messages with p's order key, so
+		// they cannot overtake p. A message that shares only p's entity may still be owned.
 		r.release(p)
 		r.startSuccessors(p)
 	}
@@ -96,9 +97,9 @@ func (r *runner) retry(p *pendingMessage, try attemptFunc, last disposition) (di
 	switch {
 	case r.interrupted(p), last.rerun, hasCodeOf(last.err, ErrInProgress): // routine, so not logged
 	case last.action == actionWait:
-		r.log.warn("the cluster cannot accept a message; waiting", "key", label(p.Message.Key), "err", last.err)
+		r.log.warn("the cluster cannot accept a message; waiting", "key", sanitizeText(p.Message.Key), "err", last.err)
 	default:
-		r.log.warn("message failed; retrying", "key", label(p.Message.Key), "delay", last.delay, "err", last.err)
+		r.log.warn("message failed; retrying", "key", sanitizeText(p.Message.Key), "delay", last.delay, "err", last.err)
 	}
 	if !r.sleep(p, last.delay) || !r.acquire(p, r.retrySlots) {
 		return disposition{}, false
@@ -107,7 +108,8 @@ func (r *runner) retry(p *pendingMessage, try attemptFunc, last disposition) (di
 	return r.attempt(p, try)
 }
 
-// deadLetter retries until the broker confirms the copy. It returns false if p is interrupted first.
+// deadLetter retries until the broker confirms the copy. It returns false if p is interrupted
+// first.
 func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 	r.pending.park(p)
 	for failures := 0; r.acquire(p, r.deadLetterSlots); failures++ {
@@ -116,10 +118,10 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 		cancel()
 		r.deadLetterSlots.release()
 		if err == nil {
-			r.log.warn("message moved to the dead-letter target", "key", label(p.Message.Key), "reason", reason)
+			r.log.warn("message moved to the dead-letter target", "key", sanitizeText(p.Message.Key), "reason", reason)
 			return true
 		}
-		r.log.warn("failed to publish a dead letter; keeping the message", "key", label(p.Message.Key), "err", err)
+		r.log.warn("failed to publish a dead letter; keeping the message", "key", sanitizeText(p.Message.Key), "err", err)
 		if !r.sleep(p, deadLetterBackoff.delay(failures)) {
 			break
 		}
@@ -129,7 +131,7 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 
 func (r *runner) ack(p *pendingMessage) {
 	if err := r.settle(p, p.Settler.Ack); err != nil {
-		r.log.warn("failed to acknowledge a message; expect a redelivery", "key", label(p.Message.Key), "err", err)
+		r.log.warn("failed to acknowledge a message; expect a redelivery", "key", sanitizeText(p.Message.Key), "err", err)
 	}
 }
 
@@ -139,7 +141,7 @@ func (r *runner) release(p *pendingMessage) {
 		<-r.receiveDone // a Receive in flight could get the message back and waste a delivery
 	}
 	if err := r.settle(p, p.Settler.Release); err != nil && p.Ownership.Err() == nil {
-		r.log.warn("failed to release a message; its redelivery may be delayed", "key", label(p.Message.Key), "err", err)
+		r.log.warn("failed to release a message; its redelivery may be delayed", "key", sanitizeText(p.Message.Key), "err", err)
 	}
 }
 
@@ -162,7 +164,7 @@ func (r *runner) sendHeartbeat(p *pendingMessage) {
 	ctx, cancel := context.WithTimeout(r.brokerCtx, max(p.HeartbeatInterval, time.Second))
 	defer cancel()
 	if err := p.Settler.Heartbeat(ctx); err != nil {
-		r.log.warn("heartbeat failed; the broker may redeliver the message", "key", label(p.Message.Key), "err", err)
+		r.log.warn("heartbeat failed; the broker may redeliver the message", "key", sanitizeText(p.Message.Key), "err", err)
 	}
 }
 

@@ -6,7 +6,8 @@ import (
 	"sync"
 )
 
-// A message waits in up to two queues. Both are in arrival order, so they cannot deadlock.
+// A message waits in up to two queues: one for its order key and one for its entity. Both are in
+// arrival order, so they cannot deadlock.
 const (
 	byOrderKey = iota
 	byEntity

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRunReceivesOnlyWhatItCanStart(t *testing.T) {
+func TestRunReceivesNoMoreMessagesThanItCanStart(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.publish("m", 100, Envelope{})
 		f.start(attemptsTake(time.Second, attemptSucceeded), WithConcurrency(4))

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// headStart is how long an endpoint may be unresponsive before the next one is tried too.
+	// staggerDelay is how long an endpoint may be unresponsive before the next one is tried too.
 	// RFC 8305 recommends the same delay between the addresses of a host.
-	headStart = 250 * time.Millisecond
+	staggerDelay = 250 * time.Millisecond
 	// maxFatalRounds is the number of consecutive rounds in which every endpoint must fail
 	// permanently before the client stops waiting.
 	maxFatalRounds = 2

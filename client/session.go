@@ -20,17 +20,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxResponseBytes is the largest frame that a node sends, in bytes.
+// maxResponseBytes is the maximum size of a frame from a node.
 const maxResponseBytes = 32 << 20
 
-// flowWindow is how many bytes a node may send ahead: as far as gRPC would let a window grow. To measure how far it should, it would send a
-// ping for nearly every answer.
+// flowWindow is the HTTP/2 flow control window, fixed at the maximum that gRPC's dynamic sizing
+// would reach. Dynamic sizing would send a ping for nearly every response to estimate the
+// bandwidth.
 const flowWindow = 16 << 20
 
 var errWrongCluster = errors.New("the node belongs to another cluster")
 
-// session is one stream to one node, on a connection of its own. Its sender takes what the engine has to send, its
-// receiver gives the engine what comes back.
+// session is one gRPC stream to one node, on a dedicated connection. Its sender goroutine sends the
+// engine's requests, and its receiver goroutine passes the responses to the engine.
 type session struct {
 	c       *Client
 	stream  *stream
@@ -38,7 +39,7 @@ type session struct {
 	conn    *grpc.ClientConn
 	rpc     kvoncev1.KV_SessionClient
 	cancel  context.CancelFunc
-	// wake holds a token when the sender should look.
+	// wake signals the sender goroutine to check for requests to send.
 	wake chan struct{}
 	done chan struct{}
 }
@@ -68,8 +69,8 @@ func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, 
 	return conn, err
 }
 
-// openSession connects to a node and greets it. The session belongs to the caller when the node welcomes it; nothing
-// but the hello has been sent.
+// openSession connects to a node and performs the handshake. On success the caller owns the
+// session, on which only the Hello message has been sent.
 func (c *Client) openSession(ctx context.Context, addr string, id *identity, hello *kvoncev1.Hello) (*session, error) {
 	ctx, release := context.WithTimeout(ctx, c.config.timing.welcome)
 	defer release()
@@ -80,7 +81,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	streamCtx, cancel := context.WithCancel(c.ctx)
 	s := &session{c: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	stop := context.AfterFunc(ctx, cancel)
-	s.welcome, err = s.greet(streamCtx, hello)
+	s.welcome, err = s.handshake(streamCtx, hello)
 	if err == nil && !stop() {
 		err = ctx.Err()
 	}
@@ -93,14 +94,15 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	return s, nil
 }
 
-// greet opens the stream, sends the hello and returns the node's welcome.
-func (s *session) greet(ctx context.Context, hello *kvoncev1.Hello) (*kvoncev1.Welcome, error) {
+// handshake opens the stream, sends the Hello message and returns the node's Welcome message.
+func (s *session) handshake(ctx context.Context, hello *kvoncev1.Hello) (*kvoncev1.Welcome, error) {
 	rpc, err := kvoncev1.NewKVClient(s.conn).Session(ctx, grpc.ForceCodecV2(protocodec.Codec{}))
 	if err != nil {
 		return nil, err
 	}
 	s.rpc = rpc
-	if err := rpc.Send(&kvoncev1.SessionRequest{Hello: hello}); err != nil && err != io.EOF { // on EOF, Recv has the cause
+	// On EOF, Recv has the cause.
+	if err := rpc.Send(&kvoncev1.SessionRequest{Hello: hello}); err != nil && err != io.EOF {
 		return nil, err
 	}
 	frame, err := rpc.Recv()
@@ -132,11 +134,11 @@ func checkWelcome(hello *kvoncev1.Hello, w *kvoncev1.Welcome) error {
 func (s *session) discard() {
 	if s != nil {
 		s.cancel()
-		_ = s.conn.Close() // there is nothing to lose
+		_ = s.conn.Close() // a close error is irrelevant here
 	}
 }
 
-// start makes the session carry requests.
+// start starts the session's sender and receiver goroutines.
 func (s *session) start() {
 	s.c.goroutines.Go(s.send)
 	s.c.goroutines.Go(s.receive)
@@ -161,9 +163,9 @@ func (s *session) send() {
 		}
 		select {
 		case <-s.wake:
-			runtime.Gosched() // whoever else is about to ask does it first, and shares the frame
+			runtime.Gosched() // let other callers queue requests for the same frame
 		case <-timer.C:
-		case <-s.stream.gone:
+		case <-s.stream.retiredCh:
 			return
 		case <-s.done:
 			return
@@ -171,14 +173,15 @@ func (s *session) send() {
 	}
 }
 
-// transmit sends a frame once the journal has what it goes by, and reports whether others can follow.
+// transmit writes pending changes to the journal and then sends a frame. It reports whether the
+// session can send more frames.
 func (s *session) transmit(requests []*kvoncev1.Request) bool {
 	if err := s.c.persist(requests); err != nil {
 		s.journalFailed(requests, err)
 		return false
 	}
 	if err := s.rpc.Send(&kvoncev1.SessionRequest{Requests: requests}); err != nil {
-		s.cancel() // the receiver learns the reason
+		s.cancel() // Recv reports the cause to the receiver goroutine
 		return false
 	}
 	return true
@@ -194,7 +197,8 @@ func (s *session) collect() ([]*kvoncev1.Request, time.Time) {
 	return requests, s.c.engine.next(s.stream)
 }
 
-// receive takes in answers until the stream ends, then gives up what is pending on it.
+// receive handles responses until the stream closes, and then treats the attempts still in flight
+// as lost.
 func (s *session) receive() {
 	defer close(s.done)
 	defer s.discard()
@@ -203,7 +207,7 @@ func (s *session) receive() {
 	defer s.c.mu.Unlock()
 	if !s.stream.retired {
 		s.c.engine.connErr = err
-		s.c.engine.endpoints.failed(s.stream.addr, time.Now())
+		s.c.engine.endpoints.markFailed(s.stream.addr, time.Now())
 		s.c.config.log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
 	}
 	s.c.engine.drop(s.stream, time.Now())
@@ -216,14 +220,15 @@ func (s *session) receiveAll() error {
 		if err != nil {
 			return err
 		}
-		if s.take(frame.GetResponses()) {
+		if s.handleResponses(frame.GetResponses()) {
 			s.cancel()
 		}
 	}
 }
 
-// take takes in the answers of a frame, and reports whether the stream is of no more use.
-func (s *session) take(responses []*kvoncev1.Response) bool {
+// handleResponses passes a frame's responses to the engine. It reports whether the stream is
+// retired and fully drained, so that it can be closed.
+func (s *session) handleResponses(responses []*kvoncev1.Response) bool {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	e, now := s.c.engine, time.Now()
@@ -231,13 +236,14 @@ func (s *session) take(responses []*kvoncev1.Response) bool {
 	for _, r := range responses {
 		e.receive(s.stream, r, now)
 	}
-	if !wasIdle || !e.idle(s.stream) || e.id != id { // otherwise the sender would wake for nothing
+	if !wasIdle || !e.idle(s.stream) || e.id != id { // avoid waking a sender that has nothing to do
 		s.c.wakeLocked()
 	}
 	return s.stream.retired && len(s.stream.pending) == 0
 }
 
-// drain lets a retired session end when its last answer has come, or a while has passed.
+// drain closes a retired session once its last response has arrived, or after limit. It does not
+// block.
 func (s *session) drain(limit time.Duration) {
 	s.c.mu.Lock()
 	idle := len(s.stream.pending) == 0
@@ -257,9 +263,9 @@ func (s *session) drain(limit time.Duration) {
 	})
 }
 
-// silent reports whether the node has to be taken for gone.
-func (s *session) silent(now time.Time) bool {
+// unresponsive reports whether the session's node has stopped responding.
+func (s *session) unresponsive(now time.Time) bool {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	return s.stream.silent(&s.c.config.timing, now)
+	return s.stream.unresponsive(&s.c.config.timing, now)
 }

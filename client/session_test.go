@@ -8,9 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Callers whose answers came together ask again together, and the sender lets them: a frame costs more than the requests in it.
-func TestCallersShareFrames(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that none of them runs beside the sender
+// Callers whose responses arrived together send their next requests together. The sender must batch
+// them, because a frame costs more than the requests in it.
+func TestConcurrentRequestsAreBatchedIntoFrames(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // no caller may run in parallel with the sender
 	c, node := openEcho(t)
 	const callers, puts = 32, 50
 	var running sync.WaitGroup

@@ -31,16 +31,16 @@ func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCl
 	return s, nil
 }
 
-// snapshot is a backup that comes in pieces.
+// snapshot is an io.ReadCloser over a backup that a node streams in chunks.
 type snapshot struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	conn   *grpc.ClientConn
 	stream kvoncev1.Cluster_SaveSnapshotClient
-	piece  []byte // what is left of the last one
+	chunk  []byte // the unread part of the last chunk
 }
 
-// openSnapshot returns when a node has sent the beginning.
+// openSnapshot requests a backup from a node and waits for the first chunk.
 func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest) (*snapshot, error) {
 	conn, err := c.dial(addr)
 	if err != nil {
@@ -48,16 +48,16 @@ func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.Save
 	}
 	s := &snapshot{conn: conn}
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	silent := time.AfterFunc(queryTimeout, s.cancel)
+	timeout := time.AfterFunc(queryTimeout, s.cancel)
 	if s.stream, err = kvoncev1.NewClusterClient(conn).SaveSnapshot(s.ctx, r); err == nil {
 		err = s.next()
 	}
-	if err == nil && !silent.Stop() {
+	if err == nil && !timeout.Stop() {
 		err = s.ctx.Err()
 	}
 	if err != nil {
-		silent.Stop()
-		_ = s.Close() // there is nothing to lose
+		timeout.Stop()
+		_ = s.Close() // the original error is more useful
 		return nil, err
 	}
 	return s, nil
@@ -65,21 +65,21 @@ func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.Save
 
 func (s *snapshot) next() error {
 	m, err := s.stream.Recv()
-	s.piece = m.GetData()
+	s.chunk = m.GetData()
 	return err
 }
 
 // Read implements io.Reader.
 func (s *snapshot) Read(b []byte) (int, error) {
-	for len(s.piece) == 0 {
+	for len(s.chunk) == 0 {
 		if err := s.next(); errors.Is(err, io.EOF) {
 			return 0, io.EOF
 		} else if err != nil {
 			return 0, queryError(s.ctx, "snapshot", err)
 		}
 	}
-	n := copy(b, s.piece)
-	s.piece = s.piece[n:]
+	n := copy(b, s.chunk)
+	s.chunk = s.chunk[n:]
 	return n, nil
 }
 

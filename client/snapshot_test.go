@@ -13,23 +13,23 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// saver is a node that sends a backup as a test says.
-type saver struct {
+// backupNode is a fake node that streams a backup by calling save.
+type backupNode struct {
 	kvoncev1.UnimplementedClusterServer
 	save func(grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error
 }
 
-func (s *saver) SaveSnapshot(_ *kvoncev1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
+func (s *backupNode) SaveSnapshot(_ *kvoncev1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
 	return s.save(stream)
 }
 
-// savers starts a node for each way, and returns where they are.
-func savers(t *testing.T, ways ...func(grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error) (addresses []string) {
-	for _, way := range ways {
+// startBackupNodes starts one node for each handler and returns their addresses.
+func startBackupNodes(t *testing.T, handlers ...func(grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error) (addresses []string) {
+	for _, handler := range handlers {
 		port, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
 		s := grpc.NewServer()
-		kvoncev1.RegisterClusterServer(s, &saver{save: way})
+		kvoncev1.RegisterClusterServer(s, &backupNode{save: handler})
 		go func() { _ = s.Serve(port) }()
 		t.Cleanup(s.Stop)
 		addresses = append(addresses, port.Addr().String())
@@ -37,9 +37,9 @@ func savers(t *testing.T, ways ...func(grpc.ServerStreamingServer[kvoncev1.SaveS
 	return addresses
 }
 
-func sends(end error, pieces ...string) func(grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
+func sendChunks(end error, chunks ...string) func(grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
 	return func(stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
-		for _, p := range pieces {
+		for _, p := range chunks {
 			if err := stream.Send(&kvoncev1.SaveSnapshotResponse{Data: []byte(p)}); err != nil {
 				return err
 			}
@@ -48,21 +48,22 @@ func sends(end error, pieces ...string) func(grpc.ServerStreamingServer[kvoncev1
 	}
 }
 
-// The next node is asked when one doesn't begin. What breaks off in the middle is an error.
-func TestSnapshotComesFromANodeThatHasOne(t *testing.T) {
+// Snapshot tries the next node if one does not start the backup. A backup that fails midway returns
+// an error.
+func TestSnapshotSkipsUnavailableNodes(t *testing.T) {
 	hangs := func(stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
 		<-stream.Context().Done()
 		return stream.Context().Err()
 	}
-	refuses := sends(status.Error(codes.Unavailable, "starting"))
+	refuses := sendChunks(status.Error(codes.Unavailable, "starting"))
 	broken := status.Error(codes.Internal, "the disk is gone")
 	for _, c := range []struct {
 		last error
 		want string
 	}{{nil, "one two"}, {broken, "one two"}} {
-		k, err := Open(t.Context(), WithEndpoints(savers(t, hangs, refuses, sends(c.last, "one ", "two"))...))
+		k, err := Open(t.Context(), WithEndpoints(startBackupNodes(t, hangs, refuses, sendChunks(c.last, "one ", "two"))...))
 		require.NoError(t, err)
-		s, err := k.Snapshot(soon(t))
+		s, err := k.Snapshot(testCtx(t))
 		require.NoError(t, err)
 		data, err := io.ReadAll(s)
 		require.Equal(t, c.want, string(data))
@@ -72,7 +73,7 @@ func TestSnapshotComesFromANodeThatHasOne(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.NoError(t, s.Close())
-		_, err = k.Snapshot(soon(t), KeysOnly())
+		_, err = k.Snapshot(testCtx(t), KeysOnly())
 		require.ErrorIs(t, err, ErrInvalid)
 		require.NoError(t, k.Close(t.Context()))
 	}

@@ -16,8 +16,8 @@ type Source interface {
 	// return none. It retries transient failures itself: an error stops Run. Cancelling ctx must
 	// leave earlier messages open for settlement.
 	Receive(ctx context.Context, limit int) ([]Envelope, error)
-	// Close flushes acknowledgements and returns buffered messages to the broker. Run calls it after
-	// it has settled every message.
+	// Close flushes acknowledgements and returns buffered messages to the broker. Run calls it
+	// after it has settled every message.
 	Close(ctx context.Context) error
 }
 
@@ -33,11 +33,12 @@ type SourceConfig struct {
 type Envelope struct {
 	// Message is passed to the handler. Its Delivery field is ignored.
 	Message Message
-	// Invalid is the error from extracting the message's key, if any. An invalid message goes to the
-	// dead-letter target without running the handler.
+	// Invalid is the error from extracting the message's key, if any. An invalid message goes to
+	// the dead-letter target without running the handler.
 	Invalid error
 	// OrderKey groups messages that must be handled one at a time, in order. Empty means unordered.
-	// Run also orders messages with the same Message.Entity, which need not lose ownership together.
+	// Run also orders messages with the same Message.Entity, which need not lose ownership
+	// together.
 	OrderKey string
 	// HeartbeatInterval is how often Run calls Heartbeat until the message is settled; 0 for never.
 	HeartbeatInterval time.Duration
@@ -49,8 +50,9 @@ type Envelope struct {
 }
 
 // Settler reports the result of one delivery to the broker. Run finishes every delivery with either
-// Ack or Release, and sends no heartbeat after that. Heartbeat may run concurrently with DeadLetter.
-// Calls for different deliveries are concurrent, and must return when their context is done.
+// Ack or Release, and sends no heartbeat after that. Heartbeat may run concurrently with
+// DeadLetter. Calls for different deliveries are concurrent, and must return when their context is
+// done.
 type Settler interface {
 	// Heartbeat prevents the broker from redelivering the message.
 	Heartbeat(ctx context.Context) error

@@ -8,11 +8,12 @@ import (
 
 // Limits on the requests in flight on one stream.
 const (
-	// frameBytes is the size that a frame of several requests stays below.
+	// frameBytes is the maximum size of a frame with more than one request.
 	frameBytes = 1 << 20
-	// maxInFlight bounds the unanswered requests; nodes stop reading at twice as many.
+	// maxInFlight limits the number of requests that await a response. A node stops reading from a
+	// stream at twice this number.
 	maxInFlight = 2048
-	// maxInFlightBytes bounds their bytes, one request excepted.
+	// maxInFlightBytes limits their total size. A single request may exceed it.
 	maxInFlightBytes = 4 << 20
 	// minBandwidth is the lowest expected connection speed in bytes per second. The more data is in
 	// flight, the longer a node may take to respond.
@@ -22,7 +23,8 @@ const (
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
 type stream struct {
 	addr, node string
-	// identity is whose requests the stream carries; nil when its hello named no client.
+	// identity is the registration that the stream's requests use, or nil if its handshake had no
+	// client ID.
 	identity *identity
 
 	pending map[uint64]attempt
@@ -31,39 +33,42 @@ type stream struct {
 
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
-	// retired tells that nothing more is sent here; the last answers are waited for. Gone is closed then.
-	retired bool
-	gone    chan struct{}
-	// since is when the stream last gave an answer, or began to owe one.
-	since time.Time
-	// unready is since when the node has been in touch with no leader; zero when it is.
-	unready time.Time
+	// retired reports that no more requests are sent on the stream, although responses may still
+	// arrive. retiredCh is closed when retired is set.
+	retired   bool
+	retiredCh chan struct{}
+	// waitingSince is the time of the last response, or of the first request sent while none was in
+	// flight, whichever is later.
+	waitingSince time.Time
+	// leaderlessSince is when the node first reported having no usable leader, or zero if it has
+	// one.
+	leaderlessSince time.Time
 }
 
 // attempt is one transmission of a request that awaits its response.
 type attempt struct {
 	kind kind
-	call *call // nil for a touch
+	call *call // nil for a keepalive
 	size int
 	at   time.Time
 }
 
 func newStream(addr, node string, id *identity) *stream {
-	return &stream{addr: addr, node: node, identity: id, pending: make(map[uint64]attempt), gone: make(chan struct{})}
+	return &stream{addr: addr, node: node, identity: id, pending: make(map[uint64]attempt), retiredCh: make(chan struct{})}
 }
 
-// retire makes the client look for another stream.
+// retire stops new requests on the stream, which makes the client open another one.
 func (s *stream) retire() {
 	if !s.retired {
 		s.retired = true
-		close(s.gone)
+		close(s.retiredCh)
 	}
 }
 
 // send records an attempt and returns its tag.
 func (s *stream) send(f attempt) uint64 {
 	if len(s.pending) == 0 {
-		s.since = f.at
+		s.waitingSince = f.at
 	}
 	s.lastTag++
 	s.pending[s.lastTag] = f
@@ -83,7 +88,7 @@ func (s *stream) take(tag uint64, now time.Time) (attempt, bool) {
 	if ok {
 		delete(s.pending, tag)
 		s.bytes -= f.size
-		s.since = now
+		s.waitingSince = now
 	}
 	return f, ok
 }
@@ -93,17 +98,18 @@ func (s *stream) hasCapacity(size int) bool {
 	return len(s.pending) == 0 || len(s.pending) < maxInFlight && s.bytes+size <= maxInFlightBytes
 }
 
-// silent reports whether the node owes answers for so long that it must be taken for paused or cut off.
-func (s *stream) silent(t *timing, now time.Time) bool {
+// unresponsive reports whether responses are so overdue that the node must be assumed to be paused
+// or partitioned.
+func (s *stream) unresponsive(t *timing, now time.Time) bool {
 	if len(s.pending) == 0 {
 		return false
 	}
 	allowed := t.silence + time.Duration(s.bytes)*time.Second/minBandwidth
-	if now.Sub(s.since) > allowed {
+	if now.Sub(s.waitingSince) > allowed {
 		return true
 	}
 	for _, f := range s.pending {
-		if now.Sub(f.at) > max(t.answer, allowed) {
+		if now.Sub(f.at) > max(t.response, allowed) {
 			return true
 		}
 	}

@@ -18,7 +18,8 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 	return func(c *config) { c.tracer = p.Tracer("github.com/kvonce/kvonce/client") }
 }
 
-// do runs a call until it is finished or ctx ends, in a span if there is a tracer.
+// do runs a call until it finishes or ctx is done. If tracing is enabled, it wraps the call in a
+// span.
 func (c *Client) do(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
 	if c.config.tracer == nil {
 		return c.await(ctx, x)

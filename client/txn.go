@@ -14,7 +14,7 @@ import (
 type Txn struct {
 	commands Commands
 	txn      kvoncev1.Txn
-	// invalid is why the transaction can't be sent, nil when it can.
+	// invalid is the first error from building an operation, or nil.
 	invalid error
 }
 
@@ -114,9 +114,9 @@ func OpIncrement(key string, delta int64) Op {
 }
 
 // OpIncrementWithMin is like [OpIncrement], but fails the whole transaction with [ErrBelowMin] if
-// the result would be less than least.
-func OpIncrementWithMin(key string, delta, least int64) Op {
-	i := &kvoncev1.IncrementWithMin{Key: []byte(key), Delta: delta, Min: least}
+// the result would be less than minimum.
+func OpIncrementWithMin(key string, delta, minimum int64) Op {
+	i := &kvoncev1.IncrementWithMin{Key: []byte(key), Delta: delta, Min: minimum}
 	return Op{pb: &kvoncev1.Op{Kind: &kvoncev1.Op_IncrementWithMin{IncrementWithMin: i}}}
 }
 
@@ -196,7 +196,8 @@ func (c IntegerCmp) is(r kvoncev1.Compare_Relation, n int64) Cmp {
 	return Cmp{&kvoncev1.Compare{Key: []byte(c.key), Relation: r, Target: &kvoncev1.Compare_Number{Number: n}}}
 }
 
-// NumberCmp compares the version of a key or one of its revisions. They are 0 for a missing key.
+// NumberCmp compares a key's version, creation revision or modification revision. All three are 0
+// for a missing key.
 type NumberCmp struct {
 	key string
 	set func(*kvoncev1.Compare, uint64)

@@ -47,19 +47,20 @@ func (e *UnknownError) Wait(ctx context.Context) (Result, error) {
 // Otherwise it returns [ErrCancelled] with outcome [NotApplied], and the write will never run. If
 // ctx is done first, it returns another *UnknownError and cancellation continues in the background.
 func (e *UnknownError) Cancel(ctx context.Context) (Result, error) {
-	e.client.withdraw(e.call)
+	e.client.cancelCall(e.call)
 	return e.Wait(ctx)
 }
 
-// withdraw has a request cancelled that isn't resolved.
-func (c *Client) withdraw(x *call) {
+// cancelCall starts the cancellation of an unresolved request.
+func (c *Client) cancelCall(x *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.engine.cancel(x, time.Now())
 	c.wakeLocked()
 }
 
-// resolved returns the end of the request. The lock is taken because kept answers are dropped under it.
+// resolved returns the result of the finished request. It holds the client's mutex, because the
+// response cache may evict the response concurrently.
 func (e *UnknownError) resolved() (Result, error) {
 	e.client.mu.Lock()
 	defer e.client.mu.Unlock()

@@ -12,9 +12,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// unknown runs a write that the script leaves without an answer until its context ends. A write that wasn't even sent, because
-// the machine is busy, gets more time.
-func unknown(t testing.TB, write func(context.Context) error) *UnknownError {
+// requireUnknown runs a write that the script never responds to, and returns its *UnknownError once
+// it times out. If a busy machine made the write time out before it was sent, it retries with a
+// longer timeout.
+func requireUnknown(t testing.TB, write func(context.Context) error) *UnknownError {
 	t.Helper()
 	d := 30 * time.Millisecond
 	err := write(within(t, d))
@@ -35,51 +36,52 @@ func put(c *Client, key string) func(context.Context) error {
 
 func isCancel(r *kvoncev1.Request) bool { return r.GetCancel() != nil }
 
-// A request that was given up is resolved in the background, under its sequence, and Wait returns its answer. The first
-// outstanding sequence doesn't pass it before.
-func TestWaitForTheAnswer(t *testing.T) {
+// A write whose caller timed out is retried in the background with the same sequence number, and
+// Wait returns its response. The first outstanding sequence number does not advance past it until
+// then.
+func TestWaitReturnsResultOfTimedOutWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(ignoreFirst)
+		f.setScript(ignoreFirst)
 		c := f.open()
-		u := unknown(t, func(ctx context.Context) error { return second(c.Increment(ctx, "n", 7)) })
+		u := requireUnknown(t, func(ctx context.Context) error { return errOf(c.Increment(ctx, "n", 7)) })
 		_, err := u.Wait(within(t, 10*time.Millisecond))
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, Unknown, OutcomeOf(err))
 		var again *UnknownError
 		require.ErrorAs(t, err, &again)
-		_, err = c.Put(soon(t), "k", nil)
+		_, err = c.Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
-		copies := f.requests(isWrite)
-		require.EqualValues(t, 1, copies[len(copies)-1].request.GetWrite().GetProgress().GetFirstOutstanding())
+		attempts := f.requests(isWrite)
+		require.EqualValues(t, 1, attempts[len(attempts)-1].request.GetWrite().GetProgress().GetFirstOutstanding())
 
-		f.does(nil)
+		f.setScript(nil)
 		f.nodes[0].stop()
 		f.nodes[0].start()
-		r, err := again.Wait(soon(t))
+		r, err := again.Wait(testCtx(t))
 		require.NoError(t, err)
 		require.EqualValues(t, 7, r.Ops[0].Number)
-		r, err = u.Wait(soon(t))
-		require.NoError(t, err, "the answer is kept")
+		r, err = u.Wait(testCtx(t))
+		require.NoError(t, err, "the response is retained")
 		require.EqualValues(t, 7, r.Ops[0].Number)
 
-		_, err = c.Put(soon(t), "k", nil)
+		_, err = c.Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
-		copies = f.requests(isWrite)
-		require.EqualValues(t, 3, copies[len(copies)-1].request.GetWrite().GetProgress().GetFirstOutstanding())
+		attempts = f.requests(isWrite)
+		require.EqualValues(t, 3, attempts[len(attempts)-1].request.GetWrite().GetProgress().GetFirstOutstanding())
 	})
 }
 
 func err1[R any](_ R, err error) error { return err }
 
-// A context that ends after every copy was refused one by one leaves a request that never ran (not applied): it isn't
-// sent any more, and the first outstanding sequence passes it.
-func TestRefusedCopiesFold(t *testing.T) {
+// If every attempt was refused when the context is done, the outcome is NotApplied. The write is
+// not sent again, and the first outstanding sequence number advances past it.
+func TestWriteIsNotAppliedIfAllAttemptsWereRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		var copies atomic.Int32
-		f.does(writes(func() action {
-			if copies.Add(1) < 3 {
+		var attempts atomic.Int32
+		f.setScript(writes(func() action {
+			if attempts.Add(1) < 3 {
 				return refuse(kvoncev1.Code_BUSY)
 			}
 			return refuseFor(time.Minute)
@@ -91,8 +93,8 @@ func TestRefusedCopiesFold(t *testing.T) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Len(t, f.requests(isWrite), 3)
 
-		f.does(nil)
-		require.NoError(t, c.put(soon(t), "b"))
+		f.setScript(nil)
+		require.NoError(t, c.put(testCtx(t), "b"))
 		sent := f.requests(isWrite)
 		last := sent[len(sent)-1].request.GetWrite()
 		require.EqualValues(t, 2, last.GetSequence())
@@ -102,85 +104,87 @@ func TestRefusedCopiesFold(t *testing.T) {
 }
 
 func (c *Client) put(ctx context.Context, key string) error {
-	return second(c.Put(ctx, key, []byte("v")))
+	return errOf(c.Put(ctx, key, []byte("v")))
 }
 
-// One copy that was lost makes the request unknown, however many were refused after it.
-func TestG4LostCopyNeverFolds(t *testing.T) {
+// One lost attempt makes the outcome Unknown, no matter how many later attempts are refused.
+func TestG4LostAttemptMakesOutcomeUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		var copies int
-		f.does(writes(func() action {
-			if copies++; copies == 1 {
-				return cutOff
+		var attempts int
+		f.setScript(writes(func() action {
+			if attempts++; attempts == 1 {
+				return applyAndDisconnect
 			}
 			return refuse(kvoncev1.Code_BUSY)
 		}))
 		c := f.open()
-		u := unknown(t, put(c, "a"))
-		f.does(nil)
-		_, err := u.Wait(soon(t))
-		require.NoError(t, err, "it had run")
+		u := requireUnknown(t, put(c, "a"))
+		f.setScript(nil)
+		_, err := u.Wait(testCtx(t))
+		require.NoError(t, err, "the first attempt was applied")
 	})
 }
 
-// Cancel makes the outcome final: the request never runs, not even a late copy of it, or it ran and has its answer.
-func TestCancel(t *testing.T) {
+// Cancel makes the outcome final. Either the write never runs, even if a delayed attempt arrives,
+// or it has already run and Cancel returns its response.
+func TestCancelMakesTheOutcomeFinal(t *testing.T) {
 	t.Run("before it ran", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.does(writes(always(ignore)))
+			f.setScript(writes(always(ignore)))
 			c := f.open()
-			u := unknown(t, put(c, "a"))
-			r, err := u.Cancel(soon(t))
+			u := requireUnknown(t, put(c, "a"))
+			r, err := u.Cancel(testCtx(t))
 			require.ErrorIs(t, err, ErrCancelled)
 			require.Equal(t, NotApplied, OutcomeOf(err))
 			require.Empty(t, r.Ops)
 			late := f.requests(isWrite)[0]
-			answer := f.registry.apply(late.client, c.engine.id.secret, late.request)
-			require.Equal(t, kvoncev1.Code_CANCELLED, answer.GetCode())
+			response := f.registry.apply(late.client, c.engine.id.secret, late.request)
+			require.Equal(t, kvoncev1.Code_CANCELLED, response.GetCode())
 			require.Nil(t, f.registry.view().keys["a"])
-			_, err = u.Wait(soon(t))
+			_, err = u.Wait(testCtx(t))
 			require.ErrorIs(t, err, ErrCancelled)
 		})
 	})
 	t.Run("after it ran", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.does(writes(always(swallow)))
-			u := unknown(t, func(ctx context.Context) error { return second(f.open().Increment(ctx, "n", 3)) })
-			r, err := u.Cancel(soon(t))
+			f.setScript(writes(always(loseResponse)))
+			u := requireUnknown(t, func(ctx context.Context) error { return errOf(f.open().Increment(ctx, "n", 3)) })
+			r, err := u.Cancel(testCtx(t))
 			require.NoError(t, err)
 			require.EqualValues(t, 3, r.Ops[0].Number)
 		})
 	})
-	t.Run("over refusals and broken streams", func(t *testing.T) {
+	t.Run("despite refusals and broken streams", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
 			var n int
-			f.does(func(_ *fakeNode, r *kvoncev1.Request) action {
+			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 				switch {
 				case isWrite(r):
 					return ignore
 				case isCancel(r):
 					if n++; n < 5 {
-						return []action{drop, refuse(kvoncev1.Code_BUSY), cutOff, refuse(kvoncev1.Code_NOT_LEADER)}[n-1]
+						return []action{disconnect, refuse(kvoncev1.Code_BUSY), applyAndDisconnect, refuse(kvoncev1.Code_NOT_LEADER)}[n-1]
 					}
 				}
 				return serve
 			})
-			u := unknown(t, put(f.open(), "a"))
+			u := requireUnknown(t, put(f.open(), "a"))
 			_, err := u.Cancel(within(t, time.Nanosecond))
 			require.Equal(t, Unknown, OutcomeOf(err))
-			_, err = u.Wait(soon(t))
-			require.ErrorIs(t, err, ErrCancelled, "cancelling goes on without the caller")
-			require.Len(t, f.requests(isWrite), 1, "a cancel is sent in place of further copies")
+			_, err = u.Wait(testCtx(t))
+			require.ErrorIs(t, err, ErrCancelled, "cancellation continues in the background")
+			require.Len(t, f.requests(isWrite), 1, "a cancellation replaces further attempts")
 		})
 	})
 }
 
-// An answer that was dropped to make room is gone; that the request took effect is still known.
-func TestKeptAnswersAreBounded(t *testing.T) {
+// A response that is evicted from the cache is lost, but the call still reports that the write was
+// applied.
+func TestResponseCacheIsBounded(t *testing.T) {
 	var k responseCache
 	calls := make([]*call, MaxKeptAnswers+5)
 	for i := range calls {
@@ -203,89 +207,90 @@ func TestKeptAnswersAreBounded(t *testing.T) {
 	require.ErrorIs(t, large.err, ErrAnswerGone)
 }
 
-// The window bounds how far sequences run ahead of an unresolved one. Then new calls wait, and have sent nothing when
-// their contexts end; other answers go on.
-func TestWindowFull(t *testing.T) {
+// The window limits how far sequence numbers can run ahead of an unresolved write. When it is full,
+// new writes block, and time out without having been sent. Reads are not affected.
+func TestFullWindowBlocksNewWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.registry.window = 3
-		f.does(ignoreFirst)
+		f.setScript(ignoreFirst)
 		c := f.open()
-		u := unknown(t, put(c, "a"))
-		require.NoError(t, c.put(soon(t), "b"))
-		require.NoError(t, c.put(soon(t), "c"))
+		u := requireUnknown(t, put(c, "a"))
+		require.NoError(t, c.put(testCtx(t), "b"))
+		require.NoError(t, c.put(testCtx(t), "c"))
 		err := c.put(within(t, 30*time.Millisecond), "d")
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		var e *Error
 		require.ErrorAs(t, err, &e)
 		require.Equal(t, CodeWindowFull, e.Code)
 		require.Len(t, f.requests(isWrite), 3, "nothing was sent for it, and no sequence used")
-		_, err = c.Get(soon(t), "b")
-		require.NoError(t, err, "reads need no room")
+		_, err = c.Get(testCtx(t), "b")
+		require.NoError(t, err, "reads do not use the window")
 
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(soon(t), "e") }()
-		_, err = u.Cancel(soon(t))
+		go func() { waiting <- c.put(testCtx(t), "e") }()
+		_, err = u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
-		require.NoError(t, <-waiting, "there is room again")
+		require.NoError(t, <-waiting, "the window has capacity again")
 	})
 }
 
-// WithMaxUnresolved makes new writes wait earlier.
-func TestMaxUnresolved(t *testing.T) {
+// WithMaxUnresolved blocks new writes before the window is full.
+func TestMaxUnresolvedBlocksNewWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.does(ignoreFirst)
+		f.setScript(ignoreFirst)
 		c := f.open(WithMaxUnresolved(1))
-		u := unknown(t, put(c, "a"))
+		u := requireUnknown(t, put(c, "a"))
 		require.Equal(t, NotApplied, OutcomeOf(c.put(within(t, 30*time.Millisecond), "b")))
-		_, err := u.Cancel(soon(t))
+		_, err := u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
-		require.NoError(t, c.put(soon(t), "b"))
+		require.NoError(t, c.put(testCtx(t), "b"))
 	})
 }
 
-// Answers that the cluster holds above the first outstanding sequence are named as received when they are large, so
-// that they are dropped and later requests find room.
-func TestReceivedAnswersMakeRoom(t *testing.T) {
+// Responses stored beyond the first outstanding sequence number use up the cluster's response
+// quota. Once the client acknowledges them, they are discarded and later writes succeed.
+func TestAcknowledgedResponsesFreeTheQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.registry.answerCap = 2000
-		f.does(ignoreFirst)
+		f.registry.responseQuota = 2000
+		f.setScript(ignoreFirst)
 		c := f.open()
-		u := unknown(t, put(c, "a"))
-		for range 10 { // more than there is room for: 8 answers with their overhead, if none is named
+		u := requireUnknown(t, put(c, "a"))
+		for range 10 { // more than the quota, which fits 8 unacknowledged responses
 			if err := c.put(within(t, 100*time.Millisecond), "b"); err != nil {
 				require.ErrorIs(t, err, ErrAnswersFull)
 				require.Equal(t, NotApplied, OutcomeOf(err))
 			}
 		}
-		_, err := u.Cancel(soon(t))
+		_, err := u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
-		require.NoError(t, c.put(soon(t), "b"))
+		require.NoError(t, c.put(testCtx(t), "b"))
 	})
 }
 
-// A call takes its bytes with it: what its caller does with the buffer after it was given up changes no copy that is sent later.
+// A call copies the caller's buffers, so reusing a buffer after a timeout does not change later
+// retries.
 func TestCallerMayReuseBuffers(t *testing.T) {
 	for name, write := range map[string]func(context.Context, *Client, []byte) error{
-		"put":    func(ctx context.Context, c *Client, b []byte) error { return second(c.Put(ctx, "k", b)) },
-		"append": func(ctx context.Context, c *Client, b []byte) error { return second(c.Append(ctx, "k", b)) },
+		"put":    func(ctx context.Context, c *Client, b []byte) error { return errOf(c.Put(ctx, "k", b)) },
+		"append": func(ctx context.Context, c *Client, b []byte) error { return errOf(c.Append(ctx, "k", b)) },
 		"txn": func(ctx context.Context, c *Client, b []byte) error {
-			return second(c.Txn().Then(OpPut("k", b)).Commit(ctx))
+			return errOf(c.Txn().Then(OpPut("k", b)).Commit(ctx))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.does(writes(always(ignore)))
+			f.setScript(writes(always(ignore)))
 			c := f.open()
 			buffer := []byte("first")
 			f.interrupt(func(ctx context.Context) error { return write(ctx, c, buffer) })
 			copy(buffer, "other")
-			f.does(nil)
+			f.setScript(nil)
 			f.restart()
-			require.NoError(t, c.put(soon(t), "later"))
-			require.Eventually(t, func() bool { return f.registry.view().keys["k"] != nil }, patience, time.Millisecond)
+			require.NoError(t, c.put(testCtx(t), "later"))
+			require.Eventually(t, func() bool { return f.registry.view().keys["k"] != nil }, testTimeout, time.Millisecond)
 			require.Equal(t, "first", string(f.registry.view().keys["k"]))
 		})
 	}

@@ -28,8 +28,8 @@ func (t EventType) String() string {
 	return "unknown"
 }
 
-// Event is a change of one key. ModRevision is the revision of the change. Only puts have more than
-// that and the key, and only the puts of a listing have a TTL.
+// Event is a change to one key. Key and ModRevision, the revision of the change, are always set.
+// The other fields are set only for puts, and TTL only for the puts of a listing.
 type Event struct {
 	Type EventType
 	KeyValue
@@ -55,12 +55,13 @@ type WatchBatch struct {
 // Watch iterates over the changes of one key, or of a prefix or range with [WatchPrefix] or
 // [WatchUntil]. No event is lost or repeated, and a transaction is never split between batches.
 //
-// The watch starts when the iteration does, at the cluster's current revision unless [WatchAfter] is
-// given. It resumes automatically after a disconnect. If no node has the changes that it needs, or
-// the cluster was restored, it yields a batch with Reset set and lists the keys again.
+// The watch starts when the iteration does, at the cluster's current revision unless [WatchAfter]
+// is given. It resumes automatically after a disconnect. If no node has the changes that it needs,
+// or the cluster was restored, it yields a batch with Reset set and lists the keys again.
 //
-// The iteration ends with an [*Error] when ctx is done, the client is closed, access is denied or the
-// request is invalid. Leaving the loop ends the watch too. A watch needs no client registration.
+// The iteration ends with an [*Error] when ctx is done, the client is closed, access is denied or
+// the request is invalid. Leaving the loop ends the watch too. A watch needs no client
+// registration.
 func (c *Client) Watch(ctx context.Context, key string, options ...WatchOption) iter.Seq2[WatchBatch, error] {
 	return func(yield func(WatchBatch, error) bool) {
 		w, err := c.newWatcher(key, options)

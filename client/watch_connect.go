@@ -12,18 +12,19 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxHistoryRounds is how many rounds a reset waits for a node that is up but not ready.
+// maxHistoryRounds is how many connection rounds a watch waits for a reachable node that is not
+// ready, before it resets.
 const maxHistoryRounds = 5
 
-// watchRound is one attempt to start a watch on each known node, and what the failures had in common.
+// watchRound summarizes the failures from trying to start a watch on each known node once.
 type watchRound struct {
 	// final is a failure that every node would repeat.
 	final error
-	// successor is the incarnation of a restored cluster that replaces the watch's.
+	// successor is the incarnation of a restored cluster that replaces the watched cluster.
 	successor string
 	// unusable is the failure of a node that can never serve this watch.
 	unusable error
-	// transient is a failure that may pass; notReady reports that a reachable node had one.
+	// transient is a temporary failure; notReady reports that it came from a reachable node.
 	transient error
 	notReady  bool
 }
@@ -32,8 +33,8 @@ type watchRound struct {
 func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 	connErr := errors.New("no node has responded")
 	for fatalRounds, historyRounds := 0, 0; ; {
-		if w.failures++; w.failures > freeAttempts {
-			w.c.sleep(ctx, w.c.config.timing.reconnect.delay(w.failures-freeAttempts-1))
+		if w.failures++; w.failures > immediateAttempts {
+			w.c.sleep(ctx, w.c.config.timing.reconnect.delay(w.failures-immediateAttempts-1))
 		}
 		if w.interrupted(ctx) {
 			return nil, w.interruption(ctx, connErr)
@@ -68,7 +69,8 @@ func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 	}
 }
 
-// search tries the nodes, and returns a stream from the leader if possible, or else from a follower.
+// search tries the nodes, and returns a stream from the leader if possible, or else from a
+// follower.
 func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 	select {
 	case w.c.watches.searches <- struct{}{}:
@@ -151,7 +153,7 @@ func (w *watcher) finalError(err error) error {
 	}
 	switch code := status.Code(err); {
 	case errors.Is(err, errWrongCluster):
-		w.c.watches.doubt()
+		w.c.watches.recheckCluster()
 		return w.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints")
 	case code == codes.Unimplemented:
 		return w.fail(wireCode(kvoncev1.Code_UNKNOWN_COMMAND), describeWatchFailure(err))

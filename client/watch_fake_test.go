@@ -84,7 +84,7 @@ func (f *watchNodes) open(options ...Option) *Client {
 	return c
 }
 
-// next returns the next call, which must reach a node.
+// next returns the next Watch call, and requires that it reached the given node.
 func (f *watchNodes) next(node string) *watchCall {
 	f.t.Helper()
 	call := f.any()
@@ -135,7 +135,7 @@ func (c *watchCall) resume(revision uint64) *watchCall {
 	return c.start(revision)
 }
 
-// list requires that the watch asks for a listing, and starts it.
+// list requires that the watch requests a listing, and starts it.
 func (c *watchCall) list(revision uint64) *watchCall {
 	c.t.Helper()
 	require.Equal(c.t, kvoncev1.WatchRequest_LIST_AND_FOLLOW, c.Mode)
@@ -169,7 +169,8 @@ func (c *watchCall) otherCluster(succession *kvoncev1.Succession) {
 
 func (c *watchCall) end(err error) { c.result <- err }
 
-// watchOutput receives what a watch yields. The loop body blocks until the test has taken the batch.
+// watchOutput receives what a watch yields. The loop body blocks until the test has taken the
+// batch.
 type watchOutput struct {
 	t       *testing.T
 	batches chan WatchBatch

@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// watchFrame is a kvoncev1.WatchResponse that is decoded straight into events. The generated decoder
-// would allocate three more objects per event, for every watcher.
+// watchFrame is a kvoncev1.WatchResponse that is decoded straight into events. The generated
+// decoder would allocate three more objects per event, for every watcher.
 type watchFrame struct {
 	welcome     *kvoncev1.Welcome
 	incarnation string
@@ -86,7 +86,8 @@ func decodeEvent(data []byte, e *Event) error {
 	return r.err
 }
 
-// decodeKeyValue copies the key and the value, so that a cached one does not retain its whole frame.
+// decodeKeyValue copies the key and the value, so that a cached one does not retain its whole
+// frame.
 func decodeKeyValue(data []byte, kv *KeyValue) error {
 	r := fieldReader{rest: data}
 	for r.next() {

@@ -33,12 +33,14 @@ func WatchPrefix() WatchOption { return func(o *watchOptions) { o.prefix = true 
 // WatchUntil watches the keys in [key, end). An empty end means no upper bound.
 func WatchUntil(end string) WatchOption { return func(o *watchOptions) { o.end = &end } }
 
-// WatchAfter starts with the first change after a revision, such as that of an earlier batch or read.
+// WatchAfter starts with the first change after a revision, such as that of an earlier batch or
+// read.
 func WatchAfter(revision uint64) WatchOption { return func(o *watchOptions) { o.after = &revision } }
 
 // WatchCluster names the cluster that the revision of [WatchAfter] came from: the ClusterID of the
 // same batch. Revisions are specific to a cluster, so store both if the position outlives the
-// process. The watch then resets after a restore, and fails with [ErrWrongCluster] on any other cluster.
+// process. The watch then resets after a restore, and fails with [ErrWrongCluster] on any other
+// cluster.
 func WatchCluster(id string) WatchOption { return func(o *watchOptions) { o.cluster = id } }
 
 // WatchWithListing starts with a consistent listing of the existing keys, followed by every later
@@ -49,8 +51,8 @@ func WatchWithListing() WatchOption { return func(o *watchOptions) { o.listing =
 // missing. An initial listing that is interrupted still starts again, with Reset set.
 func WatchWithoutReset() WatchOption { return func(o *watchOptions) { o.noReset = true } }
 
-// WatchHeartbeat sets how often the node reports progress while nothing changes: 250 ms to 1 min, and
-// 10 s by default. The watch leaves a node whose heartbeat is 2 s late.
+// WatchHeartbeat sets how often the node reports progress while nothing changes: 250 ms to 1 min,
+// and 10 s by default. The watch leaves a node whose heartbeat is 2 s late.
 func WatchHeartbeat(d time.Duration) WatchOption { return func(o *watchOptions) { o.heartbeat = d } }
 
 // WatchProgress also yields batches without events: one for each heartbeat, and one as soon as a

@@ -15,8 +15,8 @@ import (
 const (
 	// watchesPerConn stays below a node's limit of 1,024 streams per connection.
 	watchesPerConn = 1000
-	// maxWatchSearches bounds the watches that look for a node at the same time. When thousands lose
-	// theirs, they would otherwise time out in each other's queues.
+	// maxWatchSearches limits how many watches may search for a node concurrently. Otherwise, when
+	// thousands of watches lose their node at once, their attempts would queue up and time out.
 	maxWatchSearches = 256
 	// watchWindow bounds the bytes that a slow consumer leaves buffered in this process.
 	watchWindow = 1 << 20
@@ -25,15 +25,15 @@ const (
 	// watchRedial is the minimum age at which a failed connection is replaced, so that thousands of
 	// watches do not each dial a node that is down.
 	watchRedial = 100 * time.Millisecond
-	// watchRest is how long a node that failed is tried last, even if it is the leader.
-	watchRest = 5 * time.Second
+	// watchCooldown is how long a node that failed is tried last, even if it is the leader.
+	watchCooldown = 5 * time.Second
 )
 
 // watchPool holds what the watches of one client share: connections, and what they have learned
 // about the nodes.
 type watchPool struct {
 	c *Client
-	// searches holds a token for each watch that is looking for a node.
+	// searches is a semaphore with one slot for each watch that is searching for a node.
 	searches chan struct{}
 
 	mu sync.Mutex
@@ -110,7 +110,7 @@ func (p *watchPool) closeIfUnused(conn *watchConn) {
 
 func (conn *watchConn) close() {
 	conn.linger.Stop()
-	_ = conn.Close() // there is nothing to lose
+	_ = conn.Close() // a close error is irrelevant here
 }
 
 // close closes all connections in goroutines that the client then waits for.
@@ -141,14 +141,14 @@ func (p *watchPool) failed(conn *watchConn, err error) {
 
 // candidates returns the addresses to try: the leader first, and nodes that failed recently last.
 func (p *watchPool) candidates() []string {
-	addrs := p.c.known()
+	addrs := p.c.knownAddrs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.leader != "" {
 		addrs = distinct([]string{p.leader}, addrs)
 	}
 	for addr, at := range p.failures {
-		if time.Since(at) >= watchRest {
+		if time.Since(at) >= watchCooldown {
 			delete(p.failures, addr)
 		}
 	}
@@ -156,7 +156,8 @@ func (p *watchPool) candidates() []string {
 	return addrs
 }
 
-// redirect notes the leader that a node named, and returns its address if that is worth trying.
+// redirect records the leader that a node reported, and returns the leader's address if the watch
+// should try it.
 func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 	leader := w.GetLeader().GetClientAddress()
 	if w.GetLeader().GetNodeId() == w.GetNodeId() {
@@ -167,7 +168,7 @@ func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.leader = leader; leader == addr || time.Since(p.failures[leader]) < watchRest {
+	if p.leader = leader; leader == addr || time.Since(p.failures[leader]) < watchCooldown {
 		return ""
 	}
 	return leader
@@ -202,16 +203,16 @@ func (p *watchPool) follow(from, to string) {
 	p.successors[from] = to
 }
 
-// doubt handles endpoints that all belong to another cluster. As with other calls, a later watch may
-// use that cluster once the client has given up its own.
-func (p *watchPool) doubt() {
+// recheckCluster is called when all endpoints belong to another cluster. As with other calls, a
+// later watch may use that cluster once the client has dropped its own.
+func (p *watchPool) recheckCluster() {
 	p.mu.Lock()
 	clear(p.successors)
 	p.mu.Unlock()
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
 	if p.c.engine.incarnation != nil && p.c.session == nil {
-		p.c.engine.doubtful = true
+		p.c.engine.verifyCluster = true
 		p.c.wakeLocked()
 	}
 }

@@ -9,10 +9,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxSilenceDoublings bounds how far the allowance for a late frame grows.
+// maxSilenceDoublings limits how often the timeout for a late frame is doubled.
 const maxSilenceDoublings = 4
 
-// errWatchDone means that the consumer has left its loop, or that a listing on its own is complete.
+// errWatchDone means that the consumer has left its loop, or that a list-only watch has finished
+// its listing.
 var errWatchDone = errors.New("the watch is done")
 
 // watcher is the position of one watch, which outlives its streams. It runs on the consumer's
@@ -24,10 +25,10 @@ type watcher struct {
 	heartbeat         time.Duration
 	noReset, progress bool
 
-	// cluster is the incarnation that revision belongs to, or "" while any cluster will do.
+	// cluster is the incarnation that revision belongs to, or "" if any cluster is acceptable.
 	cluster string
-	// mode and revision are where the next stream starts. They change only when the consumer has been
-	// given everything up to there.
+	// mode and revision are where the next stream starts. They change only when the consumer has
+	// been given everything up to there.
 	mode     kvoncev1.WatchRequest_Mode
 	revision uint64
 	// lacking holds the addresses of nodes that do not have the changes after revision.
@@ -36,7 +37,8 @@ type watcher struct {
 	node string
 	// started reports that a node has accepted the watch before.
 	started bool
-	// listed reports that part of a listing was yielded, which a listing on its own cannot take back.
+	// listed reports that part of a listing was yielded. A list-only watch cannot restart after
+	// that.
 	listed bool
 	// failures counts the attempts since the last progress, and silences those that timed out.
 	failures, silences int
@@ -155,7 +157,7 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBa
 	}
 }
 
-// receive returns the next frame. The allowance grows after each timeout, so that a large frame
+// receive returns the next frame. Its timeout grows after each timeout, so that a large frame
 // eventually gets through a slow link.
 func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, error) {
 	f, err := s.receive(w.heartbeat + w.c.config.timing.silence<<min(w.silences, maxSilenceDoublings))
@@ -165,7 +167,8 @@ func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, err
 	return f, err
 }
 
-// reset handles changes that are missing: the watch lists its keys again, or fails if it must not.
+// reset handles missing history: the watch lists its keys again, or fails if WatchWithoutReset is
+// set.
 func (w *watcher) reset(reason string) error {
 	w.lacking = nil
 	if w.mode != kvoncev1.WatchRequest_AFTER_REVISION {

@@ -20,7 +20,8 @@ type watchStream struct {
 	conn   *watchConn
 	rpc    grpc.ClientStream
 	cancel context.CancelFunc
-	// silence runs only while receive waits, so the consumer's time does not count against the node.
+	// silence is the response timeout. It runs only while receive waits, so a slow consumer does
+	// not make the node look unresponsive.
 	silence  *time.Timer
 	timedOut atomic.Bool
 	frame    watchFrame
@@ -39,7 +40,8 @@ type watchAttempt struct {
 	leader string
 }
 
-// openWatch starts a watch on a node. The stream lives in ctx; attempt only limits its start.
+// openWatch starts a watch on a node. ctx controls the stream's lifetime; attempt only limits how
+// long starting it may take.
 func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev1.WatchRequest) (watchAttempt, error) {
 	a := watchAttempt{addr: addr}
 	conn, err := c.watches.acquire(addr)
@@ -53,10 +55,10 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 		s.cancel()
 	})
 	stop := context.AfterFunc(attempt, s.cancel)
-	welcome, err := s.greet(ctx, r, c.config.timing.welcome)
+	welcome, err := s.handshake(ctx, r, c.config.timing.welcome)
 	if err == nil {
 		s.node, a.leader = welcome.GetNodeId(), c.watches.redirect(addr, welcome)
-		err = s.awaitStart(c.config.timing.answer)
+		err = s.awaitStart(c.config.timing.response)
 	}
 	if !stop() {
 		err = attempt.Err()
@@ -71,8 +73,9 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	return a, nil
 }
 
-// greet sends the request, and returns the node's welcome if it belongs to the right cluster.
-func (s *watchStream) greet(ctx context.Context, r *kvoncev1.WatchRequest, timeout time.Duration) (*kvoncev1.Welcome, error) {
+// handshake sends the request, and returns the node's Welcome message if the node belongs to the
+// expected cluster.
+func (s *watchStream) handshake(ctx context.Context, r *kvoncev1.WatchRequest, timeout time.Duration) (*kvoncev1.Welcome, error) {
 	rpc, err := kvoncev1.NewKVClient(s.conn.ClientConn).Watch(ctx, r, grpc.ForceCodecV2(watchCodec{}))
 	if err != nil {
 		return nil, s.explain(err)

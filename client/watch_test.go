@@ -96,7 +96,7 @@ func TestWatchTriesEveryNodeBeforeAReset(t *testing.T) {
 		f.next("n3").resume(3).puts(4, "a").reject(kvoncev1.Code_HISTORY_GONE)
 		w.yields("4 a")
 
-		// The other nodes may have what follows the new position.
+		// The other nodes may have the changes after the new position.
 		f.next("n1").welcome().reject(kvoncev1.Code_HISTORY_GONE)
 		f.next("n2").end(errDisconnect)
 		f.next("n1").list(9).puts(9)
@@ -168,7 +168,7 @@ func TestWatchFailsOnAForeignCluster(t *testing.T) {
 	})
 }
 
-func TestWatchLeavesASilentNodeButNotASlowConsumer(t *testing.T) {
+func TestWatchTimesOutOnUnresponsiveNodeButNotOnSlowConsumer(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		w := f.watch(WatchHeartbeat(time.Second))
 		call := f.next("n1").start(1).puts(2, "a")
@@ -267,7 +267,8 @@ func TestWatchesShareConnections(t *testing.T) {
 
 func TestWatchEndsPromptly(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		// A cancelled start can count as a failure of its node, which later watches would then try last.
+		// A cancelled start can count as a failure of its node, which later watches would then try
+		// last.
 		c, began := f.open(WithPinnedEndpoints(watchAddress("n1"))), time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancelled := watchInBackground(ctx, t, c)

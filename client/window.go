@@ -8,50 +8,55 @@ import (
 )
 
 const (
-	// receivedPays is the size of answers held by the cluster above the first outstanding sequence from which on it
-	// pays to name them as received.
-	receivedPays = 256 << 10
-	// maxReceived is how many ranges one message may name.
-	maxReceived = 64
-	// answerOverhead is what the cluster charges for an answer beside its bytes.
-	answerOverhead = 128
+	// ackThresholdBytes is the total size of stored responses beyond the first outstanding sequence
+	// number at which the client acknowledges them explicitly, so that the cluster can discard
+	// them.
+	ackThresholdBytes = 256 << 10
+	// maxAckRanges is the maximum number of ranges that one request may acknowledge.
+	maxAckRanges = 64
+	// responseOverhead is the fixed number of bytes that the cluster counts for each stored
+	// response, in addition to its size.
+	responseOverhead = 128
 )
 
-// window numbers requests and knows which of them are resolved. A sequence is resolved when it has been answered or
-// cancelled in the log, when the library can learn no more about it, or when all its copies were refused and no more
-// will be sent.
+// window assigns sequence numbers to requests and tracks which are resolved. A request is resolved
+// when the cluster has applied, rejected or cancelled it, when its outcome can no longer be
+// determined, or when all of its attempts were refused and no more will be sent.
 type window struct {
-	// width is how far a sequence may lie ahead of first.
+	// width is the maximum number of sequence numbers in use, counted from first.
 	width uint64
-	// first is the first outstanding sequence: all below it are resolved.
+	// first is the lowest unresolved sequence number. All lower ones are resolved.
 	first uint64
-	// entries are the sequences from first on, up to the last that was assigned.
+	// entries has one element for each assigned sequence number, starting at first.
 	entries    []entry
 	unresolved int
-	// held is about how much the cluster holds of resolved answers that haven't been named as received, in bytes.
-	held int
+	// unackedBytes estimates the total size of the resolved responses that the cluster still stores
+	// because they have not been acknowledged.
+	unackedBytes int
 }
 
 type entry struct {
 	resolved bool
-	// named tells that the cluster has been told that it may drop the answer.
-	named bool
-	// held is about how much the cluster holds, in bytes; keep for an answer that isn't this client's to drop.
-	held int
+	// acked reports that the client has told the cluster that it may discard the response.
+	acked bool
+	// storedBytes estimates the size of the stored response. It is keepResponse if the client must
+	// not acknowledge the response early.
+	storedBytes int
 }
 
-// keep marks a sequence whose stored answer, if there is one, must not be dropped before its turn.
-const keep = -1
+// keepResponse marks a sequence number whose stored response, if any, must be retained until the
+// first outstanding sequence number passes it.
+const keepResponse = -1
 
 func newWindow(width uint64) *window { return &window{width: max(width, 1), first: 1} }
 
-// next returns the sequence that is assigned next.
+// next returns the sequence number that will be assigned next.
 func (w *window) next() uint64 { return w.first + uint64(len(w.entries)) }
 
-// hasCapacity reports whether another sequence fits into the window.
+// hasCapacity reports whether the window has space for another sequence number.
 func (w *window) hasCapacity() bool { return uint64(len(w.entries)) < w.width }
 
-// assign returns a new sequence.
+// assign allocates and returns the next sequence number.
 func (w *window) assign() uint64 {
 	seq := w.next()
 	w.entries = append(w.entries, entry{})
@@ -59,85 +64,89 @@ func (w *window) assign() uint64 {
 	return seq
 }
 
-// resolve marks a sequence and moves the first outstanding one. Held is about what the cluster holds of its answer, in
-// bytes, or keep.
-func (w *window) resolve(seq uint64, held int) {
+// resolve marks a sequence number as resolved, and advances first past all resolved entries.
+// storedBytes is the estimated size of its stored response, or keepResponse.
+func (w *window) resolve(seq uint64, storedBytes int) {
 	if seq < w.first || seq >= w.next() || w.entries[seq-w.first].resolved {
 		return
 	}
-	w.entries[seq-w.first] = entry{resolved: true, held: held}
+	w.entries[seq-w.first] = entry{resolved: true, storedBytes: storedBytes}
 	w.unresolved--
-	w.held += max(held, 0)
+	w.unackedBytes += max(storedBytes, 0)
 	for len(w.entries) > 0 && w.entries[0].resolved {
-		w.held -= w.entries[0].unnamed()
+		w.unackedBytes -= w.entries[0].unackedBytes()
 		w.entries = w.entries[1:]
 		w.first++
 	}
 }
 
-// unnamed is what the cluster holds of an answer without having been told that it may drop it.
-func (e *entry) unnamed() int {
-	if e.named {
+// unackedBytes returns the size of the entry's stored response, or 0 if it is acknowledged or must
+// be kept.
+func (e *entry) unackedBytes() int {
+	if e.acked {
 		return 0
 	}
-	return max(e.held, 0)
+	return max(e.storedBytes, 0)
 }
 
-// received returns the ranges of sequences whose answers may be dropped, when it pays to say so, and takes them for
-// said. The ranges are in order and don't touch.
-func (w *window) received() []*kvoncev1.SequenceRange {
-	if w.held < receivedPays {
+// takeAcks returns the ranges of sequence numbers whose responses the cluster may discard, and
+// marks them as acknowledged. It returns nil below ackThresholdBytes. The ranges are sorted and not
+// adjacent.
+func (w *window) takeAcks() []*kvoncev1.SequenceRange {
+	if w.unackedBytes < ackThresholdBytes {
 		return nil
 	}
 	ranges := w.ranges()
-	if len(ranges) > maxReceived {
-		slices.SortFunc(ranges, func(a, b span) int { return cmp.Compare(b.held, a.held) })
-		ranges = ranges[:maxReceived]
-		slices.SortFunc(ranges, func(a, b span) int { return cmp.Compare(a.low, b.low) })
+	if len(ranges) > maxAckRanges {
+		slices.SortFunc(ranges, func(a, b seqRange) int { return cmp.Compare(b.bytes, a.bytes) })
+		ranges = ranges[:maxAckRanges]
+		slices.SortFunc(ranges, func(a, b seqRange) int { return cmp.Compare(a.low, b.low) })
 	}
 	out := make([]*kvoncev1.SequenceRange, len(ranges))
 	for i, r := range ranges {
-		w.name(r)
+		w.markAcked(r)
 		out[i] = &kvoncev1.SequenceRange{Low: r.low, High: r.high}
 	}
 	return out
 }
 
-// span is a range of sequences and what the cluster holds of their answers.
-type span struct {
+// seqRange is an inclusive range of sequence numbers and the total size of their unacknowledged
+// responses.
+type seqRange struct {
 	low, high uint64
-	held      int
+	bytes     int
 }
 
-func (w *window) ranges() (found []span) {
+func (w *window) ranges() (found []seqRange) {
 	for i := range w.entries {
 		e, seq := &w.entries[i], w.first+uint64(i)
-		if !e.resolved || e.held == keep {
+		if !e.resolved || e.storedBytes == keepResponse {
 			continue
 		}
 		if n := len(found); n > 0 && found[n-1].high+1 == seq {
 			found[n-1].high = seq
-			found[n-1].held += e.unnamed()
+			found[n-1].bytes += e.unackedBytes()
 		} else {
-			found = append(found, span{seq, seq, e.unnamed()})
+			found = append(found, seqRange{seq, seq, e.unackedBytes()})
 		}
 	}
 	return found
 }
 
-func (w *window) name(r span) {
+func (w *window) markAcked(r seqRange) {
 	for seq := r.low; seq <= r.high; seq++ {
 		e := &w.entries[seq-w.first]
-		w.held -= e.unnamed()
-		e.named = true
+		w.unackedBytes -= e.unackedBytes()
+		e.acked = true
 	}
 }
 
-// forget takes back that anything was named, after a stream broke or the cluster found no room for an answer.
-func (w *window) forget() {
-	w.held = 0
+// resetAcks marks all responses as unacknowledged, so that the acknowledgements are sent again. It
+// is needed after a stream breaks or the cluster's response quota is exhausted.
+func (w *window) resetAcks() {
+	w.unackedBytes = 0
 	for i := range w.entries {
-		w.entries[i].named = false
-		w.held += w.entries[i].unnamed()
+		w.entries[i].acked = false
+		w.unackedBytes += w.entries[i].unackedBytes()
 	}
 }

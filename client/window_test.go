@@ -7,8 +7,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The window is checked against sets of sequences: the first outstanding sequence is the lowest unresolved one, and the
-// width bounds how far a new one lies ahead (client registry rules, Raft thesis section 6.3).
+// The window is checked against a simple model. The first outstanding sequence number is the lowest
+// unresolved one, and the width limits how far ahead of it a new one may be (client registry rules;
+// Raft thesis, section 6.3).
 func TestWindowAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		width := rapid.Uint64Range(1, 9).Draw(t, "width")
@@ -27,30 +28,30 @@ func TestWindowAgainstModel(t *testing.T) {
 			"assign": func(t *rapid.T) {
 				require.Equal(t, next-first() < width, w.hasCapacity())
 				if !w.hasCapacity() {
-					t.Skip("no room")
+					t.Skip("the window is full")
 				}
 				require.Equal(t, next, w.assign())
 				unresolved[next] = true
 				next++
 			},
 			"resolve": func(t *rapid.T) {
-				seq := rapid.Uint64Range(0, next+1).Draw(t, "seq") // a repeated or unknown one changes nothing
-				w.resolve(seq, rapid.SampledFrom([]int{keep, 0, 10, receivedPays}).Draw(t, "held"))
+				seq := rapid.Uint64Range(0, next+1).Draw(t, "seq") // resolved or unassigned numbers must have no effect
+				w.resolve(seq, rapid.SampledFrom([]int{keepResponse, 0, 10, ackThresholdBytes}).Draw(t, "held"))
 				delete(unresolved, seq)
 			},
 			"": func(t *rapid.T) {
 				require.Equal(t, first(), w.first)
 				require.Equal(t, next, w.next())
 				require.Equal(t, len(unresolved), w.unresolved)
-				require.GreaterOrEqual(t, w.held, 0)
+				require.GreaterOrEqual(t, w.unackedBytes, 0)
 			},
 		})
 	})
 }
 
-// What is named as received are sequences that are resolved, above the first outstanding one, and never one whose answer
-// is to be kept; and only when it pays.
-func TestWindowReceived(t *testing.T) {
+// The window acknowledges only resolved sequence numbers beyond the first outstanding one, never
+// one marked keepResponse, and only once their responses reach ackThresholdBytes.
+func TestWindowAcknowledgesOnlyResolvedResponses(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWindow(1000)
 		held := map[uint64]int{}
@@ -58,52 +59,54 @@ func TestWindowReceived(t *testing.T) {
 			w.assign()
 		}
 		for seq := uint64(2); seq < w.next(); seq++ {
-			h := rapid.SampledFrom([]int{-2, keep, 0, 100, receivedPays / 4}).Draw(t, "held")
-			if h >= keep {
+			h := rapid.SampledFrom([]int{-2, keepResponse, 0, 100, ackThresholdBytes / 4}).Draw(t, "held")
+			if h >= keepResponse {
 				held[seq] = h
 				w.resolve(seq, h)
 			}
 		}
-		sum := w.held
-		ranges := w.received()
-		require.Equal(t, sum >= receivedPays, len(ranges) > 0)
-		require.LessOrEqual(t, len(ranges), maxReceived)
+		sum := w.unackedBytes
+		ranges := w.takeAcks()
+		require.Equal(t, sum >= ackThresholdBytes, len(ranges) > 0)
+		require.LessOrEqual(t, len(ranges), maxAckRanges)
 		last := uint64(0)
 		for _, r := range ranges {
-			require.Greater(t, r.Low, last, "in order, and not touching")
+			require.Greater(t, r.Low, last, "ranges must be sorted and not adjacent")
 			require.LessOrEqual(t, r.Low, r.High)
 			last = r.High + 1
 			for seq := r.Low; seq <= r.High; seq++ {
 				h, resolved := held[seq]
 				require.True(t, resolved)
-				require.NotEqual(t, keep, h)
+				require.NotEqual(t, keepResponse, h)
 				sum -= h
 			}
 		}
-		require.Equal(t, sum, w.held)
-		w.forget()
-		require.GreaterOrEqual(t, w.held, sum)
+		require.Equal(t, sum, w.unackedBytes)
+		w.resetAcks()
+		require.GreaterOrEqual(t, w.unackedBytes, sum)
 	})
 }
 
-// Answers are named once, and again when what was said may be lost.
-func TestWindowNamesOnce(t *testing.T) {
+// A response is acknowledged once, and again only after resetAcks, when the acknowledgement may
+// have been lost.
+func TestWindowAcknowledgesEachResponseOnce(t *testing.T) {
 	w := newWindow(10)
 	for range 4 {
 		w.assign()
 	}
-	w.resolve(2, receivedPays)
-	require.Len(t, w.received(), 1)
-	require.Empty(t, w.received())
-	w.forget()
-	require.Len(t, w.received(), 1)
-	w.resolve(1, receivedPays)
+	w.resolve(2, ackThresholdBytes)
+	require.Len(t, w.takeAcks(), 1)
+	require.Empty(t, w.takeAcks())
+	w.resetAcks()
+	require.Len(t, w.takeAcks(), 1)
+	w.resolve(1, ackThresholdBytes)
 	require.EqualValues(t, 3, w.first)
-	require.Zero(t, w.held)
+	require.Zero(t, w.unackedBytes)
 }
 
-// A request folds to harmless when every copy was refused one by one, and never after one was lost.
-func TestCopiesFold(t *testing.T) {
+// A request is known to have had no effect only if every attempt was refused, and never after an
+// attempt was lost.
+func TestAttemptTrackerReportsNoEffectOnlyIfAllAttemptsWereRefused(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var c attemptTracker
 		inFlight, lost := 0, false

@@ -36,7 +36,7 @@ type readSet struct {
 	mu     sync.Mutex
 	// unchanged requires each key to have the revision at which it was read, or 0 if absent.
 	unchanged []*kvoncev1.Compare
-	err       error // of the latest read that failed, unless the handler cut it short
+	err       error // the latest read error, unless the handler's own deadline caused it
 }
 
 var errLostRace = &Error{Op: "handle", Code: CodeCompareFailed, Outcome: NotApplied,
@@ -57,9 +57,9 @@ func refuseCommit(context.Context, command) (Result, error) {
 // being unchanged, or still absent. If it has changed, neither branch of w.Txn is applied and the
 // handler runs again. That does not count as a failure.
 //
-// With [WithExternal], the rerun has the same idempotency key. With a window of 0 a rerun is unsafe,
-// so the message becomes uncertain. A rerun must check [Grant.MaybeSent] before it decides not to
-// send, because the first run may have sent the request already.
+// With [WithExternal], the rerun has the same idempotency key. With a window of 0 a rerun is
+// unsafe, so the message becomes uncertain. A rerun must check [Grant.MaybeSent] before it decides
+// not to send, because the first run may have sent the request already.
 //
 // Get does not see the writes in w.Txn. Each key uses one of the transaction's comparisons. Get is
 // safe for concurrent use until the handler returns.
@@ -87,7 +87,8 @@ func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
 	return r, err
 }
 
-// stalledReadAfter is how long a read must go unanswered to indicate an outage.
+// stalledReadAfter is how long a read must wait for a response before the delay counts as an
+// outage.
 const stalledReadAfter = time.Second
 
 // cutShortByHandler reports whether a read failed only because the handler left it too little time.
@@ -128,8 +129,8 @@ func (w *Work) commit(ctx context.Context, send commitFunc) (Receipt, error) {
 	if unchanged, _ := w.reads.snapshot(); len(unchanged) > 0 {
 		return w.commitGuarded(ctx, send, txn, unchanged)
 	}
-	a, err := send(ctx, txn, record{w.result, w.RecordFailed})
-	return a.receipt(), err
+	resp, err := send(ctx, txn, record{w.result, w.RecordFailed})
+	return resp.receipt(), err
 }
 
 // commitGuarded commits txn only if the guards hold. A response does not show which comparison
@@ -138,20 +139,20 @@ func (w *Work) commit(ctx context.Context, send commitFunc) (Receipt, error) {
 func (w *Work) commitGuarded(ctx context.Context, send commitFunc, txn *kvoncev1.Txn, guards []*kvoncev1.Compare) (Receipt, error) {
 	compares, r := slices.Concat(guards, txn.GetCompares()), record{result: w.result}
 	for {
-		a, err := send(ctx, &kvoncev1.Txn{Compares: compares, ThenOps: txn.GetThenOps(), ElseOps: readRevisions(compares)}, r)
+		resp, err := send(ctx, &kvoncev1.Txn{Compares: compares, ThenOps: txn.GetThenOps(), ElseOps: readRevisions(compares)}, r)
 		if !errors.Is(err, ErrCompareFailed) {
-			return a.receipt(), err
+			return resp.receipt(), err
 		}
-		current := pinRevisions(compares, a.response.GetCommand().GetOps())
+		current := pinRevisions(compares, resp.response.GetCommand().GetOps())
 		if !slices.EqualFunc(guards, current[:len(guards)], sameRevision) {
 			return Receipt{}, errLostRace
 		}
 		if !w.RecordFailed {
 			return Receipt{}, err
 		}
-		a, err = send(ctx, &kvoncev1.Txn{Compares: current, ThenOps: txn.GetElseOps()}, r)
+		resp, err = send(ctx, &kvoncev1.Txn{Compares: current, ThenOps: txn.GetElseOps()}, r)
 		if !errors.Is(err, ErrCompareFailed) {
-			receipt := a.receipt()
+			receipt := resp.receipt()
 			receipt.Txn.Succeeded = receipt.Duplicate && receipt.Txn.Succeeded
 			return receipt, err
 		}
@@ -160,7 +161,8 @@ func (w *Work) commitGuarded(ctx context.Context, send commitFunc, txn *kvoncev1
 
 func sameRevision(a, b *kvoncev1.Compare) bool { return a.GetModRevision() == b.GetModRevision() }
 
-// readRevisions reads the compared keys without their values, which could exceed the response limit.
+// readRevisions reads the compared keys without their values, which could exceed the response
+// limit.
 func readRevisions(compares []*kvoncev1.Compare) []*kvoncev1.Op {
 	ops := make([]*kvoncev1.Op, len(compares))
 	for i, c := range compares {

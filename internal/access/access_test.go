@@ -12,8 +12,9 @@ import (
 
 const anna, bill = "anna", "bill"
 
-// house has an administrator with a token, and bill, who may read config/ and write orders/ and the messages of "payments".
-func house(t testing.TB) *Rules {
+// sampleRules returns rules with two users who each have a token. anna is an administrator. bill
+// may read config/, and write orders/ and the messages of consumer "payments".
+func sampleRules(t testing.TB) *Rules {
 	t.Helper()
 	r, why, about := (&Rules{}).With(0, []Change{
 		{Verb: SetRole, Role: Role{"chief", []Grant{{Right: Administer}}}},
@@ -30,9 +31,9 @@ func house(t testing.TB) *Rules {
 
 func hash(c byte) Hash { return Hash(strings.Repeat(string(c), hashBytes)) }
 
-func TestMay(t *testing.T) {
-	r := house(t)
-	who := func(name string) *User {
+func TestMayChecksGrants(t *testing.T) {
+	r := sampleRules(t)
+	user := func(name string) *User {
 		u, ok := r.Who(Claim{Name: name}, 0)
 		require.True(t, ok)
 		return u
@@ -46,7 +47,7 @@ func TestMay(t *testing.T) {
 		{key(Write, "config/a"), false},
 		{key(Read, "config"), false},
 		{key(Read, "Config/a"), false},
-		{key(Read, "config/../secret"), true}, // keys are bytes: this one begins with config/
+		{key(Read, "config/../secret"), true}, // keys are opaque bytes, so this has the prefix config/
 		{key(Write, "orders/1"), true},
 		{key(Read, "orders/1"), true},
 		{key(Write, "one"), true},
@@ -62,16 +63,17 @@ func TestMay(t *testing.T) {
 		{Need{Right: Operate}, false},
 		{Need{Right: Administer}, false},
 	} {
-		require.Equal(t, x.may, r.May(who(bill), x.need), "%v", x.need)
-		require.True(t, r.May(who(anna), x.need), "%v", x.need)
+		require.Equal(t, x.may, r.May(user(bill), x.need), "%v", x.need)
+		require.True(t, r.May(user(anna), x.need), "%v", x.need)
 	}
 }
 
-// A range is covered exactly when each of its keys is. Keys have a letter more than grants and ranges, above theirs.
-func TestRangesAreCoveredByTheirKeys(t *testing.T) {
-	words := func(letters string, most int) []string {
+// A grant covers a range if and only if it covers every key in the range. The test keys use one
+// more letter than the grants and ranges, and that letter sorts last.
+func TestGrantCoversRangeOnlyIfItCoversEveryKey(t *testing.T) {
+	words := func(letters string, maxLen int) []string {
 		all := []string{""}
-		for i := 0; i < len(all) && len(all[i]) < most; i++ {
+		for i := 0; i < len(all) && len(all[i]) < maxLen; i++ {
 			for _, c := range letters {
 				all = append(all, all[i]+string(c))
 			}
@@ -81,7 +83,7 @@ func TestRangesAreCoveredByTheirKeys(t *testing.T) {
 	names, keys := words("ab", 3), words("abc", 4)
 	covered := func(g Grant, n Need) bool {
 		if n.End == "" {
-			return g.Name == "" // there are keys above all of these
+			return g.Name == "" // an unbounded range extends past every non-empty prefix
 		}
 		return !slices.ContainsFunc(keys, func(k string) bool {
 			return k >= n.Name && k < n.End && !strings.HasPrefix(k, g.Name)
@@ -91,7 +93,7 @@ func TestRangesAreCoveredByTheirKeys(t *testing.T) {
 		for _, from := range names {
 			for _, end := range names {
 				if end != "" && end <= from {
-					continue // nothing is in it
+					continue // empty range
 				}
 				g := Grant{Read, Keys, granted, true}
 				n := Need{Right: Read, Space: Keys, Name: from, Range: true, End: end}
@@ -101,8 +103,8 @@ func TestRangesAreCoveredByTheirKeys(t *testing.T) {
 	}
 }
 
-func TestWho(t *testing.T) {
-	r := house(t)
+func TestWhoAuthenticatesTokensAndCertificates(t *testing.T) {
+	r := sampleRules(t)
 	for _, x := range []struct {
 		claim Claim
 		now   uint64
@@ -112,7 +114,7 @@ func TestWho(t *testing.T) {
 		{Claim{Token: hash('b')}, 49, bill},
 		{Claim{Token: hash('b')}, 50, ""},
 		{Claim{Token: hash('c')}, 0, ""},
-		{Claim{Token: hash('c'), Name: anna}, 0, ""}, // a wrong token isn't made good by a certificate
+		{Claim{Token: hash('c'), Name: anna}, 0, ""}, // a valid certificate does not override an invalid token
 		{Claim{Token: hash('b'), Name: anna}, 0, bill},
 		{Claim{Name: anna}, 0, anna},
 		{Claim{Name: "Anna"}, 0, ""},
@@ -126,38 +128,38 @@ func TestWho(t *testing.T) {
 	}
 }
 
-func TestChanges(t *testing.T) {
-	r := house(t)
+func TestWithValidatesChanges(t *testing.T) {
+	r := sampleRules(t)
 	before := r.Append(nil)
 	for name, x := range map[string]struct {
 		changes []Change
 		why     Reason
 	}{
-		"no administrator is left":   {[]Change{{Verb: RemoveUser, User: User{Name: anna}}}, NoAdministrator},
-		"nor when the role goes":     {[]Change{{Verb: RemoveRole, Role: Role{Name: "chief"}}}, NoAdministrator},
-		"all may go with the rules":  {[]Change{{Verb: Disable}, {Verb: RemoveUser, User: User{Name: anna}}}, None},
-		"a user of an unknown role":  {[]Change{{Verb: SetUser, User: User{"c", []string{"nobody"}}}}, Unknown},
-		"a token of an unknown user": {[]Change{{Verb: AddToken, Token: Token{hash('c'), "c", 0}}}, Unknown},
-		"an unknown token":           {[]Change{{Verb: RemoveToken, Token: Token{Hash: hash('c')}}}, Unknown},
-		"an unknown role":            {[]Change{{Verb: RemoveRole, Role: Role{Name: "nobody"}}}, Unknown},
-		"an unknown user":            {[]Change{{Verb: RemoveUser, User: User{Name: "c"}}}, Unknown},
-		"an empty name":              {[]Change{{Verb: SetRole}}, Invalid},
-		"an empty key":               {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Right: Read, Space: Keys}}}}}, Invalid},
-		"a right without a space":    {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Right: Read, Beginning: true}}}}}, Invalid},
-		"more at once than may be":   {make([]Change, MaxParts+1), Invalid},
-		"a token for too long":       {[]Change{{Verb: AddToken, Token: Token{hash('c'), anna, MaxTTL + 1}}}, Invalid},
+		"remove the last administrator":          {[]Change{{Verb: RemoveUser, User: User{Name: anna}}}, NoAdministrator},
+		"remove the last administrator role":     {[]Change{{Verb: RemoveRole, Role: Role{Name: "chief"}}}, NoAdministrator},
+		"disable, then remove the administrator": {[]Change{{Verb: Disable}, {Verb: RemoveUser, User: User{Name: anna}}}, None},
+		"user with an unknown role":              {[]Change{{Verb: SetUser, User: User{"c", []string{"nobody"}}}}, Unknown},
+		"token for an unknown user":              {[]Change{{Verb: AddToken, Token: Token{hash('c'), "c", 0}}}, Unknown},
+		"an unknown token":                       {[]Change{{Verb: RemoveToken, Token: Token{Hash: hash('c')}}}, Unknown},
+		"an unknown role":                        {[]Change{{Verb: RemoveRole, Role: Role{Name: "nobody"}}}, Unknown},
+		"an unknown user":                        {[]Change{{Verb: RemoveUser, User: User{Name: "c"}}}, Unknown},
+		"an empty name":                          {[]Change{{Verb: SetRole}}, Invalid},
+		"an empty key":                           {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Right: Read, Space: Keys}}}}}, Invalid},
+		"permission without a namespace":         {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Right: Read, Beginning: true}}}}}, Invalid},
+		"too many changes":                       {make([]Change, MaxParts+1), Invalid},
+		"token TTL above the limit":              {[]Change{{Verb: AddToken, Token: Token{hash('c'), anna, MaxTTL + 1}}}, Invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			next, why, _ := r.With(0, x.changes)
 			require.Equal(t, x.why, why)
 			require.Equal(t, why == None, next != nil)
-			require.Equal(t, before, r.Append(nil), "the old rules change")
+			require.Equal(t, before, r.Append(nil), "With modified the original rules")
 		})
 	}
 }
 
-func TestWhatGoesWithARoleOrUser(t *testing.T) {
-	r, why, _ := house(t).With(0, []Change{{Verb: RemoveRole, Role: Role{Name: "shop"}}})
+func TestRemovingRoleOrUserRemovesReferencesToIt(t *testing.T) {
+	r, why, _ := sampleRules(t).With(0, []Change{{Verb: RemoveRole, Role: Role{Name: "shop"}}})
 	require.Equal(t, None, why)
 	require.Empty(t, r.Users[1].Roles)
 	r, why, _ = r.With(0, []Change{{Verb: RemoveUser, User: User{Name: bill}}})
@@ -165,8 +167,8 @@ func TestWhatGoesWithARoleOrUser(t *testing.T) {
 	require.Equal(t, []Token{{hash('a'), anna, 0}}, r.Tokens)
 }
 
-func TestTokensEnd(t *testing.T) {
-	r := house(t)
+func TestTokensExpire(t *testing.T) {
+	r := sampleRules(t)
 	due, ok := r.Due()
 	require.Equal(t, []any{uint64(50), true}, []any{due, ok})
 	require.Len(t, r.WithoutEnded(49).Tokens, 2)
@@ -180,26 +182,27 @@ func TestTokensEnd(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add(house(f).Append(nil))
+	f.Add(sampleRules(f).Append(nil))
 	f.Add([]byte{0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		in := canon.NewReader(b)
 		r := Decode(in)
 		if in.Done() == nil {
-			require.Equal(t, b, r.Append(nil), "what decodes has one encoding")
+			require.Equal(t, b, r.Append(nil), "decoding and encoding must reproduce the input")
 		}
 	})
 }
 
-// Whatever a caller says of itself is a token, of nobody if need be: what can't be read never makes it the owner of its certificate alone.
+// Any non-empty Authorization header is treated as a token, even if it matches no user. A malformed
+// header must never fall back to certificate authentication.
 func FuzzClaimOf(f *testing.F) {
 	f.Add("Bearer token")
 	f.Add("Basic YTpi")
 	f.Add("\tbearer")
 	f.Fuzz(func(t *testing.T, authorization string) {
-		said := strings.TrimSpace(authorization)
-		require.Equal(t, said == "", ClaimOf(authorization, "anna").Token == "")
-		require.Equal(t, HashOf(said), ClaimOf("Bearer "+authorization, "").Token)
+		trimmed := strings.TrimSpace(authorization)
+		require.Equal(t, trimmed == "", ClaimOf(authorization, "anna").Token == "")
+		require.Equal(t, HashOf(trimmed), ClaimOf("Bearer "+authorization, "").Token)
 	})
 }
 

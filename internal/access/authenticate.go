@@ -20,7 +20,7 @@ type Claim struct {
 	Address string
 }
 
-// HashOf returns the hash of a token.
+// HashOf returns the SHA-256 hash of a token.
 func HashOf(token string) Hash {
 	sum := sha256.Sum256([]byte(token))
 	return Hash(sum[:])
@@ -47,7 +47,7 @@ func (r *Rules) Who(c Claim, now uint64) (*User, bool) {
 	name := c.Name
 	if c.Token != "" {
 		i, ok := find(r.Tokens, string(c.Token))
-		if !ok || r.Tokens[i].ended(now) {
+		if !ok || r.Tokens[i].expiredAt(now) {
 			return nil, false
 		}
 		name = r.Tokens[i].User

@@ -10,10 +10,11 @@ type Need struct {
 	Right Right
 	Space Space
 	Name  string
-	// Range tells that the names go up to End, exclusive; without End to the last.
+	// Range reports that the permission is required for the names in [Name, End). An empty End
+	// means no upper bound.
 	Range bool
 	End   string
-	// Operators tells that who operates has it too.
+	// Operators reports that the Operate permission also satisfies this requirement.
 	Operators bool
 }
 
@@ -41,7 +42,7 @@ func (n Need) resource() string {
 	return "all keys"
 }
 
-// maxQuoted is how much of a name a refusal repeats, in bytes.
+// maxQuoted is the maximum number of bytes of a name that an error message quotes.
 const maxQuoted = 64
 
 func quote(name string) string {
@@ -51,7 +52,7 @@ func quote(name string) string {
 	return `"` + strings.ToValidUTF8(name, "?") + `"`
 }
 
-// May tells whether a user has a right.
+// May reports whether a user has the required permission.
 func (r *Rules) May(u *User, n Need) bool {
 	for _, name := range u.Roles {
 		i, ok := find(r.Roles, name)
@@ -76,24 +77,26 @@ func (g *Grant) covers(n Need) bool {
 	case g.Right == Monitor:
 		return false
 	case g.Right == Operate:
-		return n.Right == Operate || n.Operators || n.Right == Read && n.Space == Messages // who resolves messages sees them
+		// Resolving messages requires reading them.
+		return n.Right == Operate || n.Operators || n.Right == Read && n.Space == Messages
 	case g.Right < n.Right || g.Space != n.Space:
 		return false
 	case n.Range:
-		return g.Beginning && strings.HasPrefix(n.Name, g.Name) && within(n.End, g.Name)
+		return g.Beginning && strings.HasPrefix(n.Name, g.Name) && withinPrefix(n.End, g.Name)
 	case g.Beginning:
 		return strings.HasPrefix(n.Name, g.Name)
 	}
 	return n.Name == g.Name
 }
 
-// within tells whether a range that begins with a prefix, and goes up to end, holds nothing without that prefix.
-func within(end, prefix string) bool {
+// withinPrefix reports whether a range that starts with a name that has the prefix, and ends at end
+// (exclusive), contains only names with that prefix.
+func withinPrefix(end, prefix string) bool {
 	for prefix != "" && prefix[len(prefix)-1] == 0xff {
 		prefix = prefix[:len(prefix)-1]
 	}
 	if prefix == "" {
-		return true // nothing comes after it
+		return true // no name sorts after the names with this prefix
 	}
 	last := len(prefix) - 1
 	return end != "" && end <= prefix[:last]+string([]byte{prefix[last] + 1})

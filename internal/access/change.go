@@ -4,31 +4,32 @@ import (
 	"slices"
 )
 
-// Bounds of the rules.
+// Size limits for the access rules.
 const (
-	// MaxName is the longest name of a user or role, in bytes.
+	// MaxName is the maximum length of a user or role name, in bytes.
 	MaxName = 256
-	// MaxGranted is the longest key or consumer in a grant, in bytes.
+	// MaxGranted is the maximum length of a key or consumer name in a grant, in bytes.
 	MaxGranted = 4096
-	// MaxItems is how many roles, users and tokens there may be, of each.
+	// MaxItems is the maximum number of roles, of users and of tokens, counted separately.
 	MaxItems = 10_000
-	// MaxParts is how many grants a role may have, how many roles a user, and how many changes are made together.
+	// MaxParts is the maximum number of grants per role, roles per user and changes per request.
 	MaxParts = 1000
-	// MaxBytes bounds all of them together. They are one record of a snapshot, one answer, and are copied with each change.
+	// MaxBytes limits the total encoded size of the rules. They must fit in one snapshot record and
+	// in one response, and every change copies them.
 	MaxBytes = 8 << 20
-	// MaxTTL is the longest time to live of a token, in milliseconds: a hundred years.
+	// MaxTTL is the maximum TTL of a token, in milliseconds (100 years).
 	MaxTTL = 100 * 365 * 24 * 3600 * 1000
 )
 
-// Verb says what a change does. The numbers are part of the log format.
+// Verb is the type of a change. Its values are part of the log format.
 type Verb uint8
 
-// The verbs.
+// The types of change.
 const (
-	SetRole     Verb = 1 // makes or replaces it
-	RemoveRole  Verb = 2 // from the users too
-	SetUser     Verb = 3 // makes or replaces it
-	RemoveUser  Verb = 4 // with its tokens
+	SetRole     Verb = 1 // creates or replaces a role
+	RemoveRole  Verb = 2 // also removes the role from all users
+	SetUser     Verb = 3 // creates or replaces a user
+	RemoveUser  Verb = 4 // also removes the user's tokens
 	AddToken    Verb = 5
 	RemoveToken Verb = 6
 	Enable      Verb = 7
@@ -36,51 +37,54 @@ const (
 	numVerbs    Verb = 9
 )
 
-// Change is one change of the rules. The fields that its verb doesn't use are zero.
+// Change is a single change to the rules. Fields that its Verb does not use are zero.
 type Change struct {
 	Verb Verb
-	Role Role // with RemoveRole only the name
-	User User // with RemoveUser only the name
-	// Token has a time to live instead of an end, in milliseconds; with RemoveToken only the hash.
+	Role Role // RemoveRole uses only the name
+	User User // RemoveUser uses only the name
+	// Token is the token to add or remove. Here its End field holds a TTL in milliseconds, not an
+	// expiry time. RemoveToken uses only the hash.
 	Token Token
 }
 
-// Reason says why a change can't be made.
+// Reason explains why a change was rejected.
 type Reason uint8
 
-// The reasons.
+// The reasons for rejecting a change.
 const (
 	None Reason = iota
-	// Invalid means that a name or grant is empty, too long or not text.
+	// Invalid means that a name or grant is empty, too long or not valid UTF-8.
 	Invalid
-	// Unknown means that a role, user or token isn't there.
+	// Unknown means that a role, user or token does not exist.
 	Unknown
-	// Full means that there are as many as may be, or that they take as much room.
+	// Full means that the change would exceed MaxItems or MaxBytes.
 	Full
-	// NoAdministrator means that nobody could administer any more.
+	// NoAdministrator means that the change would leave no user with the Administer permission.
 	NoAdministrator
 )
 
-// With returns the rules after applying changes at a cluster time, or the reason for a failure. The
-// about text is stored in replicated responses and must never change.
-func (r *Rules) With(now uint64, changes []Change) (next *Rules, why Reason, about string) {
+// With returns the rules that result from applying changes at the given cluster time, or the reason
+// why a change was rejected. The string about names what was rejected. It is stored in replicated
+// responses, so its wording must never change.
+func (r *Rules) With(now uint64, changes []Change) (next *Rules, reason Reason, about string) {
 	if len(changes) > MaxParts {
 		return nil, Invalid, "changes of rights"
 	}
 	x := *r
-	x.Roles, x.Users, x.Tokens = slices.Clone(r.Roles), slices.Clone(r.Users), slices.Clone(r.Tokens) // once, not for each change
+	// Copy once for all changes.
+	x.Roles, x.Users, x.Tokens = slices.Clone(r.Roles), slices.Clone(r.Users), slices.Clone(r.Tokens)
 	for i := range changes {
-		if why, about := x.change(now, &changes[i]); why != None {
-			return nil, why, about
+		if reason, about := x.change(now, &changes[i]); reason != None {
+			return nil, reason, about
 		}
 	}
-	if x.Enabled && !x.administered() {
+	if x.Enabled && !x.hasAdministrator() {
 		return nil, NoAdministrator, "user"
 	}
 	if len(x.Append(nil)) > MaxBytes {
 		return nil, Full, "rights"
 	}
-	return x.made(), None, ""
+	return x.updateNextExpiry(), None, ""
 }
 
 func (r *Rules) change(now uint64, c *Change) (Reason, string) {
@@ -112,7 +116,7 @@ func (r *Rules) change(now uint64, c *Change) (Reason, string) {
 
 func (r *Rules) setRole(role Role) (Reason, string) {
 	r.Roles = put(r.Roles, role)
-	return bounded(len(r.Roles), "role")
+	return checkItemLimit(len(r.Roles), "role")
 }
 
 func (r *Rules) removeRole(name string) (Reason, string) {
@@ -136,7 +140,7 @@ func (r *Rules) setUser(u User) (Reason, string) {
 		}
 	}
 	r.Users = put(r.Users, u)
-	return bounded(len(r.Users), "user")
+	return checkItemLimit(len(r.Users), "user")
 }
 
 func (r *Rules) removeUser(name string) (Reason, string) {
@@ -157,17 +161,17 @@ func (r *Rules) addToken(now uint64, t Token) (Reason, string) {
 		t.End += now
 	}
 	r.Tokens = put(r.Tokens, t)
-	return bounded(len(r.Tokens), "token")
+	return checkItemLimit(len(r.Tokens), "token")
 }
 
-func bounded(n int, about string) (Reason, string) {
+func checkItemLimit(n int, about string) (Reason, string) {
 	if n > MaxItems {
 		return Full, about
 	}
 	return None, ""
 }
 
-// administered tells whether some user may administer.
-func (r *Rules) administered() bool {
+// hasAdministrator reports whether at least one user has the Administer permission.
+func (r *Rules) hasAdministrator() bool {
 	return slices.ContainsFunc(r.Users, func(u User) bool { return r.May(&u, Need{Right: Administer}) })
 }

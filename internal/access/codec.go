@@ -6,7 +6,7 @@ import (
 	"github.com/kvonce/kvonce/internal/canon"
 )
 
-// Append appends the canonical bytes of the rules.
+// Append appends the canonical encoding of the rules to b.
 func (r *Rules) Append(b []byte) []byte {
 	b = canon.AppendBool(b, r.Enabled)
 	b = canon.AppendList(b, r.Roles, (*Role).append)
@@ -14,16 +14,16 @@ func (r *Rules) Append(b []byte) []byte {
 	return canon.AppendList(b, r.Tokens, (*Token).append)
 }
 
-// Decode reads the canonical bytes of rules.
+// Decode reads rules in their canonical encoding.
 func Decode(in *canon.Reader) *Rules {
 	r := &Rules{Enabled: in.Bool(), Roles: canon.ReadList(in, MaxItems, decodeRole), Users: canon.ReadList(in, MaxItems, decodeUser), Tokens: canon.ReadList(in, MaxItems, decodeToken)}
 	if !inOrder(r.Roles) || !inOrder(r.Users) || !inOrder(r.Tokens) {
 		in.Fail(canon.ErrNotCanonical)
 	}
-	return r.made()
+	return r.updateNextExpiry()
 }
 
-// Append appends the canonical bytes of a change.
+// Append appends the canonical encoding of the change to b.
 func (c *Change) Append(b []byte) []byte {
 	b = append(b, byte(c.Verb))
 	switch c.Verb {
@@ -43,7 +43,7 @@ func (c *Change) Append(b []byte) []byte {
 	return b
 }
 
-// DecodeChange reads the canonical bytes of a change.
+// DecodeChange reads a change in its canonical encoding.
 func DecodeChange(in *canon.Reader) (c Change) {
 	c.Verb = Verb(in.Byte())
 	switch c.Verb {

@@ -11,44 +11,45 @@ import (
 // Right is a permission.
 type Right uint8
 
-// The rights. The numbers are part of the log and snapshot format.
+// The permissions. Their values are part of the log and snapshot formats.
 const (
-	// Read is for keys and for what is known of messages.
+	// Read allows reading keys and inbox records.
 	Read Right = 1
-	// Write is for keys and for the work on messages, and includes Read.
+	// Write allows writing keys and processing messages. It includes Read.
 	Write Right = 2
-	// Operate is for snapshots, consumer retention, resolving and redriving, and includes Monitor.
+	// Operate allows taking snapshots, setting consumer retention, and resolving and redriving
+	// messages. It includes Monitor.
 	Operate Right = 3
-	// Administer is for members, settings and users, and includes everything.
+	// Administer allows managing members, settings and users. It includes all other permissions.
 	Administer Right = 4
 	// Monitor is read-only access to metrics, status, clients and settings.
 	Monitor Right = 5
 )
 
-// String returns the name of the right as people type it.
+// String returns the name of the permission as users type it.
 func (r Right) String() string {
 	return [...]string{"nothing", "read", "write", "operate", "administer", "monitor"}[min(r, Monitor+1)%(Monitor+1)]
 }
 
-// Space is what names belong to.
+// Space is the namespace that a grant applies to: keys or messages.
 type Space uint8
 
-// The spaces. Monitor, Operate and Administer have none.
+// The namespaces. Monitor, Operate and Administer are cluster-wide and have no namespace.
 const (
 	Keys     Space = 1
-	Messages Space = 2 // by their consumer
+	Messages Space = 2 // identified by consumer name
 )
 
-// Grant gives a right.
+// Grant gives a permission to a role.
 type Grant struct {
 	Right Right
 	Space Space
-	// Name is a key or a consumer. With Beginning it is all that begin with it.
+	// Name is a key or a consumer name. If Beginning is set, Name is a prefix.
 	Name      string
 	Beginning bool
 }
 
-// String returns the grant as the flag of kvclient that gives it, such as "write=orders/*".
+// String formats the grant like the kvclient flag that creates it, such as "write=orders/*".
 func (g Grant) String() string {
 	text := g.Right.String()
 	if g.Space == 0 {
@@ -63,44 +64,45 @@ func (g Grant) String() string {
 	return text
 }
 
-// Role is a name for several grants.
+// Role is a named set of grants.
 type Role struct {
 	Name   string
 	Grants []Grant
 }
 
-// User has what its roles grant.
+// User is an identity that has the permissions granted by its roles.
 type User struct {
 	Name  string
 	Roles []string
 }
 
-// Hash is the SHA-256 of a token, which itself nobody keeps.
+// Hash is the SHA-256 hash of a token. The cluster never stores the token itself.
 type Hash string
 
 // hashBytes is the length of a hash.
 const hashBytes = 32
 
-// ID returns the beginning of the hash in hexadecimal digits, by which people name a token.
+// ID returns the first bytes of the hash in hexadecimal. Users refer to a token by this ID.
 func (h Hash) ID() string { return hex.EncodeToString([]byte(h[:min(len(h), 6)])) }
 
-// Token proves who a user is.
+// Token is a bearer token that authenticates a user.
 type Token struct {
 	Hash Hash
 	User string
-	// End is the cluster time at which the token ends, in milliseconds; 0 for never.
+	// End is the cluster time at which the token expires, in milliseconds. Zero means never.
 	End uint64
 }
 
-// Rules are all users, roles and tokens, in the order of their names and hashes. Rules never change: With makes new ones.
+// Rules holds all roles, users and tokens, sorted by name or hash. It is immutable: With returns a
+// modified copy.
 type Rules struct {
-	// Enabled tells that the rules are kept. Until then everybody may do everything.
+	// Enabled reports whether the rules are enforced. If not, every request is allowed.
 	Enabled bool
 	Roles   []Role
 	Users   []User
 	Tokens  []Token
 
-	due uint64 // the lowest end of a token, 0 for none
+	nextExpiry uint64 // earliest expiry of any token, or 0 if none expires
 	// expired lists the last maxExpired tokens that expired, for Diagnose. It is not part of the
 	// digest or of snapshots, so it differs between nodes and must affect nothing but error text.
 	expired []Hash
@@ -108,14 +110,14 @@ type Rules struct {
 
 const maxExpired = 1000
 
-// Empty tells whether nobody has set anything.
+// Empty reports whether authentication is disabled and there are no roles, users or tokens.
 func (r *Rules) Empty() bool { return !r.Enabled && len(r.Roles)+len(r.Users)+len(r.Tokens) == 0 }
 
 func (r *Role) id() string  { return r.Name }
 func (u *User) id() string  { return u.Name }
 func (t *Token) id() string { return string(t.Hash) }
 
-// item is a pointer to something with a name.
+// item is a pointer to a role, user or token, which has a unique ID.
 type item[E any] interface {
 	*E
 	id() string
@@ -126,7 +128,8 @@ func find[E any, P item[E]](list []E, name string) (int, bool) {
 	return i, i < len(list) && P(&list[i]).id() == name
 }
 
-// put returns the list with e in its place. The list itself isn't used any more.
+// put inserts e into the sorted list, or replaces the element with the same ID. It modifies list,
+// so the caller must use only the result.
 func put[E any, P item[E]](list []E, e E) []E {
 	i, found := find[E, P](list, P(&e).id())
 	if found {
@@ -136,36 +139,37 @@ func put[E any, P item[E]](list []E, e E) []E {
 	return slices.Insert(list, i, e)
 }
 
-// without returns the list without those that are gone.
-func without[E any](list []E, gone func(*E) bool) []E {
-	return slices.DeleteFunc(slices.Clone(list), func(e E) bool { return gone(&e) })
+// without returns a copy of list without the elements for which remove returns true.
+func without[E any](list []E, remove func(*E) bool) []E {
+	return slices.DeleteFunc(slices.Clone(list), func(e E) bool { return remove(&e) })
 }
 
-// Due returns the cluster time at which the next token ends.
-func (r *Rules) Due() (end uint64, ok bool) { return r.due, r.due > 0 }
+// Due returns the cluster time at which the next token expires.
+func (r *Rules) Due() (end uint64, ok bool) { return r.nextExpiry, r.nextExpiry > 0 }
 
-// WithoutEnded returns the rules without the tokens that have ended by a cluster time.
+// WithoutEnded returns a copy of the rules without the tokens that have expired at cluster time
+// now.
 func (r *Rules) WithoutEnded(now uint64) *Rules {
 	next := *r
-	next.Tokens = without(r.Tokens, func(t *Token) bool { return t.ended(now) })
+	next.Tokens = without(r.Tokens, func(t *Token) bool { return t.expiredAt(now) })
 	next.expired = slices.Clone(r.expired)
 	for _, t := range r.Tokens {
-		if t.ended(now) {
+		if t.expiredAt(now) {
 			next.expired = append(next.expired, t.Hash)
 		}
 	}
 	next.expired = next.expired[max(0, len(next.expired)-maxExpired):]
-	return next.made()
+	return next.updateNextExpiry()
 }
 
-func (t *Token) ended(now uint64) bool { return t.End > 0 && t.End <= now }
+func (t *Token) expiredAt(now uint64) bool { return t.End > 0 && t.End <= now }
 
-// made completes new rules.
-func (r *Rules) made() *Rules {
-	r.due = 0
+// updateNextExpiry recomputes nextExpiry for newly built rules and returns r.
+func (r *Rules) updateNextExpiry() *Rules {
+	r.nextExpiry = 0
 	for _, t := range r.Tokens {
-		if t.End > 0 && (r.due == 0 || t.End < r.due) {
-			r.due = t.End
+		if t.End > 0 && (r.nextExpiry == 0 || t.End < r.nextExpiry) {
+			r.nextExpiry = t.End
 		}
 	}
 	return r

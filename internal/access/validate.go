@@ -34,7 +34,8 @@ func (r *Role) check() error {
 	return checkName("role", r.Name)
 }
 
-// check refuses an empty name that may be there by mistake. Everything is what begins with it.
+// check validates a grant. It rejects an empty name, which is probably a mistake, but accepts an
+// empty prefix, which matches everything.
 func (g *Grant) check() error {
 	switch {
 	case g.Right < Read || g.Right > Monitor:
@@ -68,9 +69,9 @@ func (t *Token) check() error {
 	return nil
 }
 
-func checkName(what, name string) error {
+func checkName(kind, name string) error {
 	if name == "" || len(name) > MaxName || !utf8.ValidString(name) {
-		return fmt.Errorf("%s name %.256q must be 1 to %d bytes of UTF-8", what, name, MaxName)
+		return fmt.Errorf("%s name %.256q must be 1 to %d bytes of UTF-8", kind, name, MaxName)
 	}
 	return nil
 }

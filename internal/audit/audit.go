@@ -17,49 +17,56 @@ import (
 )
 
 const (
-	// maxWaiting bounds the lines that a slow disk keeps in memory, in bytes.
-	maxWaiting = 16 << 20
-	// refusedBurst is how much refused requests may take at once, and refusedPerSecond what they may take for ever, in bytes: 22 MB a day.
+	// maxPendingBytes limits the size of the lines that are buffered in memory while the disk is
+	// slow.
+	maxPendingBytes = 16 << 20
+	// refusedBurst and refusedPerSecond are the burst size and the sustained rate, in bytes, at
+	// which rejected requests are logged. The rate amounts to 22 MB per day.
 	refusedBurst     = 1 << 20
 	refusedPerSecond = 256
-	// pause is how often events are counted that were left out, and a write is tried again that failed.
-	pause = 10 * time.Second
+	// flushInterval is how often the number of dropped events is logged and a failed write is
+	// retried.
+	flushInterval = 10 * time.Second
 )
 
-// Refused is the outcome of events that are bounded, as anybody can cause them.
+// Refused is the outcome of rejected requests. Such events are rate limited, because any caller can
+// cause them.
 const Refused = "REFUSED"
 
-// Event is something that was asked for and decided. It never has a value, token or secret.
+// Event records a request and its outcome. It never contains a value, token or secret.
 type Event struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
-	// User is empty if nobody is known.
+	// User is empty if the caller is not authenticated.
 	User string `json:"user"`
-	// Address is where the caller is.
+	// Address is the caller's network address.
 	Address string `json:"address"`
 	Action  string `json:"action"`
-	// About names what the action was about; docs/operations/security.md says what for each.
+	// About names the objects of the action. docs/operations/security.md lists them for each
+	// action.
 	About []string `json:"about,omitempty"`
-	// Outcome and Code are those of the answer.
+	// Outcome and Code are copied from the response.
 	Outcome string `json:"outcome,omitempty"`
 	Code    string `json:"code,omitempty"`
-	// Status is what became of a message.
+	// Status is the resulting status of an inbox message.
 	Status string `json:"status,omitempty"`
-	// Replayed tells that the caller got an answer again.
+	// Replayed reports that the caller received a stored response.
 	Replayed bool `json:"replayed,omitempty"`
-	// Count is how many events a line stands for that have none of their own.
+	// Count is the number of dropped events that a summary line represents.
 	Count uint64 `json:"count,omitempty"`
 }
 
-// Options say what a log is like.
+// Options configures a Log.
 type Options struct {
-	// File is where events are appended, "-" for standard output. Without it there is no log.
+	// File is the path to which events are appended, or "-" for standard output. If it is empty,
+	// audit logging is disabled.
 	File string
-	// Writes has all writes recorded, not those of operators and administrators alone.
+	// Writes enables logging of all writes, not only operator and administrator actions.
 	Writes bool
 }
 
-// Log is an audit log. Events are written while Run runs. A nil Log has none.
+// Log is an audit log. Events are written only while Run is running. A nil *Log means that audit
+// logging is disabled.
 type Log struct {
 	node    string
 	options Options
@@ -67,15 +74,16 @@ type Log struct {
 	wake    chan struct{}
 
 	mu             sync.Mutex
-	waiting        []byte
-	refused        *rate.Limiter
-	withheld, lost uint64 // refused requests beyond their bound, and events for which there was no room
+	pending        []byte
+	refusedLimiter *rate.Limiter
+	withheld, lost uint64 // events dropped by the rate limit, and by a full buffer
 	lostTotal      uint64 // unlike lost, never reset
-	err            error  // of the last write
+	err            error  // error from the last write
 }
 
-// New makes the log of a node, or nil if the options ask for none. Its error names the flag.
-// The file is not created before Run, so that checking a configuration leaves nothing behind.
+// New returns the audit log for a node, or nil if the options disable it. An error names the
+// invalid flag. The file is not created until Run is called, so that checking a configuration
+// leaves nothing behind.
 func New(node string, o Options, log *slog.Logger) (*Log, error) {
 	switch {
 	case o.File == "" && o.Writes:
@@ -83,7 +91,7 @@ func New(node string, o Options, log *slog.Logger) (*Log, error) {
 	case o.File == "":
 		return nil, nil
 	}
-	l := &Log{node: node, options: o, log: log, wake: make(chan struct{}, 1), refused: rate.NewLimiter(refusedPerSecond, refusedBurst)}
+	l := &Log{node: node, options: o, log: log, wake: make(chan struct{}, 1), refusedLimiter: rate.NewLimiter(refusedPerSecond, refusedBurst)}
 	if o.File == "-" {
 		return l, nil
 	}
@@ -93,7 +101,7 @@ func New(node string, o Options, log *slog.Logger) (*Log, error) {
 	return l, nil
 }
 
-// Writes tells whether all writes are to be recorded.
+// Writes reports whether all writes should be logged.
 func (l *Log) Writes() bool { return l != nil && l.options.Writes }
 
 // Err returns the error of the last write, or nil if it succeeded.
@@ -116,19 +124,19 @@ func (l *Log) Lost() uint64 {
 	return l.lostTotal
 }
 
-// Add records an event, and fills in time and node. It doesn't wait for the disk.
+// Add records an event and fills in its time and node. It does not wait for the disk.
 func (l *Log) Add(e Event) {
-	line := l.line(e)
+	line := l.encode(e)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case e.Outcome == Refused && !l.refused.AllowN(time.Now(), len(line)):
+	case e.Outcome == Refused && !l.refusedLimiter.AllowN(time.Now(), len(line)):
 		l.withheld++
-	case len(l.waiting)+len(line) > maxWaiting:
+	case len(l.pending)+len(line) > maxPendingBytes:
 		l.lost++
 		l.lostTotal++
 	default:
-		l.waiting = append(l.waiting, line...)
+		l.pending = append(l.pending, line...)
 		select {
 		case l.wake <- struct{}{}:
 		default:
@@ -136,50 +144,50 @@ func (l *Log) Add(e Event) {
 	}
 }
 
-func (l *Log) line(e Event) []byte {
+func (l *Log) encode(e Event) []byte {
 	e.Time, e.Node = time.Now().UTC(), l.node
 	var line bytes.Buffer
-	text := json.NewEncoder(&line)
-	text.SetEscapeHTML(false)
-	_ = text.Encode(e) // texts and numbers can't fail
+	encoder := json.NewEncoder(&line)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(e) // encoding strings and numbers cannot fail
 	return line.Bytes()
 }
 
-// Run writes events until ctx ends, and then those that still wait.
+// Run writes events until ctx is cancelled, and then flushes the buffered events.
 func (l *Log) Run(ctx context.Context) {
 	if l == nil {
 		return
 	}
 	_, _ = l.append(nil) // creates the file for log shippers; the first event reports a failure
-	tick := time.NewTicker(pause)
+	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
 	var lines []byte
 	for ctx.Err() == nil {
 		select {
 		case <-l.wake:
 		case <-tick.C:
-			l.count()
+			l.summarizeDropped()
 		case <-ctx.Done():
 		}
 		lines = l.write(lines)
 	}
-	l.count()
+	l.summarizeDropped()
 	lines = l.write(lines)
 	if len(lines) > 0 {
 		l.log.Error("audit events lost: could not write them before shutdown", "file", l.options.File, "bytes", len(lines))
 	}
 }
 
-// count adds a line for the events that have none.
-func (l *Log) count() {
+// summarizeDropped buffers summary lines with the number of events dropped since its last call.
+func (l *Log) summarizeDropped() {
 	l.mu.Lock()
 	withheld, lost := l.withheld, l.lost
 	l.withheld, l.lost = 0, 0
 	if withheld > 0 {
-		l.waiting = append(l.waiting, l.line(Event{Action: "withheld", Outcome: Refused, Count: withheld})...)
+		l.pending = append(l.pending, l.encode(Event{Action: "withheld", Outcome: Refused, Count: withheld})...)
 	}
 	if lost > 0 {
-		l.waiting = append(l.waiting, l.line(Event{Action: "lost", Count: lost})...)
+		l.pending = append(l.pending, l.encode(Event{Action: "lost", Count: lost})...)
 	}
 	l.mu.Unlock()
 	if lost > 0 {
@@ -187,7 +195,8 @@ func (l *Log) count() {
 	}
 }
 
-// write writes lines that are left from the last time, and then those that wait. It returns what can't be written now.
+// write writes the lines left over from its previous call, followed by the buffered lines. It
+// returns the data that it could not write.
 func (l *Log) write(lines []byte) []byte {
 	for {
 		if len(lines) == 0 {
@@ -213,12 +222,13 @@ func (l *Log) write(lines []byte) []byte {
 func (l *Log) take() []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lines := l.waiting
-	l.waiting = nil
+	lines := l.pending
+	l.pending = nil
 	return lines
 }
 
-// append opens the file each time, so that whoever renames or empties it needn't tell this process.
+// append reopens the file for every write, so that log rotation can rename or truncate it without
+// signaling this process.
 func (l *Log) append(lines []byte) (int, error) {
 	if l.options.File == "-" {
 		return os.Stdout.Write(lines)

@@ -15,8 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// opened runs a log in a bubble. Stop ends it, and returns once everything is written.
-func opened(t *testing.T, file string) (l *Log, stop func()) {
+// startLog runs a Log inside a synctest bubble. The stop function shuts it down and returns once
+// all events are written.
+func startLog(t *testing.T, file string) (l *Log, stop func()) {
 	t.Helper()
 	l, err := New("n1", Options{File: file}, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
@@ -38,10 +39,10 @@ func events(t *testing.T, file string) (list []Event) {
 	return list
 }
 
-func TestFileIsRotatedUnderneath(t *testing.T) {
+func TestLogContinuesAfterFileRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "audit.log")
-		l, stop := opened(t, file)
+		l, stop := startLog(t, file)
 		defer stop()
 		l.Add(Event{Action: "first", About: []string{"a<b"}})
 		synctest.Wait()
@@ -62,13 +63,13 @@ func TestFileIsRotatedUnderneath(t *testing.T) {
 	})
 }
 
-// Who may do nothing can't fill the disk, nor push out what others do.
-func TestRefusedRequestsAreBounded(t *testing.T) {
+// An unauthorized caller can neither fill the disk nor displace the events of other callers.
+func TestRejectedRequestsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "audit.log")
-		l, stop := opened(t, file)
-		const asked = 20_000
-		for range asked {
+		l, stop := startLog(t, file)
+		const requests = 20_000
+		for range requests {
 			l.Add(Event{Action: "read", Outcome: Refused})
 		}
 		l.Add(Event{Action: "set_settings", Outcome: "APPLIED"})
@@ -80,38 +81,39 @@ func TestRefusedRequestsAreBounded(t *testing.T) {
 		last := list[len(list)-2:]
 		require.Equal(t, "set_settings", last[0].Action)
 		require.Equal(t, "withheld", last[1].Action)
-		require.EqualValues(t, asked, int(last[1].Count)+len(list)-2)
+		require.EqualValues(t, requests, int(last[1].Count)+len(list)-2)
 	})
 }
 
-// While the disk fails, events wait in memory; those that find no room are counted.
-func TestDiskFails(t *testing.T) {
+// While writes fail, events are buffered in memory. Events that do not fit in the buffer are
+// counted.
+func TestEventsAreBufferedWhileDiskFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "logs")
 		require.NoError(t, os.Mkdir(dir, 0o700))
 		file := filepath.Join(dir, "audit.log")
-		l, stop := opened(t, file)
+		l, stop := startLog(t, file)
 		defer stop()
 		require.NoError(t, os.Rename(dir, dir+".gone"))
 		const large = 1 << 20
 		l.Add(Event{Action: "first"})
 		synctest.Wait()
-		for range 2 * maxWaiting / large {
+		for range 2 * maxPendingBytes / large {
 			l.Add(Event{Action: "write", About: []string{strings.Repeat("k", large)}})
 		}
 		synctest.Wait()
 		require.NoError(t, os.Rename(dir+".gone", dir))
-		time.Sleep(pause)
+		time.Sleep(flushInterval)
 		synctest.Wait()
 		list := events(t, file)
 		last := list[len(list)-1]
 		require.Equal(t, "first", list[0].Action)
 		require.Equal(t, "lost", last.Action)
-		require.EqualValues(t, 2*maxWaiting/large, int(last.Count)+len(list)-2)
+		require.EqualValues(t, 2*maxPendingBytes/large, int(last.Count)+len(list)-2)
 	})
 }
 
-func TestOptions(t *testing.T) {
+func TestNewValidatesOptions(t *testing.T) {
 	l, err := New("n1", Options{}, nil)
 	require.NoError(t, err)
 	require.Nil(t, l)

@@ -18,7 +18,7 @@ func TestWriteErrorsAndLostEventsAreReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Add(Event{Action: "buffered"})
-	l.Add(Event{Action: strings.Repeat("x", maxWaiting)})
+	l.Add(Event{Action: strings.Repeat("x", maxPendingBytes)})
 	pending := l.write(nil)
 	if l.Err() == nil || l.Lost() != 1 {
 		t.Fatalf("without a directory: error %v, %d lost", l.Err(), l.Lost())
@@ -26,7 +26,7 @@ func TestWriteErrorsAndLostEventsAreReported(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	l.count()
+	l.summarizeDropped()
 	l.write(pending)
 	if l.Err() != nil || l.Lost() != 1 {
 		t.Fatalf("after the repair: error %v, %d lost", l.Err(), l.Lost())

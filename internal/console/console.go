@@ -1,5 +1,5 @@
 // Package console serves the operator console, a set of static files. Its scripts call the public
-// HTTP API with the viewer's credentials, so the files themselves need none.
+// HTTP API with the viewer's credentials, so the files themselves require no authentication.
 package console
 
 import (
@@ -13,13 +13,14 @@ import (
 //go:embed static
 var files embed.FS
 
-// Trusted Types without a policy make the browser reject every API that parses a string as markup.
+// policy is the Content Security Policy. Requiring Trusted Types while allowing no Trusted Types
+// policy makes the browser reject every API that parses a string as markup.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types 'none'"
 
-// contentTypes does not depend on the machine's MIME table, because browsers reject a module that
-// has the wrong type.
+// contentTypes is used instead of the machine's MIME table, because browsers reject a module that
+// is served with the wrong type.
 var contentTypes = map[string]string{".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 
 // Serve responds with the file at a URL path, or with 404.

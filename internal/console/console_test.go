@@ -16,7 +16,7 @@ func get(path string) *httptest.ResponseRecorder {
 	return w
 }
 
-func TestEveryFileIsSelfContainedAndHasThePolicy(t *testing.T) {
+func TestEveryFileIsSelfContainedAndHasCSP(t *testing.T) {
 	paths := []string{"/"}
 	require.NoError(t, fs.WalkDir(files, "static", func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
@@ -31,7 +31,7 @@ func TestEveryFileIsSelfContainedAndHasThePolicy(t *testing.T) {
 		require.Regexp(t, `^text/\w+; charset=utf-8$`, w.Header().Get("Content-Type"), path)
 		require.Regexp(t, `^default-src 'none'; script-src 'self'; .*trusted-types 'none'$`,
 			w.Header().Get("Content-Security-Policy"), path)
-		content := strings.ReplaceAll(w.Body.String(), "http://www.w3.org/2000/svg", "") // a namespace
+		content := strings.ReplaceAll(w.Body.String(), "http://www.w3.org/2000/svg", "") // an XML namespace, not a link
 		require.NotContains(t, content, "://", path)
 	}
 }

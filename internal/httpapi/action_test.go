@@ -14,10 +14,11 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
-// TestHTTPActionAgreesWithHandle in package client covers every response of the cluster.
+// This test covers requests that are rejected locally. TestHTTPActionAgreesWithHandle in package
+// client covers the responses from the cluster.
 
 func TestRequestsThatNeverReachTheClusterAreRetried(t *testing.T) {
-	open, saturated := checkOrigin(newAPI(fixed{})), &api{node: fixed{}}
+	open, saturated := checkOrigin(newAPI(stubNode{})), &api{node: stubNode{}}
 	for _, call := range workerCalls {
 		for _, c := range []struct {
 			code, method, target, body, origin string
@@ -46,7 +47,7 @@ func TestRequestsThatNeverReachTheClusterAreRetried(t *testing.T) {
 
 func TestOnlyWorkerCallsHaveAnAction(t *testing.T) {
 	worker := regexp.MustCompile(`^POST /v1/inbox/(process|begin|extend|complete|abandon|release)/`)
-	for _, e := range slices.Concat(exchanges, withoutRight(exchanges)) {
+	for _, e := range slices.Concat(exchanges, withoutPermission(exchanges)) {
 		_, w := e.run()
 		body := w.Body.String()
 		want := worker.MatchString(e.operation) && !strings.Contains(body, `"granted"`)

@@ -19,15 +19,16 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxRequests bounds the requests to the API that are under way, each of which may hold a body and an answer in memory.
-// Health and metrics don't count, so they answer when the API is full.
+// maxRequests limits the API requests in flight, each of which may hold a request body and a
+// response in memory. Health checks and metrics are exempt, so they stay available when the API is
+// at the limit.
 const maxRequests = 256
 
-// api serves what is under /v1/.
+// api serves the paths under /v1/.
 type api struct {
 	node  Node
 	slots chan struct{}
-	// streams counts the watches, which take no slots.
+	// streams counts the open watches, which do not occupy slots.
 	streams    atomic.Int64
 	maxStreams int64
 	// running is cancelled when the server shuts down.
@@ -42,10 +43,11 @@ func newAPI(n Node) *api {
 	return a
 }
 
-// operation is a method of a path, in which {key} stands for any bytes up to the end, and {consumer} for any up to a slash.
+// operation is a route: an HTTP method and a path pattern. In the pattern, {key} matches the rest
+// of the path and {consumer} matches up to the next slash.
 type operation struct {
 	method, path string
-	// parameters are those that the query may have.
+	// parameters lists the allowed query parameters.
 	parameters []string
 	run        func(*api, http.ResponseWriter, *request) *problem.Details
 }
@@ -65,18 +67,19 @@ var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},
 }, inboxOperations)
 
-// pathRights holds the permissions for cluster-wide paths. Other paths are authorized by the keys
-// and consumers that they access.
-var pathRights = map[string]access.Right{
+// pathPermissions holds the permissions required for cluster-wide paths. Other paths are authorized
+// by the keys and consumers that they access.
+var pathPermissions = map[string]access.Right{
 	"/v1/status": access.Monitor, "/v1/cluster": access.Monitor, "/v1/clients": access.Monitor,
 	"/v1/snapshot": access.Operate,
 }
 
-// match tells whether a path is that of the operation, and returns what stands in it for its names.
+// match reports whether path matches the operation's pattern, and returns the values of its
+// placeholders.
 func (o *operation) match(path string) (consumer, key string, ok bool) {
-	fixed, names, _ := strings.Cut(o.path, "{")
+	fixed, placeholders, _ := strings.Cut(o.path, "{")
 	rest, ok := strings.CutPrefix(path, fixed)
-	switch names {
+	switch placeholders {
 	case "":
 		return "", "", ok && rest == ""
 	case "key}":
@@ -88,8 +91,8 @@ func (o *operation) match(path string) (consumer, key string, ok bool) {
 	return consumer, key, ok && found
 }
 
-// find reads the path of a request and finds its operation.
-func (r *request) find() *problem.Details {
+// findOperation parses the request path and sets r.operation to the matching route.
+func (r *request) findOperation() *problem.Details {
 	var allow []string
 	path := idempotencykey.SentPath(r.URL)
 	for i := range operations {
@@ -108,14 +111,14 @@ func (r *request) find() *problem.Details {
 		}
 	}
 	if allow == nil {
-		return refuse(noSuchPath, "unknown path %s; see /v1/openapi.json for the available routes", path)
+		return reject(noSuchPath, "unknown path %s; see /v1/openapi.json for the available routes", path)
 	}
-	p := refuse(methodNotAllowed, "method %s is not allowed for this path; use %s", r.Method, strings.Join(allow, ", "))
+	p := reject(methodNotAllowed, "method %s is not allowed for this path; use %s", r.Method, strings.Join(allow, ", "))
 	p.Allow = strings.Join(allow, ", ")
 	return p
 }
 
-// ServeHTTP answers a request.
+// ServeHTTP implements http.Handler.
 func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-cache")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -125,7 +128,8 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// fail answers with a problem, which speaks of this copy of the request alone if another one may run.
+// fail writes an error response. If a retry of the request could still take effect, the outcome
+// not_applied is changed to refused, which describes only this attempt.
 func (r *request) fail(w http.ResponseWriter, p *problem.Details) {
 	if p.Outcome == problem.NotApplied && r.mayRunLater() {
 		p.Outcome = problem.Refused
@@ -137,7 +141,7 @@ func (r *request) fail(w http.ResponseWriter, p *problem.Details) {
 	problem.Write(w, *p)
 }
 
-// serve answers a request, or says that as many are under way as may be.
+// serve handles a request, or rejects it if maxRequests requests are already in flight.
 func (a *api) serve(w http.ResponseWriter, r *request) *problem.Details {
 	if idempotencykey.SentPath(r.URL) == watchPath {
 		return a.serveStream(w, r)
@@ -146,13 +150,13 @@ func (a *api) serve(w http.ResponseWriter, r *request) *problem.Details {
 	case a.slots <- struct{}{}:
 		defer func() { <-a.slots }()
 	default:
-		return refuse(kvoncev1.Code_BUSY, "too many HTTP requests in flight (limit %d); retry later", maxRequests)
+		return reject(kvoncev1.Code_BUSY, "too many HTTP requests in flight (limit %d); retry later", maxRequests)
 	}
-	if p := r.find(); p != nil {
+	if p := r.findOperation(); p != nil {
 		return p
 	}
-	if right, ok := pathRights[r.operation.path]; ok {
-		if out := a.node.Refusal(r.Context(), right, r.operation.path); out != nil {
+	if permission, ok := pathPermissions[r.operation.path]; ok {
+		if out := a.node.Refusal(r.Context(), permission, r.operation.path); out != nil {
 			return problemOf(out)
 		}
 	}
@@ -171,9 +175,9 @@ func (a *api) serve(w http.ResponseWriter, r *request) *problem.Details {
 	return r.operation.run(a, w, r)
 }
 
-// serveStream serves a response that has no deadline and takes no slot.
+// serveStream serves a streaming response, which has no deadline and does not occupy a slot.
 func (a *api) serveStream(w http.ResponseWriter, r *request) *problem.Details {
-	if p := r.find(); p != nil {
+	if p := r.findOperation(); p != nil {
 		return p
 	}
 	if p := r.readQuery(); p != nil {
@@ -185,7 +189,7 @@ func (a *api) serveStream(w http.ResponseWriter, r *request) *problem.Details {
 	return r.operation.run(a, w, r)
 }
 
-// request is a request to the API, taken apart.
+// request is a parsed API request.
 type request struct {
 	*http.Request
 	operation *operation
@@ -194,17 +198,19 @@ type request struct {
 	query     url.Values
 	body      []byte
 	asJSON    bool
-	// invalid is the first invalid parameter.
+	// invalid is the error for the first invalid query parameter.
 	invalid *problem.Details
-	// recorded tells that the answer is kept for later copies of the request, or that the inbox has judged its message.
+	// recorded reports that the response is stored for retries of the request, or that the request
+	// has been submitted to the inbox, which decides its outcome.
 	recorded bool
 }
 
-// mayRunLater tells whether another copy of a request that wasn't applied can still run: what names a request makes copies of
-// it the same, and nothing but a recorded answer ends it.
+// mayRunLater reports whether a retry could still apply a request that this attempt did not. All
+// attempts with the same Idempotency-Key or message key count as one request, whose outcome is
+// final only once a response is recorded.
 func (r *request) mayRunLater() bool {
-	named := r.Header.Get("Idempotency-Key") != "" || strings.HasPrefix(r.URL.Path, "/v1/inbox/")
-	return r.Method != http.MethodGet && r.Method != http.MethodHead && named && !r.recorded
+	keyed := r.Header.Get("Idempotency-Key") != "" || strings.HasPrefix(r.URL.Path, "/v1/inbox/")
+	return r.Method != http.MethodGet && r.Method != http.MethodHead && keyed && !r.recorded
 }
 
 const rawBytes, jsonText = "application/octet-stream", "application/json"
@@ -221,7 +227,7 @@ func (r *request) readPath(consumer, key string) *problem.Details {
 	case err != nil:
 		return badRequest("invalid percent-encoding in the path: %v", err)
 	case len(r.key) == 0 && strings.Contains(r.operation.path, "{key}"):
-		return refuse(kvoncev1.Code_KEY_EMPTY, "the key is empty; use %s", r.operation.path)
+		return reject(kvoncev1.Code_KEY_EMPTY, "the key is empty; use %s", r.operation.path)
 	case len(r.consumer) == 0 && strings.Contains(r.operation.path, "{consumer}"):
 		return badRequest("the consumer name is empty; use %s", r.operation.path)
 	}
@@ -244,8 +250,9 @@ func (r *request) readQuery() *problem.Details {
 	return nil
 }
 
-// readHeader refuses a write whose header says something of its content or its effect that this API can't do: without that it would
-// do something else.
+// readHeader rejects a write whose headers request an encoding, a partial write or a precondition
+// that this API does not support. Ignoring such a header would store something other than what the
+// client intended.
 func (r *request) readHeader() *problem.Details {
 	if r.operation.method == http.MethodGet {
 		return nil
@@ -253,7 +260,7 @@ func (r *request) readHeader() *problem.Details {
 	if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";"); strings.EqualFold(strings.TrimSpace(kind), "multipart/form-data") {
 		return badRequest("Content-Type %s is not supported; send the file as the request body (curl -T, not -F)", kind)
 	}
-	for name, why := range map[string]string{
+	for name, reason := range map[string]string{
 		"Content-Range":    "partial writes are not supported; send the whole value", // RFC 9110, section 14.5
 		"Content-Encoding": "the body is stored as sent, so it must not be encoded",
 		"If-Match":         "preconditions apply only to /v1/kv/{key}; use comparisons in a transaction",
@@ -263,17 +270,18 @@ func (r *request) readHeader() *problem.Details {
 		if value == "" || strings.EqualFold(value, "identity") || strings.HasPrefix(name, "If-") && r.operation.path == "/v1/kv/{key}" {
 			continue
 		}
-		return badRequest("unsupported header %s (%s): %s", name, value, why)
+		return badRequest("unsupported header %s (%s): %s", name, value, reason)
 	}
 	return nil
 }
 
-// readBody refuses a body that is too large before it reads it, if its length is said. Reads have no body.
+// readBody reads the body of a write request. If Content-Length exceeds the limit, it rejects the
+// request without reading the body.
 func (r *request) readBody(w http.ResponseWriter, limit uint64) *problem.Details {
 	if r.operation.method == http.MethodGet {
 		return nil
 	}
-	tooLarge := refuse(kvoncev1.Code_REQUEST_TOO_LARGE, "request body exceeds %d bytes (setting max_request_bytes)", limit)
+	tooLarge := reject(kvoncev1.Code_REQUEST_TOO_LARGE, "request body exceeds %d bytes (setting max_request_bytes)", limit)
 	tooLarge.Limit = limit
 	if r.ContentLength > int64(limit) {
 		return tooLarge

@@ -20,12 +20,12 @@ func (a *api) listClients(w http.ResponseWriter, r *request) *problem.Details {
 	}
 	out, err := a.node.ListClients(r.Context(), query)
 	if err != nil { // the permission is already checked
-		return refuse(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())
+		return reject(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())
 	}
 	clients := out.GetClients()
 	page := kvjson.Object{"clients": objects(clients, kvjson.Client)}
 	if out.GetMore() {
-		page["next"] = r.next("after", strconv.FormatUint(clients[len(clients)-1].GetId(), 10))
+		page["next"] = r.nextPageURL("after", strconv.FormatUint(clients[len(clients)-1].GetId(), 10))
 	}
 	writeJSON(w, page)
 	return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/codes"
 )
 
-// The document lists the codes that go over HTTP, all of them.
-func TestDocumentHasEveryCode(t *testing.T) {
+// The OpenAPI document lists exactly the codes that the HTTP API can return.
+func TestOpenAPIListsEveryErrorCode(t *testing.T) {
 	var doc struct {
 		Components struct {
 			Schemas struct {
@@ -33,10 +33,11 @@ func TestDocumentHasEveryCode(t *testing.T) {
 	require.ElementsMatch(t, want, doc.Components.Schemas.Problem.Properties.Code.Examples)
 }
 
-// Operations fail with the statuses of codes, and with no others. A code that is named beside a status has it.
-func TestDocumentHasEveryStatus(t *testing.T) {
-	promised := map[int]bool{}
-	for path, item := range document(t).Paths.Map() {
+// The error statuses in the OpenAPI document are exactly those in the code table, and every code
+// that the description of a status mentions maps to that status.
+func TestOpenAPIListsEveryErrorStatus(t *testing.T) {
+	documented := map[int]bool{}
+	for path, item := range loadOpenAPI(t).Paths.Map() {
 		for method, o := range item.Operations() {
 			for text, response := range o.Responses.Map() {
 				status, err := strconv.Atoi(text)
@@ -44,7 +45,7 @@ func TestDocumentHasEveryStatus(t *testing.T) {
 				if status < http.StatusBadRequest {
 					continue
 				}
-				promised[status] = true
+				documented[status] = true
 				for _, word := range regexp.MustCompile(`[A-Z_]{2,}`).FindAllString(*response.Value.Description, -1) {
 					if row := codes.Of(word); row.Name != "" {
 						require.Equal(t, row.HTTP, status, "%s %s: %s", method, path, word)
@@ -56,10 +57,10 @@ func TestDocumentHasEveryStatus(t *testing.T) {
 	inTable := map[int]bool{}
 	for row := range codes.Rows() {
 		switch row.HTTP {
-		case 0, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest: // before there is an operation
+		case 0, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest: // returned before an operation is matched
 		default:
 			inTable[row.HTTP] = true
 		}
 	}
-	require.Equal(t, inTable, promised)
+	require.Equal(t, inTable, documented)
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A key has two forms, its bytes and JSON, and each has entity tags of its own: the mod revision, and what tells the form.
+// A key has two representations, raw bytes and JSON, with distinct entity tags. A tag is the mod
+// revision followed by one of these suffixes.
 const (
 	rawForm  = ""
 	jsonForm = "-json"
@@ -27,8 +28,9 @@ func entityTag(revision uint64, form string) string {
 	return `"` + strconv.FormatUint(revision, 10) + form + `"`
 }
 
-// condition is what a header demands of the mod revision of a key, 0 for a missing one: to be among some revisions, or
-// not to be among them. The zero value always holds.
+// condition is an HTTP precondition on a key's mod revision, which is 0 if the key does not exist.
+// If among is true, the revision must be in revisions; otherwise it must not be. The zero value
+// always holds.
 type condition struct {
 	among     bool
 	revisions []uint64
@@ -38,7 +40,7 @@ func (c condition) holds(revision uint64) bool {
 	return slices.Contains(c.revisions, revision) == c.among
 }
 
-// and returns the condition that both hold.
+// and returns a condition that holds when both c and d hold.
 func (c condition) and(d condition) condition {
 	switch {
 	case c.among:
@@ -49,8 +51,9 @@ func (c condition) and(d condition) condition {
 	return condition{false, slices.Concat(c.revisions, d.revisions)}
 }
 
-// txn makes a transaction that does ops if the condition holds for a key. Comparisons must all hold, so that "among"
-// is turned round: the key differs from every revision, or else ops run.
+// txn builds a transaction that runs ops if the condition holds for key. Comparisons can only be
+// combined with AND, so an "among" condition is inverted: the comparisons test that the key has
+// none of the revisions, and ops go in the else branch.
 func (c condition) txn(key []byte, ops ...*kvoncev1.Op) *kvoncev1.Txn {
 	t := &kvoncev1.Txn{}
 	for _, n := range c.revisions {
@@ -70,7 +73,8 @@ var (
 	tagList    = regexp.MustCompile(`^\s*(W/)?"[^"]*"(\s*,\s*(W/)?"[^"]*")*\s*$`)
 )
 
-// conditions reads If-Match and If-None-Match (RFC 9110, section 13). Tags count when they are of one of the forms.
+// conditions parses If-Match and If-None-Match (RFC 9110, section 13). Only entity tags with one of
+// the suffixes in forms can match.
 func (r *request) conditions(forms ...string) (match, none condition, p *problem.Details) {
 	if match, p = r.condition("If-Match", forms); p != nil {
 		return match, none, p
@@ -80,27 +84,28 @@ func (r *request) conditions(forms ...string) (match, none condition, p *problem
 }
 
 func (r *request) condition(header string, forms []string) (c condition, p *problem.Details) {
-	wanted := header == "If-Match"
+	isIfMatch := header == "If-Match"
 	text := strings.Join(r.Header.Values(header), ", ")
 	switch {
 	case len(r.Header.Values(header)) == 0:
 		return c, nil
-	case strings.TrimSpace(text) == "*": // the key exists; or it doesn't
-		return condition{!wanted, []uint64{0}}, nil
+	case strings.TrimSpace(text) == "*": // the key must exist (If-Match) or must not (If-None-Match)
+		return condition{!isIfMatch, []uint64{0}}, nil
 	case !tagList.MatchString(text):
 		return c, badRequest(`invalid %s value %s: must be * or quoted entity tags such as "17"`, header, text)
 	}
-	c.among = wanted
+	c.among = isIfMatch
 	for _, tag := range entityTags.FindAllStringSubmatch(text, -1) {
 		weak := tag[1] != ""
-		if n, ok := revisionOf(tag[2], forms); ok && !(wanted && weak) { // If-Match compares strongly
+		if n, ok := revisionOf(tag[2], forms); ok && !(isIfMatch && weak) { // If-Match uses strong comparison
 			c.revisions = append(c.revisions, n)
 		}
 	}
 	return c, nil
 }
 
-// revisionOf reads an entity tag. One that this API never gave matches nothing.
+// revisionOf returns the revision in an entity tag. It returns false for a tag that this API could
+// not have issued, so such a tag matches nothing.
 func revisionOf(tag string, forms []string) (uint64, bool) {
 	for _, form := range forms {
 		n, err := strconv.ParseUint(strings.TrimSuffix(tag, form), 10, 64)

@@ -12,11 +12,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Conditions hold for a revision as RFC 9110, section 13.1, says, and the transaction made of them agrees.
-func TestConditions(t *testing.T) {
+// Preconditions are evaluated as RFC 9110, section 13.1 specifies, and the transaction built from
+// them gives the same result.
+func TestPreconditionsFollowRFC9110(t *testing.T) {
 	for _, c := range []struct {
 		match, none string
-		holds       []uint64 // of 0 (no key), 1, 2, 3
+		holds       []uint64 // matching revisions among 0 (missing key), 1, 2 and 3
 	}{
 		{"", "", []uint64{0, 1, 2, 3}},
 		{`*`, "", []uint64{1, 2, 3}},
@@ -49,13 +50,14 @@ func TestConditions(t *testing.T) {
 			}
 			require.Equal(t, want, match.holds(revision) && none.holds(revision), "%+v at %d", c, revision)
 			require.Equal(t, want, both.holds(revision), "%+v at %d", c, revision)
-			require.Equal(t, want, runs(both.txn([]byte("k"), &kvoncev1.Op{}), revision), "%+v at %d", c, revision)
+			require.Equal(t, want, executesOps(both.txn([]byte("k"), &kvoncev1.Op{}), revision), "%+v at %d", c, revision)
 		}
 	}
 }
 
-// runs tells whether a transaction does its operation on a key with a mod revision.
-func runs(t *kvoncev1.Txn, revision uint64) bool {
+// executesOps reports whether a transaction would execute its operations on a key with the given
+// mod revision.
+func executesOps(t *kvoncev1.Txn, revision uint64) bool {
 	all := true
 	for _, c := range t.GetCompares() {
 		all = all && c.GetRelation() == kvoncev1.Compare_NOT_EQUAL && c.GetModRevision() != revision
@@ -66,7 +68,7 @@ func runs(t *kvoncev1.Txn, revision uint64) bool {
 	return len(t.GetElseOps()) > 0
 }
 
-func TestMalformedConditionsAreRefused(t *testing.T) {
+func TestMalformedPreconditionsAreRejected(t *testing.T) {
 	for _, text := range []string{`17`, `"17`, `"1" "2"`, `"1",`, `w/"1"`, ``, `*, "1"`} {
 		r := &request{Request: &http.Request{Header: http.Header{"If-Match": {text}}}}
 		_, _, p := r.conditions(rawForm)
@@ -75,9 +77,10 @@ func TestMalformedConditionsAreRefused(t *testing.T) {
 	}
 }
 
-// A transaction has the key once for each entity tag: a request of a few kilobytes would be one of gigabytes.
-func TestConditionsThatAreTooLargeAreRefused(t *testing.T) {
-	node := fixed{answer: &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY}}
+// The transaction repeats the key for each entity tag, so without a limit a request of a few
+// kilobytes could expand to gigabytes.
+func TestOversizedPreconditionsAreRejected(t *testing.T) {
+	node := stubNode{response: &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY}}
 	for _, c := range []struct {
 		header string
 		tags   int

@@ -66,7 +66,8 @@ func collectBacklog(ch chan<- prometheus.Metric, label string, b service.Backlog
 	}
 }
 
-// collectCalls omits statuses that have not occurred, except for the one that measures throughput.
+// collectCalls omits statuses that have not occurred, except for PROCESSED, which measures
+// throughput.
 func collectCalls(ch chan<- prometheus.Metric, label string, counts service.CallCounts) {
 	for i, n := range counts {
 		if status := kvoncev1.InboxResult_Status(i); n > 0 || status == kvoncev1.InboxResult_PROCESSED {

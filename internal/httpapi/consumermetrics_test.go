@@ -20,7 +20,7 @@ func TestAnyConsumerNameGetsItsOwnSeries(t *testing.T) {
 		stats.Backlogs = append(stats.Backlogs, service.Backlog{Consumer: name, Pending: 3})
 		stats.Calls[name] = service.CallCounts{}
 	}
-	status, body := ask(t, fixed{consumers: stats}, "/metrics")
+	status, body := httpGet(t, stubNode{consumers: stats}, "/metrics")
 	require.Equal(t, http.StatusOK, status, body)
 	require.Equal(t, len(names)+1, strings.Count(body, "\nkvonce_consumer_pending{"))
 	require.Equal(t, len(names)+1, strings.Count(body, "\nkvonce_consumer_calls_total{"))

@@ -13,28 +13,30 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// ownCode is a code that only this API gives. All others are those of the wire protocol.
-type ownCode string
+// httpOnlyCode is an error code that only the HTTP API returns. All other codes come from the wire
+// protocol.
+type httpOnlyCode string
 
-// String returns the code as programs see it.
-func (c ownCode) String() string { return string(c) }
+// String returns the code as it appears in responses.
+func (c httpOnlyCode) String() string { return string(c) }
 
 const (
-	notFound         ownCode = "NOT_FOUND"
-	noSuchPath       ownCode = "NO_SUCH_PATH"
-	methodNotAllowed ownCode = "METHOD_NOT_ALLOWED"
-	compareFailed    ownCode = "COMPARE_FAILED"
-	keyRequired      ownCode = "IDEMPOTENCY_KEY_REQUIRED"
-	keyReused        ownCode = "IDEMPOTENCY_KEY_REUSED"
-	notGivenUp       ownCode = "NOT_GIVEN_UP"
+	notFound         httpOnlyCode = "NOT_FOUND"
+	noSuchPath       httpOnlyCode = "NO_SUCH_PATH"
+	methodNotAllowed httpOnlyCode = "METHOD_NOT_ALLOWED"
+	compareFailed    httpOnlyCode = "COMPARE_FAILED"
+	keyRequired      httpOnlyCode = "IDEMPOTENCY_KEY_REQUIRED"
+	keyReused        httpOnlyCode = "IDEMPOTENCY_KEY_REUSED"
+	notGivenUp       httpOnlyCode = "NOT_GIVEN_UP"
 )
 
-// statusOf finds the status of a code. Those without one concern registered clients, of which this API has none.
+// statusOf returns the HTTP status for an error code. Codes without a status concern registered
+// clients, which the HTTP API does not have, and map to 500.
 func statusOf(code fmt.Stringer) int {
 	return cmp.Or(codes.Of(code.String()).HTTP, http.StatusInternalServerError)
 }
 
-// retryAfterMs is for refusals that don't say when to come back.
+// retryAfterMs is the default retry delay for 503 responses that do not specify one.
 const retryAfterMs = 1000
 
 func newProblem(code fmt.Stringer, outcome, detail string) *problem.Details {
@@ -45,14 +47,14 @@ func newProblem(code fmt.Stringer, outcome, detail string) *problem.Details {
 	return p
 }
 
-// refuse makes the problem of a request that had no effect.
-func refuse(code fmt.Stringer, detail string, args ...any) *problem.Details {
+// reject returns the error for a request that had no effect.
+func reject(code fmt.Stringer, detail string, args ...any) *problem.Details {
 	return newProblem(code, problem.NotApplied, fmt.Sprintf(detail, args...))
 }
 
 // badRequest rejects a request as INVALID_ARGUMENT.
 func badRequest(detail string, args ...any) *problem.Details {
-	return refuse(kvoncev1.Code_INVALID_ARGUMENT, detail, args...)
+	return reject(kvoncev1.Code_INVALID_ARGUMENT, detail, args...)
 }
 
 var outcomes = map[kvoncev1.Outcome]string{
@@ -62,7 +64,7 @@ var outcomes = map[kvoncev1.Outcome]string{
 
 func outcomeOf(o kvoncev1.Outcome) string { return cmp.Or(outcomes[o], problem.Unknown) }
 
-// problemOf is what a response that isn't OK says.
+// problemOf converts a failed response to HTTP problem details.
 func problemOf(r *kvoncev1.Response) *problem.Details {
 	p := newProblem(r.GetCode(), outcomeOf(r.GetOutcome()), r.GetMessage())
 	if r.GetPaused() { // its code is INBOX_FULL, which released clients retry

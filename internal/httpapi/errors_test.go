@@ -15,20 +15,22 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Only what the registry decides, and on changes of rights, has none: this API has neither registered clients nor such changes.
-func TestEveryCodeHasAStatus(t *testing.T) {
+// Every code has an HTTP status, except those for the client registry, locks and access rule
+// changes, which the HTTP API does not offer.
+func TestEveryCodeHasAnHTTPStatus(t *testing.T) {
 	for number := range kvoncev1.Code_name {
 		c := kvoncev1.Code(number)
-		ofRegistry := c >= kvoncev1.Code_INVALID && c < kvoncev1.Code_NOT_A_NUMBER && c != kvoncev1.Code_ANSWER_GONE
-		ofRights := c >= kvoncev1.Code_NAME_UNKNOWN && c <= kvoncev1.Code_NO_ADMINISTRATOR
-		ofLocks := c >= kvoncev1.Code_EPHEMERAL_FULL && c <= kvoncev1.Code_LOCKS_SUSPENDED // they need a registered client
+		registryCode := c >= kvoncev1.Code_INVALID && c < kvoncev1.Code_NOT_A_NUMBER && c != kvoncev1.Code_ANSWER_GONE
+		accessCode := c >= kvoncev1.Code_NAME_UNKNOWN && c <= kvoncev1.Code_NO_ADMINISTRATOR
+		// They need a registered client.
+		lockCode := c >= kvoncev1.Code_EPHEMERAL_FULL && c <= kvoncev1.Code_LOCKS_SUSPENDED
 		if c > kvoncev1.Code_OK {
-			require.Equal(t, ofRegistry || ofRights || ofLocks, statusOf(c) == http.StatusInternalServerError, "%v", c)
+			require.Equal(t, registryCode || accessCode || lockCode, statusOf(c) == http.StatusInternalServerError, "%v", c)
 		}
 	}
 }
 
-// What the status says of the effect must be what the wire says.
+// The HTTP status must be consistent with the outcome in the wire response.
 func TestUnknownIs504AndUnavailableIs503(t *testing.T) {
 	for _, c := range []kvoncev1.Code{kvoncev1.Code_LEADERSHIP_LOST, kvoncev1.Code_TIMEOUT} {
 		p := problemOf(&kvoncev1.Response{Code: c, Outcome: kvoncev1.Outcome_UNKNOWN})
@@ -40,7 +42,7 @@ func TestUnknownIs504AndUnavailableIs503(t *testing.T) {
 
 func TestAuthenticationErrorsNameTheirCause(t *testing.T) {
 	const fromService = "unknown credentials"
-	node := fixed{closed: true, answer: &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED, Message: fromService}}
+	node := stubNode{metricsClosed: true, response: &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED, Message: fromService}}
 	handler := NewServer(node, prometheus.NewRegistry()).Handler
 	for _, c := range []struct {
 		header string

@@ -21,7 +21,7 @@ const (
 // values cannot inject fields.
 type eventStream struct {
 	w http.ResponseWriter
-	// started reports that the status is sent.
+	// started reports that the HTTP status has been sent.
 	started bool
 	// unfinished reports that an event has begun. Clients discard it if the stream ends first.
 	unfinished bool
@@ -42,7 +42,7 @@ func (s *eventStream) decline() {
 	s.w.WriteHeader(http.StatusNoContent)
 }
 
-// send writes a whole event. An empty ID leaves the client's last one unchanged.
+// send writes a complete event. If id is empty, the client keeps its last event ID.
 func (s *eventStream) send(ctx context.Context, name, id string, data any) error {
 	text, err := json.Marshal(data)
 	if err != nil {
@@ -83,7 +83,7 @@ func (s *eventStream) write(ctx context.Context, b []byte) error {
 	if err := s.setDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the new deadline may have replaced that of interrupt
+	if err := ctx.Err(); err != nil { // the new deadline may have overwritten the one set by interrupt
 		return err
 	}
 	if _, err := s.w.Write(b); err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Whatever a request says, it has an answer, and none but a few paths give anything to who isn't known.
+// Every request gets a response, and an unauthenticated request succeeds only on a few public
+// paths.
 func FuzzRequest(f *testing.F) {
 	for _, request := range []string{
 		"GET /v1/kv/a%2F../b?consistency=serializable&max_age=1s HTTP/1.1\r\nHost: localhost\r\nAccept: application/json;q=0.5\r\nIf-None-Match: \"1-json\"\r\n\r\n",
@@ -30,7 +31,7 @@ func FuzzRequest(f *testing.F) {
 	} {
 		f.Add([]byte(request))
 	}
-	closed := fixed{answer: &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED, Outcome: kvoncev1.Outcome_REFUSED}}
+	closed := stubNode{response: &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED, Outcome: kvoncev1.Outcome_REFUSED}}
 	node := NewServer(closed, prometheus.NewRegistry()).Handler
 	open := []string{"/livez", "/readyz", "/metrics", "/v1/openapi.json", "/", "/page.css", "/page.js"}
 	f.Fuzz(func(t *testing.T, in []byte) {

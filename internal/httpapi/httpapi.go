@@ -20,36 +20,42 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Node is what is served.
+// Node is the interface that the HTTP server requires of a node.
 type Node interface {
 	Checks() []service.Check
 	Stats() service.Stats
-	// ConsumerStats returns the per-consumer figures that the caller may see.
+	// ConsumerStats returns the per-consumer statistics that the caller may see.
 	ConsumerStats(context.Context) service.ConsumerStats
 	Describe() *kvoncev1.StatusResponse
-	// Survey returns what each member says of itself. Of one that doesn't answer only the id is known.
+	// Survey returns the status that each member reports. For a member that does not respond, only
+	// the ID is set.
 	Survey(context.Context) []*kvoncev1.StatusResponse
 	// Waiting returns up to limit messages that need an operator, if the caller may see them.
 	Waiting(ctx context.Context, limit int) []service.Waiting
 	// ListClients returns a page of the client registry. Its errors are gRPC statuses.
 	ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error)
-	// Refusal is the answer to a caller who lacks a right to the whole cluster, which a path needs, and nil to one who has it.
+	// Refusal checks that the caller has the cluster-wide permission that path requires. It returns
+	// nil if so, and an error response otherwise.
 	Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response
-	// MetricsClosed tells whether metrics require the monitor permission.
+	// MetricsClosed reports whether metrics require the monitor permission.
 	MetricsClosed() bool
-	// MaxRequestBytes bounds the body of a request.
+	// MaxRequestBytes returns the maximum size of a request body.
 	MaxRequestBytes() uint64
 	// MaxPayloadBytes is how much of a message's body a dead letter stores.
 	MaxPayloadBytes() uint64
-	// Call answers a request of a caller without a client, wherever the leader is. A write is proposed at most once.
+	// Call executes a request from an unregistered caller, forwarding it to the leader if
+	// necessary. A write is proposed at most once.
 	Call(context.Context, *kvoncev1.Request) *kvoncev1.Response
-	// Process has the transaction of a call run once for its consumer and message key, wherever the leader is; a repeat gets
-	// the first answer. The consumers are kept apart from those that users name.
+	// Process executes the transaction of a call exactly once per consumer and message key,
+	// forwarding it to the leader if necessary. A retry gets the first response. These consumers
+	// are in a separate namespace from the consumers that users create.
 	Process(context.Context, *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response
-	// SaveSnapshot writes a backup. An error before the first byte is a gRPC status.
+	// SaveSnapshot writes a backup. An error that occurs before the first byte is written is a gRPC
+	// status.
 	SaveSnapshot(context.Context, *kvoncev1.SaveSnapshotRequest, io.Writer) error
 	transport.WatchServer
-	// RequiresTLS reports whether the cluster rejects plaintext, which a stream may predate.
+	// RequiresTLS reports whether the cluster rejects plaintext connections. This can change while
+	// a stream is open.
 	RequiresTLS() bool
 }
 
@@ -62,24 +68,27 @@ func WithConnectionLimit(connections int) Option {
 	return func(a *api) { a.maxStreams = int64(connections / 2) }
 }
 
-// Limits against clients that are slow or send too much. A request that was read may take callTimeout, which is longer than
-// a node needs to say that an outcome is unknown.
+// Limits that protect against slow clients and oversized requests. Once a request has been read, it
+// may run for callTimeout, which is longer than a node takes to report an unknown outcome.
 const (
 	readHeaderTimeout = 5 * time.Second
 	readTimeout       = 15 * time.Second
 	callTimeout       = 12 * time.Second
 	writeTimeout      = readTimeout + callTimeout + 15*time.Second
-	// maxHeaderBytes has room for the longest key there can be, percent-encoded.
+	// maxHeaderBytes is large enough for the longest possible key, percent-encoded.
 	maxHeaderBytes = 256 << 10
 )
 
-// NewServer makes a server for the HTTP port. Metrics holds what else is published, such as raft's own numbers.
+// NewServer returns the server for the HTTP port. The metrics registry holds additional metrics to
+// publish, such as those of the Raft library.
 //
 //   - / is the operator console.
-//   - /livez says that the process answers.
-//   - /readyz says whether requests can be served, with 503 if not; ?verbose lists the checks.
-//   - /metrics is in the Prometheus text format; ?names=snake_case has names without a complaint by its linter.
-//   - /v1/ has the API; /v1/openapi.json describes it.
+//   - /livez reports that the process is responsive.
+//   - /readyz reports whether the node can serve requests, with status 503 if not; ?verbose lists
+//     the checks.
+//   - /metrics uses the Prometheus text format; ?names=snake_case selects names that pass the
+//     Prometheus linter.
+//   - /v1/ is the API, which /v1/openapi.json describes.
 func NewServer(n Node, metrics *prometheus.Registry, options ...Option) *http.Server {
 	metrics.MustRegister(collector{n})
 	a := newAPI(n)
@@ -88,7 +97,7 @@ func NewServer(n Node, metrics *prometheus.Registry, options ...Option) *http.Se
 	}
 	server := &http.Server{
 		Handler:           checkOrigin(route(n, serveMetrics(n, metrics), a)),
-		BaseContext:       listening,
+		BaseContext:       listenerContext,
 		ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: maxHeaderBytes,
 	}
@@ -96,12 +105,13 @@ func NewServer(n Node, metrics *prometheus.Registry, options ...Option) *http.Se
 	return server
 }
 
-// route goes by the path as it was sent. http.ServeMux cleans paths, which would make one key of a//b and a/b.
+// route dispatches on the path exactly as the client sent it. http.ServeMux cleans paths, so it
+// would treat a//b and a/b as the same key.
 func route(n Node, metrics, api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		who := access.ClaimOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))
-		who.Address = r.RemoteAddr
-		ctx := propagation.TraceContext{}.Extract(transport.WithClaim(r.Context(), who), propagation.HeaderCarrier(r.Header))
+		claim := access.ClaimOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))
+		claim.Address = r.RemoteAddr
+		ctx := propagation.TraceContext{}.Extract(transport.WithClaim(r.Context(), claim), propagation.HeaderCarrier(r.Header))
 		r = r.WithContext(ctx)
 		path := idempotencykey.SentPath(r.URL)
 		switch {
@@ -113,7 +123,7 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 		case path == "/livez":
 			_, _ = fmt.Fprintln(w, "ok")
 		case path == "/readyz":
-			ready(w, n.Checks(), r.URL.Query().Has("verbose"))
+			writeReadiness(w, n.Checks(), r.URL.Query().Has("verbose"))
 		case path == "/metrics":
 			if n.MetricsClosed() {
 				if out := n.Refusal(r.Context(), access.Monitor, path); out != nil {
@@ -128,11 +138,12 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 	})
 }
 
-// ready writes the checks. What can't be written any more has no reader.
-func ready(w http.ResponseWriter, checks []service.Check, verbose bool) {
+// writeReadiness writes the results of the readiness checks. It ignores write errors, which mean
+// that the client has disconnected.
+func writeReadiness(w http.ResponseWriter, checks []service.Check, verbose bool) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	all := service.Ready(checks)
-	if !all {
+	allOK := service.Ready(checks)
+	if !allOK {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	for _, c := range checks {
@@ -142,7 +153,7 @@ func ready(w http.ResponseWriter, checks []service.Check, verbose bool) {
 			_, _ = fmt.Fprintf(w, "[+] %s: %s\n", c.Name, c.Detail)
 		}
 	}
-	if all {
+	if allOK {
 		_, _ = fmt.Fprintln(w, "ok")
 	}
 }

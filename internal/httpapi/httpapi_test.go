@@ -23,132 +23,133 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// fixed is a node that always says the same.
-type fixed struct {
-	checks    []service.Check
-	stats     service.Stats
-	consumers service.ConsumerStats
-	answer    *kvoncev1.Response
-	closed    bool // the metrics
+// stubNode is a Node that returns fixed responses.
+type stubNode struct {
+	checks        []service.Check
+	stats         service.Stats
+	consumers     service.ConsumerStats
+	response      *kvoncev1.Response
+	metricsClosed bool // whether metrics require authentication
 }
 
-func (f fixed) Checks() []service.Check { return f.checks }
-func (f fixed) Stats() service.Stats    { return f.stats }
-func (f fixed) MetricsClosed() bool     { return f.closed }
-func (f fixed) MaxPayloadBytes() uint64 { return 100 }
-func (f fixed) MaxRequestBytes() uint64 { return 1000 }
-func (f fixed) ConsumerStats(context.Context) service.ConsumerStats {
+func (f stubNode) Checks() []service.Check { return f.checks }
+func (f stubNode) Stats() service.Stats    { return f.stats }
+func (f stubNode) MetricsClosed() bool     { return f.metricsClosed }
+func (f stubNode) MaxPayloadBytes() uint64 { return 100 }
+func (f stubNode) MaxRequestBytes() uint64 { return 1000 }
+func (f stubNode) ConsumerStats(context.Context) service.ConsumerStats {
 	return f.consumers
 }
-func (f fixed) Describe() *kvoncev1.StatusResponse {
+func (f stubNode) Describe() *kvoncev1.StatusResponse {
 	return &kvoncev1.StatusResponse{Role: "starting", ClusterName: "prod"}
 }
-func (f fixed) ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
-	if f.answer != nil {
-		return nil, status.Error(codes.Unavailable, f.answer.GetMessage())
+func (f stubNode) ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
+	if f.response != nil {
+		return nil, status.Error(codes.Unavailable, f.response.GetMessage())
 	}
 	return &kvoncev1.ListClientsResponse{Clients: []*kvoncev1.ClientInfo{{Id: 7}}, More: true}, nil
 }
-func (f fixed) Waiting(context.Context, int) []service.Waiting {
+func (f stubNode) Waiting(context.Context, int) []service.Waiting {
 	return []service.Waiting{{Consumer: "payments", Message: "\xff", Reason: "conflict"}}
 }
-func (f fixed) Survey(context.Context) []*kvoncev1.StatusResponse {
+func (f stubNode) Survey(context.Context) []*kvoncev1.StatusResponse {
 	return []*kvoncev1.StatusResponse{{NodeId: "n1", Role: "leader", Duplicates: 7,
 		Writes: &kvoncev1.Times{AtMost: []*kvoncev1.TimeBound{{Seconds: 0.5}}}}, {NodeId: "n2"}}
 }
-func (f fixed) Refusal(context.Context, access.Right, string) *kvoncev1.Response {
-	if c := f.answer.GetCode(); c == kvoncev1.Code_UNAUTHENTICATED || c == kvoncev1.Code_NOT_ALLOWED {
-		return f.answer
+func (f stubNode) Refusal(context.Context, access.Right, string) *kvoncev1.Response {
+	if c := f.response.GetCode(); c == kvoncev1.Code_UNAUTHENTICATED || c == kvoncev1.Code_NOT_ALLOWED {
+		return f.response
 	}
 	return nil
 }
 
-func (f fixed) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
-	return f.answer
+func (f stubNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
+	return f.response
 }
-func (f fixed) Process(context.Context, *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
-	return f.answer
+func (f stubNode) Process(context.Context, *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	return f.response
 }
-func (f fixed) SaveSnapshot(_ context.Context, _ *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
-	if f.answer != nil {
-		return status.Error(codes.Unavailable, f.answer.GetMessage())
+func (f stubNode) SaveSnapshot(_ context.Context, _ *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
+	if f.response != nil {
+		return status.Error(codes.Unavailable, f.response.GetMessage())
 	}
 	_, err := io.WriteString(w, "a backup")
 	return err
 }
 
-func (f fixed) RequiresTLS() bool { return false }
-func (f fixed) Watch(_ context.Context, _ *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error {
-	return send(&kvoncev1.WatchResponse{Incarnation: []byte{0xc1}, Error: f.answer})
+func (f stubNode) RequiresTLS() bool { return false }
+func (f stubNode) Watch(_ context.Context, _ *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error {
+	return send(&kvoncev1.WatchResponse{Incarnation: []byte{0xc1}, Error: f.response})
 }
 
-func ask(t *testing.T, n Node, path string) (int, string) {
+func httpGet(t *testing.T, n Node, path string) (int, string) {
 	t.Helper()
 	w := httptest.NewRecorder()
 	NewServer(n, prometheus.NewRegistry()).Handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	return w.Code, w.Body.String()
 }
 
-func TestMetricsAreOpenUnlessClosed(t *testing.T) {
-	refusal := &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED}
+func TestMetricsRequireAuthenticationOnlyIfConfigured(t *testing.T) {
+	rejection := &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED}
 	for _, x := range []struct {
-		node fixed
+		node stubNode
 		path string
 		want int
 	}{
-		{fixed{answer: refusal}, "/metrics", http.StatusOK},
-		{fixed{answer: refusal, closed: true}, "/metrics", http.StatusUnauthorized},
-		{fixed{answer: refusal, closed: true}, "/readyz", http.StatusOK},
-		{fixed{closed: true}, "/metrics", http.StatusOK},
+		{stubNode{response: rejection}, "/metrics", http.StatusOK},
+		{stubNode{response: rejection, metricsClosed: true}, "/metrics", http.StatusUnauthorized},
+		{stubNode{response: rejection, metricsClosed: true}, "/readyz", http.StatusOK},
+		{stubNode{metricsClosed: true}, "/metrics", http.StatusOK},
 	} {
-		code, _ := ask(t, x.node, x.path)
+		code, _ := httpGet(t, x.node, x.path)
 		require.Equal(t, x.want, code, "%+v", x)
 	}
 }
 
-func TestReadyzSaysWhatIsMissing(t *testing.T) {
-	bad := fixed{checks: []service.Check{{Name: "started", OK: true}, {Name: "leader", Detail: "none"}}}
-	code, body := ask(t, bad, "/readyz")
+func TestReadyzListsFailedChecks(t *testing.T) {
+	bad := stubNode{checks: []service.Check{{Name: "started", OK: true}, {Name: "leader", Detail: "none"}}}
+	code, body := httpGet(t, bad, "/readyz")
 	require.Equal(t, http.StatusServiceUnavailable, code)
 	require.Equal(t, "[-] leader: none\n", body)
-	good := fixed{checks: []service.Check{{Name: "started", OK: true}}}
-	code, body = ask(t, good, "/readyz?verbose")
+	good := stubNode{checks: []service.Check{{Name: "started", OK: true}}}
+	code, body = httpGet(t, good, "/readyz?verbose")
 	require.Equal(t, http.StatusOK, code)
 	require.Equal(t, "[+] started: \nok\n", body)
-	code, _ = ask(t, bad, "/livez")
+	code, _ = httpGet(t, bad, "/livez")
 	require.Equal(t, http.StatusOK, code)
 }
 
-func TestMetricsShowTheNumbersOfTheNode(t *testing.T) {
-	code, body := ask(t, fixed{stats: service.Stats{Started: true, Version: "v9", Stats: replica.Stats{Leader: true}, Replayed: 7}}, "/metrics")
+func TestMetricsReportNodeStats(t *testing.T) {
+	code, body := httpGet(t, stubNode{stats: service.Stats{Started: true, Version: "v9", Stats: replica.Stats{Leader: true}, Replayed: 7}}, "/metrics")
 	require.Equal(t, http.StatusOK, code)
 	require.Contains(t, body, "kvonce_replayed_total 7\n")
 	require.Contains(t, body, "kvonce_leader 1\n")
 	require.Contains(t, body, `kvonce_build_info{goversion="`+runtime.Version()+`",version="v9"} 1`)
 	require.Contains(t, body, "kvonce_plain_text_exposed 0\n")
-	_, body = ask(t, fixed{stats: service.Stats{PlainTextExposed: true}}, "/metrics")
+	_, body = httpGet(t, stubNode{stats: service.Stats{PlainTextExposed: true}}, "/metrics")
 	require.Contains(t, body, "kvonce_plain_text_exposed 1\n")
 	require.Contains(t, body, "kvonce_open_to_all 0\n")
-	_, body = ask(t, fixed{stats: service.Stats{Started: true, OpenToAll: true}}, "/metrics")
+	_, body = httpGet(t, stubNode{stats: service.Stats{Started: true, OpenToAll: true}}, "/metrics")
 	require.Contains(t, body, "kvonce_open_to_all 1\n")
-	code, _ = ask(t, fixed{}, "/other")
+	code, _ = httpGet(t, stubNode{}, "/other")
 	require.Equal(t, http.StatusNotFound, code)
 }
 
-// Prometheus has no complaint about the names and texts.
-func TestMetricsAreNamedAsUsual(t *testing.T) {
-	problems, err := testutil.CollectAndLint(collector{fixed{}})
+// Metric names and help texts pass the Prometheus linter.
+func TestMetricsPassPrometheusLint(t *testing.T) {
+	problems, err := testutil.CollectAndLint(collector{stubNode{}})
 	require.NoError(t, err)
 	require.Empty(t, problems)
 }
 
-// The raft library names its metrics as Go names its variables. They are served so, and without that for who asks.
-func TestMetricsOfRaftCanBeNamedAsUsual(t *testing.T) {
+// The Raft library uses camelCase metric names. They are served unchanged by default, and in
+// snake_case on request.
+func TestRaftMetricsCanBeServedInSnakeCase(t *testing.T) {
 	r := prometheus.NewRegistry()
 	calls := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kvonce_raft_net_getRPCType", Help: "calls"}, []string{"rpcType"})
 	r.MustRegister(calls)
 	calls.WithLabelValues("AppendEntries").Inc()
-	h := NewServer(fixed{}, r).Handler
+	h := NewServer(stubNode{}, r).Handler
 	get := func(path string) (int, string) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
@@ -159,27 +160,27 @@ func TestMetricsOfRaftCanBeNamedAsUsual(t *testing.T) {
 	problems, err := promlint.New(strings.NewReader(renamed)).Lint()
 	require.NoError(t, err)
 	require.Empty(t, problems)
-	_, asEver := get("/metrics")
-	require.Contains(t, asEver, "\n"+`kvonce_raft_net_getRPCType{rpcType="AppendEntries"} 1`+"\n")
+	_, original := get("/metrics")
+	require.Contains(t, original, "\n"+`kvonce_raft_net_getRPCType{rpcType="AppendEntries"} 1`+"\n")
 	code, message := get("/metrics?names=new")
 	require.Equal(t, http.StatusBadRequest, code)
 	require.Contains(t, message, "snake_case")
 }
 
-// waiting is a node that answers nothing before it is told to.
-type waiting struct {
-	fixed
-	called, answered chan struct{}
+// blockingNode is a Node whose Call blocks until release is closed.
+type blockingNode struct {
+	stubNode
+	called, release chan struct{}
 }
 
-func (w waiting) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
+func (w blockingNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
 	w.called <- struct{}{}
-	<-w.answered
+	<-w.release
 	return &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY}
 }
 
-func TestHealthAnswersWhileTheAPIIsFull(t *testing.T) {
-	n := waiting{called: make(chan struct{}), answered: make(chan struct{})}
+func TestHealthChecksRespondWhileAPIIsSaturated(t *testing.T) {
+	n := blockingNode{called: make(chan struct{}), release: make(chan struct{})}
 	h := NewServer(n, prometheus.NewRegistry()).Handler
 	get := func(path string) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
@@ -191,30 +192,30 @@ func TestHealthAnswersWhileTheAPIIsFull(t *testing.T) {
 		go func() { ended <- get("/v1/kv/k").Code }()
 		<-n.called
 	}
-	refused := get("/v1/kv/k")
-	require.Equal(t, http.StatusServiceUnavailable, refused.Code)
-	require.Contains(t, refused.Body.String(), `"BUSY"`)
+	rejected := get("/v1/kv/k")
+	require.Equal(t, http.StatusServiceUnavailable, rejected.Code)
+	require.Contains(t, rejected.Body.String(), `"BUSY"`)
 	for _, path := range []string{"/livez", "/readyz", "/metrics"} {
 		require.Equal(t, http.StatusOK, get(path).Code, path)
 	}
-	close(n.answered)
+	close(n.release)
 	for range maxRequests {
 		require.Equal(t, http.StatusServiceUnavailable, <-ended)
 	}
 	go func() { <-n.called }()
-	require.Contains(t, get("/v1/kv/k").Body.String(), `"NOT_READY"`, "there is room again")
+	require.Contains(t, get("/v1/kv/k").Body.String(), `"NOT_READY"`, "the slots were released")
 }
 
-// breaking is a node whose backup breaks off.
-type breaking struct{ fixed }
+// failingBackupNode is a Node whose backup fails partway through.
+type failingBackupNode struct{ stubNode }
 
-func (breaking) SaveSnapshot(_ context.Context, _ *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
+func (failingBackupNode) SaveSnapshot(_ context.Context, _ *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
 	_, _ = w.Write(make([]byte, 1<<20))
 	return errors.New("the disk is gone")
 }
 
-func TestBrokenDownloadIsNoWholeOne(t *testing.T) {
-	server := httptest.NewServer(NewServer(breaking{}, prometheus.NewRegistry()).Handler)
+func TestFailedBackupDownloadIsAborted(t *testing.T) {
+	server := httptest.NewServer(NewServer(failingBackupNode{}, prometheus.NewRegistry()).Handler)
 	defer server.Close()
 	r, err := http.Get(server.URL + "/v1/snapshot")
 	require.NoError(t, err)

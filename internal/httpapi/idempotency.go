@@ -10,21 +10,23 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// callWith makes a write a message: its key counts within method and path of the operation, and another request under the same key
-// is another message. A failed comparison is recorded too, as an answer like any other. The fingerprint is the one that the first
-// release gives; the node has the identity take its place when no member needs that any more.
-func (r *request) callWith(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKeyedRequest {
-	const principal = "" // there is no authentication
+// keyedRequest turns a write with an Idempotency-Key into an inbox message. The key is scoped to
+// the operation's method and path pattern, and a different request with the same key is a conflict.
+// A failed comparison is recorded like any other response. The fingerprint is computed as in the
+// first release; the node replaces it with the identity once no member needs the old format.
+func (r *request) keyedRequest(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKeyedRequest {
+	const principal = "" // package service fills in the user if authentication is enabled
 	joined := idempotencykey.Joined
-	former := sha256.Sum256(joined([]byte(r.URL.EscapedPath()), []byte(r.URL.RawQuery), r.body))
+	legacyFingerprint := sha256.Sum256(joined([]byte(r.URL.EscapedPath()), []byte(r.URL.RawQuery), r.body))
 	return &kvoncev1.ProcessKeyedRequest{Identity: r.identity(), Call: &kvoncev1.InboxCall{
 		Consumer:   joined([]byte(principal), []byte(r.operation.method), []byte(r.operation.path)),
 		MessageKey: []byte(key),
-		Kind:       &kvoncev1.InboxCall_Process{Process: &kvoncev1.Process{Delivery: &kvoncev1.Delivery{Fingerprint: former[:]}, Txn: t, RecordFailed: true}},
+		Kind:       &kvoncev1.InboxCall_Process{Process: &kvoncev1.Process{Delivery: &kvoncev1.Delivery{Fingerprint: legacyFingerprint[:]}, Txn: t, RecordFailed: true}},
 	}}
 }
 
-// identity tells the requests under one key apart. A key goes up to the end of the path, so that a slash in it may be encoded or not.
+// identity returns a hash that distinguishes different requests with the same Idempotency-Key. A
+// key extends to the end of the path, so percent-encoding a slash in it makes no difference.
 func (r *request) identity() []byte {
 	content := r.body
 	if r.operation.path == "/v1/txn" {
@@ -36,8 +38,9 @@ func (r *request) identity() []byte {
 	return idempotencykey.Identity(r.Request, path, content)
 }
 
-// judge says what the inbox made of a write: nil when it has an answer, new or old.
-func judge(out *kvoncev1.Response) *problem.Details {
+// keyedWriteProblem converts the inbox status of a keyed write to an error. It returns nil if there
+// is a response, whether new or replayed.
+func keyedWriteProblem(out *kvoncev1.Response) *problem.Details {
 	switch status := out.GetCommand().GetInbox().GetStatus(); status {
 	case kvoncev1.InboxResult_PROCESSED, kvoncev1.InboxResult_DUPLICATE:
 		return nil
@@ -46,5 +49,5 @@ func judge(out *kvoncev1.Response) *problem.Details {
 	case kvoncev1.InboxResult_DUPLICATE_RESULT_GONE:
 		return newProblem(kvoncev1.Code_ANSWER_GONE, problem.Applied, idempotencykey.ResponseGone)
 	}
-	return standing(out)
+	return inboxProblem(out)
 }

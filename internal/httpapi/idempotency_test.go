@@ -14,23 +14,24 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A repeat is the same message, and every difference that matters makes another one.
-func TestKeyedWritesAreMessages(t *testing.T) {
+// A retry maps to the same inbox message, and any significant difference between requests produces
+// a different message.
+func TestEquivalentKeyedWritesHaveSameIdentity(t *testing.T) {
 	message := func(method, target, header, body string) string {
-		box := &recording{}
+		node := &recordingNode{}
 		r := httptest.NewRequest(method, target, strings.NewReader(body))
 		if name, value, ok := strings.Cut(header, ": "); ok {
 			r.Header.Set(name, value)
 		}
 		r.Header.Set("Idempotency-Key", "k1")
-		newAPI(box).ServeHTTP(httptest.NewRecorder(), r)
-		call := box.request.GetCall()
+		newAPI(node).ServeHTTP(httptest.NewRecorder(), r)
+		call := node.request.GetCall()
 		require.Equal(t, "k1", string(call.GetMessageKey()))
 		require.True(t, call.GetProcess().GetRecordFailed())
-		return fmt.Sprintf("%x %x", call.GetConsumer(), box.request.GetIdentity())
+		return fmt.Sprintf("%x %x", call.GetConsumer(), node.request.GetIdentity())
 	}
 	seen := map[string]bool{}
-	for _, copies := range [][][4]string{
+	for _, equivalent := range [][][4]string{
 		{{"PUT", "/v1/kv/a", "", "1"}, {"PUT", "/v1/kv/%61", "Accept: application/json", "1"}},
 		{{"PUT", "/v1/kv/a", "", "2"}},
 		{{"PUT", "/v1/kv/a", "If-None-Match: *", "1"}},
@@ -43,53 +44,55 @@ func TestKeyedWritesAreMessages(t *testing.T) {
 		{{"POST", "/v1/txn", "", `{"then":[{"put":{"key":"a","value":"1"}}]}`}, {"POST", "/v1/txn", "", `{ "then": [ {"put": {"value":"1", "key":"\u0061"}} ] }`}},
 		{{"POST", "/v1/txn", "", `{"then":[{"put":{"key":"a","value":"2"}}]}`}},
 	} {
-		first := copies[0]
+		first := equivalent[0]
 		key := message(first[0], first[1], first[2], first[3])
 		require.False(t, seen[key], first)
 		seen[key] = true
-		for _, m := range copies {
+		for _, m := range equivalent {
 			require.Equal(t, key, message(m[0], m[1], m[2], m[3]))
 		}
 	}
 }
 
-// Members that know only the first release tell requests by this, and so does what they have recorded.
-func TestFingerprintIsThatOfTheFirstRelease(t *testing.T) {
-	box := &recording{}
+// Nodes that run the first release, and the records that they stored, identify a request by this
+// fingerprint.
+func TestFingerprintMatchesFirstRelease(t *testing.T) {
+	node := &recordingNode{}
 	r := httptest.NewRequest(http.MethodPut, "/v1/kv/%61?prev", strings.NewReader("ok"))
 	r.Header.Set("Idempotency-Key", "k1")
 	r.Header.Set("If-None-Match", "*")
-	newAPI(box).ServeHTTP(httptest.NewRecorder(), r)
+	newAPI(node).ServeHTTP(httptest.NewRecorder(), r)
 	sum := sha256.Sum256([]byte("\x0a/v1/kv/%61\x04prev\x02ok"))
-	require.Equal(t, sum[:], box.request.GetCall().GetProcess().GetDelivery().GetFingerprint())
+	require.Equal(t, sum[:], node.request.GetCall().GetProcess().GetDelivery().GetFingerprint())
 }
 
-// A repeat has the status, the headers and the bytes of the first answer, and says that it is one. That goes for failures too.
-func TestReplaysAreEqual(t *testing.T) {
-	ask := func(method, target string, answer *kvoncev1.Response) *httptest.ResponseRecorder {
+// A replay has the same status, headers and body as the first response, plus the
+// Idempotent-Replayed header. This also holds for errors.
+func TestReplayEqualsFirstResponse(t *testing.T) {
+	send := func(method, target string, response *kvoncev1.Response) *httptest.ResponseRecorder {
 		r := httptest.NewRequest(method, target, nil)
 		r.Header.Set("Idempotency-Key", "k1")
 		w := httptest.NewRecorder()
-		newAPI(fixed{answer: answer}).ServeHTTP(w, r)
+		newAPI(stubNode{response: response}).ServeHTTP(w, r)
 		return w
 	}
 	for target, ops := range map[string][]*kvoncev1.OpResult{
 		"POST /v1/incr/n":      {{Number: 5}},
 		"PUT /v1/kv/k":         {{}, {Kvs: []*kvoncev1.KeyValue{newKey}}},
 		"DELETE /v1/kv/k?prev": {{Previous: someKey}},
-		"DELETE /v1/kv/k":      nil, // a condition that doesn't hold
+		"DELETE /v1/kv/k":      nil, // a failed precondition
 		"POST /v1/incr/text":   nil,
 	} {
 		method, target, _ := strings.Cut(target, " ")
-		answer := func(status kvoncev1.InboxResult_Status, index uint64) *kvoncev1.Response {
-			out := decided(status, ops...)
+		response := func(status kvoncev1.InboxResult_Status, index uint64) *kvoncev1.Response {
+			out := inboxResponse(status, ops...)
 			out.Index = index
 			if strings.HasSuffix(target, "text") {
 				out.Code, out.Outcome = kvoncev1.Code_NOT_A_NUMBER, kvoncev1.Outcome_NOT_APPLIED
 			}
 			return out
 		}
-		first, again := ask(method, target, answer(kvoncev1.InboxResult_PROCESSED, 7)), ask(method, target, answer(kvoncev1.InboxResult_DUPLICATE, 9))
+		first, again := send(method, target, response(kvoncev1.InboxResult_PROCESSED, 7)), send(method, target, response(kvoncev1.InboxResult_DUPLICATE, 9))
 		require.Empty(t, first.Header().Get("Idempotent-Replayed"))
 		require.Equal(t, "true", again.Header().Get("Idempotent-Replayed"))
 		again.Header().Del("Idempotent-Replayed")
@@ -100,34 +103,35 @@ func TestReplaysAreEqual(t *testing.T) {
 	}
 }
 
-// What isn't recorded says only that this copy did nothing: a later one may run.
-func TestWhatIsNotRecordedIsRefused(t *testing.T) {
+// An error that is not recorded has the outcome refused: this attempt had no effect, but a retry
+// may.
+func TestUnrecordedErrorHasOutcomeRefused(t *testing.T) {
 	for key, want := range map[string]string{"": "not_applied", "k1": "refused"} {
 		r := httptest.NewRequest(http.MethodPut, "/v1/kv/k", strings.NewReader(strings.Repeat("v", 1001)))
 		if key != "" {
 			r.Header.Set("Idempotency-Key", key)
 		}
 		w := httptest.NewRecorder()
-		newAPI(fixed{}).ServeHTTP(w, r)
+		newAPI(stubNode{}).ServeHTTP(w, r)
 		require.Contains(t, w.Body.String(), `"outcome":"`+want+`"`)
 	}
 	for target, headers := range map[string]http.Header{"/v1/txn": {"Idempotency-Key": {"k1"}}, "/v1/inbox/process/orders/1": nil} {
 		r := httptest.NewRequest(http.MethodPost, target, strings.NewReader(`{"then":[{"put":{"key":"a"}}]}`))
 		r.Header = headers
 		w := httptest.NewRecorder()
-		newAPI(fixed{}).ServeHTTP(w, r)
+		newAPI(stubNode{}).ServeHTTP(w, r)
 		require.Equal(t, http.StatusBadRequest, w.Code)
-		require.Contains(t, w.Body.String(), `"outcome":"refused"`, "an earlier copy may have run, under rules of before")
+		require.Contains(t, w.Body.String(), `"outcome":"refused"`, "an earlier attempt may have been applied under older validation rules")
 	}
 }
 
-// recording keeps the last keyed write and refuses it.
-type recording struct {
-	fixed
+// recordingNode stores the last keyed write and rejects it.
+type recordingNode struct {
+	stubNode
 	request *kvoncev1.ProcessKeyedRequest
 }
 
-func (b *recording) Process(_ context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+func (b *recordingNode) Process(_ context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	b.request = r
 	return notReady
 }

@@ -16,21 +16,21 @@ import (
 )
 
 var inboxOperations = []operation{
-	{http.MethodPost, "/v1/inbox/process/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/begin/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/extend/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/complete/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/abandon/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/release/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/resolve/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/retry/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/redrive/{consumer}/{key}", nil, (*api).message},
-	{http.MethodPost, "/v1/inbox/discard/{consumer}/{key}", nil, (*api).message},
+	{http.MethodPost, "/v1/inbox/process/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/begin/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/extend/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/complete/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/abandon/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/release/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/resolve/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/retry/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/redrive/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/discard/{consumer}/{key}", nil, (*api).inboxCall},
 	{http.MethodPost, "/v1/inbox/pause/{consumer}", nil, (*api).pause},
 	{http.MethodPost, "/v1/inbox/pause-all", nil, (*api).pause},
 	{http.MethodPost, "/v1/inbox/resume/{consumer}", nil, (*api).resume},
 	{http.MethodPost, "/v1/inbox/resume-all", nil, (*api).resume},
-	{http.MethodPut, "/v1/inbox/consumer/{consumer}", nil, (*api).message},
+	{http.MethodPut, "/v1/inbox/consumer/{consumer}", nil, (*api).inboxCall},
 	{http.MethodDelete, "/v1/inbox/consumer/{consumer}", nil, (*api).resetConsumer},
 	{http.MethodGet, "/v1/inbox/consumer/{consumer}", readParameters, (*api).getConsumer},
 	{http.MethodGet, "/v1/inbox/consumers", pageParameters, (*api).listConsumers},
@@ -46,8 +46,8 @@ var (
 	pageParameters = []string{"after", "limit", "consistency", "max_age"}
 )
 
-// message makes the call that the path names.
-func (a *api) message(w http.ResponseWriter, r *request) *problem.Details {
+// inboxCall handles the inbox call that the path names.
+func (a *api) inboxCall(w http.ResponseWriter, r *request) *problem.Details {
 	name := strings.Split(r.operation.path, "/")[3]
 	call, err := kvjson.ParseCall(name, r.body)
 	if err != nil {
@@ -57,10 +57,11 @@ func (a *api) message(w http.ResponseWriter, r *request) *problem.Details {
 		return badRequest("message key %s looks like an unset variable; give each message a unique key", r.key)
 	}
 	truncatePayload(call, a.node.MaxPayloadBytes())
-	return a.tell(w, r, call)
+	return a.submit(w, r, call)
 }
 
-// truncatePayload keeps out of the log the part of a body that a dead letter would not store.
+// truncatePayload drops the part of a message body that a dead letter would not store, to keep it
+// out of the Raft log.
 func truncatePayload(call *kvoncev1.InboxCall, limit uint64) {
 	truncate := func(payload []byte) []byte { return payload[:min(uint64(len(payload)), limit)] }
 	if delivery := cmp.Or(call.GetProcess().GetDelivery(), call.GetBegin().GetDelivery()); delivery != nil {
@@ -73,28 +74,30 @@ func truncatePayload(call *kvoncev1.InboxCall, limit uint64) {
 
 func (a *api) pause(w http.ResponseWriter, r *request) *problem.Details {
 	pause := &kvoncev1.Pause{All: len(r.consumer) == 0}
-	return a.tellWithoutBody(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Pause{Pause: pause}})
+	return a.submitWithoutBody(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Pause{Pause: pause}})
 }
 
 func (a *api) resume(w http.ResponseWriter, r *request) *problem.Details {
 	resume := &kvoncev1.Resume{All: len(r.consumer) == 0}
-	return a.tellWithoutBody(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Resume{Resume: resume}})
+	return a.submitWithoutBody(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Resume{Resume: resume}})
 }
 
-// tellWithoutBody rejects a body, with which the caller may have meant to restrict the call.
-func (a *api) tellWithoutBody(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
+// submitWithoutBody is like submit but rejects a request body, because the caller may have expected
+// the body to narrow the call.
+func (a *api) submitWithoutBody(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
 	if body := strings.TrimSpace(string(r.body)); body != "" && body != "{}" {
 		return badRequest("%s takes no request body", r.operation.path)
 	}
-	return a.tell(w, r, call)
+	return a.submit(w, r, call)
 }
 
 func (a *api) resetConsumer(w http.ResponseWriter, r *request) *problem.Details {
-	return a.tell(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{}}})
+	return a.submit(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{}}})
 }
 
-// tell makes a call about a message, once. The caller may repeat it: the key of the message makes that safe.
-func (a *api) tell(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
+// submit sends an inbox call once, without retries. The client can safely retry, because the
+// message key deduplicates the call.
+func (a *api) submit(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
 	call.Consumer, call.MessageKey = r.consumer, r.key
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: call}}
 	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
@@ -106,10 +109,10 @@ func (a *api) tell(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) 
 	gaveUp := call.GetAbandon().GetGiveUp()
 	switch {
 	case gaveUp && status == kvoncev1.InboxResult_ABANDONED:
-		return refuse(notGivenUp, "message released for a retry, not rejected: an earlier attempt may have had a side effect")
+		return reject(notGivenUp, "message released for a retry, not rejected: an earlier attempt may have had a side effect")
 	case gaveUp && status == kvoncev1.InboxResult_DEAD:
 	default:
-		if p := standing(out); p != nil {
+		if p := inboxProblem(out); p != nil {
 			return p
 		}
 	}
@@ -121,10 +124,12 @@ func (a *api) tell(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) 
 	return nil
 }
 
-// standing returns the problem that an answer of the inbox stands for, nil for none.
-func standing(out *kvoncev1.Response) *problem.Details {
+// inboxProblem returns the error that corresponds to an inbox status, or nil if the status is not
+// an error.
+func inboxProblem(out *kvoncev1.Response) *problem.Details {
 	i := out.GetCommand().GetInbox()
-	if _, known := kvoncev1.InboxResult_Status_name[int32(i.GetStatus())]; !known { // a 200 would acknowledge the message
+	// A 200 would acknowledge the message.
+	if _, known := kvoncev1.InboxResult_Status_name[int32(i.GetStatus())]; !known {
 		return newProblem(kvoncev1.Code_TIMEOUT, problem.Unknown,
 			fmt.Sprintf("the leader responded with the unknown message status %d; upgrade this node", i.GetStatus()))
 	}
@@ -134,7 +139,7 @@ func standing(out *kvoncev1.Response) *problem.Details {
 	}
 	p := newProblem(i.GetStatus(), outcomeOf(s.Outcome), s.Message)
 	if i.GetStatus() == kvoncev1.InboxResult_CONFLICT {
-		p.Outcome = problem.Refused // whatever had the key before may be the same, written otherwise
+		p.Outcome = problem.Refused // the earlier request may be the same one, encoded differently
 	}
 	if i.GetStatus() == kvoncev1.InboxResult_IN_PROGRESS {
 		p.RetryAfterMs = max(1, i.GetUntilMs()-min(i.GetUntilMs(), out.GetClusterTimeMs()))
@@ -142,41 +147,41 @@ func standing(out *kvoncev1.Response) *problem.Details {
 	return p
 }
 
-// look asks about messages. What it returns is as of the cluster time now.
-func (a *api) look(w http.ResponseWriter, r *request, question *kvoncev1.InboxRead) (out *kvoncev1.ReadResult, now uint64, p *problem.Details) {
-	question.Consumer = r.consumer
+// readInbox queries the inbox. It also returns the cluster time at which the result was read.
+func (a *api) readInbox(w http.ResponseWriter, r *request, query *kvoncev1.InboxRead) (out *kvoncev1.ReadResult, now uint64, p *problem.Details) {
+	query.Consumer = r.consumer
 	m := r.newRead()
-	m.Kind = &kvoncev1.Read_Inbox{Inbox: question}
-	answer, p := a.read(w, r, m)
-	return answer.GetRead(), answer.GetClusterTimeMs(), p
+	m.Kind = &kvoncev1.Read_Inbox{Inbox: query}
+	response, p := a.read(w, r, m)
+	return response.GetRead(), response.GetClusterTimeMs(), p
 }
 
 func (a *api) getMessage(w http.ResponseWriter, r *request) *problem.Details {
-	out, now, p := a.look(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Message{Message: &kvoncev1.GetMessage{MessageKey: r.key}}})
+	out, now, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Message{Message: &kvoncev1.GetMessage{MessageKey: r.key}}})
 	switch {
 	case p != nil:
 		return p
 	case len(out.GetInbox().GetMessages()) == 0:
-		return refuse(notFound, "message not found")
+		return reject(notFound, "message not found")
 	}
 	writeJSON(w, kvjson.Message(out.GetInbox().GetMessages()[0], now))
 	return nil
 }
 
 func (a *api) getConsumer(w http.ResponseWriter, r *request) *problem.Details {
-	out, _, p := a.look(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Consumers{Consumers: &kvoncev1.ListConsumers{Only: true}}})
+	out, _, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Consumers{Consumers: &kvoncev1.ListConsumers{Only: true}}})
 	switch {
 	case p != nil:
 		return p
 	case len(out.GetInbox().GetConsumers()) == 0:
-		return refuse(notFound, "consumer not found: it is not declared and has no messages")
+		return reject(notFound, "consumer not found: it is not declared and has no messages")
 	}
 	writeJSON(w, kvjson.Consumer(out.GetInbox().GetConsumers()[0]))
 	return nil
 }
 
 func (a *api) stats(w http.ResponseWriter, r *request) *problem.Details {
-	out, _, p := a.look(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Stats{Stats: &kvoncev1.GetInboxStats{}}})
+	out, _, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Stats{Stats: &kvoncev1.GetInboxStats{}}})
 	if p == nil {
 		stats := kvjson.InboxStats(out.GetInbox().GetStats())
 		stats["all_paused"] = out.GetInbox().GetAllPaused()
@@ -187,11 +192,11 @@ func (a *api) stats(w http.ResponseWriter, r *request) *problem.Details {
 
 func (a *api) listMessages(w http.ResponseWriter, r *request) *problem.Details {
 	after := parameter(r, "after", cursor{}, parseCursor)
-	since, err := strconv.ParseUint(cmp.Or(after.within, "0"), 10, 64)
+	since, err := strconv.ParseUint(cmp.Or(after.position, "0"), 10, 64)
 	if err != nil {
 		return badRequest("parameter after: %v", invalidCursor(after.String()))
 	}
-	out, now, p := a.look(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Messages{Messages: &kvoncev1.ListMessages{
+	out, now, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Messages{Messages: &kvoncev1.ListMessages{
 		State:    parameter(r, "state", kvoncev1.MessageRecord_UNCERTAIN, parseState),
 		MinAgeMs: parameter(r, "min_age", 0, parseMilliseconds), Limit: parameter(r, "limit", 0, parseUnsigned),
 		AfterSinceMs: since, AfterMessageKey: []byte(after.key)}}})
@@ -206,15 +211,16 @@ func (a *api) listMessages(w http.ResponseWriter, r *request) *problem.Details {
 	return nil
 }
 
-// listDeadLetters lists those of a consumer, or those of one key with their payloads.
+// listDeadLetters lists the dead letters of a consumer. If the path has a message key, it lists
+// only that key's dead letters and includes their payloads.
 func (a *api) listDeadLetters(w http.ResponseWriter, r *request) *problem.Details {
 	after := parameter(r, "after", cursor{}, parseCursor)
-	fingerprint, err := hex.DecodeString(after.within)
+	fingerprint, err := hex.DecodeString(after.position)
 	if err != nil {
 		return badRequest("parameter after: %v", invalidCursor(after.String()))
 	}
 	payloads := len(r.key) > 0
-	out, now, p := a.look(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{
+	out, now, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{
 		MessageKey: r.key, Payloads: payloads, Limit: parameter(r, "limit", 0, parseUnsigned),
 		AfterMessageKey: []byte(after.key), AfterFingerprint: fingerprint}}})
 	if p != nil {
@@ -230,7 +236,7 @@ func (a *api) listDeadLetters(w http.ResponseWriter, r *request) *problem.Detail
 
 func (a *api) listConsumers(w http.ResponseWriter, r *request) *problem.Details {
 	r.consumer = []byte(parameter(r, "after", cursor{}, parseCursor).key)
-	out, _, p := a.look(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Consumers{Consumers: &kvoncev1.ListConsumers{
+	out, _, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Consumers{Consumers: &kvoncev1.ListConsumers{
 		Limit: parameter(r, "limit", 0, parseUnsigned)}}})
 	if p != nil {
 		return p
@@ -241,16 +247,16 @@ func (a *api) listConsumers(w http.ResponseWriter, r *request) *problem.Details 
 }
 
 // cursor identifies the last element of a page: its key, and its timestamp or fingerprint.
-type cursor struct{ within, key string }
+type cursor struct{ position, key string }
 
-func (c cursor) String() string { return c.within + "/" + c.key }
+func (c cursor) String() string { return c.position + "/" + c.key }
 
 func parseCursor(s string) (cursor, error) {
-	within, key, ok := strings.Cut(s, "/")
+	position, key, ok := strings.Cut(s, "/")
 	if !ok {
 		return cursor{}, invalidCursor(s)
 	}
-	return cursor{within, key}, nil
+	return cursor{position, key}, nil
 }
 
 func invalidCursor(s string) error {
@@ -265,26 +271,26 @@ func parseState(s string) (kvoncev1.MessageRecord_State, error) {
 	return kvoncev1.MessageRecord_State(state), nil
 }
 
-// writePage writes a part of a list with the address of the next one.
-func writePage[T any](w http.ResponseWriter, r *request, name string, list []T, more bool, show func(T) kvjson.Object, at func(T) cursor) {
-	page := kvjson.Object{name: objects(list, show)}
+// writePage writes one page of a list, with the URL of the next page if there is one.
+func writePage[T any](w http.ResponseWriter, r *request, name string, list []T, more bool, toJSON func(T) kvjson.Object, cursorOf func(T) cursor) {
+	page := kvjson.Object{name: objects(list, toJSON)}
 	if more && len(list) > 0 {
-		page["next"] = r.next("after", at(list[len(list)-1]).String())
+		page["next"] = r.nextPageURL("after", cursorOf(list[len(list)-1]).String())
 	}
 	writeJSON(w, page)
 }
 
 // objects converts a list to a JSON array, which is never null.
-func objects[T any](list []T, show func(T) kvjson.Object) []kvjson.Object {
+func objects[T any](list []T, toJSON func(T) kvjson.Object) []kvjson.Object {
 	out := make([]kvjson.Object, len(list))
 	for i, x := range list {
-		out[i] = show(x)
+		out[i] = toJSON(x)
 	}
 	return out
 }
 
-// next returns the address of the page that begins where a parameter says.
-func (r *request) next(parameter, value string) string {
+// nextPageURL returns the request's URL with the given paging parameter set to value.
+func (r *request) nextPageURL(parameter, value string) string {
 	query := maps.Clone(r.query)
 	query.Set(parameter, value)
 	return idempotencykey.SentPath(r.URL) + "?" + query.Encode()

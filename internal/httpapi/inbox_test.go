@@ -11,78 +11,80 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// inboxCalls has the answers that calls about messages can get, beside those of all.
+// inboxCalls lists the responses that are specific to each inbox call, by HTTP status.
+// inboxExchanges adds those that all calls share.
 var inboxCalls = []struct {
 	name, body string
-	answers    map[int]*kvoncev1.Response
+	responses  map[int]*kvoncev1.Response
 }{
 	{"process", `{"body":"USD 100","txn":{"then":[{"increment":{"key":"n","by":1}}]}}`, map[int]*kvoncev1.Response{
-		200: decided(kvoncev1.InboxResult_DUPLICATE, &kvoncev1.OpResult{Number: 1}), 409: busy, 412: decided(kvoncev1.InboxResult_COMPARE_FAILED), 422: reused, 507: noRoom}},
-	{"begin", `{"owner":"w1"}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_GRANTED), 409: busy, 422: reused, 507: noRoom,
+		200: inboxResponse(kvoncev1.InboxResult_DUPLICATE, &kvoncev1.OpResult{Number: 1}), 409: busy, 412: inboxResponse(kvoncev1.InboxResult_COMPARE_FAILED), 422: reused, 507: inboxFull}},
+	{"begin", `{"owner":"w1"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_GRANTED), 409: busy, 422: reused, 507: inboxFull,
 		503: {Code: kvoncev1.Code_INBOX_FULL, Outcome: kvoncev1.Outcome_NOT_APPLIED, Paused: true},
-		504: decided(kvoncev1.InboxResult_Status(1000))}},
-	{"extend", `{"fence":7}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_GRANTED), 409: decided(kvoncev1.InboxResult_NOT_EXTENDED)}},
-	{"complete", `{"fence":7}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_PROCESSED), 409: decided(kvoncev1.InboxResult_FENCED),
-		412: decided(kvoncev1.InboxResult_COMPARE_FAILED), 507: full}},
-	{"abandon", `{"fence":7,"give_up":true}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_DEAD), 409: decided(kvoncev1.InboxResult_ABANDONED), 507: noRoom}},
-	{"resolve", `{"verdict":"dead"}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_CHANGED), 404: missing,
-		409: failed(kvoncev1.Code_NOT_RESOLVABLE, kvoncev1.Outcome_NOT_APPLIED), 507: noRoom}},
-	{"redrive", `{"fingerprint":"2c","as":"k2","request_key":"s"}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_CHANGED), 404: missing,
-		409: failed(kvoncev1.Code_KEY_TAKEN, kvoncev1.Outcome_NOT_APPLIED)}},
-	{"release", `{"fence":7,"reason":"timeout"}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_ABANDONED),
-		409: decided(kvoncev1.InboxResult_UNCERTAIN)}},
-	{"retry", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_CHANGED), 404: missing,
-		409: failed(kvoncev1.Code_KEY_TAKEN, kvoncev1.Outcome_NOT_APPLIED), 507: noRoom}},
-	{"discard", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: decided(kvoncev1.InboxResult_CHANGED), 404: missing}},
+		504: inboxResponse(kvoncev1.InboxResult_Status(1000))}},
+	{"extend", `{"fence":7}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_GRANTED), 409: inboxResponse(kvoncev1.InboxResult_NOT_EXTENDED)}},
+	{"complete", `{"fence":7}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_PROCESSED), 409: inboxResponse(kvoncev1.InboxResult_FENCED),
+		412: inboxResponse(kvoncev1.InboxResult_COMPARE_FAILED), 507: full}},
+	{"abandon", `{"fence":7,"give_up":true}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_DEAD), 409: inboxResponse(kvoncev1.InboxResult_ABANDONED), 507: inboxFull}},
+	{"resolve", `{"verdict":"dead"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
+		409: errorResponse(kvoncev1.Code_NOT_RESOLVABLE, kvoncev1.Outcome_NOT_APPLIED), 507: inboxFull}},
+	{"redrive", `{"fingerprint":"2c","as":"k2","request_key":"s"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
+		409: errorResponse(kvoncev1.Code_KEY_TAKEN, kvoncev1.Outcome_NOT_APPLIED)}},
+	{"release", `{"fence":7,"reason":"timeout"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_ABANDONED),
+		409: inboxResponse(kvoncev1.InboxResult_UNCERTAIN)}},
+	{"retry", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
+		409: errorResponse(kvoncev1.Code_KEY_TAKEN, kvoncev1.Outcome_NOT_APPLIED), 507: inboxFull}},
+	{"discard", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing}},
 }
 
-func inboxExchanges() (list []exchanged) {
-	changes := func(operation, target, body string) {
-		list = append(list, exchanged{operation, target + "?x=1", "", body, nil, 400}, exchanged{operation, target, "", strings.Repeat(" ", 1001), nil, 413},
-			exchanged{operation, target, "", body, newer, 501}, exchanged{operation, target, "", body, notReady, 503}, exchanged{operation, target, "", body, timeout, 504})
+func inboxExchanges() (list []exchangeCase) {
+	addCommonErrors := func(operation, target, body string) {
+		list = append(list, exchangeCase{operation, target + "?x=1", "", body, nil, 400}, exchangeCase{operation, target, "", strings.Repeat(" ", 1001), nil, 413},
+			exchangeCase{operation, target, "", body, unknownCommand, 501}, exchangeCase{operation, target, "", body, notReady, 503}, exchangeCase{operation, target, "", body, timeout, 504})
 	}
 	for _, c := range inboxCalls {
 		operation := "POST /v1/inbox/" + c.name + "/{consumer}/{key}"
-		changes(operation, "order/1", c.body)
-		for status, answer := range c.answers {
-			list = append(list, exchanged{operation, "order/1", "", c.body, answer, status})
+		addCommonErrors(operation, "order/1", c.body)
+		for status, response := range c.responses {
+			list = append(list, exchangeCase{operation, "order/1", "", c.body, response, status})
 		}
 	}
 	for _, path := range []string{"pause/{consumer}", "resume/{consumer}", "pause-all", "resume-all"} {
 		operation := "POST /v1/inbox/" + path
-		changes(operation, "", "")
-		list = append(list, exchanged{operation, "", "", "", decided(kvoncev1.InboxResult_CHANGED), 200},
-			exchanged{operation, "", "", `{"consumer":"mail"}`, nil, 400})
+		addCommonErrors(operation, "", "")
+		list = append(list, exchangeCase{operation, "", "", "", inboxResponse(kvoncev1.InboxResult_CHANGED), 200},
+			exchangeCase{operation, "", "", `{"consumer":"mail"}`, nil, 400})
 		if strings.HasSuffix(path, "{consumer}") {
-			list = append(list, exchanged{operation, "", "", "", noRoom, 507})
+			list = append(list, exchangeCase{operation, "", "", "", inboxFull, 507})
 		}
 	}
 	const consumer = " /v1/inbox/consumer/{consumer}"
 	for method, body := range map[string]string{"PUT": `{"retention_ms":5}`, "DELETE": ""} {
-		changes(method+consumer, "", body)
-		list = append(list, exchanged{method + consumer, "", "", body, decided(kvoncev1.InboxResult_CHANGED), 200}, exchanged{method + consumer, "", "", body, noRoom, 507})
+		addCommonErrors(method+consumer, "", body)
+		list = append(list, exchangeCase{method + consumer, "", "", body, inboxResponse(kvoncev1.InboxResult_CHANGED), 200}, exchangeCase{method + consumer, "", "", body, inboxFull, 507})
 	}
 	view := &kvoncev1.InboxView{Stats: &kvoncev1.InboxStats{}, Messages: []*kvoncev1.MessageRecord{{MessageKey: []byte("k"), State: kvoncev1.MessageRecord_STALE}},
 		Consumers:   []*kvoncev1.Consumer{{Name: []byte("payments")}},
 		DeadLetters: []*kvoncev1.DeadLetter{{MessageKey: []byte("k\xff"), Fingerprint: []byte("f"), Reason: kvoncev1.DeadLetter_REJECTED}}}
-	all, nothing := found(true), found(false)
+	all, nothing := readResponse(true), readResponse(false)
 	all.GetRead().Inbox, nothing.GetRead().Inbox = view, &kvoncev1.InboxView{}
 	for _, read := range []struct{ path, target string }{
 		{"consumers", ""}, {"messages/{consumer}", ""}, {"dead-letters/{consumer}", ""}, {"dead-letters/{consumer}/{key}", "k"}, {"stats", ""},
 		{"message/{consumer}/{key}", "k"}, {"consumer/{consumer}", ""},
 	} {
 		operation := "GET /v1/inbox/" + read.path
-		list = append(list, exchanged{operation, read.target, "", "", all, 200}, exchanged{operation, read.target + "?max_age=1s", "", "", nil, 400},
-			exchanged{operation, read.target, "", "", notReady, 503}, exchanged{operation, read.target, "", "", timeout, 504})
+		list = append(list, exchangeCase{operation, read.target, "", "", all, 200}, exchangeCase{operation, read.target + "?max_age=1s", "", "", nil, 400},
+			exchangeCase{operation, read.target, "", "", notReady, 503}, exchangeCase{operation, read.target, "", "", timeout, 504})
 		if strings.HasPrefix(read.path, "message/") || strings.HasPrefix(read.path, "consumer/") {
-			list = append(list, exchanged{operation, read.target, "", "", nothing, 404})
+			list = append(list, exchangeCase{operation, read.target, "", "", nothing, 404})
 		}
 	}
 	return list
 }
 
-// A consumer goes up to the first slash and a key to the end, whatever bytes they have.
-func TestConsumerAndKeyInAPath(t *testing.T) {
+// The consumer name ends at the first slash, and the key is the rest of the path. Both may contain
+// any percent-encoded bytes.
+func TestConsumerAndKeyAreParsedFromPath(t *testing.T) {
 	for path, want := range map[string][]string{
 		"/v1/inbox/process/payments/order-9527/1": {"payments", "order-9527/1"},
 		"/v1/inbox/process/a%2Fb/%00%2F..":        {"a/b", "\x00/.."},
@@ -98,7 +100,7 @@ func TestConsumerAndKeyInAPath(t *testing.T) {
 			method = http.MethodGet
 		}
 		r := &request{Request: httptest.NewRequest(method, path, nil)}
-		p := r.find()
+		p := r.findOperation()
 		require.Equal(t, want == nil, p != nil, path)
 		if want != nil {
 			require.Equal(t, want, []string{string(r.consumer), string(r.key)})
@@ -106,17 +108,19 @@ func TestConsumerAndKeyInAPath(t *testing.T) {
 	}
 }
 
-// Messages whose producer had no value for the key aren't copies of one. Those that were taken before can still be settled.
-func TestMessagesWithoutAKey(t *testing.T) {
+// Keys such as "undefined" come from an unset variable in the producer, so unrelated messages would
+// look like duplicates. New messages with such a key are rejected, but existing ones can still be
+// resolved.
+func TestPlaceholderMessageKeysAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		target, body string
-		refused      bool
+		rejected     bool
 	}{
 		{"process/orders/undefined", "{}", true}, {"begin/orders/null", `{"owner":"w"}`, true},
 		{"process/orders/null-17", "{}", false}, {"resolve/orders/undefined", `{"verdict":"dead"}`, false},
 	} {
 		w := httptest.NewRecorder()
-		newAPI(fixed{answer: decided(kvoncev1.InboxResult_CHANGED)}).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/inbox/"+c.target, strings.NewReader(c.body)))
-		require.Equal(t, c.refused, w.Code == http.StatusBadRequest, "%s: %s", c.target, w.Body)
+		newAPI(stubNode{response: inboxResponse(kvoncev1.InboxResult_CHANGED)}).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/inbox/"+c.target, strings.NewReader(c.body)))
+		require.Equal(t, c.rejected, w.Code == http.StatusBadRequest, "%s: %s", c.target, w.Body)
 	}
 }

@@ -22,11 +22,11 @@ func (a *api) get(w http.ResponseWriter, r *request) *problem.Details {
 		return p
 	}
 	if len(out.GetRead().GetKvs()) == 0 {
-		return refuse(notFound, "key not found")
+		return reject(notFound, "key not found")
 	}
 	kv := out.GetRead().GetKvs()[0]
 	if !match.holds(kv.GetModRevision()) {
-		return refuse(compareFailed, "If-Match failed: the current ETag is %s", entityTag(kv.GetModRevision(), r.form()))
+		return reject(compareFailed, "If-Match failed: the current ETag is %s", entityTag(kv.GetModRevision(), r.form()))
 	}
 	w.Header().Set("ETag", entityTag(kv.GetModRevision(), r.form()))
 	if !none.holds(kv.GetModRevision()) {
@@ -38,8 +38,8 @@ func (a *api) get(w http.ResponseWriter, r *request) *problem.Details {
 	return nil
 }
 
-// writeKey writes a key in the form that was asked for. The time it has left is in a header, as the content must not change
-// while the entity tag doesn't.
+// writeKey writes a key in the requested representation. The remaining TTL goes in a header,
+// because the body must not change unless the entity tag does.
 func (r *request) writeKey(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
 	w.Header().Set("Vary", "Accept")
 	if ttl := kv.GetTtlMs(); ttl > 0 {
@@ -53,7 +53,8 @@ func (r *request) writeKey(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
 	writeRaw(w, kv.GetValue())
 }
 
-// writeRaw writes bytes as they are. What can't be written has no reader.
+// writeRaw writes b as the response body. It ignores write errors, which mean that the client has
+// disconnected.
 func writeRaw(w http.ResponseWriter, b []byte) {
 	w.Header().Set("Content-Type", rawBytes)
 	setNumber(w, "Content-Length", uint64(len(b)))
@@ -64,7 +65,8 @@ func setNumber(w http.ResponseWriter, header string, n uint64) {
 	w.Header().Set(header, strconv.FormatUint(n, 10))
 }
 
-// read asks this node, and says in headers what state was read.
+// read executes a read on this node, and sets headers with the revision, index and age of the state
+// that was read.
 func (a *api) read(w http.ResponseWriter, r *request, m *kvoncev1.Read) (*kvoncev1.Response, *problem.Details) {
 	if r.invalid != nil {
 		return nil, r.invalid
@@ -85,27 +87,27 @@ func (a *api) read(w http.ResponseWriter, r *request, m *kvoncev1.Read) (*kvonce
 	return out, nil
 }
 
-// list reads a page. Its answer names the next one.
+// list returns one page of keys, with the URL of the next page.
 func (a *api) list(w http.ResponseWriter, r *request) *problem.Details {
 	prefix := parameter(r, "prefix", nil, parseText)
 	start := parameter(r, "start", nil, parseText)
 	if bytes.Compare(start, prefix) < 0 {
 		start = prefix
 	}
-	span := &kvoncev1.Range{Start: start, End: kvoncev1.PrefixEnd(prefix),
+	keyRange := &kvoncev1.Range{Start: start, End: kvoncev1.PrefixEnd(prefix),
 		Limit: parameter(r, "limit", 0, parseUnsigned), KeysOnly: parameter(r, "keys_only", false, parseFlag)}
 	m := r.newRead()
-	m.Kind = &kvoncev1.Read_Range{Range: span}
-	answer, p := a.read(w, r, m)
+	m.Kind = &kvoncev1.Read_Range{Range: keyRange}
+	response, p := a.read(w, r, m)
 	if p != nil {
 		return p
 	}
-	out := answer.GetRead()
-	keys := objects(out.GetKvs(), func(kv *kvoncev1.KeyValue) kvjson.Object { return kvjson.KeyValue(kv, !span.KeysOnly) })
+	out := response.GetRead()
+	keys := objects(out.GetKvs(), func(kv *kvoncev1.KeyValue) kvjson.Object { return kvjson.KeyValue(kv, !keyRange.KeysOnly) })
 	page := kvjson.Object{"keys": keys, "revision": out.GetRevision()}
 	if out.GetMore() {
 		last := out.GetKvs()[len(keys)-1].GetKey()
-		page["next"] = r.next("start", string(last)+"\x00")
+		page["next"] = r.nextPageURL("start", string(last)+"\x00")
 	}
 	writeJSON(w, page)
 	return nil

@@ -30,7 +30,8 @@ func serveMetrics(n Node, common prometheus.Gatherer) http.Handler {
 	})
 }
 
-// snakeCase renames kvonce_raft_commitTime to kvonce_raft_commit_time, and has all counters end in _total.
+// snakeCase converts metric names such as kvonce_raft_commitTime to kvonce_raft_commit_time, and
+// adds the suffix _total to counters that lack it.
 func snakeCase(metrics prometheus.Gatherer) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := metrics.Gather()
@@ -48,7 +49,7 @@ func snakeCase(metrics prometheus.Gatherer) prometheus.Gatherer {
 	})
 }
 
-// snakeLabels copies labels, as the next call gets the same ones.
+// snakeLabels returns renamed copies of labels, because the next scrape reuses the originals.
 func snakeLabels(labels []*dto.LabelPair) []*dto.LabelPair {
 	renamed := make([]*dto.LabelPair, len(labels))
 	for i, l := range labels {
@@ -58,9 +59,9 @@ func snakeLabels(labels []*dto.LabelPair) []*dto.LabelPair {
 	return renamed
 }
 
-// hump is where a word begins in electSelf, and in RPCType.
-var hump = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
+// wordBoundary matches the word boundaries in camelCase names such as electSelf and RPCType.
+var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
 
 func snake(name string) string {
-	return strings.ToLower(hump.ReplaceAllString(name, "${1}${3}_${2}${4}"))
+	return strings.ToLower(wordBoundary.ReplaceAllString(name, "${1}${3}_${2}${4}"))
 }

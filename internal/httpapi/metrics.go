@@ -124,7 +124,7 @@ var (
 		"Age of duplicates as a fraction of their retention. Past 1, a duplicate would be processed again.")
 )
 
-// collector reads the numbers of a node when they are asked for.
+// collector reads a node's statistics on each scrape.
 type collector struct{ node Node }
 
 // Describe implements prometheus.Collector.
@@ -139,7 +139,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
-	// Readiness comes first, so that a scrape marked ready has no figures from before the catch-up.
+	// Collect readiness first, so that a scrape that reports the node as ready has no values from
+	// before the node caught up.
 	ch <- prometheus.MustNewConstMetric(readiness, prometheus.GaugeValue, flag(service.Ready(c.node.Checks())))
 	s := c.node.Stats()
 	for _, m := range metricsOf(&s) {

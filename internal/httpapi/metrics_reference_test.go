@@ -20,8 +20,9 @@ import (
 
 const metricsPage = "docs/reference/metrics.md"
 
-// The template lists the metrics of libraries: Raft's have no help text, and the runtime's vary by
-// platform. TestMetrics in cmd/kvnode checks the whole page against a real process.
+// The template lists the library metrics by hand, because Raft's have no help text and the Go
+// runtime's vary by platform. TestMetrics in cmd/kvnode checks the whole page against a real
+// process.
 func TestReferenceMetrics(t *testing.T) {
 	var rows [][]string
 	values := map[string][]string{}

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	crossOrigin ownCode = "CROSS_ORIGIN"
-	foreignHost ownCode = "FOREIGN_HOST"
+	crossOrigin httpOnlyCode = "CROSS_ORIGIN"
+	foreignHost httpOnlyCode = "FOREIGN_HOST"
 )
 
 // checkOrigin rejects cross-site request forgery and DNS rebinding. It needs no configuration.
@@ -21,11 +21,12 @@ func checkOrigin(next http.Handler) http.Handler {
 	var origins http.CrossOriginProtection
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var p *problem.Details
-		if here, _ := r.Context().Value(loopbackKey{}).(bool); here && !namesThisMachine(r.Host) {
-			p = refuse(foreignHost, "host %s is not allowed on a loopback listener; use localhost or an IP address", r.Host)
+		if loopback, _ := r.Context().Value(loopbackKey{}).(bool); loopback && !isIPOrLocalhost(r.Host) {
+			p = reject(foreignHost, "host %s is not allowed on a loopback listener; use localhost or an IP address", r.Host)
 		} else if err := origins.Check(r); err != nil {
-			// It goes by Sec-Fetch-Site and Origin, which a page can't forge; GET, HEAD and OPTIONS pass, and change nothing here.
-			p = refuse(crossOrigin, "cross-origin writes are not allowed: %v", err)
+			// The check uses Sec-Fetch-Site and Origin, which a web page cannot forge. It allows
+			// GET, HEAD and OPTIONS, which have no side effects in this API.
+			p = reject(crossOrigin, "cross-origin writes are not allowed: %v", err)
 		}
 		if p == nil {
 			next.ServeHTTP(w, r)
@@ -38,18 +39,20 @@ func checkOrigin(next http.Handler) http.Handler {
 // loopbackKey is the context key that records whether the listener is bound to a loopback address.
 type loopbackKey struct{}
 
-// listening returns the context of all requests that come through a listener.
-func listening(l net.Listener) context.Context {
+// listenerContext returns the base context for all requests that arrive on a listener.
+func listenerContext(l net.Listener) context.Context {
 	address, err := netip.ParseAddrPort(fmt.Sprint(l.Addr()))
 	return context.WithValue(context.Background(), loopbackKey{}, err == nil && address.Addr().IsLoopback())
 }
 
-// namesThisMachine tells whether a Host is an address or localhost. Any other name may be that of a page, whose owner has it lead here
-// (DNS rebinding): the browser then takes the node for a part of that site. Without a name there is no browser.
-func namesThisMachine(host string) bool {
+// isIPOrLocalhost reports whether a Host header is an IP address or localhost. Any other name could
+// belong to a website whose owner has pointed it at this machine (DNS rebinding), so that the
+// browser treats the node as part of that site. An empty Host is allowed, because browsers always
+// send one.
+func isIPOrLocalhost(host string) bool {
 	name := host
-	if alone, _, err := net.SplitHostPort(host); err == nil {
-		name = alone
+	if withoutPort, _, err := net.SplitHostPort(host); err == nil {
+		name = withoutPort
 	}
 	_, err := netip.ParseAddr(strings.Trim(name, "[]"))
 	return err == nil || name == "" || strings.EqualFold(strings.TrimSuffix(name, "."), "localhost")

@@ -8,7 +8,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// parameter returns a parameter of the query, or def when it isn't there. The first invalid one is kept in r.invalid.
+// parameter parses a query parameter, or returns def if it is absent. The first parse error is
+// stored in r.invalid.
 func parameter[T any](r *request, name string, def T, parse func(string) (T, error)) T {
 	if !r.query.Has(name) {
 		return def
@@ -20,7 +21,7 @@ func parameter[T any](r *request, name string, def T, parse func(string) (T, err
 	return v
 }
 
-// parseFlag takes a name without a value for true.
+// parseFlag parses a boolean parameter. A parameter without a value is true.
 func parseFlag(s string) (bool, error) {
 	if s == "" {
 		return true, nil
@@ -29,12 +30,13 @@ func parseFlag(s string) (bool, error) {
 	return yes, mustBe(s, "true or false", err)
 }
 
-// mustBe says what belongs in the place of an invalid text, in words that don't need the source.
-func mustBe(s, what string, err error) error {
+// mustBe replaces a parse error with a user-friendly message that describes the expected format. It
+// returns nil if err is nil.
+func mustBe(s, expected string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%q must be %s", s, what)
+	return fmt.Errorf("%q must be %s", s, expected)
 }
 
 func parseText(s string) ([]byte, error) { return []byte(s), nil }
@@ -49,7 +51,8 @@ func parseUnsigned(s string) (uint64, error) {
 	return n, mustBe(s, "a non-negative integer", err)
 }
 
-// parseMilliseconds rounds up, so that a short time doesn't become none.
+// parseMilliseconds parses a duration as milliseconds. It rounds up, so that a short duration does
+// not become zero.
 func parseMilliseconds(s string) (uint64, error) {
 	d, err := time.ParseDuration(s)
 	if err == nil && d <= 0 {
@@ -69,7 +72,7 @@ func parseConsistency(s string) (kvoncev1.Consistency, error) {
 	return 0, fmt.Errorf("%q must be linearizable or serializable", s)
 }
 
-// newRead begins a read that is as recent as the query asks.
+// newRead returns a read with the consistency and maximum age that the query specifies.
 func (r *request) newRead() *kvoncev1.Read {
 	m := &kvoncev1.Read{
 		Consistency: parameter(r, "consistency", kvoncev1.Consistency_LINEARIZABLE, parseConsistency),

@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestParametersSayWhatBelongsThere(t *testing.T) {
+func TestParameterErrorsDescribeExpectedFormat(t *testing.T) {
 	for target, want := range map[string]string{
 		"/v1/kv/k?max_age=10":                            `parameter max_age: \"10\" must be a positive duration, such as 500ms or 1h30m`,
 		"/v1/kv?limit=ten":                               `parameter limit: \"ten\" must be a non-negative integer`,
@@ -23,24 +23,25 @@ func TestParametersSayWhatBelongsThere(t *testing.T) {
 		"/v1/inbox/messages/payments?state=lost&limit=1": `parameter state: \"lost\" must be in_progress, completed, released, uncertain, stale or dead`,
 	} {
 		w := httptest.NewRecorder()
-		newAPI(fixed{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, target, nil))
+		newAPI(stubNode{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, target, nil))
 		require.Equal(t, http.StatusBadRequest, w.Code, target)
 		require.Contains(t, w.Body.String(), want)
 	}
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(http.MethodPost, "/v1/incr/n?by=1.5", nil)
 	r.Header.Set("Idempotency-Key", "a")
-	newAPI(fixed{}).ServeHTTP(w, r)
+	newAPI(stubNode{}).ServeHTTP(w, r)
 	require.Contains(t, w.Body.String(), `parameter by: \"1.5\" must be a 64-bit integer`)
 }
 
-// An increment that says in its content by how much, as a form or as JSON, must not add 1.
-func TestIncrementsHaveNoContent(t *testing.T) {
+// An increment that specifies its amount in the body, as a form or as JSON, must be rejected
+// instead of adding the default of 1.
+func TestIncrementRejectsRequestBody(t *testing.T) {
 	for content, status := range map[string]int{"": 200, "{}": 200, "\n": 200, "by=5": 400, `{"by":5}`: 400, "5": 400} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest(http.MethodPost, "/v1/incr/n", strings.NewReader(content))
 		r.Header.Set("Idempotency-Key", "a")
-		newAPI(fixed{answer: decided(kvoncev1.InboxResult_PROCESSED, &kvoncev1.OpResult{Number: 1})}).ServeHTTP(w, r)
+		newAPI(stubNode{response: inboxResponse(kvoncev1.InboxResult_PROCESSED, &kvoncev1.OpResult{Number: 1})}).ServeHTTP(w, r)
 		require.Equal(t, status, w.Code, content)
 	}
 }

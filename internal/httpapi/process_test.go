@@ -23,10 +23,12 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-// direct never follows: a redirect would be another key.
-var direct = &http.Client{Timeout: time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+// noRedirectClient does not follow redirects, because a different path would address a different
+// key.
+var noRedirectClient = &http.Client{Timeout: time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 
-// exchange sends a request. Headers stand as lines.
+// exchange sends a request and returns the response and its body. The headers argument has one
+// header per line.
 func exchange(method, target, headers, body string) (*http.Response, string, error) {
 	r, err := http.NewRequest(method, target, strings.NewReader(body))
 	if err != nil {
@@ -36,7 +38,7 @@ func exchange(method, target, headers, body string) (*http.Response, string, err
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		r.Header.Set(name, value)
 	}
-	out, err := direct.Do(r)
+	out, err := noRedirectClient.Do(r)
 	if err != nil {
 		return nil, "", err
 	}
@@ -45,21 +47,22 @@ func exchange(method, target, headers, body string) (*http.Response, string, err
 	return out, string(b), err
 }
 
-// settled repeats a request that may be repeated while there is no leader: a busy machine changes it at any time.
-func settled(t *testing.T, method, target, headers, body string) (*http.Response, string) {
+// exchangeWithRetry sends a request, and retries it while there is no leader if that is safe. On a
+// loaded machine, the leader can change at any time.
+func exchangeWithRetry(t *testing.T, method, target, headers, body string) (*http.Response, string) {
 	t.Helper()
 	safe := method == http.MethodGet || strings.Contains(headers, "Idempotency-Key")
 	for end := time.Now().Add(clustertest.ReadyTimeout); ; <-time.After(20 * time.Millisecond) {
-		out, answer, err := exchange(method, target, headers, body)
+		out, responseBody, err := exchange(method, target, headers, body)
 		require.NoError(t, err)
-		refused := out.StatusCode == http.StatusServiceUnavailable || safe && out.StatusCode == http.StatusGatewayTimeout
-		if !refused || time.Now().After(end) {
-			return out, answer
+		retryable := out.StatusCode == http.StatusServiceUnavailable || safe && out.StatusCode == http.StatusGatewayTimeout
+		if !retryable || time.Now().After(end) {
+			return out, responseBody
 		}
 	}
 }
 
-// Every request goes to another node than the one before.
+// Each request goes to a different node than the previous one.
 func TestAnyNodeServesTheKeySpace(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{})
 	nodes := c.Nodes()
@@ -73,7 +76,8 @@ func TestAnyNodeServesTheKeySpace(t *testing.T) {
 		{"PUT", "/v1/kv/a", "", "ol\xe1\x00\n", 201, ""},
 		{"GET", "/v1/kv/a", "", "", 200, "ol\xe1\x00\n"},
 		{"GET", "/v1/kv/a", "Accept: application/json", "", 200, `"value_base64":"b2zhAAo="`},
-		{"GET", "/v1/kv/a", "If-None-Match: TAG", "", 200, "ol\xe1\x00\n"}, // the tag is that of the JSON
+		// TAG is the ETag of the JSON representation.
+		{"GET", "/v1/kv/a", "If-None-Match: TAG", "", 200, "ol\xe1\x00\n"},
 		{"GET", "/v1/kv/a", "If-None-Match: TAG", "", 304, ""},
 		{"PUT", "/v1/kv/a", "If-None-Match: *", "b", 412, `"code":"COMPARE_FAILED","outcome":"not_applied"`},
 		{"PUT", "/v1/kv/a", "If-Match: TAG", "b", 204, ""},
@@ -93,9 +97,9 @@ func TestAnyNodeServesTheKeySpace(t *testing.T) {
 		target := "http://" + nodes[i%len(nodes)].HTTPAddress() + e.target
 		headers := strings.ReplaceAll(e.headers, "TAG", tag)
 		if e.method == "PUT" || e.method == "DELETE" {
-			headers = fmt.Sprintf("Idempotency-Key: row-%d\n", i) + headers // so that it may be repeated
+			headers = fmt.Sprintf("Idempotency-Key: row-%d\n", i) + headers // makes the write safe to retry
 		}
-		out, body := settled(t, e.method, target, headers, e.body)
+		out, body := exchangeWithRetry(t, e.method, target, headers, e.body)
 		require.Equal(t, e.status, out.StatusCode, "%s %.60s: %s", e.method, e.target, body)
 		require.Contains(t, body, e.want)
 		if out.Header.Get("ETag") != "" {
@@ -109,20 +113,22 @@ func TestAnyNodeServesTheKeySpace(t *testing.T) {
 	testPages(t, "http://"+nodes[1].HTTPAddress())
 }
 
-// testAge reads what a node has after it has read with the leader's help, so that the age is known.
+// testAge checks the Age header of a serializable read. A linearizable read comes first, so that
+// the node knows the age of its state.
 func testAge(t *testing.T, target string) {
 	for _, query := range []string{"", "?consistency=serializable&max_age=1m"} {
-		out, body := settled(t, "GET", target+query, "", "")
+		out, body := exchangeWithRetry(t, "GET", target+query, "", "")
 		require.Equal(t, "x", body)
 		require.NotEmpty(t, out.Header.Get("Kvonce-Ttl-Ms"))
 		require.Equal(t, query != "", out.Header.Get("Age") != "")
 	}
 }
 
-// testUnkeyed writes without a key. What became of such a write is unknown for good when its leader is lost, so another one follows.
+// testUnkeyed writes without an Idempotency-Key. If the leader changes, the outcome of such a write
+// stays unknown, so the test tries again with a different key.
 func testUnkeyed(t *testing.T, target string) {
 	for i := 0; ; i++ {
-		out, body := settled(t, "PUT", target+fmt.Sprint(i), "", "x")
+		out, body := exchangeWithRetry(t, "PUT", target+fmt.Sprint(i), "", "x")
 		if out.StatusCode != http.StatusGatewayTimeout {
 			require.Equal(t, http.StatusCreated, out.StatusCode, body)
 			require.NotEmpty(t, out.Header.Get("Kvonce-Index"))
@@ -131,28 +137,28 @@ func testUnkeyed(t *testing.T, target string) {
 	}
 }
 
-// testPaths keeps keys apart that a server might take for the same path.
+// testPaths checks that keys remain distinct even if path normalization would make them equal.
 func testPaths(t *testing.T, nodes []*localcluster.Node) {
 	paths := []string{"p/a//b", "p/a/b", "p/a/../b", "p/b", "p/./b", "p/a/b/", "p/%00%FF", "p/+", "p/%20", "p/%2500", "p/..", "p/%3F"}
 	for i, p := range paths {
-		out, body := settled(t, "PUT", "http://"+nodes[i%3].HTTPAddress()+"/v1/kv/"+p, fmt.Sprintf("Idempotency-Key: path-%d", i), p)
+		out, body := exchangeWithRetry(t, "PUT", "http://"+nodes[i%3].HTTPAddress()+"/v1/kv/"+p, fmt.Sprintf("Idempotency-Key: path-%d", i), p)
 		require.Equal(t, http.StatusCreated, out.StatusCode, "%s: %s", p, body)
 	}
 	for i, p := range paths {
 		for _, spelled := range []string{p, strings.ReplaceAll(p, "/", "%2F")} {
-			_, body := settled(t, "GET", "http://"+nodes[(i+1)%3].HTTPAddress()+"/v1/kv/"+spelled, "", "")
+			_, body := exchangeWithRetry(t, "GET", "http://"+nodes[(i+1)%3].HTTPAddress()+"/v1/kv/"+spelled, "", "")
 			require.Equal(t, p, body)
 		}
 	}
-	out, _ := settled(t, "GET", "http://"+nodes[0].HTTPAddress()+"//v1/kv/p/a//b", "", "")
-	require.Equal(t, http.StatusNotFound, out.StatusCode, "it isn't sent elsewhere")
+	out, _ := exchangeWithRetry(t, "GET", "http://"+nodes[0].HTTPAddress()+"//v1/kv/p/a//b", "", "")
+	require.Equal(t, http.StatusNotFound, out.StatusCode, "the request must not be redirected")
 }
 
-// testIdentity sends requests under one key, through one node after the other. What decides the effect makes another request,
-// how one is written doesn't.
+// testIdentity sends requests with the same Idempotency-Key to each node in turn. A difference that
+// changes the effect makes a request distinct, but a difference in encoding does not.
 func testIdentity(t *testing.T, nodes []*localcluster.Node) {
 	require.Eventually(t, func() bool {
-		_, body := settled(t, "GET", "http://"+nodes[0].HTTPAddress()+"/v1/status", "", "")
+		_, body := exchangeWithRetry(t, "GET", "http://"+nodes[0].HTTPAddress()+"/v1/status", "", "")
 		var status struct {
 			FeatureLevel int `json:"feature_level"`
 		}
@@ -171,18 +177,18 @@ func testIdentity(t *testing.T, nodes []*localcluster.Node) {
 		{"POST /v1/txn", "", `{"then":[{"increment":{"key":"i/n","by":2}}]}`, 422, "", `"outcome":"refused"`},
 	} {
 		method, target, _ := strings.Cut(e.operation, " ")
-		out, body := settled(t, method, "http://"+nodes[i%3].HTTPAddress()+target, "Idempotency-Key: identity\n"+e.headers, e.body)
+		out, body := exchangeWithRetry(t, method, "http://"+nodes[i%3].HTTPAddress()+target, "Idempotency-Key: identity\n"+e.headers, e.body)
 		require.Equal(t, []any{e.status, e.replayed}, []any{out.StatusCode, out.Header.Get("Idempotent-Replayed")}, "%d %s", i, body)
 		require.Contains(t, body, e.want)
 	}
 }
 
-// testPages follows the links from page to page.
+// testPages checks pagination by following the next links.
 func testPages(t *testing.T, node string) {
 	var keys []string
 	pages := 0
 	for next := "/v1/kv?prefix=p%2F&limit=5"; next != ""; pages++ {
-		out, body := settled(t, "GET", node+next, "", "")
+		out, body := exchangeWithRetry(t, "GET", node+next, "", "")
 		require.Equal(t, http.StatusOK, out.StatusCode, body)
 		var page struct {
 			Keys []struct{ Key, Value string }
@@ -199,15 +205,15 @@ func testPages(t *testing.T, node string) {
 	require.Equal(t, 3, pages)
 }
 
-// tally has what clients were told about their writes, by key.
-type tally struct {
+// outcomeTracker records the outcome that clients received for each written key.
+type outcomeTracker struct {
 	mu       sync.Mutex
 	outcomes map[string]string
 	applied  atomic.Int64
 }
 
-// write puts new keys through one node until ctx ends.
-func (w *tally) write(ctx context.Context, node, name string) {
+// write creates new keys through one node until ctx is cancelled.
+func (w *outcomeTracker) write(ctx context.Context, node, name string) {
 	for i := 0; ctx.Err() == nil; i++ {
 		key := fmt.Sprintf("%s-%d", name, i)
 		outcome := put("http://" + node + "/v1/kv/" + key)
@@ -225,7 +231,7 @@ func (w *tally) write(ctx context.Context, node, name string) {
 	}
 }
 
-// put makes a new key and returns the outcome.
+// put creates a key and returns the outcome.
 func put(target string) string {
 	out, body, err := exchange("PUT", target, "", "v")
 	switch {
@@ -241,26 +247,27 @@ func put(target string) string {
 	return p.Outcome
 }
 
-// G2, G4: whatever dies, a write that was said to be applied is there, and one that was said not to be isn't.
-func TestG4OutcomesAreTrueWhileLeadersAreKilled(t *testing.T) {
+// G2, G4: while leaders are killed, every write reported as applied exists, and no write reported
+// as not applied does.
+func TestG4OutcomesAreAccurateWhileLeadersAreKilled(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
-	w := tally{outcomes: map[string]string{}}
+	w := outcomeTracker{outcomes: map[string]string{}}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var writers sync.WaitGroup
 	for i := range 12 {
 		writers.Go(func() { w.write(ctx, c.Nodes()[i%3].HTTPAddress(), fmt.Sprint(i)) })
 	}
-	goesOn := func() {
+	waitForProgress := func() {
 		before := w.applied.Load()
 		require.Eventually(t, func() bool { return w.applied.Load() > before+100 }, clustertest.ReadyTimeout, 10*time.Millisecond)
 	}
-	goesOn()
+	waitForProgress()
 	for range 3 {
 		_, err := c.KillLeader(ctx)
 		require.NoError(t, err)
-		goesOn()
+		waitForProgress()
 	}
 	cancel()
 	writers.Wait()
@@ -268,11 +275,11 @@ func TestG4OutcomesAreTrueWhileLeadersAreKilled(t *testing.T) {
 	count := map[string]int{}
 	for key, outcome := range w.outcomes {
 		count[outcome]++
-		out, body := settled(t, "GET", "http://"+c.Nodes()[count[outcome]%3].HTTPAddress()+"/v1/kv/"+key, "", "")
-		there := map[int]string{http.StatusOK: "applied", http.StatusNotFound: "not_applied"}[out.StatusCode]
-		require.NotEmpty(t, there, body)
-		require.Contains(t, []string{there, "unknown"}, outcome, key)
+		out, body := exchangeWithRetry(t, "GET", "http://"+c.Nodes()[count[outcome]%3].HTTPAddress()+"/v1/kv/"+key, "", "")
+		actual := map[int]string{http.StatusOK: "applied", http.StatusNotFound: "not_applied"}[out.StatusCode]
+		require.NotEmpty(t, actual, body)
+		require.Contains(t, []string{actual, "unknown"}, outcome, key)
 	}
 	t.Log(count)
-	require.Positive(t, count["not_applied"], "some were refused")
+	require.Positive(t, count["not_applied"], "some writes must have been rejected")
 }

@@ -6,7 +6,8 @@ import (
 	"github.com/kvonce/kvonce/internal/service"
 )
 
-// Their label matches that of kvonce_setting, so that a query can divide by the limit.
+// The quota metrics have the same label as kvonce_setting, so that a query can divide usage by the
+// limit.
 var (
 	quotaUsed = newDesc("quota_used",
 		"Usage of a quota, in the unit of its setting. For a per-consumer quota, the highest of any consumer.", "name")

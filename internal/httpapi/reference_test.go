@@ -46,7 +46,7 @@ type apiPage struct {
 
 	t       *testing.T
 	blocks  []string
-	schemas []string          // linked so far
+	schemas []string          // schemas linked to so far
 	headers map[string]string // descriptions of the response headers
 	errors  map[string]string // statuses of the shared error responses
 }

@@ -20,9 +20,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// G1, G3 over HTTP: a write with an Idempotency-Key may be sent again, through any node, while leaders are killed. It takes effect
-// once and has one answer.
-func TestG1RetriesWithAKey(t *testing.T) {
+// G1, G3 over HTTP: a write with an Idempotency-Key can be retried through any node while leaders
+// are killed. It takes effect once, and every retry gets the same response.
+func TestG1RetriedKeyedWriteTakesEffectOnce(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	var counted atomic.Int64
@@ -32,7 +32,7 @@ func TestG1RetriesWithAKey(t *testing.T) {
 	for i := range 12 {
 		writers.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
-				if !counts(t, c, i, fmt.Sprintf("%d-%d", i, n)) {
+				if !incrementAndReplay(t, c, i, fmt.Sprintf("%d-%d", i, n)) {
 					return
 				}
 				counted.Add(1)
@@ -48,16 +48,17 @@ func TestG1RetriesWithAKey(t *testing.T) {
 	cancel()
 	writers.Wait()
 	clustertest.WaitReady(t, c)
-	_, body := settled(t, "GET", "http://"+c.Nodes()[0].HTTPAddress()+"/v1/kv/n", "", "")
+	_, body := exchangeWithRetry(t, "GET", "http://"+c.Nodes()[0].HTTPAddress()+"/v1/kv/n", "", "")
 	require.Equal(t, fmt.Sprint(counted.Load()), body)
 	testFailuresAreReplayed(t, c.Nodes())
 	testPython(t, c)
 }
 
-// counts increments a counter under a key, and asks for the answer again through the next node.
-func counts(t *testing.T, c *localcluster.Cluster, node int, key string) bool {
-	first, _ := answered(c, node, key)
-	again, replayed := answered(c, node+1, key)
+// incrementAndReplay increments a counter with an Idempotency-Key and retries through the next
+// node. It reports whether the retry got the same response.
+func incrementAndReplay(t *testing.T, c *localcluster.Cluster, node int, key string) bool {
+	first, _ := incrementWithFailover(c, node, key)
+	again, replayed := incrementWithFailover(c, node+1, key)
 	if first != again || !replayed || !strings.HasPrefix(first, "200 OK") {
 		t.Errorf("%s: %q, then %q, replayed: %v", key, first, again, replayed)
 		return false
@@ -65,8 +66,8 @@ func counts(t *testing.T, c *localcluster.Cluster, node int, key string) bool {
 	return true
 }
 
-// answered asks one node after the other until one has the answer.
-func answered(c *localcluster.Cluster, node int, key string) (answer string, replayed bool) {
+// incrementWithFailover sends an increment to each node in turn until it gets a final response.
+func incrementWithFailover(c *localcluster.Cluster, node int, key string) (response string, replayed bool) {
 	for ; ; node++ {
 		out, body, err := exchange("POST", "http://"+c.Nodes()[node%3].HTTPAddress()+"/v1/incr/n", "Idempotency-Key: "+key, "")
 		if err == nil && out.StatusCode != http.StatusServiceUnavailable && out.StatusCode != http.StatusGatewayTimeout {
@@ -76,7 +77,8 @@ func answered(c *localcluster.Cluster, node int, key string) (answer string, rep
 	}
 }
 
-// testFailuresAreReplayed shows that a request which was told that it failed doesn't run later, when it could.
+// testFailuresAreReplayed checks that a retry of a failed request gets the same failure, even if
+// the request would now succeed.
 func testFailuresAreReplayed(t *testing.T, nodes []*localcluster.Node) {
 	var first string
 	for i, e := range []struct {
@@ -86,7 +88,8 @@ func testFailuresAreReplayed(t *testing.T, nodes []*localcluster.Node) {
 	}{
 		{"PUT", "/v1/kv/text", "Idempotency-Key: text", "x", 201, false},
 		{"POST", "/v1/incr/text", "Idempotency-Key: f", "", 409, false},
-		{"PUT", "/v1/kv/text", "Idempotency-Key: f", "7", 204, false}, // a key counts for one method and kind of path
+		// An Idempotency-Key is scoped to a method and route.
+		{"PUT", "/v1/kv/text", "Idempotency-Key: f", "7", 204, false},
 		{"POST", "/v1/incr/text", "Idempotency-Key: f", "", 409, true},
 		{"POST", "/v1/incr/text?by=2", "Idempotency-Key: f", "", 422, false},
 		{"POST", "/v1/incr/text", "Idempotency-Key: f", "", 409, true},
@@ -96,9 +99,9 @@ func testFailuresAreReplayed(t *testing.T, nodes []*localcluster.Node) {
 		{"PUT", "/v1/kv/text", "Idempotency-Key: g", strings.Repeat("v", 1<<20+1), 413, false},
 		{"PUT", "/v1/kv/text", "Idempotency-Key: g", strings.Repeat("v", 1<<20+1), 413, true},
 	} {
-		out, body := settled(t, e.method, "http://"+nodes[i%3].HTTPAddress()+e.target, e.headers, e.body)
+		out, body := exchangeWithRetry(t, e.method, "http://"+nodes[i%3].HTTPAddress()+e.target, e.headers, e.body)
 		require.Equal(t, e.status, out.StatusCode, "%d %s", i, body)
-		if e.repeated { // a first answer may be a replay too, when the node had to ask for it twice
+		if e.repeated { // a first response can also be a replay, if the node retried internally
 			require.Equal(t, "true", out.Header.Get("Idempotent-Replayed"), "%d %s", i, body)
 		}
 		if e.status == http.StatusConflict {
@@ -109,12 +112,12 @@ func testFailuresAreReplayed(t *testing.T, nodes []*localcluster.Node) {
 	}
 }
 
-// testPython has the consumer in Python take messages that a queue delivers twice, the second time to another process and
-// with a leader killed in between.
+// testPython runs the example Python consumer twice on the same messages, like a queue that
+// redelivers them to another process. The leader is killed between the runs.
 func testPython(t *testing.T, c *localcluster.Cluster) {
 	python, err := exec.LookPath("python3")
 	if err != nil {
-		t.Run("python", func(t *testing.T) { t.Skip("there is no python3 here, so that the example in Python isn't run") })
+		t.Run("python", func(t *testing.T) { t.Skip("python3 is not installed, so the Python example cannot run") })
 		return
 	}
 	args := []string{"../../examples/python/payments.py"}
@@ -127,10 +130,10 @@ func testPython(t *testing.T, c *localcluster.Cluster) {
 	} {
 		cmd := exec.CommandContext(t.Context(), python, args...)
 		cmd.Stdin = strings.NewReader("order-9527/payment 100 alice\norder-9527/payment 100 alice\nolá 5 alice\nolá 6 alice\n")
-		var failed bytes.Buffer
-		cmd.Stderr = &failed
+		var stderr bytes.Buffer
+		cmd.Stderr = &stderr
 		out, err := cmd.Output()
-		require.NoError(t, err, failed.String())
+		require.NoError(t, err, stderr.String())
 		require.Equal(t, want, string(out))
 		_, err = c.KillLeader(t.Context())
 		require.NoError(t, err)
@@ -139,7 +142,7 @@ func testPython(t *testing.T, c *localcluster.Cluster) {
 	testOperators(t, c.Nodes())
 }
 
-// testOperators looks over HTTP at what the consumer left, and settles it.
+// testOperators uses the HTTP API to inspect and manage the records that the Python consumer left.
 func testOperators(t *testing.T, nodes []*localcluster.Node) {
 	for i, e := range []struct{ operation, body, want string }{
 		{"GET /v1/kv/accounts/alice", "", "-105"},
@@ -158,7 +161,7 @@ func testOperators(t *testing.T, nodes []*localcluster.Node) {
 		{"GET /v1/inbox/stats", "", `"dead_letters":1`},
 	} {
 		method, target, _ := strings.Cut(e.operation, " ")
-		_, body := settled(t, method, "http://"+nodes[i%3].HTTPAddress()+target, "", e.body)
+		_, body := exchangeWithRetry(t, method, "http://"+nodes[i%3].HTTPAddress()+target, "", e.body)
 		require.Contains(t, body, e.want, e.operation)
 	}
 }

@@ -17,19 +17,19 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
-// A body that the document allows is taken, and any other one is refused: each field of each request is left out, null, misspelled,
-// of another type and empty, in turn.
-func TestBodiesAreWhatTheDocumentSays(t *testing.T) {
+// The handlers accept a request body if and only if the OpenAPI schema allows it. Each field of
+// each request is in turn omitted, set to null, misspelled, given the wrong type and left empty.
+func TestRequestValidationMatchesOpenAPI(t *testing.T) {
 	tried := 0
 	for _, b := range jsonBodies(t) {
 		for _, sample := range samples(b.schema) {
 			require.NoError(t, b.schema.Validate(sample))
-			require.Empty(t, b.refused(t, sample), "%s %v", b.target, sample)
-			changes(sample, func(what string, never bool, changed any) {
+			require.Empty(t, b.validationError(t, sample), "%s %v", b.target, sample)
+			eachMutation(sample, func(what string, invalid bool, changed any) {
 				allowed := b.schema.Validate(changed) == nil
-				require.False(t, never && allowed, "%s: the document allows %s in %v", b.target, what, sample)
-				require.Equal(t, allowed, b.refused(t, changed) == "", "%s: %s in %v: the document says %v, the handler %q",
-					b.target, what, sample, b.schema.Validate(changed), b.refused(t, changed))
+				require.False(t, invalid && allowed, "%s: the document allows %s in %v", b.target, what, sample)
+				require.Equal(t, allowed, b.validationError(t, changed) == "", "%s: %s in %v: the schema reports %v, the handler %q",
+					b.target, what, sample, b.schema.Validate(changed), b.validationError(t, changed))
 				tried++
 			})
 		}
@@ -37,35 +37,37 @@ func TestBodiesAreWhatTheDocumentSays(t *testing.T) {
 	require.Greater(t, tried, 1000)
 }
 
-// The document has every field that the handlers know: whoever sends an unknown one is told the others.
-func TestDocumentHasEveryField(t *testing.T) {
+// The OpenAPI document lists every field that the handlers accept. The test gets the handlers' list
+// from the error for an unknown field.
+func TestOpenAPIListsEveryField(t *testing.T) {
 	for _, b := range jsonBodies(t) {
 		for _, sample := range samples(b.schema) {
 			sample.(map[string]any)["unknown"] = 1
-			_, known, _ := strings.Cut(b.refused(t, sample), "valid fields: ")
+			_, known, _ := strings.Cut(b.validationError(t, sample), "valid fields: ")
 			require.ElementsMatch(t, slices.Collect(maps.Keys(properties(b.schema))), strings.Split(known, ", "), b.target)
 		}
 	}
 }
 
-// The document has every operation of a transaction that is read: whoever sends none is told them.
-func TestDocumentHasEveryKindOfOperation(t *testing.T) {
+// The OpenAPI document lists every transaction operation that the parser accepts. The test gets the
+// parser's list from the error for an empty operation.
+func TestOpenAPIListsEveryTxnOperation(t *testing.T) {
 	_, err := kvjson.ParseTxn([]byte(`{"then":[{}]}`))
 	require.Error(t, err)
 	_, known, _ := strings.Cut(err.Error(), "exactly one of ")
-	require.ElementsMatch(t, slices.Collect(maps.Keys(document(t).Components.Schemas["Op"].Value.Properties)), strings.Split(known, ", "))
+	require.ElementsMatch(t, slices.Collect(maps.Keys(loadOpenAPI(t).Components.Schemas["Op"].Value.Properties)), strings.Split(known, ", "))
 }
 
-// Whoever copies an example of the document sends something that is allowed and taken.
-func TestExamplesOfTheDocument(t *testing.T) {
+// Every example in the OpenAPI document matches its schema and is accepted by the handler.
+func TestOpenAPIExamplesAreValid(t *testing.T) {
 	for _, b := range jsonBodies(t) {
 		require.NotNil(t, b.example, b.target)
 		require.NoError(t, b.schema.Validate(b.example), b.target)
-		require.Empty(t, b.refused(t, b.example), b.target)
+		require.Empty(t, b.validationError(t, b.example), b.target)
 	}
 }
 
-// jsonBody is what an operation of the document takes.
+// jsonBody describes the JSON request body of an operation in the OpenAPI document.
 type jsonBody struct {
 	method, target string
 	schema         *jsonschema.Schema
@@ -79,7 +81,7 @@ func jsonBodies(t *testing.T) (list []jsonBody) {
 	c := jsonschema.NewCompiler()
 	c.AssertContent()
 	require.NoError(t, c.AddResource("openapi.json", raw))
-	for path, item := range document(t).Paths.Map() {
+	for path, item := range loadOpenAPI(t).Paths.Map() {
 		for method, o := range item.Operations() {
 			if o.RequestBody == nil || o.RequestBody.Value.Content.Get(jsonText).Example == nil {
 				continue
@@ -94,15 +96,15 @@ func jsonBodies(t *testing.T) (list []jsonBody) {
 	return list
 }
 
-// refused returns why a body is invalid, nothing if it isn't.
-func (b *jsonBody) refused(t *testing.T, body any) string {
+// validationError returns the handler's error message for body, or "" if the body is valid.
+func (b *jsonBody) validationError(t *testing.T, body any) string {
 	t.Helper()
 	text, err := json.Marshal(body)
 	require.NoError(t, err)
 	r := httptest.NewRequest(b.method, b.target, bytes.NewReader(text))
 	r.Header.Set("Idempotency-Key", "a")
 	w := httptest.NewRecorder()
-	newAPI(fixed{answer: timeout}).ServeHTTP(w, r)
+	newAPI(stubNode{response: timeout}).ServeHTTP(w, r)
 	if w.Code == http.StatusGatewayTimeout {
 		return ""
 	}
@@ -112,7 +114,7 @@ func (b *jsonBody) refused(t *testing.T, body any) string {
 	return p.Detail
 }
 
-// properties returns the fields that an object can have, wherever its schema names them.
+// properties returns all fields of an object schema, including those from allOf, oneOf and $ref.
 func properties(s *jsonschema.Schema) map[string]*jsonschema.Schema {
 	all := map[string]*jsonschema.Schema{}
 	for _, part := range append(slices.Concat(s.AllOf, s.OneOf), s.Ref) {
@@ -124,10 +126,10 @@ func properties(s *jsonschema.Schema) map[string]*jsonschema.Schema {
 	return all
 }
 
-// someText is a text, base 64 and hexadecimal digits.
+// someText is valid as plain text, as base64 and as hexadecimal.
 const someText = "2c2c"
 
-// samples returns values that a schema allows: together they have every field and every name of an enumeration.
+// samples returns valid values for a schema. Together they cover every field and every enum value.
 func samples(s *jsonschema.Schema) (list []any) {
 	switch {
 	case s.Ref != nil:
@@ -142,7 +144,7 @@ func samples(s *jsonschema.Schema) (list []any) {
 		all := properties(s)
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			for _, x := range samples(all[name]) {
-				list = append(list, completed(s, all, map[string]any{name: x}))
+				list = append(list, withRequiredFields(s, all, map[string]any{name: x}))
 			}
 		}
 	default:
@@ -151,14 +153,14 @@ func samples(s *jsonschema.Schema) (list []any) {
 	return list
 }
 
-// completed adds to an object the fewest fields with which a schema allows it.
-func completed(s *jsonschema.Schema, all map[string]*jsonschema.Schema, begun map[string]any) map[string]any {
-	for queue := []map[string]any{begun}; ; queue = queue[1:] {
+// withRequiredFields adds the fewest fields to an object that make it valid for the schema.
+func withRequiredFields(s *jsonschema.Schema, all map[string]*jsonschema.Schema, partial map[string]any) map[string]any {
+	for queue := []map[string]any{partial}; ; queue = queue[1:] {
 		if s.Validate(queue[0]) == nil {
 			return queue[0]
 		}
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			if _, there := queue[0][name]; !there {
+			if _, present := queue[0][name]; !present {
 				more := maps.Clone(queue[0])
 				more[name] = samples(all[name])[0]
 				queue = append(queue, more)
@@ -167,8 +169,9 @@ func completed(s *jsonschema.Schema, all map[string]*jsonschema.Schema, begun ma
 	}
 }
 
-// changes calls f with copies of a value that differ in one place each. Never tells those that no request may have.
-func changes(x any, f func(what string, never bool, changed any)) {
+// eachMutation calls f with copies of x that each differ from it in one place. The invalid argument
+// reports that no schema should allow the change.
+func eachMutation(x any, f func(what string, invalid bool, changed any)) {
 	switch x := x.(type) {
 	case map[string]any:
 		for name, v := range x {
@@ -181,17 +184,17 @@ func changes(x any, f func(what string, never bool, changed any)) {
 			delete(without, name)
 			f("no "+name, false, without)
 			f(name+" null", true, with(name, nil))
-			f(name+" beside its like", true, with(strings.ToUpper(name), v))
-			changes(v, func(what string, never bool, y any) { f(name+"."+what, never, with(name, y)) })
+			f(name+" duplicated in upper case", true, with(strings.ToUpper(name), v))
+			eachMutation(v, func(what string, invalid bool, y any) { f(name+"."+what, invalid, with(name, y)) })
 		}
 	case []any:
-		f("nothing", false, []any{})
+		f("an empty array", false, []any{})
 		f("null", true, []any{nil})
-		changes(x[0], func(what string, never bool, y any) { f("[0]"+what, never, []any{y}) })
+		eachMutation(x[0], func(what string, invalid bool, y any) { f("[0]"+what, invalid, []any{y}) })
 	case string:
-		f("no text", false, "")
+		f("an empty string", false, "")
 		f("a number", true, 7)
 	default:
-		f("a text", true, someText)
+		f("a string", true, someText)
 	}
 }

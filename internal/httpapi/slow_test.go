@@ -15,10 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pipes is a listener whose connections are in memory, so that their time can be that of a synctest bubble.
-type pipes chan net.Conn
+// pipeListener is a listener with in-memory connections, whose deadlines use the fake clock of a
+// synctest bubble.
+type pipeListener chan net.Conn
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	c, ok := <-p
 	if !ok {
 		return nil, net.ErrClosed
@@ -26,23 +27,23 @@ func (p pipes) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func (p pipes) Close() error {
+func (p pipeListener) Close() error {
 	close(p)
 	return nil
 }
 
-func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-func TestSlowClientsAreCutOff(t *testing.T) {
+func TestSlowClientsAreDisconnected(t *testing.T) {
 	for _, c := range []struct {
-		sent, answer string
-		after        time.Duration
+		sent, response string
+		after          time.Duration
 	}{
 		{"GET /v1/kv/k HTTP/1.1\r\nHost: ", "", readHeaderTimeout},
 		{"PUT /v1/kv/k HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf", "HTTP/1.1 400", readTimeout},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			server, port := NewServer(fixed{}, prometheus.NewRegistry()), make(pipes)
+			server, port := NewServer(stubNode{}, prometheus.NewRegistry()), make(pipeListener)
 			served := make(chan error, 1)
 			go func() { served <- server.Serve(port) }()
 			client, accepted := net.Pipe()
@@ -50,9 +51,9 @@ func TestSlowClientsAreCutOff(t *testing.T) {
 			began := time.Now()
 			_, err := io.WriteString(client, c.sent)
 			require.NoError(t, err)
-			answer, err := io.ReadAll(bufio.NewReader(client))
-			require.NoError(t, err, "the connection ends")
-			require.True(t, strings.HasPrefix(string(answer), c.answer), "%s", answer)
+			response, err := io.ReadAll(bufio.NewReader(client))
+			require.NoError(t, err, "the server must close the connection")
+			require.True(t, strings.HasPrefix(string(response), c.response), "%s", response)
 			require.InDelta(t, c.after, time.Since(began), float64(time.Second))
 			require.NoError(t, server.Close())
 			require.ErrorIs(t, <-served, http.ErrServerClosed)
@@ -60,15 +61,15 @@ func TestSlowClientsAreCutOff(t *testing.T) {
 	}
 }
 
-// An answer that nobody takes is given up, and the connection with it.
-func TestUnreadAnswersAreGivenUp(t *testing.T) {
+// If a client does not read its response, the server closes the connection after writeTimeout.
+func TestUnreadResponseTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server, port := NewServer(fixed{answer: found(false, someKey)}, prometheus.NewRegistry()), make(pipes)
+		server, port := NewServer(stubNode{response: readResponse(false, someKey)}, prometheus.NewRegistry()), make(pipeListener)
 		served := make(chan error, 1)
 		go func() { served <- server.Serve(port) }()
 		client, accepted := net.Pipe()
 		ended := make(chan struct{})
-		port <- &closing{Conn: accepted, closed: ended}
+		port <- &closeNotifier{Conn: accepted, closed: ended}
 		began := time.Now()
 		_, err := io.WriteString(client, "GET /v1/kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		require.NoError(t, err)
@@ -79,14 +80,14 @@ func TestUnreadAnswersAreGivenUp(t *testing.T) {
 	})
 }
 
-// closing tells when a connection is closed.
-type closing struct {
+// closeNotifier is a connection that signals when it is closed.
+type closeNotifier struct {
 	net.Conn
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (c *closing) Close() error {
+func (c *closeNotifier) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// snapshot sends a backup, for as long as that takes.
+// snapshot streams a backup, with no overall time limit.
 func (a *api) snapshot(w http.ResponseWriter, r *request) *problem.Details {
 	m := r.newRead()
 	if r.invalid != nil {
@@ -26,30 +26,31 @@ func (a *api) snapshot(w http.ResponseWriter, r *request) *problem.Details {
 		return nil
 	}
 	out := &download{ResponseWriter: w}
-	// The context ends when a short answer would have to be there. A caller who is gone is noticed when nothing can be written.
+	// The request context expires after callTimeout, which is too short for a backup. A
+	// disconnected client is detected when a write fails.
 	err := a.node.SaveSnapshot(context.WithoutCancel(r.Context()), &kvoncev1.SaveSnapshotRequest{Consistency: m.GetConsistency()}, out)
 	switch {
 	case err == nil:
 		return nil
-	case out.begun:
-		panic(http.ErrAbortHandler) // or a part would look like the whole
+	case out.started:
+		panic(http.ErrAbortHandler) // otherwise a truncated backup would look complete
 	}
 	w.Header().Del("Content-Disposition")
 	if status.Code(err) == codes.ResourceExhausted {
-		return refuse(kvoncev1.Code_BUSY, "%s", status.Convert(err).Message())
+		return reject(kvoncev1.Code_BUSY, "%s", status.Convert(err).Message())
 	}
-	return refuse(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())
+	return reject(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())
 }
 
-// download gives its reader time for each piece.
+// download is a ResponseWriter that extends the write deadline before each write.
 type download struct {
 	http.ResponseWriter
-	begun bool
+	started bool
 }
 
 // Write implements io.Writer.
 func (d *download) Write(b []byte) (int, error) {
-	d.begun = true
+	d.started = true
 	err := http.NewResponseController(d.ResponseWriter).SetWriteDeadline(time.Now().Add(transport.SaveStallTimeout))
 	if err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return 0, err

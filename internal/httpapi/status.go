@@ -13,11 +13,11 @@ var openAPI []byte
 
 func (a *api) describe(w http.ResponseWriter, _ *request) *problem.Details {
 	w.Header().Set("Content-Type", jsonText)
-	_, _ = w.Write(openAPI) // what can't be written has no reader
+	_, _ = w.Write(openAPI) // fails only if the client has disconnected
 	return nil
 }
 
-// status shows what this node says of itself and of the members.
+// status reports this node's status and its view of the members.
 func (a *api) status(w http.ResponseWriter, _ *request) *problem.Details {
 	s := a.node.Describe()
 	out := kvjson.Status(s)

@@ -36,7 +36,7 @@ func (a *api) watch(w http.ResponseWriter, r *request) *problem.Details {
 func (a *api) admitWatch(ctx context.Context, s *watchStream) *problem.Details {
 	defer a.streams.Add(-1)
 	if a.streams.Add(1) > a.maxStreams {
-		return refuse(kvoncev1.Code_BUSY, "too many HTTP watches (limit %d); retry later or on another node", a.maxStreams)
+		return reject(kvoncev1.Code_BUSY, "too many HTTP watches (limit %d); retry later or on another node", a.maxStreams)
 	}
 	for {
 		p := s.run(ctx)
@@ -70,7 +70,7 @@ func (s *watchStream) run(ctx context.Context) (p *problem.Details) {
 		return s.relay(ctx, frame)
 	})
 	if p == nil && !s.events.started {
-		return refuse(kvoncev1.Code_SHUTTING_DOWN, "the node is shutting down")
+		return reject(kvoncev1.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	return p
 }
@@ -84,7 +84,7 @@ func (s *watchStream) check(frame *kvoncev1.WatchResponse) *problem.Details {
 	// The handler has validated the rest of the request, so the revision is in the future.
 	case resuming && failure.GetCode() == kvoncev1.Code_INVALID_ARGUMENT,
 		resuming && failure == nil && !bytes.Equal(frame.GetIncarnation(), s.query.clusterID):
-		return refuse(kvoncev1.Code_HISTORY_GONE,
+		return reject(kvoncev1.Code_HISTORY_GONE,
 			"Last-Event-ID is from another cluster, or from before a restore; list the keys again")
 	case failure != nil:
 		p := problemOf(failure)
@@ -122,8 +122,8 @@ func (s *watchStream) relay(ctx context.Context, frame *kvoncev1.WatchResponse) 
 	return s.relayChanges(ctx, frame)
 }
 
-// relayChanges writes each frame as one data line. A revision that spans frames therefore arrives as
-// one event, although the node never holds all of it for this client.
+// relayChanges writes each frame as one data line. A revision that spans frames therefore arrives
+// as one event, although the node never holds all of it for this client.
 func (s *watchStream) relayChanges(ctx context.Context, frame *kvoncev1.WatchResponse) error {
 	var data []byte
 	if !s.events.unfinished {
@@ -148,11 +148,13 @@ func (s *watchStream) relayChanges(ctx context.Context, frame *kvoncev1.WatchRes
 
 // report sends a failure as an event, or returns it if it should be the response's status.
 func (s *watchStream) report(ctx context.Context, p *problem.Details) *problem.Details {
-	// Another event would complete the unfinished one. The client gets the failure when it reconnects.
+	// Another event would complete the unfinished one. The client gets the failure when it
+	// reconnects.
 	if p == nil || s.events.unfinished {
 		return nil
 	}
-	// An EventSource never reconnects after an error status, so it gets temporary failures as events.
+	// An EventSource never reconnects after an error status, so it gets temporary failures as
+	// events.
 	temporary := p.Status == http.StatusServiceUnavailable || p.Status == http.StatusGatewayTimeout
 	eventSource := accept.Type(s.request.Header.Values("Accept"), jsonText, eventStreamType) == eventStreamType
 	if !s.events.started && (!temporary || !eventSource) {

@@ -24,7 +24,7 @@ type frames = []*kvoncev1.WatchResponse
 
 // scripted is a node that responds to each watch with the next list of frames.
 type scripted struct {
-	fixed
+	stubNode
 	runs     []frames
 	requests []watchStart
 }
@@ -75,10 +75,11 @@ func listed(revision uint64, partial bool) *kvoncev1.WatchResponse {
 }
 
 func failing(code kvoncev1.Code) *kvoncev1.WatchResponse {
-	return &kvoncev1.WatchResponse{Error: failed(code, kvoncev1.Outcome_REFUSED)}
+	return &kvoncev1.WatchResponse{Error: errorResponse(code, kvoncev1.Outcome_REFUSED)}
 }
 
-// dispatched returns what an EventSource would: "NAME LAST-EVENT-ID KEYS..." for each complete event.
+// dispatched returns the events that an EventSource would dispatch, as "NAME LAST-EVENT-ID KEYS..."
+// for each complete event.
 func dispatched(t *testing.T, w *httptest.ResponseRecorder) (events []string) {
 	require.Equal(t, http.StatusOK, w.Code, w.Body)
 	var name, id, data string
@@ -103,7 +104,7 @@ func dispatched(t *testing.T, w *httptest.ResponseRecorder) (events []string) {
 	return events
 }
 
-func TestWatchParameters(t *testing.T) {
+func TestWatchParametersAreParsedAndValidated(t *testing.T) {
 	for _, c := range []struct {
 		query, id string
 		want      watchStart
@@ -130,7 +131,7 @@ func TestWatchParameters(t *testing.T) {
 	}
 }
 
-func TestWatchHasIDsOnlyAtResumePoints(t *testing.T) {
+func TestWatchSendsEventIDsOnlyAtResumePoints(t *testing.T) {
 	const hostile = "x\r\n\nid: 9\n\n"
 	node := script(frames{opening(5), listed(5, true), listed(5, false), deletions(6, false),
 		deletions(6, true), deletions(6, true, "a", "b"), deletions(6, true, "c"), deletions(7, false), deletions(8, false, hostile)})
@@ -151,7 +152,7 @@ func TestWatchResetsWhenItCannotResume(t *testing.T) {
 	}
 }
 
-func TestWatchFailsMidStream(t *testing.T) {
+func TestWatchReportsOrResetsOnMidStreamFailure(t *testing.T) {
 	behind := frames{opening(1), failing(kvoncev1.Code_HISTORY_GONE)}
 	require.Equal(t, []string{"start c1-1", "reset listing", "listing listing k"},
 		dispatched(t, script(behind, frames{opening(5), listed(5, true)}).get("key=k")))
@@ -169,9 +170,10 @@ func TestEventSourceCanReconnectAfterTemporaryFailures(t *testing.T) {
 	require.Equal(t, http.StatusForbidden, script(frames{failing(kvoncev1.Code_NOT_ALLOWED)}).get("key=k", accept).Code)
 }
 
-// ticking is a node whose watches send a heartbeat every 50 s, which exceeds all of the server's timeouts.
+// ticking is a node whose watches send a heartbeat every 50 s, which exceeds all of the server's
+// timeouts.
 type ticking struct {
-	fixed
+	stubNode
 	watches     atomic.Int64
 	requiresTLS atomic.Bool
 }
@@ -194,7 +196,7 @@ func (n *ticking) Watch(ctx context.Context, _ *kvoncev1.WatchRequest, send func
 }
 
 func servePipes(t *testing.T, n Node, options ...Option) (*http.Server, func(path string) *http.Response) {
-	server, listener := NewServer(n, prometheus.NewRegistry(), options...), make(pipes)
+	server, listener := NewServer(n, prometheus.NewRegistry(), options...), make(pipeListener)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 	return server, func(path string) *http.Response {

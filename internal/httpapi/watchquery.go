@@ -66,7 +66,7 @@ func (r *request) watchedKeys() (start, end []byte, p *problem.Details) {
 	case hasKey && hasPrefix || hasRange == (hasKey || hasPrefix):
 		return nil, nil, badRequest("specify exactly one of key, prefix, or start and end; prefix= watches all keys")
 	case hasKey && key == "":
-		return nil, nil, refuse(kvoncev1.Code_KEY_EMPTY, "the key is empty; prefix= watches all keys")
+		return nil, nil, reject(kvoncev1.Code_KEY_EMPTY, "the key is empty; prefix= watches all keys")
 	case hasKey:
 		return []byte(key), []byte(key + "\x00"), nil
 	case hasPrefix:

@@ -11,17 +11,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// put sets a key. What the key is afterwards tells its entity tag, and whether it is new.
+// put sets a key. It reads the key back in the same transaction to get its entity tag and to learn
+// whether it was created.
 func (a *api) put(w http.ResponseWriter, r *request) *problem.Details {
 	put := &kvoncev1.Put{Key: r.key, Value: r.body, TtlMs: parameter(r, "ttl", 0, parseMilliseconds), ReturnPrevious: parameter(r, "prev", false, parseFlag)}
-	only := &kvoncev1.Range{Start: r.key, End: append(r.key[:len(r.key):len(r.key)], 0), KeysOnly: true}
-	ops, p := a.change(w, r, &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: put}}, &kvoncev1.Op{Kind: &kvoncev1.Op_Range{Range: only}})
+	readBack := &kvoncev1.Range{Start: r.key, End: append(r.key[:len(r.key):len(r.key)], 0), KeysOnly: true}
+	ops, p := a.writeConditionally(w, r, &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: put}}, &kvoncev1.Op{Kind: &kvoncev1.Op_Range{Range: readBack}})
 	if p != nil {
 		return p
 	}
-	now := ops[1].GetKvs()[0]
-	w.Header().Set("ETag", entityTag(now.GetModRevision(), rawForm))
-	if now.GetVersion() == 1 {
+	stored := ops[1].GetKvs()[0]
+	w.Header().Set("ETag", entityTag(stored.GetModRevision(), rawForm))
+	if stored.GetVersion() == 1 {
 		w.WriteHeader(http.StatusCreated)
 		return nil
 	}
@@ -29,10 +30,10 @@ func (a *api) put(w http.ResponseWriter, r *request) *problem.Details {
 	return nil
 }
 
-// remove deletes a key. That there was none is no failure, so that it can be repeated.
+// remove deletes a key. Deleting a missing key succeeds, so the request is safe to retry.
 func (a *api) remove(w http.ResponseWriter, r *request) *problem.Details {
 	d := &kvoncev1.Delete{Key: r.key, ReturnPrevious: parameter(r, "prev", false, parseFlag)}
-	ops, p := a.change(w, r, &kvoncev1.Op{Kind: &kvoncev1.Op_Delete{Delete: d}})
+	ops, p := a.writeConditionally(w, r, &kvoncev1.Op{Kind: &kvoncev1.Op_Delete{Delete: d}})
 	if p != nil {
 		return p
 	}
@@ -40,7 +41,7 @@ func (a *api) remove(w http.ResponseWriter, r *request) *problem.Details {
 	return nil
 }
 
-// writePrevious writes the key as it was, if that was asked for and it was there.
+// writePrevious writes the key's previous value if the client requested it and the key existed.
 func (r *request) writePrevious(w http.ResponseWriter, o *kvoncev1.OpResult) {
 	if o.GetPrevious() == nil {
 		w.WriteHeader(http.StatusNoContent)
@@ -49,26 +50,29 @@ func (r *request) writePrevious(w http.ResponseWriter, o *kvoncev1.OpResult) {
 	r.writeKey(w, o.GetPrevious())
 }
 
-// change does operations on the key of the request if its conditions hold, in one step.
-func (a *api) change(w http.ResponseWriter, r *request, ops ...*kvoncev1.Op) ([]*kvoncev1.OpResult, *problem.Details) {
+// writeConditionally atomically checks the request's preconditions on its key and runs ops if they
+// hold.
+func (a *api) writeConditionally(w http.ResponseWriter, r *request, ops ...*kvoncev1.Op) ([]*kvoncev1.OpResult, *problem.Details) {
 	match, none, p := r.conditions(rawForm, jsonForm)
 	if p != nil {
 		return nil, p
 	}
 	both := match.and(none)
-	if limit := a.node.MaxRequestBytes(); uint64(len(both.revisions)*len(r.key)) > limit { // the transaction has the key for each of them
-		return nil, refuse(kvoncev1.Code_REQUEST_TOO_LARGE, "If-Match and If-None-Match have too many entity tags for a key of %d bytes", len(r.key))
+	// The transaction repeats the key for each tag.
+	if limit := a.node.MaxRequestBytes(); uint64(len(both.revisions)*len(r.key)) > limit {
+		return nil, reject(kvoncev1.Code_REQUEST_TOO_LARGE, "If-Match and If-None-Match have too many entity tags for a key of %d bytes", len(r.key))
 	}
 	out, p := a.write(w, r, both.txn(r.key, ops...))
 	if p == nil && len(out.GetOps()) == 0 {
 		// Replays must be identical across versions, so this wording is fixed.
-		p = refuse(compareFailed, "the key isn't as If-Match or If-None-Match demands")
+		p = reject(compareFailed, "the key isn't as If-Match or If-None-Match demands")
 	}
 	return out.GetOps(), p
 }
 
 func (a *api) increment(w http.ResponseWriter, r *request) *problem.Details {
-	if text := bytes.TrimSpace(r.body); len(text) > 0 && string(text) != "{}" { // some libraries send {} for nothing
+	// Some libraries send {} as an empty body.
+	if text := bytes.TrimSpace(r.body); len(text) > 0 && string(text) != "{}" {
 		return badRequest("an increment takes no request body; pass the amount in the query, as in ?by=5")
 	}
 	by := parameter(r, "by", 1, parseSigned)
@@ -103,8 +107,8 @@ func (a *api) txn(w http.ResponseWriter, r *request) *problem.Details {
 	return nil
 }
 
-// write has a transaction run, and says in headers where it stands in the log. The answer to a request with a key is the same
-// for ever, so it says nothing of the entry that gave it this time.
+// write executes a transaction and reports its revision and log index in headers. The response to a
+// request with an Idempotency-Key omits the index, because every replay must be identical.
 func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev1.CommandResult, *problem.Details) {
 	if r.invalid != nil {
 		return nil, r.invalid
@@ -124,7 +128,7 @@ func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvonce
 	case result.GetInbox() == nil:
 		setNumber(w, "Kvonce-Index", out.GetIndex())
 	default:
-		if p := judge(out); p != nil {
+		if p := keyedWriteProblem(out); p != nil {
 			return nil, p
 		}
 	}
@@ -132,22 +136,23 @@ func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvonce
 	return result, nil
 }
 
-// send goes through the inbox with an Idempotency-Key. Without one nobody can tell a repeat from a new request, so the write is
-// proposed once at most, and POST isn't allowed.
+// send submits a transaction, through the inbox if the request has an Idempotency-Key. Without a
+// key, a retry cannot be distinguished from a new request, so the write is proposed at most once
+// and POST is rejected.
 func (a *api) send(r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.Details) {
 	key, err := idempotencykey.Parse(r.Header)
 	switch {
 	case err != nil:
 		return nil, badRequest("%v", err)
 	case key != "":
-		return a.node.Process(r.Context(), r.callWith(key, t)), nil
+		return a.node.Process(r.Context(), r.keyedRequest(key, t)), nil
 	case r.Method == http.MethodPost:
-		return nil, refuse(keyRequired, "%s requires an Idempotency-Key header so that retries are safe", r.operation.path)
+		return nil, reject(keyRequired, "%s requires an Idempotency-Key header so that retries are safe", r.operation.path)
 	}
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: t}}
 	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED {
-		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // there is no other copy
+		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // there is no other attempt
 	}
 	return out, nil
 }

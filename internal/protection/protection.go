@@ -1,6 +1,7 @@
 // Package protection persists the cluster's access policy: users, roles and TLS requirements.
 //
-// A restarted node enforces this copy until it hears from a leader and recovers its state.
+// A restarted node enforces the persisted policy until it hears from a leader and recovers its
+// state.
 package protection
 
 import (
@@ -18,60 +19,63 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// retryMs is the pause after a write that failed.
+// retryMs is the delay before a failed write of the file is retried.
 const retryMs = 10_000
 
-// ErrDamaged says that the file isn't as it was written.
+// ErrDamaged means that the policy file is corrupt.
 var ErrDamaged = errors.New("file is corrupt")
 
-// Policy is whom a state lets in.
+// Policy holds the access rules and security settings of a replicated state.
 type Policy struct {
-	// Index is the last entry of the state, Time its cluster time in milliseconds.
+	// Index is the state's last applied log index, and Time is its cluster time in milliseconds.
 	Index, Time uint64
 	Rules       *access.Rules
-	// RequireTLS and ClosedMetrics are what the settings say.
+	// RequireTLS and ClosedMetrics reflect the cluster settings. ClosedMetrics means that metrics
+	// require authentication.
 	RequireTLS, ClosedMetrics bool
 }
 
-// open is the policy of a new cluster.
-var open = Policy{Rules: &access.Rules{}}
+// defaultPolicy is the policy of a new cluster, which allows all requests.
+var defaultPolicy = Policy{Rules: &access.Rules{}}
 
 // Of returns the policy of a state.
 func Of(s *fsm.State) Policy {
 	if !s.Born() {
-		return open
+		return defaultPolicy
 	}
 	settings := s.Settings()
 	return Policy{s.Index(), s.Time(), s.Access(), settings[fsm.RequireTLS] == 1, settings[fsm.OpenMetrics] == 0}
 }
 
-// Keeper holds the newest policy that a node has applied. Until that differs from the one of a new cluster there is no file.
+// Keeper holds and persists the newest policy that a node has applied. It creates no file until the
+// policy differs from the default.
 type Keeper struct {
 	file    string
 	newest  atomic.Pointer[Policy]
-	retryAt uint64 // the cluster time at which a write that failed is tried again; 0 for none
+	retryAt uint64 // cluster time at which to retry a failed write, or 0
 }
 
-// NewKeeper returns the keeper of a file, which isn't read yet.
+// NewKeeper returns a Keeper for the given file. It does not read the file; see Load.
 func NewKeeper(file string) *Keeper {
 	k := &Keeper{file: file}
-	k.newest.Store(&open)
+	k.newest.Store(&defaultPolicy)
 	return k
 }
 
-// Policy returns the newest one, with index and time of about its last change. A nil keeper lets everybody in.
+// Policy returns the newest policy. Its Index and Time are approximately those of its last change.
+// A nil Keeper returns the default policy, which allows all requests.
 func (k *Keeper) Policy() Policy {
 	if k == nil {
-		return open
+		return defaultPolicy
 	}
 	return *k.newest.Load()
 }
 
-// Load reads the file, if there is one. It fails with ErrDamaged or an error of the disk.
+// Load reads the file if it exists. It returns ErrDamaged or an I/O error on failure.
 func (k *Keeper) Load() error {
 	b, err := os.ReadFile(k.file)
 	if errors.Is(err, fs.ErrNotExist) {
-		k.newest.Store(&open)
+		k.newest.Store(&defaultPolicy)
 		return nil
 	} else if err != nil {
 		return err
@@ -84,10 +88,11 @@ func (k *Keeper) Load() error {
 	return nil
 }
 
-// Note takes the policy of a state, unless it has a newer one, and writes it down if it has changed. After an error it holds for this process, and
-// a later call writes it. Calls must not overlap.
+// Note adopts p unless the Keeper has a newer policy, and persists it if it has changed. If the
+// write fails, the policy still applies in this process, and a later call retries the write. Note
+// must not be called concurrently.
 func (k *Keeper) Note(p Policy) error {
-	if changed := k.take(p); !changed && (k.retryAt == 0 || p.Time < k.retryAt) {
+	if changed := k.adopt(p); !changed && (k.retryAt == 0 || p.Time < k.retryAt) {
 		return nil
 	}
 	err := durable.WriteFile(k.file, k.Policy().encode())
@@ -97,17 +102,18 @@ func (k *Keeper) Note(p Policy) error {
 	return err
 }
 
-func (k *Keeper) take(p Policy) (changed bool) {
-	was := k.newest.Load()
-	sameSettings := p.RequireTLS == was.RequireTLS && p.ClosedMetrics == was.ClosedMetrics
-	if p.Index <= was.Index || sameSettings && p.Rules == was.Rules { // rules are replaced, never changed
+func (k *Keeper) adopt(p Policy) (changed bool) {
+	current := k.newest.Load()
+	sameSettings := p.RequireTLS == current.RequireTLS && p.ClosedMetrics == current.ClosedMetrics
+	// Rules are immutable, so comparing pointers is safe.
+	if p.Index <= current.Index || sameSettings && p.Rules == current.Rules {
 		return false
 	}
 	k.newest.Store(new(p))
-	return !sameSettings || !bytes.Equal(p.Rules.Append(nil), was.Rules.Append(nil))
+	return !sameSettings || !bytes.Equal(p.Rules.Append(nil), current.Rules.Append(nil))
 }
 
-// encode writes a checksum, and then the fields.
+// encode returns a checksum followed by the encoded fields.
 func (p Policy) encode() []byte {
 	b := p.Rules.Append(canon.AppendUint(canon.AppendUint(nil, p.Index), p.Time))
 	b = canon.AppendBool(canon.AppendBool(b, p.RequireTLS), p.ClosedMetrics)

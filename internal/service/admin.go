@@ -15,10 +15,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// snapshotTimeout bounds a snapshot on demand.
+// snapshotTimeout limits the duration of a snapshot that an operator requests.
 const snapshotTimeout = 5 * time.Minute
 
-// Admin returns what the operator on this machine asks.
+// Admin returns the gRPC service for the local admin socket.
 func (s *Service) Admin(log *slog.Logger) kvoncev1.AdminServer { return &admin{service: s, log: log} }
 
 type admin struct {
@@ -40,13 +40,13 @@ func (a *admin) State(context.Context, *kvoncev1.StateRequest) (*kvoncev1.StateR
 	if err != nil {
 		return nil, err
 	}
-	view, now := k.View(), k.Stats()
+	view, stats := k.View(), k.Stats()
 	r := view.Registry()
 	wall, _ := k.Clock()
 	s := &kvoncev1.StateResponse{
-		NodeId: a.service.self.ID, Leader: now.Leader, Term: now.Term, CommitIndex: now.CommitIndex,
+		NodeId: a.service.self.ID, Leader: stats.Leader, Term: stats.Term, CommitIndex: stats.CommitIndex,
 		AppliedIndex: view.Index(), Digest: view.Digest(), DigestScheme: fsm.DigestScheme,
-		Restores: now.Restores, Revision: view.Revision(), DigestAlarm: now.DigestAlarm,
+		Restores: stats.Restores, Revision: view.Revision(), DigestAlarm: stats.DigestAlarm,
 		Clients: uint64(r.Clients()), Tombstones: uint64(r.Tombstones()), Answers: uint64(r.Answers()),
 		WallMs: wall.UnixMilli(),
 	}
@@ -83,12 +83,12 @@ func (a *admin) ClearAlarm(ctx context.Context, _ *kvoncev1.ClearAlarmRequest) (
 	if err != nil {
 		return nil, err
 	}
-	stood := k.ClearAlarm()
-	if stood {
-		a.service.record(transport.WithClaim(ctx, access.Claim{Local: true}), nil, "admin clear-alarm")
+	wasActive := k.ClearAlarm()
+	if wasActive {
+		a.service.recordAudit(transport.WithClaim(ctx, access.Claim{Local: true}), nil, "admin clear-alarm")
 		a.log.Warn("digest alarm cleared by an operator; resuming snapshot transfers")
 	}
-	return &kvoncev1.ClearAlarmResponse{Stood: stood}, nil
+	return &kvoncev1.ClearAlarmResponse{Stood: wasActive}, nil
 }
 
 // AddAdministrator implements the Admin service.
@@ -102,7 +102,7 @@ func (a *admin) AddAdministrator(ctx context.Context, r *kvoncev1.AddAdministrat
 	return &kvoncev1.AddAdministratorResponse{}, nil
 }
 
-// callLocally runs a command for the operator on this machine, who may do everything.
+// callLocally runs a command on behalf of the local operator, who has all permissions.
 func (s *Service) callLocally(ctx context.Context, c *kvoncev1.Command) *kvoncev1.Response {
 	return s.Call(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
 }

@@ -20,14 +20,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// audited returns a reply that has the audit log record a request too, if this node decides it.
-func (q *requests) audited(who access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+// audited wraps reply so that the request is also recorded in the audit log, if this node decides
+// its outcome.
+func (q *requestHandler) audited(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	if q.audit == nil {
 		return reply
 	}
-	caller := q.caller(who) // the request may remove that user
+	caller := q.callerEvent(claim) // look up the user first, because the request may delete it
 	return func(out *kvoncev1.Response) {
-		for _, e := range q.events(r, out) {
+		for _, e := range q.auditEvents(r, out) {
 			e.User, e.Address = caller.User, caller.Address
 			e.Outcome, e.Code, e.Replayed = out.GetOutcome().String(), out.GetCode().String(), out.GetReplayed()
 			if s := out.GetCommand().GetInbox().GetStatus(); s != 0 {
@@ -39,37 +40,37 @@ func (q *requests) audited(who access.Claim, r *kvoncev1.Request, reply func(*kv
 	}
 }
 
-// caller returns an event with who asks.
-func (q *requests) caller(who access.Claim) audit.Event {
-	if who.Local {
+// callerEvent returns an audit event with the caller's user name and address.
+func (q *requestHandler) callerEvent(claim access.Claim) audit.Event {
+	if claim.Local {
 		return audit.Event{Address: "local"}
 	}
-	e := audit.Event{Address: who.Address}
+	e := audit.Event{Address: claim.Address}
 	view := q.replica.View()
-	if u, ok := view.Access().Who(who, view.Time()); ok {
+	if u, ok := view.Access().Who(claim, view.Time()); ok {
 		e.User = u.Name
 	}
 	return e
 }
 
-// events returns what a request did that is to be recorded: what operators and administrators do, writes if they are asked for, and
-// what was refused to somebody who hasn't the right to it.
-func (q *requests) events(r *kvoncev1.Request, out *kvoncev1.Response) []audit.Event {
+// auditEvents returns the audit events for a request. It covers operator and administrator actions,
+// requests that failed authentication or authorization, and all writes if --audit-writes is set.
+func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response) []audit.Event {
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED && retryable(out.GetCode()) {
-		return nil // another node decides, or a later copy
+		return nil // another node or a later attempt decides the outcome
 	}
 	m := r.GetUnregistered()
 	if w := r.GetWrite(); w != nil {
 		m = w.GetCommand()
 	}
-	refused := slices.Contains([]kvoncev1.Code{kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Code_NOT_ALLOWED, kvoncev1.Code_WRONG_SECRET}, out.GetCode())
+	denied := slices.Contains([]kvoncev1.Code{kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Code_NOT_ALLOWED, kvoncev1.Code_WRONG_SECRET}, out.GetCode())
 	switch {
-	case !refused && (m == nil || !q.audit.Writes() && !operates(m)):
+	case !denied && (m == nil || !q.audit.Writes() && !isPrivileged(m)):
 		return nil
 	case m != nil:
 		c, err := commandOf(m)
 		if err != nil {
-			return nil // it means nothing
+			return nil // the command is invalid
 		}
 		return eventsOf(&c)
 	case r.GetRead() != nil:
@@ -78,8 +79,8 @@ func (q *requests) events(r *kvoncev1.Request, out *kvoncev1.Response) []audit.E
 	return []audit.Event{{Action: "client"}}
 }
 
-// operates tells whether a command is one of operators or administrators.
-func operates(m *kvoncev1.Command) bool {
+// isPrivileged reports whether a command is an operator or administrator action.
+func isPrivileged(m *kvoncev1.Command) bool {
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.Command_SetSettings, *kvoncev1.Command_ChangeAccess:
 		return true
@@ -91,7 +92,7 @@ func operates(m *kvoncev1.Command) bool {
 	return false
 }
 
-// eventsOf returns what a command does, under the names that kvclient has for it.
+// eventsOf returns the audit events for a command. Actions are named after the kvclient commands.
 func eventsOf(c *fsm.Command) (list []audit.Event) {
 	switch {
 	case c.Kind == fsm.SetSettings:
@@ -116,7 +117,7 @@ func eventOfAccess(c *access.Change) audit.Event {
 	case access.SetRole:
 		e := audit.Event{Action: "role set", About: []string{c.Role.Name}}
 		for i := range c.Role.Grants {
-			e.About = append(e.About, plain(c.Role.Grants[i].String()))
+			e.About = append(e.About, quoteIfNeeded(c.Role.Grants[i].String()))
 		}
 		return e
 	case access.RemoveRole:
@@ -135,15 +136,16 @@ func eventOfAccess(c *access.Change) audit.Event {
 	return audit.Event{Action: "auth disable"}
 }
 
-// eventOfCall names the consumer and the message first.
+// eventOfCall returns the audit event for an inbox call. About starts with the consumer and the
+// message key.
 func eventOfCall(c *fsm.Command) audit.Event {
 	x := c.Inbox
-	e := audit.Event{Action: "message", About: []string{plain(x.Name), plain(x.Message)}}
+	e := audit.Event{Action: "message", About: []string{quoteIfNeeded(x.Name), quoteIfNeeded(x.Message)}}
 	switch x.Kind {
 	case inbox.Resolve:
 		e.Action, e.About = "inbox resolve", append(e.About, kvoncev1.Resolve_Verdict(x.Verdict).String())
 	case inbox.Redrive:
-		e.Action, e.About = "inbox redrive", append(e.About, plain(x.NewMessage))
+		e.Action, e.About = "inbox redrive", append(e.About, quoteIfNeeded(x.NewMessage))
 	case inbox.Discard:
 		e.Action = "inbox discard"
 	case inbox.Retry:
@@ -159,7 +161,7 @@ func eventOfCall(c *fsm.Command) audit.Event {
 	case inbox.SetConsumer:
 		e.Action, e.About = "inbox consumer", append(e.About[:1], declaredIn(x)...)
 	default:
-		e.About = append(e.About, namesIn(needsOf(c)[1:])...) // the first is for the consumer
+		e.About = append(e.About, namesIn(needsOf(c)[1:])...) // skip the first need, which is for the consumer
 	}
 	return e
 }
@@ -181,12 +183,12 @@ func declaredIn(x *inbox.Call) (list []string) {
 	return list
 }
 
-// namesIn returns the keys or consumers that some rights are for, each once.
+// namesIn returns the sorted, distinct keys and consumers that the permissions apply to.
 func namesIn(needs []access.Need) (names []string) {
 	for _, n := range needs {
-		name := plain(n.Name)
+		name := quoteIfNeeded(n.Name)
 		if n.Range {
-			name += ".." + plain(n.End)
+			name += ".." + quoteIfNeeded(n.End)
 		}
 		if n.Space != 0 {
 			names = append(names, name)
@@ -196,22 +198,24 @@ func namesIn(needs []access.Need) (names []string) {
 	return slices.Compact(names)
 }
 
-// plain returns a name as it is if it is text, and else in quotes, as in Go.
-func plain(name string) string {
+// quoteIfNeeded returns name unchanged if it is valid UTF-8 and does not start with a quote.
+// Otherwise it returns a Go string literal.
+func quoteIfNeeded(name string) string {
 	if utf8.ValidString(name) && !strings.HasPrefix(name, `"`) {
 		return name
 	}
 	return strconv.Quote(name)
 }
 
-// record has the audit log record a call about the whole cluster, if this node has decided it. The error is what was answered.
-func (s *Service) record(ctx context.Context, err error, action string, about ...string) {
+// recordAudit adds a cluster-wide operation to the audit log, if this node decided its outcome. err
+// is the error that was returned to the caller.
+func (s *Service) recordAudit(ctx context.Context, err error, action string, about ...string) {
 	q := s.started.Load()
 	if q == nil || q.audit == nil || errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition {
 		return
 	}
-	e := q.caller(transport.ClaimOf(ctx))
-	about = slices.DeleteFunc(about, func(name string) bool { return name == "" }) // it wasn't given
+	e := q.callerEvent(transport.ClaimOf(ctx))
+	about = slices.DeleteFunc(about, func(name string) bool { return name == "" }) // drop omitted arguments
 	e.Action, e.About, e.Outcome, e.Code = action, about, kvoncev1.Outcome_REFUSED.String(), kvoncev1.Code_NOT_ALLOWED.String()
 	switch status.Code(err) {
 	case codes.OK:

@@ -16,7 +16,7 @@ import (
 
 func TestAuthenticationErrorsNameTheirCause(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		temporary := user("temporary")
 		temporary[2].GetAddToken().TtlMs = 1000
 		mustCall(t, l, "chief", changes(temporary...))
@@ -24,25 +24,25 @@ func TestAuthenticationErrorsNameTheirCause(t *testing.T) {
 		revoke := &kvoncev1.AccessChange_RemoveToken{RemoveToken: []byte(access.HashOf("reader"))}
 		mustCall(t, l, "chief", changes(&kvoncev1.AccessChange{Kind: revoke}))
 		follower := c.Others(l)[0]
-		c.Applied(follower, l) // until then, it accepts the revoked token
+		c.Applied(follower, l) // until it catches up, the follower accepts the revoked token
 
-		for who, cause := range map[access.Claim]string{
+		for claim, cause := range map[access.Claim]string{
 			{}:                               "no token or client certificate",
 			{Name: "stranger"}:               `common name "stranger" is not a user`,
-			said(""):                         "token is malformed",
-			said("Bearer chief"):             "token is malformed",
+			bearer(""):                       "token is malformed",
+			bearer("Bearer chief"):           "token is malformed",
 			access.ClaimOf("Basic abcd", ""): "token is malformed",
-			said("typo"):                     "token is not recognized",
-			said("reader"):                   "token is not recognized",
-			said("temporary"):                "token has expired",
+			bearer("typo"):                   "token is not recognized",
+			bearer("reader"):                 "token is not recognized",
+			bearer("temporary"):              "token has expired",
 		} {
 			for _, r := range []*kvoncev1.Request{Get("k"), txn()} {
-				out := l.Do(transport.Caller{Claim: who}, r)
+				out := l.Do(transport.Caller{Claim: claim}, r)
 				require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, out.GetCode())
 				require.Contains(t, out.GetMessage(), cause)
 				require.NotRegexp(t, "chief|reader|temporary", out.GetMessage(), "no user or token is disclosed")
 			}
-			_, err := follower.Service.GetSettings(transport.WithClaim(t.Context(), who), nil)
+			_, err := follower.Service.GetSettings(transport.WithClaim(t.Context(), claim), nil)
 			require.Equal(t, codes.Unauthenticated, status.Code(err))
 			require.ErrorContains(t, err, cause)
 		}
@@ -51,7 +51,7 @@ func TestAuthenticationErrorsNameTheirCause(t *testing.T) {
 
 func TestDenialsNameUserPermissionAndResource(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		read := func(r *kvoncev1.InboxRead) *kvoncev1.Request {
 			return &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: &kvoncev1.Read{Kind: &kvoncev1.Read_Inbox{Inbox: r}}}}
 		}
@@ -66,7 +66,7 @@ func TestDenialsNameUserPermissionAndResource(t *testing.T) {
 			mail:                   `read permission for the messages of consumer "mail"`,
 			changes(enable(false)): `administer permission`,
 		} {
-			out := l.Do(transport.Caller{Claim: said("reader")}, r)
+			out := l.Do(transport.Caller{Claim: bearer("reader")}, r)
 			require.Equal(t, kvoncev1.Code_NOT_ALLOWED, out.GetCode())
 			require.Equal(t, "user reader needs the "+want, out.GetMessage())
 		}

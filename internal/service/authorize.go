@@ -41,17 +41,17 @@ func claimFrom(m *kvoncev1.Caller) access.Claim {
 }
 
 // authorize checks the caller's credentials and permissions against a state.
-func authorize(view *fsm.State, who access.Claim, needs ...access.Need) error {
-	return authorizeAt(view.Access(), view.Time(), who, needs...)
+func authorize(view *fsm.State, claim access.Claim, needs ...access.Need) error {
+	return authorizeAt(view.Access(), view.Time(), claim, needs...)
 }
 
-func authorizeAt(rules *access.Rules, now uint64, who access.Claim, needs ...access.Need) error {
-	if !rules.Enabled || who.Local {
+func authorizeAt(rules *access.Rules, now uint64, claim access.Claim, needs ...access.Need) error {
+	if !rules.Enabled || claim.Local {
 		return nil
 	}
-	u, ok := rules.Who(who, now)
+	u, ok := rules.Who(claim, now)
 	if !ok {
-		return fmt.Errorf("%w: %s", errUnauthenticated, rules.Diagnose(who))
+		return fmt.Errorf("%w: %s", errUnauthenticated, rules.Diagnose(claim))
 	}
 	for _, n := range needs {
 		if !rules.May(u, n) {
@@ -69,46 +69,48 @@ func (s *Service) UserOf(c transport.Caller) string {
 	if q == nil || !q.replica.View().Access().Enabled {
 		return ""
 	}
-	return q.caller(c.Claim).User
+	return q.callerEvent(c.Claim).User
 }
 
-// Refusal is the answer to a caller who lacks a right to the whole cluster, which a path needs, and nil to one who has it.
-func (s *Service) Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response {
-	err := s.authorizeCluster(ctx, right)
+// Refusal checks that the caller has the cluster-wide permission that an HTTP path requires. It
+// returns nil if so. Otherwise it audits the denial and returns an error response.
+func (s *Service) Refusal(ctx context.Context, permission access.Right, path string) *kvoncev1.Response {
+	err := s.authorizeCluster(ctx, permission)
 	if err == nil {
 		return nil
 	}
-	s.record(ctx, statusOf(err), "read", path)
+	s.recordAudit(ctx, statusOf(err), "read", path)
 	return responseToError(err)
 }
 
 // authorizeCluster checks a cluster-wide permission.
-func (s *Service) authorizeCluster(ctx context.Context, right access.Right) error {
-	who := transport.ClaimOf(ctx)
+func (s *Service) authorizeCluster(ctx context.Context, permission access.Right) error {
+	claim := transport.ClaimOf(ctx)
 	check := func() error {
 		p := s.policy()
-		return authorizeAt(p.Rules, p.Time, who, access.Need{Right: right})
+		return authorizeAt(p.Rules, p.Time, claim, access.Need{Right: permission})
 	}
 	err := check()
-	if q := s.started.Load(); q != nil && unknownToken(who, err) {
+	if q := s.started.Load(); q != nil && unknownToken(claim, err) {
 		q.catchUp(ctx)
 		return check()
 	}
 	return err
 }
 
-// policy returns that of the state, unless the node has known a newer one before it started.
+// policy returns the access policy of the current state, or the persisted policy if that is newer,
+// as it can be after a restart.
 func (s *Service) policy() protection.Policy {
-	kept := s.self.Protection.Policy()
-	if q := s.started.Load(); q != nil && q.replica.View().Index() >= kept.Index {
+	persisted := s.self.Protection.Policy()
+	if q := s.started.Load(); q != nil && q.replica.View().Index() >= persisted.Index {
 		return protection.Of(q.replica.View())
 	}
-	return kept
+	return persisted
 }
 
-// permit refuses a caller who lacks a right to the whole cluster, with a gRPC status.
-func (s *Service) permit(ctx context.Context, right access.Right) error {
-	return statusOf(s.authorizeCluster(ctx, right))
+// requirePermission returns a gRPC status error if the caller lacks a cluster-wide permission.
+func (s *Service) requirePermission(ctx context.Context, permission access.Right) error {
+	return statusOf(s.authorizeCluster(ctx, permission))
 }
 
 func statusOf(err error) error {
@@ -121,9 +123,11 @@ func statusOf(err error) error {
 	return status.Error(codes.PermissionDenied, err.Error())
 }
 
-// admit refuses a command that the state doesn't know at its feature level, so that no older version finds it in the log, one that the caller
-// hasn't the right to, and one that would cut nodes off. Only a leader surely knows all that; another node says that it doesn't lead.
-func (q *requests) admit(who access.Claim, c *fsm.Command) error {
+// admit validates a command before it is proposed. It rejects a command that needs a higher feature
+// level, so that older versions never see it in the log. It also rejects one that the caller is not
+// authorized for, or that would disconnect nodes. Only the leader has the current state for these
+// checks, so other nodes report that they are not the leader.
+func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 	if err := q.replica.Leads(); err != nil {
 		return err
 	}
@@ -132,22 +136,22 @@ func (q *requests) admit(who access.Claim, c *fsm.Command) error {
 		return &levelError{needs, has}
 	}
 	if view.Access().Enabled {
-		if err := authorize(view, who, needsOf(c)...); err != nil {
+		if err := authorize(view, claim, needsOf(c)...); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(checkLockout(view, who, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
+	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
 }
 
-// admitClient refuses who isn't a user, for requests that need no other right.
-func (q *requests) admitClient(who access.Claim) error {
+// admitClient authenticates the caller of a request that needs no specific permission.
+func (q *requestHandler) admitClient(claim access.Claim) error {
 	if err := q.replica.Leads(); err != nil {
 		return err
 	}
-	return authorize(q.replica.View(), who)
+	return authorize(q.replica.View(), claim)
 }
 
-// needsOf returns the rights that a command needs.
+// needsOf returns the permissions that a command requires.
 func needsOf(c *fsm.Command) (needs []access.Need) {
 	switch {
 	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess:
@@ -169,23 +173,24 @@ func needsOf(c *fsm.Command) (needs []access.Need) {
 }
 
 func needOf(o *fsm.Op) access.Need {
-	right := access.Write
+	permission := access.Write
 	if o.Kind == fsm.Get || o.Kind == fsm.ReadRange || o.Kind == fsm.CheckLock {
-		right = access.Read
+		permission = access.Read
 	}
 	if o.Kind == fsm.JoinLock || o.Kind == fsm.TryLock {
 		start, end := fsm.LockRange(o.Key)
-		return needOfRange(right, []byte(start), []byte(end))
+		return needOfRange(permission, []byte(start), []byte(end))
 	}
 	if o.Kind == fsm.DeleteRange || o.Kind == fsm.ReadRange {
-		return needOfRange(right, o.Key, o.End)
+		return needOfRange(permission, o.Key, o.End)
 	}
-	return access.Need{Right: right, Space: access.Keys, Name: string(o.Key)}
+	return access.Need{Right: permission, Space: access.Keys, Name: string(o.Key)}
 }
 
-// needOfRange takes a range that has room for one key alone for that key.
-func needOfRange(right access.Right, start, end []byte) access.Need {
-	n := access.Need{Right: right, Space: access.Keys, Name: string(start)}
+// needOfRange returns the permission required for a key range. A range that can contain only one
+// key is treated as that key.
+func needOfRange(permission access.Right, start, end []byte) access.Need {
+	n := access.Need{Right: permission, Space: access.Keys, Name: string(start)}
 	if string(end) != n.Name+"\x00" {
 		n.Range, n.End = true, string(end)
 	}
@@ -197,7 +202,8 @@ var operatorCalls = []inbox.Kind{
 	inbox.Resolve, inbox.Redrive, inbox.Retry, inbox.Pause, inbox.Resume, inbox.PauseAll, inbox.ResumeAll,
 }
 
-// needOfCall returns what a call of the inbox needs besides its transaction. A key of the HTTP interface needs nothing.
+// needOfCall returns the permissions that an inbox call requires, excluding its transaction.
+// Recording an HTTP Idempotency-Key requires none.
 func needOfCall(c *inbox.Call) []access.Need {
 	switch {
 	case c.Scope == inbox.ScopeHTTP:
@@ -205,12 +211,13 @@ func needOfCall(c *inbox.Call) []access.Need {
 	case slices.Contains(operatorCalls, c.Kind):
 		return []access.Need{{Right: access.Operate}}
 	}
-	// Workers discard dead letters whose senders they have told, and declare their own retention.
+	// Workers may make these calls too: they discard a dead letter after notifying its sender, and
+	// they declare their own retention.
 	operators := c.Kind == inbox.Discard || c.Kind == inbox.SetConsumer
 	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: operators}}
 }
 
-// needOfRead returns what a read needs.
+// needOfRead returns the permission that a read requires.
 func needOfRead(m *kvoncev1.Read) access.Need {
 	n := access.Need{Right: access.Read, Space: access.Keys}
 	switch k := m.GetKind().(type) {
@@ -232,9 +239,10 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 	return n
 }
 
-// verifier returns what proves the requests of a registered client. A client that a user has registered belongs to that user: with
-// another's token the secret isn't the right one. One that was registered while there were no users belongs to whoever has its secret.
-func (q *requests) verifier(c transport.Caller) registry.Verifier {
+// verifier returns the value that authenticates a registered client's requests. A client registered
+// by a user is bound to that user, so its secret does not match when sent with another user's
+// token. A client registered before authentication was enabled needs only its secret.
+func (q *requestHandler) verifier(c transport.Caller) registry.Verifier {
 	view := q.replica.View()
 	u, ok := view.Access().Who(c.Claim, view.Time())
 	if !ok {
@@ -246,7 +254,7 @@ func (q *requests) verifier(c transport.Caller) registry.Verifier {
 	return ownedBy(u.Name, c.Verifier)
 }
 
-// ownedBy returns the verifier of a client that belongs to a user.
+// ownedBy derives the verifier that binds a client to a user.
 func ownedBy(user string, v registry.Verifier) registry.Verifier {
 	return sha256.Sum256(append(canon.AppendBytes([]byte("kvonce registration\x00"), user), v[:]...))
 }

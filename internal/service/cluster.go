@@ -19,7 +19,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxListed is how many clients one call lists.
+// maxListed is the maximum number of items in one page of a listing.
 const maxListed = 1000
 
 // Welcome implements transport.Backend.
@@ -38,8 +38,8 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	w.Incarnation = incarnation[:]
 	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(incarnation[:]) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
-		if last, ok := view.Replaces(fsm.Incarnation(want)); ok { // its length was checked
-			if !view.Established() { // it may never get a quorum, and a client that follows cannot go back
+		if last, ok := view.Replaces(fsm.Incarnation(want)); ok { // the length of want was validated earlier
+			if !view.Established() { // it may never reach a quorum, and a client that switches to it cannot switch back
 				w.Code, w.Incarnation, w.Message = kvoncev1.Code_NOT_READY, nil, "the restored cluster has not started yet"
 				return w
 			}
@@ -72,7 +72,7 @@ func (s *Service) Status(ctx context.Context, _ *kvoncev1.StatusRequest) (*kvonc
 	return out, nil
 }
 
-// restricted returns what everybody may know of a status.
+// restricted returns the part of a status that callers without the monitor permission may see.
 func restricted(s *kvoncev1.StatusResponse) *kvoncev1.StatusResponse {
 	out := &kvoncev1.StatusResponse{Restricted: true, NodeId: s.GetNodeId(), ClusterName: s.GetClusterName(), Incarnation: s.GetIncarnation(),
 		Leader: s.GetLeader(), Role: s.GetRole(), Term: s.GetTerm(), Ready: s.GetReady(), AppliedIndex: s.GetAppliedIndex()}
@@ -84,8 +84,9 @@ func restricted(s *kvoncev1.StatusResponse) *kvoncev1.StatusResponse {
 
 var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 
-// arrived returns the replica once it has a state to show, and nil before.
-func (s *Service) arrived() *replica.Replica {
+// loadedReplica returns the replica once it is initialized and has replayed the history from before
+// this node joined. Until then it returns nil.
+func (s *Service) loadedReplica() *replica.Replica {
 	if q := s.started.Load(); q != nil && q.replica.View().Born() && q.replica.Arrived() {
 		return q.replica
 	}
@@ -93,9 +94,9 @@ func (s *Service) arrived() *replica.Replica {
 }
 
 // authorizedReplica checks a cluster-wide permission and returns the replica once it is ready.
-func (s *Service) authorizedReplica(ctx context.Context, right access.Right) (*replica.Replica, error) {
-	k := s.arrived() // before the rights, which may be of long ago until then
-	if err := s.permit(ctx, right); err != nil {
+func (s *Service) authorizedReplica(ctx context.Context, permission access.Right) (*replica.Replica, error) {
+	k := s.loadedReplica() // check first, because the rules may be stale until it is loaded
+	if err := s.requirePermission(ctx, permission); err != nil {
 		return nil, err
 	}
 	if k == nil {
@@ -108,7 +109,7 @@ func (s *Service) authorizedReplica(ctx context.Context, right access.Right) (*r
 func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error) {
 	k, err := s.authorizedReplica(ctx, access.Monitor)
 	if err != nil {
-		s.record(ctx, err, "clients")
+		s.recordAudit(ctx, err, "clients")
 		return nil, err
 	}
 	limit := r.GetLimit()
@@ -133,7 +134,7 @@ func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsReques
 func (s *Service) GetSettings(ctx context.Context, _ *kvoncev1.GetSettingsRequest) (*kvoncev1.GetSettingsResponse, error) {
 	k, err := s.authorizedReplica(ctx, access.Monitor)
 	if err != nil {
-		s.record(ctx, err, "settings list")
+		s.recordAudit(ctx, err, "settings list")
 		return nil, err
 	}
 	return &kvoncev1.GetSettingsResponse{Settings: settingsOf(k.View())}, nil
@@ -151,7 +152,7 @@ func settingsOf(view *fsm.State) (list []*kvoncev1.SettingInfo) {
 // TransferLeader implements transport.Backend.
 func (s *Service) TransferLeader(ctx context.Context, r *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
 	out, err := s.transfer(ctx, r)
-	s.record(ctx, err, "member transfer-leader", r.GetNodeId())
+	s.recordAudit(ctx, err, "member transfer-leader", r.GetNodeId())
 	return out, err
 }
 
@@ -163,7 +164,7 @@ func (s *Service) transfer(ctx context.Context, r *kvoncev1.TransferLeaderReques
 	if !k.Stats().Leader {
 		return nil, status.Error(codes.FailedPrecondition, replica.ErrNotLeader.Error())
 	}
-	if r.GetNodeId() == s.self.ID { // raft would take it for a failure, after which transfers rest
+	if r.GetNodeId() == s.self.ID { // Raft would treat this as a failure, which delays later transfers
 		return &kvoncev1.TransferLeaderResponse{Leader: k.Leader()}, nil
 	}
 	if err := k.TransferTo(ctx, r.GetNodeId()); errors.Is(err, raftguard.ErrTransferOpen) {
@@ -174,7 +175,8 @@ func (s *Service) transfer(ctx context.Context, r *kvoncev1.TransferLeaderReques
 	return &kvoncev1.TransferLeaderResponse{Leader: k.NextLeader(ctx)}, nil
 }
 
-// onLeader runs a change of the membership where it can be made.
+// onLeader runs a membership change if this node is the leader and the caller is an administrator.
+// It converts errors to gRPC statuses.
 func (s *Service) onLeader(ctx context.Context, f func(*replica.Replica) error) error {
 	k, err := s.authorizedReplica(ctx, access.Administer)
 	if err != nil {
@@ -202,20 +204,20 @@ func (s *Service) AddMember(ctx context.Context, r *kvoncev1.AddMemberRequest) (
 		name, change = "member update", (*replica.Replica).UpdateMember
 	}
 	err := s.onLeader(ctx, func(k *replica.Replica) error { return change(k, ctx, r.GetNodeId(), r.GetRaftAddress()) })
-	s.record(ctx, err, name, r.GetNodeId(), r.GetRaftAddress())
+	s.recordAudit(ctx, err, name, r.GetNodeId(), r.GetRaftAddress())
 	return &kvoncev1.AddMemberResponse{}, err
 }
 
 // PromoteMember implements transport.Backend.
 func (s *Service) PromoteMember(ctx context.Context, r *kvoncev1.PromoteMemberRequest) (*kvoncev1.PromoteMemberResponse, error) {
 	err := s.onLeader(ctx, func(k *replica.Replica) error { return k.PromoteMember(ctx, r.GetNodeId()) })
-	s.record(ctx, err, "member promote", r.GetNodeId())
+	s.recordAudit(ctx, err, "member promote", r.GetNodeId())
 	return &kvoncev1.PromoteMemberResponse{}, err
 }
 
 // RemoveMember implements transport.Backend.
 func (s *Service) RemoveMember(ctx context.Context, r *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
 	err := s.onLeader(ctx, func(k *replica.Replica) error { return k.RemoveMember(ctx, r.GetNodeId()) })
-	s.record(ctx, err, "member remove", r.GetNodeId())
+	s.recordAudit(ctx, err, "member remove", r.GetNodeId())
 	return &kvoncev1.RemoveMemberResponse{}, err
 }

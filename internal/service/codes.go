@@ -14,7 +14,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// registryCodes maps what the registry decides to the codes of the wire. Done isn't here: its answer tells.
+// registryCodes maps client registry results to wire codes. Done is absent because its code depends
+// on the stored response.
 var registryCodes = map[registry.Code]kvoncev1.Code{
 	registry.Invalid:        kvoncev1.Code_INVALID,
 	registry.WrongSecret:    kvoncev1.Code_WRONG_SECRET,
@@ -32,7 +33,7 @@ var registryCodes = map[registry.Code]kvoncev1.Code{
 	registry.ClientsFull:    kvoncev1.Code_CLIENTS_FULL,
 }
 
-// failureCodes maps why a command had no effect.
+// failureCodes maps state machine failures to wire codes.
 var failureCodes = map[fsm.Failure]kvoncev1.Code{
 	fsm.NotANumber:      kvoncev1.Code_NOT_A_NUMBER,
 	fsm.Overflow:        kvoncev1.Code_OVERFLOW,
@@ -142,11 +143,11 @@ var recordedMessages = map[kvoncev1.Code]string{
 		"at most %d bytes are allowed (setting inbox_result_bytes): result",
 }
 
-// outcomeTo maps outcomes; the numbers are the same, and a test holds them together.
+// outcomeTo converts an outcome to its wire form. A test checks that the enum values match.
 func outcomeTo(o registry.Outcome) kvoncev1.Outcome { return kvoncev1.Outcome(o) }
 
-// refusals maps the errors of a proposal or read to code and outcome.
-var refusals = []struct {
+// rejections maps the errors of a proposal or read to a code and an outcome.
+var rejections = []struct {
 	err     error
 	code    kvoncev1.Code
 	outcome kvoncev1.Outcome
@@ -165,8 +166,8 @@ var refusals = []struct {
 	{replica.ErrTimeout, kvoncev1.Code_TIMEOUT, kvoncev1.Outcome_UNKNOWN},
 }
 
-// responseToError makes the response for a request that the log didn't decide. An error that isn't in the table is
-// unknown: claiming less than one knows is never wrong.
+// responseToError builds the response for a request that failed without a result from the state
+// machine. An unrecognized error gets the outcome UNKNOWN, which is always safe to report.
 func responseToError(err error) *kvoncev1.Response {
 	out := &kvoncev1.Response{Code: kvoncev1.Code_LEADERSHIP_LOST, Outcome: kvoncev1.Outcome_UNKNOWN, Message: err.Error()}
 	if _, ok := errors.AsType[*invalidError](err); ok {
@@ -185,7 +186,7 @@ func responseToError(err error) *kvoncev1.Response {
 		out.Code, out.Outcome = kvoncev1.Code_UNKNOWN_COMMAND, kvoncev1.Outcome_REFUSED
 		return out
 	}
-	for _, r := range refusals {
+	for _, r := range rejections {
 		if errors.Is(err, r.err) {
 			out.Code, out.Outcome = r.code, r.outcome
 			return out
@@ -194,7 +195,7 @@ func responseToError(err error) *kvoncev1.Response {
 	return out
 }
 
-// responseTo makes the response for what the log decided.
+// responseTo builds the response for a result from the state machine.
 func responseTo(r *fsm.Result) *kvoncev1.Response {
 	out := &kvoncev1.Response{Outcome: outcomeTo(r.Outcome), Replayed: r.Replayed, Index: r.Index, Term: r.Term,
 		RetryAfterMs: r.RetryAfter, ClusterTimeMs: r.Time, ExpectedSequence: r.Expected, Limit: r.Limit}
@@ -219,13 +220,13 @@ func responseTo(r *fsm.Result) *kvoncev1.Response {
 		if a.Inbox == nil {
 			return out
 		}
-		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // that it was recorded changes nothing about the effect
+		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // the failure was recorded, but the command had no effect
 	}
 	out.Result = &kvoncev1.Response_Command{Command: commandResultTo(a)}
 	return out
 }
 
-// detail names what is at fault, where the message of the code doesn't.
+// detail returns a suffix that names the offending field or limit, if the code's message does not.
 func detail(a *fsm.Answer) string {
 	switch {
 	case a.Failure == fsm.InvalidSetting:
@@ -252,7 +253,7 @@ func detail(a *fsm.Answer) string {
 	return ""
 }
 
-// rangeOf says what values a setting may have.
+// rangeOf describes the valid range of a setting.
 func rangeOf(name string) string {
 	s, ok := fsm.SettingByName(name)
 	if !ok {

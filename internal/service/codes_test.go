@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Every verdict of the core has a code on the wire, and every code of the wire that a node says has its words.
+// Every registry result and state machine failure has a wire code and a message, and every wire
+// code can be returned by a node.
 func TestCodesAreMappedExhaustively(t *testing.T) {
 	decisions := constantsOf[registry.Code](t)
 	delete(decisions, "Done")
@@ -26,19 +27,19 @@ func TestCodesAreMappedExhaustively(t *testing.T) {
 	}
 	delete(failures, "inbox.MaxCode")
 	requireMapped(t, failures, failureCodes)
-	said := map[kvoncev1.Code]bool{kvoncev1.Code_OK: true, kvoncev1.Code_CODE_UNSPECIFIED: true,
+	returned := map[kvoncev1.Code]bool{kvoncev1.Code_OK: true, kvoncev1.Code_CODE_UNSPECIFIED: true,
 		kvoncev1.Code_WRONG_CLUSTER: true, kvoncev1.Code_INVALID_ARGUMENT: true, responseToError(&permissionError{}).GetCode(): true}
 	for _, c := range registryCodes {
-		said[c] = true
+		returned[c] = true
 	}
 	for _, c := range failureCodes {
-		said[c] = true
+		returned[c] = true
 	}
-	for _, r := range refusals {
-		said[r.code] = true
+	for _, r := range rejections {
+		returned[r.code] = true
 	}
 	for n, name := range kvoncev1.Code_name {
-		require.True(t, said[kvoncev1.Code(n)], "nobody says %s", name)
+		require.True(t, returned[kvoncev1.Code(n)], "no node returns %s", name)
 	}
 }
 
@@ -51,8 +52,9 @@ func requireMapped[T comparable](t *testing.T, constants map[string]T, table map
 	require.Len(t, table, len(constants))
 }
 
-// The numbers that are carried over without a table are the same on both sides.
-func TestNumbersOfCoreAndWireAgree(t *testing.T) {
+// Enums that are converted by a cast instead of a table have the same values in the state machine
+// and on the wire.
+func TestEnumValuesMatchWireProtocol(t *testing.T) {
 	for core, wire := range map[registry.Outcome]kvoncev1.Outcome{
 		registry.Applied: kvoncev1.Outcome_APPLIED, registry.NotApplied: kvoncev1.Outcome_NOT_APPLIED,
 		registry.Refused: kvoncev1.Outcome_REFUSED, registry.Unknown: kvoncev1.Outcome_UNKNOWN,
@@ -128,6 +130,6 @@ func TestInboxFullNamesQuotaAndRemedy(t *testing.T) {
 	require.Regexp(t, `^inbox quota exceeded \(inbox_memory_bytes=10\); .*dead letters.*kvclient settings set`, failureMessage(a))
 }
 
-func TestUnknownNameSaysWhatIsMissing(t *testing.T) {
+func TestUnknownNameErrorNamesTheKindOfObject(t *testing.T) {
 	require.Equal(t, "no such role; see 'kvclient role list'", failureMessage(&fsm.Answer{Failure: fsm.NameUnknown, Detail: "role"}))
 }

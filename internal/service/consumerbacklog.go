@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// abandonedAfter is how long an unfinished message stays pending without a worker. Some are never
-	// redelivered, such as a failed HTTP request or yesterday's cron job, and must not keep an alert
-	// firing for their whole retention.
+	// abandonedAfter is how long an unfinished message stays pending without a worker. Some are
+	// never redelivered, such as a failed HTTP request or yesterday's cron job, and must not keep
+	// an alert firing for their whole retention.
 	abandonedAfter = time.Hour
 	// scanRestFactor limits scans to 2% of a CPU, however large the inbox or frequent the scrapes.
 	scanRestFactor = 50
@@ -70,8 +70,8 @@ func (c *backlogCache) read(currentView func() *fsm.State) (named []Backlog, oth
 	return c.named, c.others
 }
 
-// scanBacklogs returns the most urgent consumers and the sum of the others. It visits no finished
-// message.
+// scanBacklogs returns the most urgent consumers and the sum of the others. It does not visit
+// finished messages.
 func scanBacklogs(box *inbox.Inbox, now uint64) (named []Backlog, others Backlog) {
 	box.Consumers(consumerOf(nil), func(c *inbox.Consumer) bool {
 		backlog := backlogOf(box, c.ConsumerKey, now)

@@ -16,7 +16,7 @@ func TestPendingTimeGrowsOnAnIdleCluster(t *testing.T) {
 	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		leader := c.Leader()
 		begin := &kvoncev1.Begin{Owner: []byte("worker of a test"), LeaseMs: 1000, External: true, SpanMs: 86_400_000}
-		out := leader.Do(transport.Caller{}, about("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: begin}}))
+		out := leader.Do(transport.Caller{}, inboxRequest("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: begin}}))
 		require.Equal(t, kvoncev1.Code_OK, out.GetCode(), out.GetMessage())
 		time.Sleep(3 * time.Minute) // in simulated time
 		backlogs := leader.Service.ConsumerStats(t.Context()).Backlogs

@@ -9,7 +9,8 @@ import (
 // MaxNamedConsumers bounds the cardinality of each per-consumer metric.
 const MaxNamedConsumers = 100
 
-// ConsumerStats holds the figures of at most MaxNamedConsumers consumers, and totals for the others.
+// ConsumerStats holds the statistics of at most MaxNamedConsumers consumers, and totals for the
+// others.
 type ConsumerStats struct {
 	Backlogs     []Backlog
 	OtherBacklog Backlog
@@ -17,7 +18,7 @@ type ConsumerStats struct {
 	OtherCalls   CallCounts
 }
 
-// ConsumerStats returns the per-consumer figures. Metrics may be public while consumer names are
+// ConsumerStats returns the per-consumer statistics. Metrics may be public while consumer names are
 // not, so a caller without the monitor permission gets only the totals.
 func (s *Service) ConsumerStats(ctx context.Context) (stats ConsumerStats) {
 	q := s.started.Load()

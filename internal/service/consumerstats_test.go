@@ -13,7 +13,7 @@ import (
 
 const minuteMs = 60_000
 
-func TestPendingDuration(t *testing.T) {
+func TestPendingDurationEndsAtLatestActivity(t *testing.T) {
 	const now = 100 * minuteMs
 	for name, c := range map[string]struct {
 		record   inbox.Record
@@ -50,7 +50,7 @@ func busyInbox(t testing.TB, consumers int) (box *inbox.Inbox, now uint64) {
 	return box, now
 }
 
-func TestStuckConsumerIsNamedAmongMany(t *testing.T) {
+func TestBacklogScanRanksStuckConsumerFirst(t *testing.T) {
 	named, others := scanBacklogs(busyInbox(t, 5000))
 	require.Len(t, named, MaxNamedConsumers)
 	require.Equal(t, Backlog{Consumer: "005000", Pending: 1, LongestPending: time.Hour}, named[0])

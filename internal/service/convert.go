@@ -9,9 +9,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The wire and the log share no structs: what a client sends is translated here, and only here.
+// The wire protocol and the Raft log use separate types. This file converts between them.
 
-// invalidError says which field of a request is invalid.
+// invalidError reports an invalid field in a request.
 type invalidError struct{ field, reason string }
 
 func (e *invalidError) Error() string { return e.field + " " + e.reason }
@@ -20,26 +20,26 @@ func invalid(field, reason string, args ...any) error {
 	return &invalidError{field, fmt.Sprintf(reason, args...)}
 }
 
-// keyTooLongError says which name in a request is longer than it may be.
+// keyTooLongError reports that a key or name in a request exceeds its length limit.
 type keyTooLongError struct {
-	field string
-	has   int
-	limit uint64
+	field  string
+	length int
+	limit  uint64
 }
 
 func (e *keyTooLongError) Error() string {
-	return fmt.Sprintf("%s has %d bytes; the limit is %d", e.field, e.has, e.limit)
+	return fmt.Sprintf("%s has %d bytes; the limit is %d", e.field, e.length, e.limit)
 }
 
-// encodeCommand returns a command with its canonical bytes.
+// encodeCommand converts a wire command, and returns it with its canonical encoding.
 func encodeCommand(m *kvoncev1.Command) (c fsm.Command, b []byte, err error) {
 	if c, err = commandOf(m); err == nil {
-		b, err = encoded(&c)
+		b, err = encodeWithinLimit(&c)
 	}
 	return c, b, err
 }
 
-func encoded(c *fsm.Command) ([]byte, error) {
+func encodeWithinLimit(c *fsm.Command) ([]byte, error) {
 	b := c.Encode()
 	if len(b) > fsm.MaxCommandBytes {
 		return nil, fmt.Errorf("%w: command has %d bytes; the limit is %d", replica.ErrTooLarge, len(b), fsm.MaxCommandBytes)
@@ -193,7 +193,7 @@ func opsOf(field string, ms []*kvoncev1.Op) (ops []fsm.Op, err error) {
 
 func compareOf(m *kvoncev1.Compare) (c fsm.Compare, err error) {
 	c.Key = m.GetKey()
-	c.Relation = fsm.Relation(m.GetRelation()) // the numbers are the same; a test holds them together
+	c.Relation = fsm.Relation(m.GetRelation()) // a test checks that the enum values match
 	if c.Relation < fsm.Equal || c.Relation > fsm.Greater {
 		return c, invalid("compare.relation", "is %d, must be 1 to 4", m.GetRelation())
 	}
@@ -273,7 +273,8 @@ func commandResultTo(a *fsm.Answer) *kvoncev1.CommandResult {
 	return out
 }
 
-// opResultTo gives a single key as the previous one and the keys of a page as a list: an operation has one or the other.
+// opResultTo converts an operation's result to its wire form. The keys of a range read go in Kvs,
+// and the single key of any other operation goes in Previous.
 func opResultTo(o *fsm.OpResult) *kvoncev1.OpResult {
 	out := &kvoncev1.OpResult{Deleted: o.Deleted, Number: o.Number, Length: o.Length, More: o.More}
 	if o.Page {

@@ -43,7 +43,8 @@ func accessChangesOf(m *kvoncev1.ChangeAccess) (changes []access.Change, err err
 	return changes, nil
 }
 
-// roleOf translates a role. The numbers of rights and spaces are the same; a test holds them together.
+// roleOf converts a role from its wire form. A test checks that the enum values for permissions and
+// namespaces match.
 func roleOf(m *kvoncev1.Role) access.Role {
 	r := access.Role{Name: m.GetName()}
 	for _, g := range m.GetGrants() {

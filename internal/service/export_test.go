@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What tests on whole clusters reach of the inside.
+// Internals exported for the cluster tests in package service_test.
 
 const (
 	IdentityLevel = identityLevel
@@ -22,7 +22,8 @@ var (
 	Invalid           = invalid
 )
 
-// ProposeIdempotent has a keyed write run as the command that it was when it came.
+// ProposeIdempotent proposes a keyed write using a command that was built earlier, as if the write
+// had been in flight since then.
 func (s *Service) ProposeIdempotent(ctx context.Context, r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) *kvoncev1.Response {
 	return await(ctx, func(reply func(*kvoncev1.Response)) {
 		if err := s.started.Load().proposeIdempotent(r, command, reply); err != nil {
@@ -31,7 +32,7 @@ func (s *Service) ProposeIdempotent(ctx context.Context, r *kvoncev1.ProcessKeye
 	})
 }
 
-// Beside returns a service with the same replica that asks others.
+// Beside returns a second Service for an existing replica, which uses the given Remotes.
 func Beside(r *replica.Replica, remotes Remotes) *Service {
 	s := New(Identity{}, nil)
 	s.Start(r, remotes)

@@ -6,7 +6,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// levelError says that a command needs a higher feature level than the cluster has.
+// levelError reports that a command needs a higher feature level than the cluster has.
 type levelError struct{ needs, has uint64 }
 
 func (e *levelError) Error() string {
@@ -15,9 +15,10 @@ func (e *levelError) Error() string {
 		e.needs, e.has)
 }
 
-// explain returns what a leader answered to a command that was passed on. One of an older version calls invalid what it doesn't know,
-// and this node knows what it waits for.
-func (q *requests) explain(out *kvoncev1.Response, m *kvoncev1.Command) *kvoncev1.Response {
+// clarifyLevelError returns the leader's response to a forwarded command. An older leader rejects a
+// command that it does not know as invalid. If the real cause is the feature level, the response is
+// replaced by an error that explains this.
+func (q *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.Command) *kvoncev1.Response {
 	if out.GetCode() != kvoncev1.Code_INVALID_ARGUMENT {
 		return out
 	}

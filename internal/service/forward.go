@@ -11,12 +11,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Call answers one request of a caller without a client, on any node: reads from this one, and what needs the leader by passing
-// it on, once at most. When it was sent and no answer came, the outcome is unknown, and it isn't sent again.
+// Call executes a request from an unregistered caller on any node. It serves reads on this node,
+// and forwards other requests to the leader at most once. If a forwarded request gets no response,
+// its outcome is unknown and it is not resent.
 func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Response {
-	q, who := s.started.Load(), transport.ClaimOf(ctx)
-	if place := tracecontext.Of(ctx); place != nil {
-		r.Trace = place
+	q, claim := s.started.Load(), transport.ClaimOf(ctx)
+	if spanContext := tracecontext.Of(ctx); spanContext != nil {
+		r.Trace = spanContext
 	}
 	switch {
 	case q == nil:
@@ -24,34 +25,37 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 	case q.replica.Closed():
 		return responseToError(replica.ErrShuttingDown)
 	case r.GetRead() == nil && q.replica.Leads() != nil:
-		return q.explain(q.callLeader(ctx, who, r), r.GetUnregistered())
+		return q.clarifyLevelError(q.callLeader(ctx, claim, r), r.GetUnregistered())
 	}
-	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Claim: who}, r, reply) })
+	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Claim: claim}, r, reply) })
 }
 
-// ErrFirstRelease says that a node is of the first release, which takes no request for somebody else, and did nothing.
+// ErrFirstRelease means that a node runs release 0.1.0, which cannot accept a request on behalf of
+// another caller. The request had no effect.
 var ErrFirstRelease = errors.New("the node runs release 0.1.0 and cannot accept forwarded credentials")
 
-// callLeader passes a request on to the leader's raft port, which believes this node who asks. A leader of the first release, which knows of no users,
-// gets it through the client port, as from anybody.
-func (q *requests) callLeader(ctx context.Context, who access.Claim, r *kvoncev1.Request) *kvoncev1.Response {
+// callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
+// identity that this node sends. A 0.1.0 leader has no users, so it gets the request anonymously on
+// its client port.
+func (q *requestHandler) callLeader(ctx context.Context, claim access.Claim, r *kvoncev1.Request) *kvoncev1.Response {
 	leader, clientAddress := q.replica.OtherLeader()
-	ask := func(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+	send := func(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
 		out, err := q.remotes.CallFor(ctx, id, m)
 		if errors.Is(err, ErrFirstRelease) {
 			return q.remotes.Call(ctx, clientAddress, r)
 		}
 		return out, err
 	}
-	return forward(ctx, leader, ask, &kvoncev1.CallForRequest{Caller: callerTo(who), Request: r})
+	return forward(ctx, leader, send, &kvoncev1.CallForRequest{Caller: callerTo(claim), Request: r})
 }
 
-// await starts something that replies once, and waits for that.
+// await calls start, which must reply exactly once, and waits for the reply or for ctx to be
+// cancelled.
 func await(ctx context.Context, start func(reply func(*kvoncev1.Response))) *kvoncev1.Response {
-	answered := make(chan *kvoncev1.Response, 1)
-	start(func(out *kvoncev1.Response) { answered <- out })
+	replies := make(chan *kvoncev1.Response, 1)
+	start(func(out *kvoncev1.Response) { replies <- out })
 	select {
-	case out := <-answered:
+	case out := <-replies:
 		return out
 	case <-ctx.Done():
 		return responseToError(replica.ErrTimeout)
@@ -59,11 +63,11 @@ func await(ctx context.Context, start func(reply func(*kvoncev1.Response))) *kvo
 }
 
 // forward sends a request to the leader, if one is known.
-func forward[T any](ctx context.Context, leader string, ask func(context.Context, string, T) (*kvoncev1.Response, error), message T) *kvoncev1.Response {
+func forward[T any](ctx context.Context, leader string, send func(context.Context, string, T) (*kvoncev1.Response, error), message T) *kvoncev1.Response {
 	if leader == "" {
 		return responseToError(replica.ErrNotReady)
 	}
-	out, err := ask(ctx, leader, message)
+	out, err := send(ctx, leader, message)
 	if err != nil {
 		return responseToError(err)
 	}

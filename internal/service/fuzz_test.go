@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What a client sends as a command is refused, or is in the log what its rights were judged by.
+// A command is either rejected, or requires the same permissions and feature level after it is
+// decoded from the log as when it was authorized.
 func FuzzCommand(f *testing.F) {
 	key := []byte("k")
 	txn := &kvoncev1.Txn{
@@ -36,15 +37,15 @@ func FuzzCommand(f *testing.F) {
 		if proto.Unmarshal(in, &m) != nil {
 			return
 		}
-		judged, b, err := encodeCommand(&m)
+		authorized, b, err := encodeCommand(&m)
 		if err != nil {
 			return
 		}
 		logged, err := fsm.DecodeCommand(b)
-		if err != nil { // then the state refuses it as well
+		if err != nil { // the state machine rejects it too
 			return
 		}
-		require.Equal(t, needsOf(&judged), needsOf(&logged))
-		require.Equal(t, judged.Level(), logged.Level())
+		require.Equal(t, needsOf(&authorized), needsOf(&logged))
+		require.Equal(t, authorized.Level(), logged.Level())
 	})
 }

@@ -15,32 +15,35 @@ import (
 )
 
 const (
-	// attemptTimeout is how long one attempt at a keyed write waits: a leader that hangs is soon no leader any more.
+	// attemptTimeout limits one attempt at a write with an Idempotency-Key. It can be short,
+	// because a leader that hangs is soon replaced.
 	attemptTimeout = 3 * time.Second
 	// The delay between attempts starts well below the duration of a fast failover, and doubles.
 	minRetryDelay = 4 * time.Millisecond
 	maxRetryDelay = 50 * time.Millisecond
 )
 
-// Process has the transaction of a process call run once for its consumer and message key, wherever the leader is; a repeat
-// gets the first answer. Such consumers are kept apart from those that users name. A copy that comes later never runs,
-// so the call is made again through changes of leader until it is decided or ctx ends.
+// Process executes the transaction of a process call exactly once per consumer and message key,
+// forwarding it to the leader if necessary. A retry gets the first response. These consumers are in
+// a separate namespace from the consumers that users create. Because duplicates are never executed,
+// Process retries across leader changes until it has a result or ctx is cancelled.
 //
-// What the cluster decides is recorded, failures too. One that isn't recorded, because the inbox is full, say, is refused: a
-// later copy may run.
+// The cluster records the result, even if it is a failure. A failure that is not recorded, such as
+// a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
 func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	r.Caller, r.Trace = callerTo(transport.ClaimOf(ctx)), tracecontext.Of(ctx)
 	unresolved := false
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		out := s.attempt(ctx, r)
 		if !retryable(out.GetCode()) {
-			if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 { // the log hasn't judged this copy
+			// Rejected before the log, so an earlier attempt may still apply.
+			if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 {
 				out.Outcome = kvoncev1.Outcome_UNKNOWN
 			}
 			return out
 		}
 		unresolved = unresolved || out.GetOutcome() == kvoncev1.Outcome_UNKNOWN
-		if s.pause(ctx, delay) {
+		if s.waitToRetry(ctx, delay) {
 			continue
 		}
 		if unresolved {
@@ -52,7 +55,7 @@ func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 
 // retryable reports whether another attempt can succeed after this code.
 func retryable(c kvoncev1.Code) bool {
-	for _, r := range refusals {
+	for _, r := range rejections {
 		if r.code == c {
 			return r.err != replica.ErrTooLarge && r.err != errUnauthenticated
 		}
@@ -60,8 +63,8 @@ func retryable(c kvoncev1.Code) bool {
 	return false
 }
 
-// pause waits for the next attempt, and tells whether there is to be one.
-func (s *Service) pause(ctx context.Context, delay time.Duration) bool {
+// waitToRetry sleeps for delay, and reports whether to make another attempt.
+func (s *Service) waitToRetry(ctx context.Context, delay time.Duration) bool {
 	if q := s.started.Load(); q != nil && q.replica.Closed() {
 		return false
 	}
@@ -85,42 +88,44 @@ func (s *Service) attempt(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 		defer cancel()
 		leader, _ := q.replica.OtherLeader()
 		out := forward(ctx, leader, q.remotes.Process, r)
-		return q.explain(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
+		return q.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
 	}
 	return q.process(ctx, r)
 }
 
-// process has this node run a keyed write, which it refuses if it doesn't lead.
-func (q *requests) process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
-	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}} // its consumer means nothing to people
-	asked := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
+// process executes a write with an Idempotency-Key on this node. It rejects the write if this node
+// is not the leader.
+func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	// Audit only the transaction; the consumer name is internal.
+	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}}
+	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
 	return await(ctx, func(reply func(*kvoncev1.Response)) {
-		q.startIdempotent(r, q.traced("write", &r.Trace, q.timed("write", q.audited(claimFrom(r.GetCaller()), asked, reply))))
+		q.startIdempotent(r, q.traced("write", &r.Trace, q.timed("write", q.audited(claimFrom(r.GetCaller()), auditRequest, reply))))
 	})
 }
 
-func (q *requests) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply func(*kvoncev1.Response)) {
 	command, err := q.idempotentCommand(r)
 	if err == nil {
 		err = q.proposeIdempotent(r, &command, reply)
 	}
 	if err != nil {
-		reply(q.refusal(err))
+		reply(q.rejection(err))
 	}
 }
 
 // proposeIdempotent proposes the command built for a write with an Idempotency-Key.
-func (q *requests) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
 	return q.proposeUnregistered(claimFrom(r.GetCaller()), command, r.GetTrace(), func(out *kvoncev1.Response) {
 		if out.Outcome == kvoncev1.Outcome_NOT_APPLIED && out.GetCommand().GetInbox() == nil {
-			out.Outcome = kvoncev1.Outcome_REFUSED // it isn't recorded
+			out.Outcome = kvoncev1.Outcome_REFUSED // the failure was not recorded, so a retry may succeed
 		}
 		if out.GetCode() != accessChanged && out.GetCommand().GetInbox().GetStatus() != kvoncev1.InboxResult_CONFLICT {
 			reply(out)
 			return
 		}
 		go func() { // other replies must not wait for the archive
-			if q.overtaken(r, command) {
+			if q.commandIsOutdated(r, command) {
 				q.startIdempotent(r, reply)
 			} else {
 				reply(out)
@@ -129,15 +134,17 @@ func (q *requests) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *f
 	})
 }
 
-// overtaken tells whether a keyed write would be proposed otherwise by now: an earlier copy was on its way when the feature level rose,
-// and goes by the other of fingerprint and identity; or users were enabled or disabled, and it goes to the other name space.
-func (q *requests) overtaken(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
-	now, err := q.idempotentCommand(r)
-	return err == nil && !bytes.Equal(now.Encode(), command.Encode())
+// commandIsOutdated reports whether a keyed write would now produce a different command. That
+// happens if the feature level rose while an earlier attempt was in flight, so that the two
+// attempts use different fingerprint formats. It also happens if authentication was enabled or
+// disabled, which moves the key to a different namespace.
+func (q *requestHandler) commandIsOutdated(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
+	current, err := q.idempotentCommand(r)
+	return err == nil && !bytes.Equal(current.Encode(), command.Encode())
 }
 
 // idempotentCommand builds the command from the current view, and may read the archive.
-func (q *requests) idempotentCommand(r *kvoncev1.ProcessKeyedRequest) (c fsm.Command, err error) {
+func (q *requestHandler) idempotentCommand(r *kvoncev1.ProcessKeyedRequest) (c fsm.Command, err error) {
 	err = q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) (err error) {
 		c, err = idempotentCommand(r, view)
 		return err
@@ -156,38 +163,42 @@ func idempotentCommand(r *kvoncev1.ProcessKeyedRequest, view *fsm.State) (c fsm.
 	if u, ok := view.Access().Who(claimFrom(r.GetCaller()), view.Time()); ok {
 		scopeToUser(c.Inbox, u.Name, view)
 	}
-	if len(r.GetIdentity()) > 0 && !knownByFingerprint(c.Inbox, view) {
-		c.Inbox.Fingerprint = identified + string(r.GetIdentity())
+	if len(r.GetIdentity()) > 0 && !usesLegacyFingerprint(c.Inbox, view) {
+		c.Inbox.Fingerprint = identityPrefix + string(r.GetIdentity())
 	}
 	return c, nil
 }
 
-// accessChanged is how a state answers a call whose key belongs to other callers by now.
+// accessChanged is the code that the state machine returns if authentication was enabled or
+// disabled after a call's namespace was chosen.
 const accessChanged = kvoncev1.Code_NOT_READY
 
-// scopeToUser gives a call the name space of a user: nobody gets another's answer. The name of its consumer begins with that of the user, which is
-// empty as long as nobody is known. A key that was recorded before there were users, or after, stays where it is.
+// scopeToUser moves a call into the user's own namespace, so that no user gets another user's
+// response. The consumer name starts with the user name, which is empty in the shared namespace. A
+// key that is already recorded stays in its namespace, even if authentication has been enabled or
+// disabled since.
 func scopeToUser(x *inbox.Call, user string, view *fsm.State) {
-	own := x.Key
-	own.Name = string(canon.AppendBytes(nil, user)) + x.Name[1:]
-	_, shared := view.Inbox().Get(x.Key)
-	_, mine := view.Inbox().Get(own)
-	if mine || view.Access().Enabled && !shared {
-		x.Key = own
+	userKey := x.Key
+	userKey.Name = string(canon.AppendBytes(nil, user)) + x.Name[1:]
+	_, inShared := view.Inbox().Get(x.Key)
+	_, inUser := view.Inbox().Get(userKey)
+	if inUser || view.Access().Enabled && !inShared {
+		x.Key = userKey
 	}
 }
 
-// identityLevel is the feature level from which on the identity of a request tells it from others under its key, rather than
-// the fingerprint that the first release gives it.
+// identityLevel is the first feature level at which requests with the same Idempotency-Key are
+// distinguished by their identity hash, instead of by the fingerprint that release 0.1.0 uses.
 const identityLevel = 2
 
-// identified begins the fingerprint of a request that goes by its identity. Without it nobody could tell what goes by which: both are
-// hashes of one length, and those of an ordinary request are equal.
-const identified = "identity "
+// identityPrefix marks a stored fingerprint as an identity hash. Without it the two formats would
+// be indistinguishable: they have the same length, and are equal for a typical request.
+const identityPrefix = "identity "
 
-// knownByFingerprint tells whether a request still goes by its fingerprint: because the feature level hasn't risen, or since that is
-// how a copy was recorded, which may have been on its way when the level rose.
-func knownByFingerprint(x *inbox.Call, view *fsm.State) bool {
+// usesLegacyFingerprint reports whether a request must still use the 0.1.0 fingerprint. It must if
+// the feature level is below identityLevel, or if an earlier attempt was recorded with that
+// fingerprint, perhaps while the level was rising.
+func usesLegacyFingerprint(x *inbox.Call, view *fsm.State) bool {
 	r, known := view.Inbox().Get(x.Key)
 	return view.Level() < identityLevel || known && r.Fingerprint == x.Fingerprint
 }

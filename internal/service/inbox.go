@@ -8,8 +8,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// inboxCallOf translates a call from outside. Its consumer is one that users name: those that nodes make can't be
-// reached, whatever the name is.
+// inboxCallOf converts an inbox call from its wire form. The consumer is always in the user scope,
+// so a client cannot reach the nodes' internal consumers under any name.
 func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
 	x := inbox.Call{Key: inbox.Key{ConsumerKey: consumerOf(m.GetConsumer()), Message: string(m.GetMessageKey())}}
 	var txn *kvoncev1.Txn
@@ -17,7 +17,7 @@ func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
 	case *kvoncev1.InboxCall_Process:
 		x.Kind, txn = inbox.Process, k.Process.GetTxn()
 		x.Result, x.RecordFailed = k.Process.GetResult(), k.Process.GetRecordFailed()
-		deliver(&x, k.Process.GetDelivery())
+		setDelivery(&x, k.Process.GetDelivery())
 	case *kvoncev1.InboxCall_Begin:
 		err = beginOf(&x, k.Begin)
 	case *kvoncev1.InboxCall_Extend:
@@ -63,7 +63,7 @@ func consumerOf(name []byte) inbox.ConsumerKey {
 	return inbox.ConsumerKey{Scope: inbox.ScopeUser, Name: string(name)}
 }
 
-func deliver(x *inbox.Call, m *kvoncev1.Delivery) {
+func setDelivery(x *inbox.Call, m *kvoncev1.Delivery) {
 	x.Fingerprint, x.Correlation = string(m.GetFingerprint()), m.GetCorrelationId()
 	x.Entity, x.Sequence = string(m.GetEntity()), m.GetSequence()
 	x.Payload, x.PayloadBytes = m.GetPayload(), max(m.GetPayloadBytes(), uint64(len(m.GetPayload())))
@@ -75,7 +75,7 @@ func beginOf(x *inbox.Call, m *kvoncev1.Begin) error {
 	}
 	x.Kind, x.Owner = inbox.Begin, [16]byte(m.GetOwner())
 	x.Lease, x.External, x.Span = m.GetLeaseMs(), m.GetExternal(), m.GetSpanMs()
-	deliver(x, m.GetDelivery())
+	setDelivery(x, m.GetDelivery())
 	return nil
 }
 
@@ -84,11 +84,12 @@ func abandonOf(x *inbox.Call, m *kvoncev1.Abandon) {
 	x.Payload, x.PayloadBytes = m.GetPayload(), max(m.GetPayloadBytes(), uint64(len(m.GetPayload())))
 }
 
-// operatorCallOf translates the calls of operators.
+// operatorCallOf converts the inbox calls that operators make.
 func operatorCallOf(x *inbox.Call, m *kvoncev1.InboxCall) error {
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.InboxCall_Resolve:
-		x.Kind, x.Verdict = inbox.Resolve, inbox.Verdict(k.Resolve.GetVerdict()) // the numbers are the same; a test holds them together
+		// A test checks that the enum values match.
+		x.Kind, x.Verdict = inbox.Resolve, inbox.Verdict(k.Resolve.GetVerdict())
 		x.Result, x.Reason = k.Resolve.GetResult(), k.Resolve.GetReason()
 	case *kvoncev1.InboxCall_SetConsumer:
 		x.Kind = inbox.SetConsumer
@@ -132,16 +133,17 @@ func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
 		Failures: a.Failures, MaybeSent: a.MaybeSent, SameSequence: a.SameSequence}
 }
 
-// addClusterLimits tells a worker what its next call may use. Workers cannot look this up, because
-// they need not have permission to read the status or the settings.
-func (q *requests) addClusterLimits(r *kvoncev1.InboxResult) {
+// addClusterLimits adds the feature level and payload limit that a worker's next call must respect.
+// Workers cannot look these up, because they may lack permission to read the status or the
+// settings.
+func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 	if r.GetStatus() == kvoncev1.InboxResult_GRANTED || r.GetWantsPayload() {
 		view := q.replica.View()
 		r.FeatureLevel, r.PayloadLimit = uint32(view.Level()), new(view.Settings()[fsm.InboxPayloadBytes])
 	}
 }
 
-// inboxView answers an operator's question from a state.
+// inboxView runs an inbox query against a state.
 func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView, more bool, err error) {
 	out = &kvoncev1.InboxView{}
 	consumer, box := consumerOf(m.GetConsumer()), view.Inbox()
@@ -165,10 +167,12 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	return out, more, nil
 }
 
-// maxListedBytes bounds a page of the inbox, which always holds one element: results and payloads can be large.
+// maxListedBytes limits the size of a page of inbox records, because results and payloads can be
+// large. The first record is included even if it exceeds the limit.
 const maxListedBytes = 1 << 20
 
-// page collects what each gives until it has as many as were asked for or fit, and tells whether there is more.
+// page collects items from each until it reaches limit or maxListedBytes, and reports whether more
+// remain.
 func page[T proto.Message](limit uint64, each func(add func(T) bool)) (list []T, more bool) {
 	if limit == 0 || limit > maxListed {
 		limit = maxListed
@@ -188,7 +192,7 @@ func listMessages(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ListMessages
 	after := inbox.Place{Since: m.GetAfterSinceMs(), Message: string(m.GetAfterMessageKey())}
 	return page(m.GetLimit(), func(add func(*kvoncev1.MessageRecord) bool) {
 		view.Inbox().List(c, inbox.State(m.GetState()), after, func(r *inbox.Record) bool {
-			return r.Since+m.GetMinAgeMs() <= view.Time() && add(messageTo(r)) // the oldest come first
+			return r.Since+m.GetMinAgeMs() <= view.Time() && add(messageTo(r)) // records are sorted oldest first
 		})
 	})
 }
@@ -196,7 +200,7 @@ func listMessages(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ListMessages
 func listDeadLetters(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListDeadLetters) ([]*kvoncev1.DeadLetter, bool) {
 	only, after := string(m.GetMessageKey()), string(m.GetAfterMessageKey())
 	return page(m.GetLimit(), func(add func(*kvoncev1.DeadLetter) bool) {
-		if after < only { // the list goes on after a letter, and the first one of a message may have no fingerprint
+		if after < only { // the cursor is exclusive, so it would skip a dead letter with an empty fingerprint
 			after = only
 			if d, ok := box.DeadLetter(inbox.Key{ConsumerKey: c, Message: only}, ""); ok && !add(deadLetterTo(d, m.GetPayloads())) {
 				return

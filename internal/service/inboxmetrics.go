@@ -6,16 +6,17 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// DuplicateAges are the bounds by which duplicates are counted: how old the first effect was when the message came
-// again, as a part of the time for which its key is kept. Those near 1 tell that a queue comes close to being believed
-// again.
+// DuplicateAges are the histogram bounds for the age of duplicates. The age is the time from a
+// message's first processing to its redelivery, as a fraction of its retention. Ages near 1 mean
+// that a redelivery nearly came too late to be recognized as a duplicate.
 var DuplicateAges = [...]float64{0.01, 0.1, 0.25, 0.5, 0.75, 0.9, 1}
 
-// Deliveries counts the calls about messages that a node answered since it started.
+// Deliveries counts the inbox calls that a node has handled since it started.
 type Deliveries struct {
-	// Statuses counts them by kvoncev1.InboxResult_Status.
+	// Statuses counts the calls by kvoncev1.InboxResult_Status.
 	Statuses [statuses]uint64
-	// Ages counts the duplicates up to each bound of DuplicateAges, those below it included; AgeSum adds their ages up.
+	// Ages holds the cumulative count of duplicates for each bound in DuplicateAges. AgeSum is the
+	// sum of their ages.
 	Ages   [len(DuplicateAges)]uint64
 	AgeSum float64
 }
@@ -26,10 +27,10 @@ const statuses = kvoncev1.InboxResult_CHANGED + 1
 type deliveryCounters struct {
 	statuses [statuses]atomic.Uint64
 	ages     [len(DuplicateAges)]atomic.Uint64
-	permille atomic.Uint64 // the sum of ages
+	permille atomic.Uint64 // sum of the ages, in thousandths
 }
 
-// count counts an answer that was given at a cluster time.
+// count records an inbox result that was produced at cluster time now.
 func (d *deliveryCounters) count(r *kvoncev1.InboxResult, now uint64) {
 	s := r.GetStatus()
 	if s <= 0 || s >= statuses {

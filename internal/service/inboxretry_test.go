@@ -25,7 +25,7 @@ type inboxUser struct {
 func (u inboxUser) send(text string) *kvoncev1.Response {
 	var r kvoncev1.Request
 	require.NoError(u.t, prototext.Unmarshal([]byte(text), &r))
-	return u.node.Service.Call(from(u.t, u.name), &r)
+	return u.node.Service.Call(contextAs(u.t, u.name), &r)
 }
 
 func (u inboxUser) call(text string) *kvoncev1.Response {
@@ -42,9 +42,9 @@ func (u inboxUser) result(text string) *kvoncev1.InboxResult {
 
 func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		everything := &kvoncev1.Grant{Right: kvoncev1.Grant_READ, Space: kvoncev1.Grant_MESSAGES, Beginning: true}
-		l.Service.Call(from(t, "chief"), changes(user("auditor", everything)...))
+		l.Service.Call(contextAs(t, "chief"), changes(user("auditor", everything)...))
 		for _, query := range []string{`stats {}`, `consumer: "mail" stats {}`} {
 			require.Equal(t, kvoncev1.Code_NOT_ALLOWED, inboxUser{t, l, "writer"}.read(query).GetCode(), query)
 			require.Equal(t, kvoncev1.Code_OK, inboxUser{t, l, "operator"}.read(query).GetCode(), query)
@@ -53,7 +53,7 @@ func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
 	})
 }
 
-func TestReleaseWaitsForLevel3(t *testing.T) {
+func TestReleaseRequiresFeatureLevel3(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		worker := inboxUser{t, c.Leader(), "writer"}
 		grant := worker.result(beginMail)
@@ -66,7 +66,7 @@ func TestReleaseWaitsForLevel3(t *testing.T) {
 			require.Zero(t, out.GetIndex(), "%s reached the log", call)
 		}
 
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, inboxUser{t, l, "reader"}.call(release).GetCode())
 		require.Equal(t, kvoncev1.InboxResult_ABANDONED, worker.result(release).GetStatus())
 		record := worker.read(`consumer: "mail" message {message_key: "m"}`).GetRead().GetInbox().GetMessages()[0]
@@ -78,8 +78,8 @@ func TestReleaseWaitsForLevel3(t *testing.T) {
 }
 
 func TestRetryAndPauseAreAuditedOperatorCalls(t *testing.T) {
-	audited(t, false, func(t *testing.T, c *Cluster, events func() []string) {
-		l := closed(t, c)
+	withAuditLog(t, false, func(t *testing.T, c *Cluster, events func() []string) {
+		l := enableAuth(t, c)
 		worker, operator := inboxUser{t, l, "writer"}, inboxUser{t, c.Others(l)[0], "operator"}
 		worker.result(beginMail)
 		worker.result(mailMessage + `abandon {fence: 1 not_sent: true give_up: true}`)
@@ -106,7 +106,7 @@ func TestRetryAndPauseAreAuditedOperatorCalls(t *testing.T) {
 // Released clients acknowledge a message on an unknown status, and drop it on INVALID_ARGUMENT.
 func TestPauseUsesARetryableCode(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
-		u := inboxUser{t, closed(t, c), "chief"}
+		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.result(`pause {all: true}`)
 		out := u.call(beginMail)
 		require.Equal(t, []any{kvoncev1.Code_INBOX_FULL, kvoncev1.Outcome_NOT_APPLIED, true}, []any{out.Code, out.Outcome, out.Paused})
@@ -124,7 +124,7 @@ func TestPauseUsesARetryableCode(t *testing.T) {
 
 func TestLeaseAboveTheMaximumNamesTheSetting(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
-		out := inboxUser{t, closed(t, c), "writer"}.call(mailMessage + `begin {owner: "0123456789abcdef" lease_ms: 86400000}`)
+		out := inboxUser{t, enableAuth(t, c), "writer"}.call(mailMessage + `begin {owner: "0123456789abcdef" lease_ms: 86400000}`)
 		require.Equal(t, kvoncev1.Code_INVALID_COMMAND, out.GetCode())
 		require.Contains(t, out.GetMessage(), "inbox_lease_max_ms=43200000")
 	})
@@ -132,7 +132,7 @@ func TestLeaseAboveTheMaximumNamesTheSetting(t *testing.T) {
 
 func TestPauseAndFailuresSurviveARestart(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		u := inboxUser{t, closed(t, c), "chief"}
+		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.result(beginMail)
 		u.result(`pause {all: true}`)
 		c.SnapshotAll(u.node)

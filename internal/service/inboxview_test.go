@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// inboxAfter returns an inbox that has decided calls of a consumer.
+// inboxAfter returns an inbox to which the given calls have been applied, for the consumer
+// "payments".
 func inboxAfter(t *testing.T, calls ...inbox.Call) *inbox.Inbox {
 	box := inbox.New()
 	limits := &inbox.Limits{Records: 100, Bytes: 1 << 30, Consumers: 10, Entities: 10, Letters: 100, ResultBytes: 1 << 20,
@@ -31,8 +32,9 @@ func processed(message, fingerprint string) inbox.Call {
 	return inbox.Call{Kind: inbox.Process, Key: inbox.Key{Message: message}, Fingerprint: fingerprint}
 }
 
-// A page ends before its answer is larger than a stream takes, and the next one goes on there.
-func TestPagesOfDeadLettersAreBoundedInBytes(t *testing.T) {
+// A page ends before the response exceeds the stream's size limit, and the next page continues from
+// there.
+func TestDeadLetterPagesAreLimitedInSize(t *testing.T) {
 	var calls []inbox.Call
 	for _, key := range []string{"a", "b", "c"} {
 		other := processed(key, "other")
@@ -40,36 +42,36 @@ func TestPagesOfDeadLettersAreBoundedInBytes(t *testing.T) {
 		calls = append(calls, processed(key, ""), other)
 	}
 	box := inboxAfter(t, calls...)
-	question := &kvoncev1.ListDeadLetters{Payloads: true}
+	query := &kvoncev1.ListDeadLetters{Payloads: true}
 	for i, key := range []string{"a", "b", "c"} {
-		list, more := listDeadLetters(box, consumerOf([]byte("payments")), question)
+		list, more := listDeadLetters(box, consumerOf([]byte("payments")), query)
 		require.Len(t, list, 1)
 		require.Equal(t, key, string(list[0].GetMessageKey()))
 		require.Equal(t, i < 2, more)
-		question.AfterMessageKey, question.AfterFingerprint = list[0].GetMessageKey(), list[0].GetFingerprint()
+		query.AfterMessageKey, query.AfterFingerprint = list[0].GetMessageKey(), list[0].GetFingerprint()
 	}
-	question = &kvoncev1.ListDeadLetters{}
-	list, more := listDeadLetters(box, consumerOf([]byte("payments")), question)
+	query = &kvoncev1.ListDeadLetters{}
+	list, more := listDeadLetters(box, consumerOf([]byte("payments")), query)
 	require.Len(t, list, 3)
 	require.False(t, more)
 }
 
-// A message without a fingerprint can be a dead letter too.
-func TestDeadLettersOfOneMessage(t *testing.T) {
+// The list for one message key includes a dead letter whose fingerprint is empty.
+func TestListDeadLettersFiltersByMessageKey(t *testing.T) {
 	box := inboxAfter(t, processed("a", "1"), processed("a", ""), processed("a", "2"), processed("b", ""), processed("b", "1"))
-	question := &kvoncev1.ListDeadLetters{MessageKey: []byte("a"), Limit: 1}
+	query := &kvoncev1.ListDeadLetters{MessageKey: []byte("a"), Limit: 1}
 	var found []string
 	for more := true; more; {
 		var list []*kvoncev1.DeadLetter
-		list, more = listDeadLetters(box, consumerOf([]byte("payments")), question)
+		list, more = listDeadLetters(box, consumerOf([]byte("payments")), query)
 		require.Len(t, list, 1)
 		found = append(found, string(list[0].GetFingerprint()))
-		question.AfterMessageKey, question.AfterFingerprint = list[0].GetMessageKey(), list[0].GetFingerprint()
+		query.AfterMessageKey, query.AfterFingerprint = list[0].GetMessageKey(), list[0].GetFingerprint()
 	}
 	require.Equal(t, []string{"", "2"}, found)
 }
 
-func TestOneConsumer(t *testing.T) {
+func TestListConsumersOnlyMatchesExactName(t *testing.T) {
 	box := inboxAfter(t, processed("a", ""))
 	list, _ := listConsumers(box, consumerOf([]byte("payments")), &kvoncev1.ListConsumers{Only: true})
 	require.Len(t, list, 1)

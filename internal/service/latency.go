@@ -15,7 +15,8 @@ var latencyBuckets = []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .2, .
 // latencyHistogram records request latency by method and response code.
 type latencyHistogram struct {
 	*prometheus.HistogramVec
-	// ok has the series that nearly all answers go to: finding one by its labels takes longer than the rest.
+	// ok caches the series for successful responses, by method. Nearly all responses go there, and
+	// a lookup by labels costs more than the observation itself.
 	ok map[string]prometheus.Observer
 }
 
@@ -37,8 +38,8 @@ func (t *latencyHistogram) series(method string, code kvoncev1.Code) prometheus.
 	return t.WithLabelValues(method, kvoncev1.Code_name[int32(code)])
 }
 
-// timed returns a reply that measures how long the answer took.
-func (q *requests) timed(method string, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+// timed wraps reply so that it records the request's latency.
+func (q *requestHandler) timed(method string, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	began := time.Now()
 	return func(out *kvoncev1.Response) {
 		q.latency.series(method, out.GetCode()).Observe(time.Since(began).Seconds())
@@ -46,15 +47,15 @@ func (q *requests) timed(method string, reply func(*kvoncev1.Response)) func(*kv
 	}
 }
 
-// writes returns how long it took this node to have writes and calls about messages applied.
-func (q *requests) writes() *kvoncev1.Times {
+// writeLatencies returns this node's latency histogram for successful writes and inbox calls.
+func (q *requestHandler) writeLatencies() *kvoncev1.Times {
 	out := &kvoncev1.Times{AtMost: make([]*kvoncev1.TimeBound, len(latencyBuckets))}
 	for i, bound := range latencyBuckets {
 		out.AtMost[i] = &kvoncev1.TimeBound{Seconds: bound}
 	}
 	for _, method := range []string{"write", "message"} {
 		var m dto.Metric
-		_ = q.latency.ok[method].(prometheus.Histogram).Write(&m) // nothing can fail here
+		_ = q.latency.ok[method].(prometheus.Histogram).Write(&m) // cannot fail for a histogram
 		out.Count += m.GetHistogram().GetSampleCount()
 		for i, b := range m.GetHistogram().GetBucket() {
 			out.AtMost[i].Count += b.GetCumulativeCount()
@@ -63,7 +64,8 @@ func (q *requests) writes() *kvoncev1.Times {
 	return out
 }
 
-// methodOf returns what a request is for whoever watches a node: one that came over HTTP is like one of a registered client.
+// methodOf returns the method label of a request for metrics and traces. HTTP requests get the same
+// labels as those from registered clients.
 func methodOf(r *kvoncev1.Request) string {
 	command := r.GetUnregistered()
 	switch k := r.GetKind().(type) {
@@ -86,12 +88,14 @@ func methodOf(r *kvoncev1.Request) string {
 	return "write"
 }
 
-// Times returns how long requests and the steps of writes took on this node.
+// Times returns a collector for this node's request latencies and the latencies of each stage of a
+// write.
 func (s *Service) Times() prometheus.Collector { return latencyCollector{s} }
 
 type latencyCollector struct{ service *Service }
 
-// Describe implements prometheus.Collector. A node has nothing to measure before it has started, so it promises nothing.
+// Describe implements prometheus.Collector. It sends no descriptors, because the metrics do not
+// exist until the node has started.
 func (latencyCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

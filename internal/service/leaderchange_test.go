@@ -28,7 +28,7 @@ func (f frozenLeader) Process(ctx context.Context, id string, _ *kvoncev1.Proces
 	return nil, ctx.Err()
 }
 
-func TestKeyedWriteLeavesAFrozenLeaderOnceItIsReplaced(t *testing.T) {
+func TestKeyedWriteStopsWaitingForReplacedLeader(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		old := c.Leader()

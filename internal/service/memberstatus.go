@@ -18,12 +18,12 @@ const memberStatusTimeout = time.Second
 func (s *Service) Survey(ctx context.Context) []*kvoncev1.StatusResponse {
 	ctx, cancel := context.WithTimeout(ctx, memberStatusTimeout)
 	defer cancel()
-	own := s.Describe()
-	all := make([]*kvoncev1.StatusResponse, len(own.GetMembers()))
+	self := s.Describe()
+	all := make([]*kvoncev1.StatusResponse, len(self.GetMembers()))
 	var wg sync.WaitGroup
-	for i, m := range own.GetMembers() {
-		if m.GetId() == own.GetNodeId() {
-			all[i] = own
+	for i, m := range self.GetMembers() {
+		if m.GetId() == self.GetNodeId() {
+			all[i] = self
 			continue
 		}
 		wg.Go(func() { all[i] = s.started.Load().memberStatus(ctx, m) })
@@ -32,9 +32,9 @@ func (s *Service) Survey(ctx context.Context) []*kvoncev1.StatusResponse {
 	return all
 }
 
-func (q *requests) memberStatus(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
+func (q *requestHandler) memberStatus(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
 	out, err := q.remotes.PeerStatus(ctx, m.GetId())
-	if status.Code(err) == codes.Unimplemented { // by the first release
+	if status.Code(err) == codes.Unimplemented { // the member runs release 0.1.0
 		out, err = q.remotes.Status(ctx, m.GetClientAddress())
 	}
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// withNumbers are transactions that need feature level 2: each takes one piece of a stock of n.
-func withNumbers() []*kvoncev1.Txn {
+// level2Txns returns transactions that need feature level 2. Each decrements the key n if it is
+// positive.
+func level2Txns() []*kvoncev1.Txn {
 	take := &kvoncev1.Op{Kind: &kvoncev1.Op_Increment{Increment: &kvoncev1.Increment{Key: []byte("n"), Delta: -1}}}
 	enough := &kvoncev1.Compare{Key: []byte("n"), Relation: kvoncev1.Compare_GREATER, Target: &kvoncev1.Compare_Number{Number: 0}}
 	takeIfThere := &kvoncev1.Op{Kind: &kvoncev1.Op_IncrementWithMin{IncrementWithMin: &kvoncev1.IncrementWithMin{Key: []byte("n"), Delta: -1}}}
@@ -23,16 +24,17 @@ func withNumbers() []*kvoncev1.Txn {
 	}
 }
 
-// No node proposes what an older member wouldn't know, whichever way it comes. Once the level has risen, the same requests run.
-func TestNumbersWaitForTheirLevel(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) { // no member has said that it knows a level
+// No node proposes a command that an older member could not apply, whichever API it arrives
+// through. Once the feature level has risen, the same requests succeed.
+func TestNumericOperationsRequireFeatureLevel2(t *testing.T) {
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) { // no member has advertised a feature level yet
 		l := c.Leader()
 		me := Register(t, l, "me", 0)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("n", "10")).Code)
 		all := func(check func(out *kvoncev1.Response)) {
-			for i, txn := range withNumbers() {
+			for i, txn := range level2Txns() {
 				command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}
-				process := keyed(string(rune('a'+i)), "x")
+				process := keyedWrite(string(rune('a'+i)), "x")
 				process.GetCall().GetProcess().Txn = txn
 				check(l.Do(me.Caller, &kvoncev1.Request{Kind: &kvoncev1.Request_Write{Write: &kvoncev1.Write{
 					Sequence: uint64(i + 1), Progress: &kvoncev1.Progress{FirstOutstanding: 1}, Salt: []byte("salt of it"), Command: command}}}))
@@ -46,7 +48,7 @@ func TestNumbersWaitForTheirLevel(t *testing.T) {
 			require.Contains(t, out.Message, "requires feature level 2, but the cluster is at 1")
 		})
 		require.Equal(t, "10", Value(t, l, "n"))
-		require.Equal(t, before, l.Stats().LastLogIndex, "nothing came into the log")
+		require.Equal(t, before, l.Stats().LastLogIndex, "nothing may be appended to the log")
 
 		c.Rise()
 		all(func(out *kvoncev1.Response) { require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message) })
@@ -54,7 +56,7 @@ func TestNumbersWaitForTheirLevel(t *testing.T) {
 	})
 }
 
-// firstRelease is a leader of the first release, to which a new kind is none.
+// firstRelease is a remote leader that runs release 0.1.0, which rejects newer commands as invalid.
 type firstRelease struct{ service.Remotes }
 
 func (firstRelease) Call(context.Context, string, *kvoncev1.Request) (*kvoncev1.Response, error) {
@@ -69,13 +71,14 @@ func (firstRelease) Process(context.Context, string, *kvoncev1.ProcessKeyedReque
 	return service.Refusal(service.Invalid("compare.target", "is missing")), nil
 }
 
-// Whoever asks a new node while an old one leads hears what the request waits for, not that it is wrong.
-func TestNodeExplainsWhatAnOldLeaderDoesntKnow(t *testing.T) {
+// If the leader is too old for a command, a newer node reports the required feature level instead
+// of an invalid request.
+func TestFollowerReportsFeatureLevelWhenOldLeaderRejectsCommand(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		n := service.Beside(c.Others(c.Leader())[0].Replica, firstRelease{})
-		for _, txn := range withNumbers() {
-			process := keyed("a", "x")
+		for _, txn := range level2Txns() {
+			process := keyedWrite("a", "x")
 			process.GetCall().GetProcess().Txn = txn
 			command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}
 			for _, out := range []*kvoncev1.Response{n.Process(t.Context(), process),
@@ -83,6 +86,6 @@ func TestNodeExplainsWhatAnOldLeaderDoesntKnow(t *testing.T) {
 				require.Equal(t, []any{kvoncev1.Code_UNKNOWN_COMMAND, kvoncev1.Outcome_REFUSED}, []any{out.Code, out.Outcome}, out.Message)
 			}
 		}
-		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, n.Call(t.Context(), Put("k", "v")).Code, "what every version knows is as wrong as it says")
+		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, n.Call(t.Context(), Put("k", "v")).Code, "the error is unchanged for a command that every version supports")
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Peer returns what other nodes ask on the raft port.
+// Peer returns the gRPC service that other nodes call on the Raft port.
 func (s *Service) Peer() kvoncev1.PeerServer { return &peer{service: s} }
 
 type peer struct {
@@ -23,7 +23,7 @@ type peer struct {
 
 // ReadIndex implements the Peer service.
 func (p *peer) ReadIndex(ctx context.Context, r *kvoncev1.ReadIndexRequest) (*kvoncev1.ReadIndexResponse, error) {
-	q, err := p.of(r.GetIncarnation())
+	q, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (p *peer) ReadIndex(ctx context.Context, r *kvoncev1.ReadIndexRequest) (*kv
 
 // Digest implements the Peer service.
 func (p *peer) Digest(_ context.Context, r *kvoncev1.DigestRequest) (*kvoncev1.DigestResponse, error) {
-	q, err := p.of(r.GetIncarnation())
+	q, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (p *peer) SendArchive(_ context.Context, r *kvoncev1.SendArchiveRequest) (*
 
 // Clock implements the Peer service.
 func (p *peer) Clock(_ context.Context, r *kvoncev1.ClockRequest) (*kvoncev1.ClockResponse, error) {
-	q, err := p.of(r.GetIncarnation())
+	q, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (p *peer) Clock(_ context.Context, r *kvoncev1.ClockRequest) (*kvoncev1.Clo
 
 // Succession implements the Peer service.
 func (p *peer) Succession(ctx context.Context, r *kvoncev1.SuccessionRequest) (*kvoncev1.SuccessionResponse, error) {
-	q, err := p.of(r.GetIncarnation())
+	q, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (p *peer) Succession(ctx context.Context, r *kvoncev1.SuccessionRequest) (*
 
 // Status implements the Peer service.
 func (p *peer) Status(_ context.Context, r *kvoncev1.PeerStatusRequest) (*kvoncev1.StatusResponse, error) {
-	if _, err := p.of(r.GetIncarnation()); err != nil {
+	if _, err := p.handlerFor(r.GetIncarnation()); err != nil {
 		return nil, err
 	}
 	return p.service.Describe(), nil
@@ -90,7 +90,7 @@ func (p *peer) Status(_ context.Context, r *kvoncev1.PeerStatusRequest) (*kvonce
 
 // ProcessKeyed implements the Peer service.
 func (p *peer) ProcessKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {
-	q, err := p.of(r.GetIncarnation())
+	q, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
@@ -99,16 +99,17 @@ func (p *peer) ProcessKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest
 
 // CallFor implements the Peer service.
 func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
-	q, err := p.of(r.GetIncarnation())
+	q, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
-	who := transport.Caller{Claim: claimFrom(r.GetCaller())}
-	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(who, r.GetRequest(), reply) }), nil
+	caller := transport.Caller{Claim: claimFrom(r.GetCaller())}
+	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(caller, r.GetRequest(), reply) }), nil
 }
 
-// of returns what answers a node of the cluster with an incarnation.
-func (p *peer) of(incarnation []byte) (*requests, error) {
+// handlerFor returns the request handler if the node has started and the caller's cluster ID
+// (incarnation) matches this cluster's.
+func (p *peer) handlerFor(incarnation []byte) (*requestHandler, error) {
 	q := p.service.started.Load()
 	if q == nil {
 		return nil, errNotReady

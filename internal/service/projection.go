@@ -69,8 +69,8 @@ type sampleTime struct {
 	restores uint64
 }
 
-// since takes the clock that advanced more. Cluster time stops while the cluster is idle, and runs
-// faster than the wall clock while a node catches up.
+// since returns the time elapsed on whichever clock advanced more. Cluster time stops while the
+// cluster is idle, and runs faster than the wall clock while a node catches up.
 func (t sampleTime) since(earlier sampleTime) time.Duration {
 	return max(t.wall.Sub(earlier.wall), time.Duration(t.clusterMs-earlier.clusterMs)*time.Millisecond)
 }

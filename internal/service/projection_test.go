@@ -76,7 +76,7 @@ func TestProjectionIsRateTimesRetention(t *testing.T) {
 	}
 }
 
-func TestProjectionForgetsABurstWhileClusterTimeStands(t *testing.T) {
+func TestProjectionDecaysWhileClusterTimeIsPaused(t *testing.T) {
 	f := newFakeInbox()
 	require.EqualValues(t, 36_000, f.run(time.Minute, ratesPerSecond{orders: 10}).total.records)
 	require.EqualValues(t, 9_000, f.run(3*time.Minute, nil).total.records)
@@ -89,7 +89,7 @@ func TestCatchingUpDoesNotInflateTheProjection(t *testing.T) {
 	require.EqualValues(t, 3_600, f.run(sampleInterval, rates).total.records)
 }
 
-func TestProjectionRestartsWithTheSums(t *testing.T) {
+func TestProjectionResetsWhenInboxCountersReset(t *testing.T) {
 	f, rates := newFakeInbox(), ratesPerSecond{orders: 1}
 	f.run(12*time.Minute, rates)
 	delete(f.usages, orders)

@@ -31,7 +31,7 @@ func Ready(checks []Check) bool {
 	return !slices.ContainsFunc(checks, func(c Check) bool { return !c.OK })
 }
 
-func (q *requests) checks(caughtUp bool, leader *kvoncev1.Leader) []Check {
+func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check {
 	view := q.replica.View()
 	started := Check{"started", true, "Raft is running"}
 	if q.replica.Closed() {

@@ -10,7 +10,7 @@ import (
 // withholdOps removes the operation results from the response to a duplicate, unless the caller may
 // read every key that they came from. They belong to the first delivery's transaction, which
 // another user may have sent, so the permission check on this caller's request does not cover them.
-func (q *requests) withholdOps(who access.Claim, r *fsm.Result, out *kvoncev1.CommandResult) {
+func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvoncev1.CommandResult) {
 	if out.GetInbox().GetStatus() != kvoncev1.InboxResult_DUPLICATE || len(out.GetOps()) == 0 {
 		return
 	}
@@ -18,7 +18,7 @@ func (q *requests) withholdOps(who access.Claim, r *fsm.Result, out *kvoncev1.Co
 	if !view.Access().Enabled {
 		return
 	}
-	if a, err := r.Answer(); err != nil || authorize(view, who, needsToSee(a)...) != nil {
+	if a, err := r.Answer(); err != nil || authorize(view, claim, needsToSee(a)...) != nil {
 		out.Ops = nil
 	}
 }
@@ -27,11 +27,11 @@ func (q *requests) withholdOps(who access.Claim, r *fsm.Result, out *kvoncev1.Co
 //
 // An Idempotency-Key needs no limit: the node computes its fingerprint from the request, so a
 // duplicate has the same transaction, for which the caller has just been authorized.
-func recipientOf(who access.Claim, c *fsm.Command) access.Claim {
+func recipientOf(claim access.Claim, c *fsm.Command) access.Claim {
 	if c.Inbox != nil && c.Inbox.Scope == inbox.ScopeHTTP {
 		return access.Claim{Local: true}
 	}
-	return who
+	return claim
 }
 
 // needsToSee returns the permissions required for the operation results of a stored response.
@@ -50,8 +50,8 @@ func needsToSee(a *fsm.Answer) (needs []access.Need) {
 	return needs
 }
 
-// inferSources derives the sources of a response that was stored without them. A number that names
-// no key could have come from any key.
+// inferSources derives the source keys of a response that was stored without them. A numeric result
+// does not name its key, so it is treated as coming from any key.
 func inferSources(ops []fsm.OpResult) (list []fsm.Source) {
 	for _, o := range ops {
 		if o.Number != 0 || o.Length != 0 || o.Deleted > uint64(len(o.Keys)) {

@@ -13,7 +13,7 @@ import (
 // mustCall sends a request as a user and requires that it succeeds.
 func mustCall(t *testing.T, m *Node, who string, r *kvoncev1.Request) *kvoncev1.Response {
 	t.Helper()
-	out := m.Service.Call(transport.WithClaim(t.Context(), said(who)), r)
+	out := m.Service.Call(transport.WithClaim(t.Context(), bearer(who)), r)
 	require.Equal(t, kvoncev1.Code_OK, out.GetCode(), out.GetMessage())
 	return out
 }
@@ -38,8 +38,8 @@ func readingOps(name string) map[string]*kvoncev1.Op {
 	}
 }
 
-func processing(consumer string, ops ...*kvoncev1.Op) *kvoncev1.Request {
-	return about(consumer, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Process{
+func processRequest(consumer string, ops ...*kvoncev1.Op) *kvoncev1.Request {
+	return inboxRequest(consumer, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Process{
 		Process: &kvoncev1.Process{Txn: &kvoncev1.Txn{ThenOps: ops}, Result: []byte("receipt")}}})
 }
 
@@ -50,17 +50,17 @@ func requireWithheld(t *testing.T, out *kvoncev1.Response) {
 	require.Empty(t, out.GetCommand().GetOps())
 }
 
-func TestDuplicateRequiresReadPermission(t *testing.T) {
+func TestDuplicateResultsRequireReadPermission(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		addOutsider(t, l)
 		for name, op := range readingOps("a/secret") {
 			consumer := "mail-" + name
 			mustCall(t, l, "writer", Put("a/secret", "41"))
-			first := mustCall(t, l, "writer", processing(consumer, op)).GetCommand().GetOps()
+			first := mustCall(t, l, "writer", processRequest(consumer, op)).GetCommand().GetOps()
 			for _, m := range c.Nodes {
-				requireWithheld(t, mustCall(t, m, "outsider", processing(consumer, readingOps("b/own")[name])))
-				again := mustCall(t, m, "writer", processing(consumer)).GetCommand().GetOps()
+				requireWithheld(t, mustCall(t, m, "outsider", processRequest(consumer, readingOps("b/own")[name])))
+				again := mustCall(t, m, "writer", processRequest(consumer)).GetCommand().GetOps()
 				require.Len(t, again, 1, name)
 				require.Equal(t, first[0].String(), again[0].String())
 			}
@@ -70,15 +70,15 @@ func TestDuplicateRequiresReadPermission(t *testing.T) {
 
 // Every call on a completed message returns its stored response, and so does the client registry
 // when that call is retried or cancelled.
-func TestDuplicateIsFilteredOnEveryPath(t *testing.T) {
+func TestDuplicateResultsAreRedactedOnEveryPath(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		caller := Register(t, c.Leader(), "outsider", 0).Caller
-		caller.Claim = said("outsider")
-		l := closed(t, c)
+		caller.Claim = bearer("outsider")
+		l := enableAuth(t, c)
 		addOutsider(t, l)
 		begin := &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{Owner: []byte("0123456789abcdef")}}}
-		fence := mustCall(t, l, "writer", about("mail", begin)).GetCommand().GetInbox().GetFence()
-		mustCall(t, l, "writer", about("mail", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{
+		fence := mustCall(t, l, "writer", inboxRequest("mail", begin)).GetCommand().GetInbox().GetFence()
+		mustCall(t, l, "writer", inboxRequest("mail", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{
 			Fence: fence, Result: []byte("receipt"), Txn: &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{readingOps("a/n")["increment"]}}}}}))
 		for i, call := range []*kvoncev1.InboxCall{
 			begin,
@@ -88,7 +88,7 @@ func TestDuplicateIsFilteredOnEveryPath(t *testing.T) {
 		} {
 			write := Increment(uint64(i+1), "")
 			w := write.GetWrite()
-			w.Command = about("mail", call).GetUnregistered()
+			w.Command = inboxRequest("mail", call).GetUnregistered()
 			cancel := &kvoncev1.Request{Kind: &kvoncev1.Request_Cancel{
 				Cancel: &kvoncev1.Cancel{Sequence: w.Sequence, Salt: w.Salt, Progress: w.Progress, Command: w.Command}}}
 			for _, r := range []*kvoncev1.Request{write, write, cancel} {
@@ -99,25 +99,25 @@ func TestDuplicateIsFilteredOnEveryPath(t *testing.T) {
 }
 
 // Responses stored before authentication was enabled, or below level 3, do not list their sources.
-func TestDuplicateWithoutRecordedSources(t *testing.T) {
+func TestDuplicateResultsAreRedactedWithoutRecordedSources(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		ops := readingOps("a/secret")
 		for name, op := range ops {
 			mustCall(t, c.Leader(), "", Put("a/secret", "41"))
-			mustCall(t, c.Leader(), "", processing("mail-"+name, op))
+			mustCall(t, c.Leader(), "", processRequest("mail-"+name, op))
 		}
-		c.Leader().Service.Process(t.Context(), keyed("k", "x"))
-		l := closed(t, c)
+		c.Leader().Service.Process(t.Context(), keyedWrite("k", "x"))
+		l := enableAuth(t, c)
 		addOutsider(t, l)
 		for name := range ops {
-			requireWithheld(t, mustCall(t, l, "outsider", processing("mail-"+name)))
-			require.Len(t, mustCall(t, l, "chief", processing("mail-"+name)).GetCommand().GetOps(), 1)
+			requireWithheld(t, mustCall(t, l, "outsider", processRequest("mail-"+name)))
+			require.Len(t, mustCall(t, l, "chief", processRequest("mail-"+name)).GetCommand().GetOps(), 1)
 		}
-		require.Len(t, mustCall(t, l, "writer", processing("mail-get")).GetCommand().GetOps(), 1)
+		require.Len(t, mustCall(t, l, "writer", processRequest("mail-get")).GetCommand().GetOps(), 1)
 
 		mustCall(t, l, "chief", changes(user("counter", grant(kvoncev1.Grant_WRITE, kvoncev1.Grant_KEYS, "n"))...))
 		retry := func(who, content string) *kvoncev1.Response {
-			return l.Service.Process(transport.WithClaim(t.Context(), said(who)), keyed("k", content))
+			return l.Service.Process(transport.WithClaim(t.Context(), bearer(who)), keyedWrite("k", content))
 		}
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, retry("outsider", "x").GetCode())
 		require.Empty(t, retry("counter", "another request").GetCommand().GetOps())

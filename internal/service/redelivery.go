@@ -5,8 +5,8 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Below feature level 3 the state machine drops a redelivery horizon that a later declaration omits.
-// Until the level rises, the leader protects the horizon before the command reaches the log.
+// Below feature level 3 the state machine drops a redelivery horizon that a later declaration
+// omits. Until the level rises, the leader protects the horizon before the command reaches the log.
 
 // inheritHorizon adds the declared horizon to the command of an unregistered caller.
 func inheritHorizon(view *fsm.State, c *fsm.Command) {

@@ -10,24 +10,24 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func declaring(s *kvoncev1.Spans) *kvoncev1.Request {
-	return alone(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{Consumer: []byte("mail"),
+func setConsumerRequest(s *kvoncev1.Spans) *kvoncev1.Request {
+	return unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{Consumer: []byte("mail"),
 		Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{Spans: s}}}}})
 }
 
-func TestOmittedHorizonIsEnforcedAtEveryLevel(t *testing.T) {
+func TestOmittedRedeliveryHorizonIsEnforcedAtEveryFeatureLevel(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		caller := Register(t, l, "worker", 0).Caller
-		short := declaring(&kvoncev1.Spans{RetentionMs: 720})
+		short := setConsumerRequest(&kvoncev1.Spans{RetentionMs: 720})
 		write := Increment(1, "")
 		write.GetWrite().Command = short.GetUnregistered()
 		check := func(registered kvoncev1.Code) {
-			mustCall(t, l, "", declaring(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
-			mustCall(t, l, "", declaring(&kvoncev1.Spans{RetentionMs: 8000}))
+			mustCall(t, l, "", setConsumerRequest(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
+			mustCall(t, l, "", setConsumerRequest(&kvoncev1.Spans{RetentionMs: 8000}))
 			require.Equal(t, kvoncev1.Code_RETENTION_TOO_SHORT, l.Do(transport.Caller{}, short).GetCode())
 			require.Equal(t, registered, l.Do(caller, write).GetCode())
-			mustCall(t, l, "", declaring(nil))
+			mustCall(t, l, "", setConsumerRequest(nil))
 			mustCall(t, l, "", short)
 		}
 		require.EqualValues(t, 1, l.View().Level())
@@ -38,16 +38,16 @@ func TestOmittedHorizonIsEnforcedAtEveryLevel(t *testing.T) {
 }
 
 func TestConsumerChangesAreAuthorizedAndAudited(t *testing.T) {
-	audited(t, false, func(t *testing.T, c *Cluster, told func() []string) {
-		l := closed(t, c)
-		told()
-		l.Do(transport.Caller{Claim: said("writer")}, declaring(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
-		l.Do(transport.Caller{Claim: said("reader")}, declaring(nil))
-		l.Do(transport.Caller{Claim: said("operator")}, declaring(nil))
+	withAuditLog(t, false, func(t *testing.T, c *Cluster, newEvents func() []string) {
+		l := enableAuth(t, c)
+		newEvents()
+		l.Do(transport.Caller{Claim: bearer("writer")}, setConsumerRequest(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
+		l.Do(transport.Caller{Claim: bearer("reader")}, setConsumerRequest(nil))
+		l.Do(transport.Caller{Claim: bearer("operator")}, setConsumerRequest(nil))
 		require.Equal(t, []string{
 			"writer||inbox consumer|mail retention_ms=9000 redelivery_horizon_ms=5000|APPLIED|OK|CHANGED",
 			"reader||inbox consumer|mail default|REFUSED|NOT_ALLOWED|",
 			"operator||inbox consumer|mail default|APPLIED|OK|CHANGED",
-		}, told())
+		}, newEvents())
 	})
 }

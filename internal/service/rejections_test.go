@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// That a node doesn't lead is no reason where nobody does.
-func TestRefusalSaysThatNobodyLeads(t *testing.T) {
+// When there is no leader, a node responds with NOT_READY instead of NOT_LEADER.
+func TestRejectionReportsThatClusterHasNoLeader(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		m := c.Others(c.Leader())[0]
 		c.WaitRecords()
@@ -27,16 +27,16 @@ func TestRefusalSaysThatNobodyLeads(t *testing.T) {
 	})
 }
 
-func TestRedriveNeedsAnotherKey(t *testing.T) {
+func TestRedriveRequiresDifferentKey(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
-		out := c.Leader().Do(transport.Caller{}, about("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{
+		out := c.Leader().Do(transport.Caller{}, inboxRequest("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{
 			Redrive: &kvoncev1.Redrive{NewMessageKey: []byte("m"), RedriveKey: "r"}}}))
 		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, out.Code)
 		require.Contains(t, out.Message, "new_message_key must differ from the dead letter")
 	})
 }
 
-func TestRegistrationSaysHowLongClientsMayLive(t *testing.T) {
+func TestInvalidClientTTLErrorShowsValidRange(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		request, _ := RegisterRequest("a", 1)
 		out := c.Leader().Do(transport.Caller{}, request)

@@ -18,34 +18,35 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// errTooOld means that a serializable read can't be as young as was asked.
+// errTooOld means that a serializable read cannot satisfy the requested maximum age.
 var errTooOld = errors.New("this node's state is older than the requested maximum age, " +
 	"or its age is unknown; use a linearizable read, which also refreshes the age")
 
-// requests answers what clients ask, with a replica.
-type requests struct {
+// requestHandler executes client requests against a replica.
+type requestHandler struct {
 	replica *replica.Replica
 	remotes Remotes
-	audit   *audit.Log // nil for none
-	// replayed counts the answers that were stored by an earlier copy.
+	audit   *audit.Log // nil if audit logging is disabled
+	// replayed counts the retries that got a stored response.
 	replayed atomic.Uint64
 	// duplicates counts responses that were replayed or reported a duplicate message, each once.
 	duplicates atomic.Uint64
-	// leaderless is why this node knows of no leader; nil or empty when that isn't known.
+	// leaderless explains why this node knows of no leader. It is nil or empty if the reason is
+	// unknown.
 	leaderless atomic.Pointer[string]
-	// delivered counts what became of messages.
+	// delivered counts inbox results by status.
 	delivered         deliveryCounters
 	consumerCalls     consumerCalls
 	backlogs          backlogCache
 	latency           *latencyHistogram
-	tracer            trace.Tracer // nil for none
-	keepsTLS          bool         // see Identity
+	tracer            trace.Tracer // nil if tracing is disabled
+	keepsTLS          bool         // see Identity.KeepsTLS
 	watches, listings atomic.Int64 // in progress
-	removing          atomic.Bool  // see admitInTurn
+	removing          atomic.Bool  // see admitExclusively
 }
 
 // Do starts one request; reply is called exactly once.
-func (q *requests) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	method := methodOf(r)
 	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c.Claim, r, reply)))
 	var err error
@@ -68,15 +69,16 @@ func (q *requests) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonc
 		err = invalid("request", "is missing or of an unknown kind")
 	}
 	if err != nil {
-		reply(q.refusal(err))
+		reply(q.rejection(err))
 	}
 }
 
-// refusal is the response to a request that the log didn't decide, with a hint at the leader.
-func (q *requests) refusal(err error) *kvoncev1.Response {
+// rejection builds the response for a request that failed without a result from the state machine.
+// It adds a leader hint if the outcome is REFUSED.
+func (q *requestHandler) rejection(err error) *kvoncev1.Response {
 	leader := q.replica.Leader()
 	if leader == nil && errors.Is(err, replica.ErrNotLeader) {
-		err = replica.ErrNotReady // nobody could do better
+		err = replica.ErrNotReady // there is no leader to redirect the client to
 	}
 	out := responseToError(err)
 	if out.Outcome == kvoncev1.Outcome_REFUSED {
@@ -88,11 +90,12 @@ func (q *requests) refusal(err error) *kvoncev1.Response {
 	return out
 }
 
-// decided turns a reply with a response into one for the proposer.
-func (q *requests) decided(who access.Claim, reply func(*kvoncev1.Response)) func(fsm.Result, error) {
+// onResult returns the callback for a proposal. The callback converts the result to a response,
+// updates the counters and calls reply.
+func (q *requestHandler) onResult(claim access.Claim, reply func(*kvoncev1.Response)) func(fsm.Result, error) {
 	return func(r fsm.Result, err error) {
 		if err != nil {
-			reply(q.refusal(err))
+			reply(q.rejection(err))
 			return
 		}
 		if r.Replayed {
@@ -103,13 +106,13 @@ func (q *requests) decided(who access.Claim, reply func(*kvoncev1.Response)) fun
 		if r.Replayed || isDuplicate(out.GetCommand().GetInbox().GetStatus()) {
 			q.duplicates.Add(1)
 		}
-		q.withholdOps(who, &r, out.GetCommand())
+		q.withholdOps(claim, &r, out.GetCommand())
 		q.delivered.count(out.GetCommand().GetInbox(), r.Time)
 		reply(out)
 	}
 }
 
-func (q *requests) write(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
 	w := r.GetWrite()
 	salt, err := saltOf(w.GetSalt())
 	if err != nil {
@@ -123,24 +126,26 @@ func (q *requests) write(c transport.Caller, r *kvoncev1.Request, reply func(*kv
 	if err != nil {
 		return err
 	}
-	if q.repeat(c, w.GetSequence(), salt, command, progress, reply) {
+	if q.replayStored(c, w.GetSequence(), salt, command, progress, reply) {
 		return nil
 	}
-	if reply, err = q.admitInTurn(c.Claim, &decoded, reply); err != nil {
+	if reply, err = q.admitExclusively(c.Claim, &decoded, reply); err != nil {
 		return err
 	}
 	reply = q.consumerCalls.counting(decoded.Inbox, reply)
 	q.replica.Propose(replica.Proposal{
-		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, // by what a leader knows: the state before may have been old
+		// Recompute the verifier, because the state seen before admission may have been stale.
+		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64,
 		Request: &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command},
-		Reply:   q.decided(c.Claim, reply), Trace: r.GetTrace(),
+		Reply:   q.onResult(c.Claim, reply), Trace: r.GetTrace(),
 	})
 	return nil
 }
 
-// repeat answers from applied state when the answer is stored, on any node and without the log: an applied answer
-// never changes. The client is alive, so a touch follows where this node can propose one.
-func (q *requests) repeat(c transport.Caller, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
+// replayStored replies from the applied state if the response is already stored, and reports
+// whether it did. A stored response never changes, so any node can do this without the log. The
+// retry shows that the client is alive, so the leader also proposes a keepalive.
+func (q *requestHandler) replayStored(c transport.Caller, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
 	client, v := c.ClientID, q.verifier(c)
 	view := q.replica.View()
 	d, ok := view.Registry().Stored(client, v, seq, func() registry.Fingerprint {
@@ -149,7 +154,7 @@ func (q *requests) repeat(c transport.Caller, seq uint64, salt, command []byte, 
 	if !ok {
 		return false
 	}
-	q.decided(c.Claim, reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
+	q.onResult(c.Claim, reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
 	if q.replica.Leads() == nil {
 		q.replica.Propose(replica.Proposal{
 			Touch: &fsm.Touch{Client: client, Verifier: v, Progress: p}, Size: 64,
@@ -159,7 +164,7 @@ func (q *requests) repeat(c transport.Caller, seq uint64, salt, command []byte, 
 	return true
 }
 
-func (q *requests) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kvoncev1.Response)) error {
 	salt, err := saltOf(m.GetSalt())
 	if err != nil {
 		return err
@@ -168,7 +173,7 @@ func (q *requests) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kv
 	if err != nil {
 		return err
 	}
-	_, command, err := encodeCommand(m.GetCommand()) // of which only the fingerprint goes into the log
+	_, command, err := encodeCommand(m.GetCommand()) // only the command's fingerprint goes into the log
 	if err == nil {
 		err = q.admitClient(c.Claim)
 	}
@@ -178,12 +183,12 @@ func (q *requests) cancel(c transport.Caller, m *kvoncev1.Cancel, reply func(*kv
 	q.replica.Propose(replica.Proposal{
 		Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
 		Request: &fsm.Request{Seq: m.GetSequence(), Progress: progress, Cancel: true, Fingerprint: fsm.FingerprintOf(salt, command)},
-		Reply:   q.decided(c.Claim, reply),
+		Reply:   q.onResult(c.Claim, reply),
 	})
 	return nil
 }
 
-func (q *requests) touch(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) touch(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
 	progress, err := progressOf(m)
 	if err == nil {
 		err = q.admitClient(c.Claim)
@@ -193,37 +198,37 @@ func (q *requests) touch(c transport.Caller, m *kvoncev1.Progress, reply func(*k
 	}
 	q.replica.Propose(replica.Proposal{
 		Touch: &fsm.Touch{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
-		Reply: q.decided(c.Claim, reply),
+		Reply: q.onResult(c.Claim, reply),
 	})
 	return nil
 }
 
-func (q *requests) register(who access.Claim, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) register(claim access.Claim, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
 	reg, err := registrationOf(m)
 	if err == nil {
-		err = q.admitClient(who)
+		err = q.admitClient(claim)
 	}
 	if err != nil {
 		return err
 	}
 	if view := q.replica.View(); view.Access().Enabled {
-		if u, ok := view.Access().Who(who, view.Time()); ok {
+		if u, ok := view.Access().Who(claim, view.Time()); ok {
 			reg.Verifier = ownedBy(u.Name, reg.Verifier)
 		}
 	}
 	q.replica.Propose(replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemRegister, Register: reg}, Size: 128,
-		Reply: func(r fsm.Result, err error) { reply(q.registered(r, err)) },
+		Reply: func(r fsm.Result, err error) { reply(q.registerResponse(r, err)) },
 	})
 	return nil
 }
 
-func (q *requests) registered(r fsm.Result, err error) *kvoncev1.Response {
+func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Response {
 	if err != nil {
-		return q.refusal(err)
+		return q.rejection(err)
 	}
 	out := responseTo(&r)
-	if r.Code == registry.Invalid { // the name was looked at before
+	if r.Code == registry.Invalid { // the name is already validated, so the TTL is the cause
 		s := q.replica.View().Settings()
 		out.Message = fmt.Sprintf("the client TTL (--ttl, --journal-ttl, client.WithTTL, client.LockTTL) must be %d to %d ms "+
 			"(settings client_ttl_min_ms and client_ttl_max_ms)",
@@ -237,53 +242,53 @@ func (q *requests) registered(r fsm.Result, err error) *kvoncev1.Response {
 	return out
 }
 
-func (q *requests) closeClient(c transport.Caller, m *kvoncev1.Close, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) closeClient(c transport.Caller, m *kvoncev1.Close, reply func(*kvoncev1.Response)) error {
 	if err := q.admitClient(c.Claim); err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
 			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
-		Reply: q.decided(c.Claim, reply),
+		Reply: q.onResult(c.Claim, reply),
 	})
 	return nil
 }
 
-func (q *requests) unregistered(who access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) unregistered(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
 	command, err := commandOf(r.GetUnregistered())
 	if err != nil {
 		return err
 	}
 	inheritHorizon(q.replica.View(), &command)
-	return q.proposeUnregistered(who, &command, r.GetTrace(), reply)
+	return q.proposeUnregistered(claim, &command, r.GetTrace(), reply)
 }
 
 // proposeUnregistered proposes a command that has no registered client.
-func (q *requests) proposeUnregistered(who access.Claim, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
-	command, err := encoded(c)
+func (q *requestHandler) proposeUnregistered(claim access.Claim, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
+	command, err := encodeWithinLimit(c)
 	if err == nil {
-		reply, err = q.admitInTurn(who, c, reply)
+		reply, err = q.admitExclusively(claim, c, reply)
 	}
 	if err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16,
-		Reply: q.decided(recipientOf(who, c), q.consumerCalls.counting(c.Inbox, reply)), Trace: trace,
+		Reply: q.onResult(recipientOf(claim, c), q.consumerCalls.counting(c.Inbox, reply)), Trace: trace,
 	})
 	return nil
 }
 
-func (q *requests) read(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
 		q.replica.Recall(func(err error) {
 			if err == nil {
-				err = q.readLocal(who, m, reply)
+				err = q.readLocal(claim, m, reply)
 			}
-			if unknownToken(who, err) {
-				go q.readCaughtUp(who, m, reply)
+			if unknownToken(claim, err) {
+				go q.readCaughtUp(claim, m, reply)
 			} else if err != nil {
-				reply(q.refusal(err))
+				reply(q.rejection(err))
 			}
 		})
 		return nil
@@ -293,10 +298,10 @@ func (q *requests) read(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1
 			err = replica.ErrNotReady
 		}
 		if err == nil {
-			err = authorize(view, who, needOfRead(m))
+			err = authorize(view, claim, needOfRead(m))
 		}
 		if err != nil {
-			reply(q.refusal(err))
+			reply(q.rejection(err))
 			return
 		}
 		q.respondToRead(view, m, reply)
@@ -305,15 +310,16 @@ func (q *requests) read(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1
 }
 
 // readCaughtUp retries a serializable read once, after catching up with the leader.
-func (q *requests) readCaughtUp(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) readCaughtUp(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	q.catchUp(context.Background())
-	if err := q.readLocal(who, m, reply); err != nil {
-		reply(q.refusal(err))
+	if err := q.readLocal(claim, m, reply); err != nil {
+		reply(q.rejection(err))
 	}
 }
 
-// readLocal answers from the local state, with its age. The age is taken before the state, so that the state is never older than it says.
-func (q *requests) readLocal(who access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+// readLocal serves a read from the local state and reports the state's age. It reads the age before
+// the state, so that the state is never older than reported.
+func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	age, known := q.replica.Age()
 	if limit := time.Duration(m.GetMaxAgeMs()) * time.Millisecond; limit > 0 && (!known || age > limit) {
 		return errTooOld
@@ -322,7 +328,7 @@ func (q *requests) readLocal(who access.Claim, m *kvoncev1.Read, reply func(*kvo
 	if !view.Born() {
 		return replica.ErrNotReady
 	}
-	if err := authorize(view, who, needOfRead(m)); err != nil {
+	if err := authorize(view, claim, needOfRead(m)); err != nil {
 		return err
 	}
 	q.respondToRead(view, m, func(out *kvoncev1.Response) {
@@ -335,7 +341,7 @@ func (q *requests) readLocal(who access.Claim, m *kvoncev1.Read, reply func(*kvo
 }
 
 // respondToRead does not block: a read that may wait for the archive gets its own goroutine.
-func (q *requests) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	if i := m.GetInbox(); i.GetMessage() == nil && i.GetMessages() == nil || view.Inbox().Extent().Len() == 0 {
 		reply(readResponse(view, m))
 		return
@@ -343,7 +349,7 @@ func (q *requests) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*
 	go func() {
 		var out *kvoncev1.Response
 		if err := q.replica.ReadArchive(view, func(view *fsm.State) error { out = readResponse(view, m); return nil }); err != nil {
-			out = q.refusal(err)
+			out = q.rejection(err)
 		}
 		reply(out)
 	}()

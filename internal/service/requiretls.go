@@ -10,9 +10,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func (s *Service) exposed() bool { return s.self.Exposed != nil && s.self.Exposed() }
+func (s *Service) plaintextExposed() bool { return s.self.Exposed != nil && s.self.Exposed() }
 
-func (s *Service) certificateEnd() time.Time {
+func (s *Service) certificateExpiry() time.Time {
 	if s.self.CertificateEnd == nil {
 		return time.Time{}
 	}
@@ -25,8 +25,9 @@ func (s *Service) RequiresTLS() bool {
 	return q != nil && q.replica.View().Settings()[fsm.RequireTLS] == 1
 }
 
-// RequireTLS sets require_tls to 1 in the name of the operator on this machine, if this node keeps it so and leads, and the cluster is ready for it.
-// It is to be called again and again.
+// RequireTLS sets require_tls to 1 on behalf of the local operator. It does so only if this node
+// runs with --require-tls, is the leader, and the cluster is ready for the change. Call it
+// periodically.
 func (s *Service) RequireTLS(ctx context.Context) {
 	q := s.started.Load()
 	if q == nil || !q.keepsTLS || q.replica.Leads() != nil {
@@ -41,7 +42,7 @@ func (s *Service) RequireTLS(ctx context.Context) {
 }
 
 // checkTLSFlag rejects a settings change that RequireTLS would revert.
-func (q *requests) checkTLSFlag(c *fsm.Command) error {
+func (q *requestHandler) checkTLSFlag(c *fsm.Command) error {
 	if q.keepsTLS && slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 0}) {
 		return invalid("require_tls", "cannot be disabled while the leader runs with --require-tls; "+
 			"restart all nodes with --require-tls=false first")
@@ -51,7 +52,7 @@ func (q *requests) checkTLSFlag(c *fsm.Command) error {
 
 // checkMemberCertificates rejects enabling require_tls while a member has no known certificate,
 // which would disconnect it. Only the leader has heard from every member.
-func (q *requests) checkMemberCertificates(c *fsm.Command) error {
+func (q *requestHandler) checkMemberCertificates(c *fsm.Command) error {
 	if !slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 1}) {
 		return nil
 	}

@@ -15,21 +15,23 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxSaves bounds the backups that are under way: each holds a state in memory of which writes have changed more and more.
+// maxSaves limits concurrent backups. Each pins a version of the state, which takes more memory as
+// later writes diverge from it.
 const maxSaves = 4
 
 var errAlarm = status.Error(codes.Aborted,
 	"digest alarm: the nodes' states differ and no majority agrees; "+
 		"choose a node and back it up with serializable consistency")
 
-// SaveSnapshot implements transport.SnapshotSaver. The state that is written doesn't change, and writes go on meanwhile.
+// SaveSnapshot implements transport.SnapshotSaver. It writes an immutable version of the state, so
+// writes continue during the backup.
 func (s *Service) SaveSnapshot(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
 	defer s.saves.Add(-1)
 	if s.saves.Add(1) > maxSaves {
 		return status.Errorf(codes.ResourceExhausted, "too many concurrent backups (the limit is %d per node); retry later", maxSaves)
 	}
 	err := s.save(ctx, r, w)
-	s.record(ctx, err, "snapshot save")
+	s.recordAudit(ctx, err, "snapshot save")
 	return err
 }
 
@@ -38,11 +40,12 @@ func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w i
 	if err != nil {
 		return err
 	}
-	view, err := toSave(ctx, k, r.GetConsistency())
+	view, err := stateToSave(ctx, k, r.GetConsistency())
 	if err != nil {
 		return err
 	}
-	if err := s.permit(ctx, access.Operate); err != nil { // by a state that is no older: the one before may have been
+	// Check again, because the first check may have used stale rules.
+	if err := s.requirePermission(ctx, access.Operate); err != nil {
 		return err
 	}
 	return k.ReadArchive(view, func(view *fsm.State) error {
@@ -50,8 +53,9 @@ func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w i
 	})
 }
 
-// toSave returns the newest state of the cluster, or what this node has.
-func toSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*fsm.State, error) {
+// stateToSave returns the state to back up: the cluster's newest, or this node's local state if c
+// is SERIALIZABLE.
+func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*fsm.State, error) {
 	if c == kvoncev1.Consistency_SERIALIZABLE {
 		recalled := make(chan error, 1)
 		k.Recall(func(err error) { recalled <- err })
@@ -60,7 +64,7 @@ func toSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*f
 		}
 		return k.View(), nil
 	}
-	if k.Stats().DigestAlarm { // regular backups would take the places of good ones
+	if k.Stats().DigestAlarm { // otherwise scheduled backups could replace good ones with corrupt ones
 		return nil, errAlarm
 	}
 	view, err := k.Newest(ctx)
@@ -70,7 +74,8 @@ func toSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*f
 	return view, nil
 }
 
-// BackedUp takes when the newest regular backup was taken, for the metrics; the zero time if there is none.
+// BackedUp records the time of the newest scheduled backup, for metrics. The zero time means that
+// there is none.
 func (s *Service) BackedUp(at time.Time) { s.backedUp.Store(&at) }
 
 func (s *Service) lastBackup() time.Time {

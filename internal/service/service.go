@@ -18,18 +18,21 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Identity is what a node says of itself.
+// Identity describes a node and its configuration.
 type Identity struct {
 	ID, ClusterName, Version string
-	// Networked tells that the node listens where other machines can reach it.
+	// Networked reports that the node listens on an address that other machines can reach.
 	Networked bool
-	// Protection is whom the cluster lets in, also while the state is behind; nil to go by the state alone.
+	// Protection holds the persisted access policy, which applies while the state is still catching
+	// up. If it is nil, only the state's policy is used.
 	Protection *protection.Keeper
-	// KeepsTLS tells that the node keeps the setting require_tls at 1.
+	// KeepsTLS reports that the node keeps the require_tls setting at 1 (--require-tls).
 	KeepsTLS bool
-	// Exposed tells whether other machines can reach the node in plain text now; nil for never.
+	// Exposed reports whether other machines can currently reach the node without TLS. Nil means
+	// that they never can.
 	Exposed func() bool
-	// CertificateEnd returns when the certificate of the node ends, the zero time if it has none; nil for the same.
+	// CertificateEnd returns the expiry time of the node's certificate. If it is nil or returns the
+	// zero time, the node has no certificate.
 	CertificateEnd func() time.Time
 	// ConflictingCluster describes another live cluster that competes with this node's. There is no
 	// alarm if it is nil or returns an empty string.
@@ -38,54 +41,58 @@ type Identity struct {
 	Memory func() Usage
 	// Disk returns the free and total bytes of the data directory's file system; nil if unknown.
 	Disk func() (free, total uint64)
-	// BackupEvery is the time between two regular backups, 0 for none.
+	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled.
 	BackupEvery time.Duration
-	// Tracer makes spans of requests that are traced by their callers; nil for none.
+	// Tracer creates spans for requests that carry a trace context. Nil disables tracing.
 	Tracer trace.Tracer
 }
 
-// Service answers from the first moment. Until Start was called, requests are refused. It implements transport.Backend.
+// Service implements transport.Backend. It can be used as soon as it is created, but rejects
+// requests until Start is called.
 type Service struct {
 	self    Identity
 	audit   *audit.Log
-	started atomic.Pointer[requests]
-	saves   atomic.Int64 // backups that are under way
-	// backedUp is when the newest regular backup was taken.
+	started atomic.Pointer[requestHandler]
+	saves   atomic.Int64 // backups in progress
+	// backedUp is the time of the newest scheduled backup.
 	backedUp atomic.Pointer[time.Time]
 	usage    atomic.Pointer[usageSample] // see WatchUsage
 }
 
-// New makes a service that tells an audit log what it does; nil for none.
+// New returns a Service that records events in the given audit log, which may be nil.
 func New(self Identity, log *audit.Log) *Service { return &Service{self: self, audit: log} }
 
-// Start has a replica answer from now on, and other nodes what only they can.
+// Start begins serving requests from r. Requests that need another node are sent through remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
-	s.started.Store(&requests{replica: r, remotes: remotes, audit: s.audit, latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
+	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
 }
 
-// Leaderless says why this node knows of no leader; empty when it does.
-func (s *Service) Leaderless(why string) { s.started.Load().leaderless.Store(&why) }
+// Leaderless records why this node knows of no leader. Pass an empty string once it knows one.
+func (s *Service) Leaderless(reason string) { s.started.Load().leaderless.Store(&reason) }
 
-// Remotes passes requests on to other nodes. An error that isn't one of a refusal leaves the outcome unknown.
+// Remotes sends requests to other nodes. Any error other than an explicit rejection leaves the
+// outcome unknown.
 type Remotes interface {
-	// Call passes a request of a caller without a client on, to a client address. It is sent once at most.
+	// Call forwards an unregistered caller's request to a client address. It is sent at most once.
 	Call(ctx context.Context, clientAddress string, r *kvoncev1.Request) (*kvoncev1.Response, error)
-	// CallFor passes a request on with who asks, to a node. It is sent once at most. The error is ErrFirstRelease when the node can't take it.
+	// CallFor forwards a request and the caller's identity to a node. It is sent at most once. The
+	// error is ErrFirstRelease if the node is too old to accept it.
 	CallFor(ctx context.Context, id string, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error)
-	// Process passes a keyed write on, to a node. It may be repeated.
+	// Process forwards a write with an Idempotency-Key to a node. It is safe to retry.
 	Process(ctx context.Context, id string, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error)
-	// Status asks a node at a client address how it is, as everybody may, and PeerStatus another by its id, as an operator.
+	// Status anonymously fetches the public status of the node at a client address. PeerStatus
+	// fetches a node's full status by its ID.
 	Status(ctx context.Context, clientAddress string) (*kvoncev1.StatusResponse, error)
 	PeerStatus(ctx context.Context, id string) (*kvoncev1.StatusResponse, error)
-	// Uncertified returns those of the members of which no certificate is known. It asks nobody.
+	// Uncertified returns the members that have no known certificate. It sends no requests.
 	Uncertified(members []string) []string
 }
 
-// MetricsClosed tells whether metrics are for operators alone.
+// MetricsClosed reports whether metrics require the monitor permission.
 func (s *Service) MetricsClosed() bool { return s.policy().ClosedMetrics }
 
-// MaxRequestBytes returns the size of the largest command, a replicated setting; its default before the cluster has
-// started.
+// MaxRequestBytes returns the max_request_bytes setting, or its default if the cluster has not
+// started yet.
 func (s *Service) MaxRequestBytes() uint64 {
 	settings := fsm.DefaultSettings()
 	if q := s.started.Load(); q != nil && q.replica.View().Born() {

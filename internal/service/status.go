@@ -12,11 +12,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Describe says what the node knows of itself and the cluster.
+// Describe returns this node's status and its view of the cluster.
 func (s *Service) Describe() *kvoncev1.StatusResponse {
 	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
-		PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster(),
-		CertificateExpiryUnixMs: unixMs(s.certificateEnd()), LastBackupUnixMs: unixMs(s.lastBackup()),
+		PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster(),
+		CertificateExpiryUnixMs: unixMs(s.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
 		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds())}
 	for _, w := range s.Warnings() {
 		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
@@ -30,28 +30,29 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 // unixMs returns 0 for the zero time.
 func unixMs(t time.Time) int64 { return max(t.UnixMilli(), 0) }
 
-// OpenToAll tells whether callers on other machines may do everything. Before the first entry there is nothing to do.
+// OpenToAll reports whether other machines can reach this node while authentication is disabled. It
+// returns false until the node has loaded a state, because there is nothing to access yet.
 func (s *Service) OpenToAll() bool {
-	return s.self.Networked && s.arrived() != nil && !s.policy().Rules.Enabled
+	return s.self.Networked && s.loadedReplica() != nil && !s.policy().Rules.Enabled
 }
 
-// describe fills in what raft and the state say.
-func (q *requests) describe(out *kvoncev1.StatusResponse, disk DiskSpace) {
-	current := q.replica.CaughtUp()
-	out.Role = q.replica.Role() // before the leader: who has just been elected isn't ready yet
+// describe fills in the status fields that come from Raft and the state machine.
+func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk DiskSpace) {
+	caughtUp := q.replica.CaughtUp()
+	out.Role = q.replica.Role() // read before the leader, so that a newly elected node is not reported as ready
 	out.Leader = q.replica.Leader()
 	if out.Leader == nil {
 		out.Leaderless = q.whyLeaderless()
 	}
-	out.Ready = Ready(q.checks(current, out.Leader))
-	view, now := q.replica.View(), q.replica.Stats()
-	out.Term, out.CommitIndex, out.LastLogIndex = now.Term, now.CommitIndex, now.LastLogIndex
-	out.SnapshotIndex, _ = q.replica.NewestSnapshot() // 0 too when they can't be listed
+	out.Ready = Ready(q.checks(caughtUp, out.Leader))
+	view, stats := q.replica.View(), q.replica.Stats()
+	out.Term, out.CommitIndex, out.LastLogIndex = stats.Term, stats.CommitIndex, stats.LastLogIndex
+	out.SnapshotIndex, _ = q.replica.NewestSnapshot() // also 0 if the snapshots cannot be listed
 	describeState(out, view)
 	out.Storage = &kvoncev1.Storage{DiskFreeBytes: disk.Free, DiskTotalBytes: disk.Total,
-		ArchiveDiskBytes: now.Archive.DiskBytes, ArchiveRecords: now.Archive.Records}
-	out.Replayed, out.Duplicates, out.Writes = q.replayed.Load(), q.duplicates.Load(), q.writes()
-	out.LeaderChanges, out.DigestAlarm, out.ClockAlarm = now.LeaderChanges, now.DigestAlarm, now.ClockAlarm
+		ArchiveDiskBytes: stats.Archive.DiskBytes, ArchiveRecords: stats.Archive.Records}
+	out.Replayed, out.Duplicates, out.Writes = q.replayed.Load(), q.duplicates.Load(), q.writeLatencies()
+	out.LeaderChanges, out.DigestAlarm, out.ClockAlarm = stats.LeaderChanges, stats.DigestAlarm, stats.ClockAlarm
 	for _, m := range q.replica.Members().Servers {
 		out.Members = append(out.Members, memberOf(view, m))
 	}
@@ -79,26 +80,28 @@ func memberOf(view *fsm.State, s raft.Server) *kvoncev1.Member {
 	return m
 }
 
-func (q *requests) whyLeaderless() string {
-	if why := q.leaderless.Load(); why != nil {
-		return *why
+func (q *requestHandler) whyLeaderless() string {
+	if reason := q.leaderless.Load(); reason != nil {
+		return *reason
 	}
 	return ""
 }
 
-// Stats are the numbers of a node at one moment.
+// Stats is a snapshot of a node's statistics.
 type Stats struct {
-	// Started is false while the node waits for its cluster; the figures of raft and the state are 0 then.
+	// Started is false while the node waits for its cluster. Until then, the values from Raft and
+	// the state machine are 0.
 	Started bool
-	// Loaded reports that the node has caught up since it started. Until then, the figures of the
-	// state may be far too low.
+	// Loaded reports that the node has caught up since it started. Until then, the values from the
+	// state machine may be far too low.
 	Loaded bool
-	// Version is that of the node, PlainTextExposed tells that other machines can reach it in plain text, both also before it has started.
+	// Version is the node's version. PlainTextExposed reports that other machines can reach the
+	// node without TLS. Both are set even before the node has started.
 	Version          string
 	PlainTextExposed bool
-	// OpenToAll tells that other machines can reach the node, and rights aren't enabled.
+	// OpenToAll reports that other machines can reach the node and authentication is disabled.
 	OpenToAll bool
-	// CertificateEnd is when the certificate of the node ends, the zero time if it has none.
+	// CertificateEnd is the expiry time of the node's certificate, or the zero time if it has none.
 	CertificateEnd time.Time
 	// SplitCluster reports that another live cluster competes with this one.
 	SplitCluster bool
@@ -109,42 +112,44 @@ type Stats struct {
 	// Memory is the live heap and the memory limit, in bytes.
 	Memory Usage
 	Disk   DiskSpace
-	// Quotas are those that the feature level enforces. Projected holds the usage that the current
-	// rate leads to.
+	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
+	// usage that they will reach at the current rate.
 	Quotas, Projected []Quota
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
 	Replayed, FeatureLevel                    uint64
 	ClusterTime                               time.Duration
-	// BackedUp is when the newest regular backup was taken; zero when this node knows of none.
+	// BackedUp is the time of the newest scheduled backup, or the zero time if this node knows of
+	// none.
 	BackedUp time.Time
-	// BackupEvery is the time between two of them, 0 when this node makes none.
+	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled on this
+	// node.
 	BackupEvery time.Duration
 	Inbox       inbox.Stats
 	Deliveries  Deliveries
 	Expired     []fsm.Expiry
 	// ConsumersPaused reports that some or all consumers are paused.
 	ConsumersPaused bool
-	// Settings are those of the cluster.
+	// Settings holds the cluster settings.
 	Settings []*kvoncev1.SettingInfo
 }
 
-// Stats returns the numbers of the node.
+// Stats returns the node's current statistics.
 func (s *Service) Stats() Stats {
-	out := Stats{Version: s.self.Version, PlainTextExposed: s.exposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateEnd(),
+	out := Stats{Version: s.self.Version, PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateExpiry(),
 		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
 	if q := s.started.Load(); q != nil {
-		out.Loaded = s.arrived() != nil // first, so that the figures are at least as new
-		q.count(&out, s.lastSample())
+		out.Loaded = s.loadedReplica() != nil // read first, so that the other values are at least as new
+		q.fillStats(&out, s.lastSample())
 		out.BackupEvery, out.BackedUp = s.self.BackupEvery, s.lastBackup()
 	}
 	return out
 }
 
-// count fills in what raft and the state say.
-func (q *requests) count(out *Stats, sample usageSample) {
+// fillStats fills in the statistics that come from Raft and the state machine.
+func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	view := q.replica.View()
 	r := view.Registry()
 	out.Started, out.Stats = true, q.replica.Stats()
@@ -159,7 +164,7 @@ func (q *requests) count(out *Stats, sample usageSample) {
 
 // MaxPayloadBytes returns the setting inbox_payload_bytes, as far as this node knows it.
 func (s *Service) MaxPayloadBytes() uint64 {
-	if k := s.arrived(); k != nil {
+	if k := s.loadedReplica(); k != nil {
 		return k.View().Settings()[fsm.InboxPayloadBytes]
 	}
 	return fsm.DefaultSettings()[fsm.InboxPayloadBytes]

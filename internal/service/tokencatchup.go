@@ -14,13 +14,13 @@ import (
 const catchUpTimeout = time.Second
 
 // unknownToken reports whether err rejects a token that may just be newer than the local state.
-func unknownToken(who access.Claim, err error) bool {
-	return who.Token != "" && errors.Is(err, errUnauthenticated)
+func unknownToken(claim access.Claim, err error) bool {
+	return claim.Token != "" && errors.Is(err, errUnauthenticated)
 }
 
 // catchUp waits briefly for the local state to include everything committed so far. If the leader
 // is unreachable, the caller continues with the state that this node has.
-func (q *requests) catchUp(ctx context.Context) {
+func (q *requestHandler) catchUp(ctx context.Context) {
 	done := make(chan struct{})
 	q.replica.Read(func(*fsm.State, error) { close(done) })
 	select {

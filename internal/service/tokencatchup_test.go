@@ -13,12 +13,12 @@ import (
 
 func TestLaggingNodeAcceptsANewToken(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		follower := c.Others(l)[0]
 		c.Applied(follower, l)
 		c.Isolate(follower)
 		mustCall(t, l, "chief", changes(user("new", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...))
-		ctx := transport.WithClaim(t.Context(), said("new"))
+		ctx := transport.WithClaim(t.Context(), bearer("new"))
 		get := Get("k")
 		get.GetRead().Consistency = kvoncev1.Consistency_SERIALIZABLE
 		settings, read := make(chan error, 1), make(chan kvoncev1.Code, 1)
@@ -30,6 +30,6 @@ func TestLaggingNodeAcceptsANewToken(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, <-read)
 
 		c.Isolate(follower)
-		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, follower.Do(transport.Caller{Claim: said("unknown")}, get).GetCode())
+		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, follower.Do(transport.Caller{Claim: bearer("unknown")}, get).GetCode())
 	})
 }

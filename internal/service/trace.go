@@ -10,15 +10,16 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// traced makes a span of a request whose caller traces it, from now until the reply that it returns. What follows from the request is
-// below that span: place has the caller's, and then this one.
-func (q *requests) traced(method string, place *[]byte, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
-	if q.tracer == nil || len(*place) == 0 {
+// traced starts a span if the caller is tracing the request, and returns a reply function that ends
+// it. It replaces the caller's span context in *spanContext with the new one, so that later work on
+// the request creates child spans.
+func (q *requestHandler) traced(method string, spanContext *[]byte, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+	if q.tracer == nil || len(*spanContext) == 0 {
 		return reply
 	}
-	ctx := trace.ContextWithRemoteSpanContext(context.Background(), tracecontext.Parse(*place))
+	ctx := trace.ContextWithRemoteSpanContext(context.Background(), tracecontext.Parse(*spanContext))
 	ctx, span := q.tracer.Start(ctx, "kvonce "+method, trace.WithSpanKind(trace.SpanKindServer))
-	*place = tracecontext.Of(ctx)
+	*spanContext = tracecontext.Of(ctx)
 	return func(out *kvoncev1.Response) {
 		span.SetAttributes(attribute.String("kvonce.code", out.GetCode().String()), attribute.Int64("kvonce.index", int64(out.GetIndex())),
 			attribute.Bool("kvonce.replayed", out.GetReplayed()))

@@ -10,17 +10,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Waiting is a message that somebody has to decide about.
+// Waiting describes a message that needs an operator's decision.
 type Waiting struct {
 	Consumer, Message string
-	// Reason is why it was put aside, for people; empty for one that is uncertain.
+	// Reason is a human-readable explanation of why the message was dead-lettered. It is empty for
+	// an uncertain message.
 	Reason string
 }
 
 // Waiting returns up to limit messages that need an operator, uncertain ones first. It omits dead
 // letters that were retried or redriven. A caller without the operate permission gets none.
 func (s *Service) Waiting(ctx context.Context, limit int) []Waiting {
-	if k := s.arrived(); k != nil && s.authorizeCluster(ctx, access.Operate) == nil {
+	if k := s.loadedReplica(); k != nil && s.authorizeCluster(ctx, access.Operate) == nil {
 		return waitingIn(k.View().Inbox(), limit)
 	}
 	return nil

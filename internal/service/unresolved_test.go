@@ -12,12 +12,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// What waits for somebody is found whatever its consumer is called, until somebody has dealt with it.
-func TestWaitingMessages(t *testing.T) {
+// Messages that need an operator are listed, whatever their consumer's name, until they are
+// resolved or redriven.
+func TestWaitingListsMessagesThatNeedAnOperator(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		do := func(consumer string, call *kvoncev1.InboxCall) *kvoncev1.InboxResult {
-			out := l.Do(transport.Caller{}, about(consumer, call))
+			out := l.Do(transport.Caller{}, inboxRequest(consumer, call))
 			require.Equal(t, kvoncev1.Code_OK, out.GetCode(), out.GetMessage())
 			return out.GetCommand().GetInbox()
 		}
@@ -36,14 +37,14 @@ func TestWaitingMessages(t *testing.T) {
 		second := service.Waiting{Consumer: "b", Message: "m", Reason: "rejected"}
 		require.Equal(t, []service.Waiting{uncertain, first, second}, l.Service.Waiting(t.Context(), 9))
 		require.Equal(t, []service.Waiting{uncertain, first}, l.Service.Waiting(t.Context(), 2))
-		time.Sleep(time.Minute) // the lease ends, in the time of the bubble
+		time.Sleep(time.Minute) // let the lease expire, in simulated time
 		do("..", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Resolve{Resolve: &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_WAS_NOT_APPLIED}}})
 		do("a", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{Redrive: &kvoncev1.Redrive{NewMessageKey: []byte("again"), RedriveKey: "r"}}})
 		require.Equal(t, []service.Waiting{second}, l.Service.Waiting(t.Context(), 9))
 
-		closed(t, c)
+		enableAuth(t, c)
 		mustCall(t, l, "chief", changes(user("monitor", grant(kvoncev1.Grant_MONITOR, 0, ""))...))
-		require.Len(t, l.Service.Waiting(transport.WithClaim(t.Context(), said("operator")), 9), 1)
-		require.Empty(t, l.Service.Waiting(transport.WithClaim(t.Context(), said("monitor")), 9))
+		require.Len(t, l.Service.Waiting(transport.WithClaim(t.Context(), bearer("operator")), 9), 1)
+		require.Empty(t, l.Service.Waiting(transport.WithClaim(t.Context(), bearer("monitor")), 9))
 	})
 }

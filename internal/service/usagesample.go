@@ -9,7 +9,7 @@ import (
 
 const sampleInterval = 5 * time.Second
 
-// usageSample holds the figures that are too slow to compute for each request.
+// usageSample holds the values that are too expensive to compute for each request.
 type usageSample struct {
 	disk      DiskSpace
 	largest   largestConsumers
@@ -50,7 +50,7 @@ func (s *Service) diskSpace(r *replica.Replica) DiskSpace {
 }
 
 func sampleInbox(r *replica.Replica, rates *projector) (largestConsumers, projection) {
-	if !r.Arrived() { // the log replay at startup shows past rates
+	if !r.Arrived() { // rates measured during the startup log replay would be historical
 		return largestConsumers{}, projection{}
 	}
 	view := r.View()

@@ -29,15 +29,15 @@ func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service
 }
 
 func setSetting(t *testing.T, c *Cluster, name string, value uint64) {
-	out := c.Leader().Do(transport.Caller{}, alone(&kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{
+	out := c.Leader().Do(transport.Caller{}, unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{
 		SetSettings: &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: name, Value: value}}}}}))
 	require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
 }
 
 func processMessage(c *Cluster, consumer string, n int) *kvoncev1.Response {
-	call := keyed(strconv.Itoa(n), "x").GetCall()
+	call := keyedWrite(strconv.Itoa(n), "x").GetCall()
 	call.Consumer = []byte(consumer)
-	return c.Leader().Do(transport.Caller{}, alone(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: call}}))
+	return c.Leader().Do(transport.Caller{}, unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: call}}))
 }
 
 func warningsByName(s *service.Service) map[string]string {
@@ -55,7 +55,7 @@ func TestCallerQuotasWarnAndReject(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, processMessage(c, "quiet", 0).Code)
 		for i := range 4 {
 			require.Equal(t, kvoncev1.Code_OK, processMessage(c, "busy", i).Code)
-			require.Equal(t, kvoncev1.Code_OK, c.Leader().Service.Process(t.Context(), keyed(strconv.Itoa(i), "x")).Code)
+			require.Equal(t, kvoncev1.Code_OK, c.Leader().Service.Process(t.Context(), keyedWrite(strconv.Itoa(i), "x")).Code)
 		}
 		time.Sleep(10 * time.Second)
 		require.Empty(t, s.Warnings())

@@ -18,7 +18,8 @@ import (
 const (
 	// maxWatches bounds the watches of one node.
 	maxWatches = 100_000
-	// maxListings bounds the listings of more than one frame. Each retains a version of the key space.
+	// maxListings bounds the listings of more than one frame. Each retains a version of the key
+	// space.
 	maxListings = 64
 
 	defaultHeartbeat = 10 * time.Second
@@ -34,11 +35,11 @@ func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func
 	if q == nil {
 		return send(&kvoncev1.WatchResponse{Error: responseToError(replica.ErrNotReady)})
 	}
-	w := &watchStream{requests: q, request: r, who: transport.ClaimOf(ctx), send: send,
+	w := &watchStream{requestHandler: q, request: r, claim: transport.ClaimOf(ctx), send: send,
 		need: needOfRange(access.Read, r.GetStart(), r.GetEnd())}
 	err := w.run(ctx)
 	if _, denied := errors.AsType[*permissionError](err); denied || errors.Is(err, errUnauthenticated) {
-		s.record(ctx, statusOf(err), "watch", string(r.GetStart()))
+		s.recordAudit(ctx, statusOf(err), "watch", string(r.GetStart()))
 	}
 	switch {
 	case err == nil || w.sendFailed:
@@ -46,14 +47,14 @@ func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func
 	case ctx.Err() != nil:
 		return ctx.Err()
 	}
-	return send(&kvoncev1.WatchResponse{Error: q.refusal(err)})
+	return send(&kvoncev1.WatchResponse{Error: q.rejection(err)})
 }
 
 // watchStream serves one watch.
 type watchStream struct {
-	*requests
+	*requestHandler
 	request    *kvoncev1.WatchRequest
-	who        access.Claim
+	claim      access.Claim
 	need       access.Need
 	send       func(*kvoncev1.WatchResponse) error
 	sendFailed bool
@@ -92,7 +93,7 @@ func (w *watchStream) open(ctx context.Context) (watcher *watch.Watcher, listing
 		err = replica.ErrNotReady
 	}
 	if err == nil {
-		err = authorize(view, w.who, w.need)
+		err = authorize(view, w.claim, w.need)
 	}
 	if err == nil {
 		err = validateWatch(r, view)
@@ -142,7 +143,7 @@ func (w *watchStream) deliver(frame *kvoncev1.WatchResponse) error {
 	return err
 }
 
-func (w *watchStream) authorized() error { return authorize(w.replica.View(), w.who, w.need) }
+func (w *watchStream) authorized() error { return authorize(w.replica.View(), w.claim, w.need) }
 
 func (w *watchStream) list(listing iter.Seq[fsm.KeyValue], revision uint64) error {
 	admitted := false
@@ -208,7 +209,7 @@ func heartbeatOf(r *kvoncev1.WatchRequest) time.Duration {
 	return min(max(time.Duration(r.GetHeartbeatMs())*time.Millisecond, minHeartbeat), maxHeartbeat)
 }
 
-// watchLimitError reports that a node serves as many streams of a kind as it may.
+// watchLimitError reports that a node has reached its limit for watches or for large listings.
 type watchLimitError struct {
 	what  string
 	limit int

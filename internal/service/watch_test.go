@@ -23,7 +23,7 @@ type frames <-chan *kvoncev1.WatchResponse
 
 func watchAs(t *testing.T, m *Node, token string, r *kvoncev1.WatchRequest) frames {
 	out := make(chan *kvoncev1.WatchResponse)
-	ctx := transport.WithClaim(t.Context(), said(token))
+	ctx := transport.WithClaim(t.Context(), bearer(token))
 	go func() {
 		defer close(out)
 		_ = m.Service.Watch(ctx, r, func(frame *kvoncev1.WatchResponse) error {
@@ -68,19 +68,19 @@ func TestEventTypesMatchTheProtocol(t *testing.T) {
 
 func TestRevocationClosesOnlyTheAffectedWatches(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		l := closed(t, c)
+		l := enableAuth(t, c)
 		follower := c.Others(l)[0]
 		_, code := watchAs(t, follower, "reader", &kvoncev1.WatchRequest{Start: []byte("a/")}).end()
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, code)
 		reader, writer := watchAs(t, follower, "reader", prefixA()).started(t), watchAs(t, follower, "writer", prefixA()).started(t)
 
-		chief, begin := transport.Caller{Claim: said("chief")}, time.Now()
+		chief, begin := transport.Caller{Claim: bearer("chief")}, time.Now()
 		c.Settled(chief, changes(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: []byte(access.HashOf("reader"))}}))
 		_, code = reader.end()
 		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, code)
 		require.Less(t, time.Since(begin), time.Second, "an idle watch does not wait for its heartbeat")
 
-		c.Settled(transport.Caller{Claim: said("writer")}, Put("a/k", "v"))
+		c.Settled(transport.Caller{Claim: bearer("writer")}, Put("a/k", "v"))
 		require.Len(t, (<-writer).GetEvents(), 1)
 		c.Settled(chief, changes(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveRole{RemoveRole: "writer"}}))
 		_, code = writer.end()
@@ -102,7 +102,7 @@ func TestIsolatedNodeDisconnectsItsWatchers(t *testing.T) {
 	})
 }
 
-func TestListingIsOneRevisionHoweverSlowlyItIsRead(t *testing.T) {
+func TestSlowlyReadListingStaysAtOneRevision(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		write := func(i int, value string) { c.Settled(transport.Caller{}, Put(fmt.Sprint("a/", i), value)) }
 		for i := range 6 {

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// listingFrameBytes is the size at which a frame of a listing ends.
+	// listingFrameBytes is the size at which a listing starts a new frame.
 	listingFrameBytes = 48 << 10
 	// maxPooledBytes keeps the memory for a rare large value out of the pool.
 	maxPooledBytes = 256 << 10
 )
 
-// frameMemory is what one frame of changes is built from. Every watcher builds its own frames, so
-// the memory is pooled; an idle watcher holds none.
+// frameMemory holds the buffers from which one frame of changes is built. Every watcher builds its
+// own frames, so the buffers are pooled; an idle watcher holds none.
 type frameMemory struct {
 	events   []fsm.Event
 	bytes    []byte
@@ -48,7 +48,7 @@ func (m *frameMemory) convert() []*kvoncev1.Event {
 		var value string
 		value, kv.CreateRevision, kv.Version = e.Put()
 		kv.Key, kv.Value, kv.ModRevision = m.copyOf(e.Key()), m.copyOf(value), e.Revision
-		m.messages[i].Type = kvoncev1.Event_Type(e.Type) // a test keeps the numbers equal
+		m.messages[i].Type = kvoncev1.Event_Type(e.Type) // a test checks that the enum values match
 	}
 	return m.messages[:len(m.events)]
 }

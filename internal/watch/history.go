@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// chunkBytes is the size at which a chunk ends with the current revision.
+	// chunkBytes is the target size of a chunk. A chunk ends after the revision that reaches it.
 	chunkBytes    = 64 << 10
 	chunkOverhead = 96
 )
@@ -19,8 +19,8 @@ type chunk struct {
 	first, last uint64
 	events      []fsm.Event
 	bytes       int
-	// omitted replaces the events of a revision that would have displaced most of the history. Only
-	// the watchers of these ranges have to start again.
+	// omitted lists the key ranges of a revision whose events were dropped because they would have
+	// displaced most of the history. Only the watchers of these ranges have to restart.
 	omitted []Range
 }
 
@@ -34,7 +34,7 @@ func nextChunk(mutations []fsm.Mutation, historyBytes int) (*chunk, []fsm.Mutati
 		n := revisionLength(mutations)
 		if !c.expand(mutations[:n], historyBytes/2) {
 			if c.last >= first {
-				break // it gets a chunk of its own
+				break // the oversized revision gets its own chunk
 			}
 			return omit(mutations[:n]), mutations[n:]
 		}
@@ -55,7 +55,7 @@ func revisionLength(mutations []fsm.Mutation) int {
 	return n
 }
 
-// expand appends the events of one revision, unless they exceed a size.
+// expand appends the events of one revision unless they exceed limit, and reports whether it did.
 func (c *chunk) expand(revision []fsm.Mutation, limit int) bool {
 	events, bytes := c.events, 0
 	for i := range revision {
@@ -110,8 +110,8 @@ func (h *history) add(c *chunk) {
 	}
 }
 
-// holding returns the chunk of a revision in (floor, head].
-func (h *history) holding(revision uint64) *chunk {
+// chunkFor returns the chunk that contains a revision in (floor, head].
+func (h *history) chunkFor(revision uint64) *chunk {
 	i, _ := slices.BinarySearchFunc(h.chunks, revision, func(c *chunk, r uint64) int { return cmp.Compare(c.last, r) })
 	return h.chunks[i]
 }

@@ -15,8 +15,8 @@ import (
 // ErrHistoryGone means that this node no longer has, or never had, the events that a watcher needs.
 var ErrHistoryGone = errors.New("this node's watch history no longer has the requested changes")
 
-// maxBacklogBytes bounds the mutations that wait for [Hub.Run]. Beyond it they are dropped, which
-// watchers see as a gap, because the state machine must never wait for them.
+// maxBacklogBytes limits the mutations that are queued for [Hub.Run]. The state machine must never
+// block, so excess mutations are dropped, and watchers get [ErrHistoryGone].
 const maxBacklogBytes = 64 << 20
 
 // Hub connects the state machine with its watchers. Use [NewHub].
@@ -45,8 +45,8 @@ func NewHub(historyBytes int) *Hub {
 		watchers: map[*Watcher]struct{}{}}
 }
 
-// Publish takes ownership of the mutations that led to a revision, and never waits. If revisions
-// are missing, as after a snapshot install or a restore, the history starts again behind the gap.
+// Publish takes ownership of the mutations that led to a revision, and never blocks. If revisions
+// are missing, as after a snapshot install or a restore, the history restarts after the gap.
 func (h *Hub) Publish(mutations []fsm.Mutation, revision uint64) {
 	h.inboxMu.Lock()
 	if h.inboxBytes > maxBacklogBytes {
@@ -74,7 +74,7 @@ func (h *Hub) Run(ctx context.Context) {
 		h.inboxMu.Unlock()
 		for i, u := range updates {
 			h.record(u)
-			updates[i] = update{} // a deleted range retains a whole key space
+			updates[i] = update{} // free it early, because a deleted range retains a whole key space
 		}
 	}
 }
@@ -104,7 +104,8 @@ func (h *Hub) add(c *chunk) {
 	h.history.add(c)
 }
 
-// skipTo discards the history unless it ends at a revision. Waiting watchers then find the gap.
+// skipTo discards the history unless it ends at the given revision. Waiting watchers are woken and
+// detect the gap.
 func (h *Hub) skipTo(revision uint64) {
 	if head := h.history.head; revision != head {
 		h.waiting.removeIf(func(Range) bool { return true }, func(w *Watcher) { w.stopWaiting(head) })
@@ -138,7 +139,7 @@ type Stats struct {
 	OldestRevision uint64
 }
 
-// Stats returns the current figures.
+// Stats returns the hub's current statistics.
 func (h *Hub) Stats() Stats {
 	h.mu.Lock()
 	defer h.mu.Unlock()

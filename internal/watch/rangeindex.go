@@ -39,7 +39,8 @@ func (r Range) prefix() string {
 // almost nothing. The zero value is ready to use.
 type rangeIndex struct {
 	byPrefix map[string]map[*Watcher]struct{}
-	// lengths holds the distinct lengths of the prefixes in order, and counts their frequency.
+	// lengths holds the distinct prefix lengths in ascending order. counts holds the number of
+	// prefixes of each length.
 	lengths []int
 	counts  map[int]int
 }

@@ -152,7 +152,7 @@ func TestWatchersGetExactlyTheirEventsOrAnError(t *testing.T) {
 	})
 }
 
-func TestIdleWatcherOutlivesTheHistoryButASlowOneDoesNot(t *testing.T) {
+func TestHistoryEvictionFailsSlowWatcherButNotIdleOne(t *testing.T) {
 	s := newSource(t, 64<<10)
 	idle, slow := s.watch(Range{"idle", "idlf"}, 0), s.watch(Range{"busy", "busz"}, 0)
 	for _, w := range []*Watcher{idle, slow} {
@@ -176,7 +176,7 @@ func TestIdleWatcherOutlivesTheHistoryButASlowOneDoesNot(t *testing.T) {
 	require.Equal(t, s.all[200:], b.Events)
 }
 
-func TestSnapshotInstallIsNeverASilentGap(t *testing.T) {
+func TestSnapshotInstallFailsWatchersWithHistoryGone(t *testing.T) {
 	s := newSource(t, 1<<20)
 	w := s.watch(Range{}, 0)
 	_, err := next(w)

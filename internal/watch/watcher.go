@@ -7,10 +7,10 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// batchBytes is the size at which a batch ends.
+// batchBytes is the size at which a batch is full.
 const batchBytes = 48 << 10
 
-// Watcher reads the events of a range in order. One goroutine uses it.
+// Watcher reads the events of a key range in order. It is not safe for concurrent use.
 type Watcher struct {
 	hub    *Hub
 	keys   Range
@@ -24,24 +24,26 @@ type Watcher struct {
 	interrupted error
 }
 
-// position is what a watcher has read: all of a revision, and some events of the next one.
+// position records how far a watcher has read: through revision, plus some events of the next one.
 type position struct {
 	revision uint64
 	events   int
 }
 
-// Batch is a run of events.
+// Batch is a sequence of consecutive events.
 type Batch struct {
 	Events []fsm.Event
 	// Revision is the revision up to which the watcher has now been given all its events.
 	Revision uint64
 	// Partial reports that the last revision continues in the next batch.
 	Partial bool
-	// Continued reports that the previous batch was partial, so this one matters even without events.
+	// Continued reports that the previous batch was partial, so this one must be sent even if it is
+	// empty.
 	Continued bool
 }
 
-// Watch starts a watcher after a revision, which the hub need not have reached yet. Close it.
+// Watch starts a watcher after the given revision, which the hub need not have reached yet. The
+// caller must close the watcher.
 func (h *Hub) Watch(keys Range, after uint64) (*Watcher, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -68,7 +70,8 @@ func (w *Watcher) Close() {
 // Ready returns a channel that receives when Next may have something new.
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 
-// stopWaiting is called by the hub, which has found no event for the watcher up to a revision.
+// stopWaiting wakes the watcher. The hub calls it with the last revision known to have no events
+// for the watcher.
 func (w *Watcher) stopWaiting(revision uint64) {
 	w.waiting, w.revision = false, max(w.revision, revision)
 	signal(w.ready)
@@ -107,7 +110,7 @@ func (w *Watcher) nextChunk() (c *chunk, revision uint64, err error) {
 	case w.revision < h.history.floor:
 		return nil, 0, ErrHistoryGone
 	case w.revision < h.history.head:
-		if c = h.history.holding(w.revision + 1); c.affects(w.keys) {
+		if c = h.history.chunkFor(w.revision + 1); c.affects(w.keys) {
 			return nil, 0, ErrHistoryGone
 		}
 		return c, 0, nil

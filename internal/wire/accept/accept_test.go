@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestType(t *testing.T) {
+func TestTypeSelectsPreferredOffer(t *testing.T) {
 	const raw, json = "application/octet-stream", "application/json"
 	for header, want := range map[string]string{
 		"":                                     "",
@@ -31,11 +31,11 @@ func TestType(t *testing.T) {
 	} {
 		require.Equal(t, want, Type([]string{header}, raw, json), header)
 	}
-	require.Equal(t, json, Type([]string{"text/html", json}, raw, json), "the header stands twice")
+	require.Equal(t, json, Type([]string{"text/html", json}, raw, json), "the header appears twice")
 	require.Equal(t, "", Type(nil, raw, json))
 }
 
-func TestCoding(t *testing.T) {
+func TestCodingFollowsAcceptEncoding(t *testing.T) {
 	for header, want := range map[string]bool{
 		"": false, "gzip": true, "GZIP;q=0.5, br": true, "br": false, "*": true, "*, gzip;q=0": false, "gzip;q=0, *": false, "identity": false,
 	} {

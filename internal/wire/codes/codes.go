@@ -6,22 +6,24 @@ import (
 	"sync"
 )
 
-// Row says what a code means, and how it is shown.
+// Row describes an error code and how each interface reports it.
 type Row struct {
-	// Name is the code itself, the same everywhere.
+	// Name is the code itself, which is the same in all interfaces.
 	Name    string
 	Meaning string
-	// HTTP is the status that goes with it; 0 when the HTTP API doesn't give it.
+	// HTTP is the HTTP status, or 0 if the HTTP API never returns this code.
 	HTTP int
-	// Exit is the exit code of kvclient while the outcome is known; 0 leaves it to the outcome.
+	// Exit is the exit code of kvclient if the outcome is known. If it is 0, the outcome determines
+	// the exit code.
 	Exit int
-	// Err is the name of the error of package client that errors.Is finds, if any.
+	// Err is the name of the matching sentinel error in package client, if any.
 	Err string
-	// GRPC is the status by which the service Cluster, whose responses have no code, says it.
+	// GRPC is the gRPC status that represents this code in the Cluster service, whose responses
+	// have no code field.
 	GRPC string
 }
 
-// Group has codes with which a caller does much the same.
+// Group is a set of codes that callers handle in a similar way.
 type Group struct {
 	Title  string
 	Advice string
@@ -41,10 +43,11 @@ func Rows() iter.Seq[Row] {
 	}
 }
 
-// Of returns the row of a code. It is empty for one that isn't in the table, which may come from a node of a later version.
+// Of returns the row for a code. It returns the zero Row for an unknown code, which may come from a
+// newer node.
 func Of(name string) Row { return byName()[name] }
 
-// byName has the rows by their codes: errors are compared again and again.
+// byName returns an index of the rows by code. It is cached because errors are compared often.
 var byName = sync.OnceValue(func() map[string]Row {
 	rows := map[string]Row{}
 	for row := range Rows() {
@@ -53,7 +56,8 @@ var byName = sync.OnceValue(func() map[string]Row {
 	return rows
 })
 
-// OfGRPC returns the row of the code that a gRPC status of the service Cluster stands for; it is empty for most.
+// OfGRPC returns the row for a gRPC status from the Cluster service. Most statuses have no code,
+// and get the zero Row.
 func OfGRPC(status string) Row {
 	for row := range Rows() {
 		if row.GRPC == status {
@@ -69,7 +73,7 @@ type Exit struct {
 	Meaning string
 }
 
-// Exits has all exit codes of kvclient.
+// Exits lists all exit codes of kvclient.
 var Exits = []Exit{
 	{0, "success"},
 	{1, "other error, including a write that was applied but whose response is gone"},

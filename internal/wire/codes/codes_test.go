@@ -9,8 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// What a row says exists: the HTTP status, the exit code and the gRPC status, which no other row has.
-func TestRowsSayWhatThereIs(t *testing.T) {
+// Each row's HTTP status, exit code and gRPC status are valid, and no two rows have the same gRPC
+// status.
+func TestRowsHaveValidStatusesAndExitCodes(t *testing.T) {
 	var statuses []string
 	for c := codes.OK; c <= codes.Unauthenticated; c++ {
 		statuses = append(statuses, c.String())

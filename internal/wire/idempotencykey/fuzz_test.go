@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A key that is taken is the same when it is written as the draft has it.
+// An accepted key parses to the same value when it is quoted as the draft specifies.
 func FuzzParse(f *testing.F) {
 	f.Add(`order-9527`)
 	f.Add(`"a\"\\b"`)
@@ -26,7 +26,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// However an address is written, its path and identity are those of its one form, which says the same.
+// A URL and its canonical form have the same decoded path and the same identity.
 func FuzzPath(f *testing.F) {
 	f.Add("/v1/kv/a%2Fb/../c|d?ttl=1h&prev")
 	f.Add("/v1/kv/%73//?b=%31&a=+")
@@ -39,12 +39,12 @@ func FuzzPath(f *testing.F) {
 		path := Path(r)
 		form := path
 		if u.RawQuery != "" {
-			form += "?" + query(u.RawQuery)
+			form += "?" + canonicalQuery(u.RawQuery)
 		}
-		one, err := url.ParseRequestURI(form)
+		canonical, err := url.ParseRequestURI(form)
 		require.NoError(t, err)
-		require.Equal(t, u.Path, one.Path)
-		again := &http.Request{URL: one, RequestURI: form}
+		require.Equal(t, u.Path, canonical.Path)
+		again := &http.Request{URL: canonical, RequestURI: form}
 		require.Equal(t, path, Path(again))
 		require.Equal(t, Identity(r, path, nil), Identity(again, path, nil))
 	})

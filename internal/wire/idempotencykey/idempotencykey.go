@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// MaxBytes is the length of the longest key.
+// MaxBytes is the maximum length of a key.
 const MaxBytes = 255
 
 // Error details shared by the HTTP API and the middleware.
@@ -19,21 +19,22 @@ const (
 	ResponseGone = "the request was already applied, but its response is no longer stored"
 )
 
-// quoted is a string of RFC 8941, which is what the header holds by the draft. Many clients send the bare text, which counts as
-// the same.
+// The draft specifies the header value as a quoted string (RFC 8941). Many clients omit the quotes,
+// and both forms denote the same key.
 var (
 	quoted  = regexp.MustCompile(`^"((?:[ !#-\[\]-~]|\\["\\])*)"$`)
 	bare    = regexp.MustCompile(`^[!#-\[\]-~]+$`)
 	unquote = strings.NewReplacer(`\\`, `\`, `\"`, `"`)
 )
 
-// unset is what programs write for a variable without a value. Requests that have nothing else in common would be copies of one.
+// unset lists the strings that programming languages print for a variable without a value. If they
+// were accepted as keys, unrelated requests would look like duplicates.
 var unset = []string{"undefined", "null", "NaN", "None", "nil", "<nil>"}
 
-// Unset tells whether a key is what a variable without a value looks like.
+// Unset reports whether key looks like an unset variable, such as "undefined" or "null".
 func Unset(key string) bool { return slices.Contains(unset, key) }
 
-// Parse returns the key of a request, empty when it has none.
+// Parse returns the Idempotency-Key of a request, or "" if the header is absent.
 func Parse(h http.Header) (string, error) {
 	values := h.Values("Idempotency-Key")
 	if len(values) == 0 {

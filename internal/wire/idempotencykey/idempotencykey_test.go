@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsOnlyValidKeys(t *testing.T) {
 	for text, want := range map[string]string{
 		`"order-9527"`: "order-9527", `order-9527`: "order-9527", `"a b"`: "a b", `"a\"\\b"`: `a"\b`,
 		strings.Repeat("k", 255): strings.Repeat("k", 255), `null-17`: "null-17",

@@ -9,28 +9,31 @@ import (
 	"strings"
 )
 
-// deciding are the fields of a header that decide what a request does to what its path names: conditions, the part that its content
-// replaces, the method that some frameworks take instead, and what a copy or a move of WebDAV is about.
-var deciding = []string{"If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range",
+// identityHeaders are the headers that change the effect of a request: preconditions, the range
+// that the body replaces, the method override that some frameworks support, and the parameters of a
+// WebDAV COPY or MOVE.
+var identityHeaders = []string{"If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range",
 	"X-Http-Method-Override", "Destination", "Overwrite", "Depth"}
 
-// Identity tells the requests under one Idempotency-Key apart. Copies of a request have one identity however they are written and
-// whatever program reads them, and whatever decides the effect belongs to it:
+// Identity returns a hash that distinguishes different requests with the same Idempotency-Key.
+// Retries of a request have the same identity, however they are encoded and whichever program
+// handles them. The hash covers everything that determines the request's effect:
 //
-//	counts                  as
-//	path                    its segments, decoded; see Path
-//	query                   its parameters, decoded, in the order of their names
-//	content                 the form that the caller gives it: one for all texts that say the same
-//	deciding header fields  their text: the same write with another condition is another request
+//   - The path, as decoded segments; see Path.
+//   - The query parameters, decoded and sorted by name.
+//   - The content, which the caller must pass in a canonical form.
+//   - The values of identityHeaders and extraHeaders, so the same write with a different
+//     precondition is a different request.
 //
-// The method and who asks aren't here: the key counts for each of them apart. What may differ between copies doesn't count: the host
-// and the proxies through which one comes, the form in which an answer is wanted, dates, tokens, cookies and trace ids, and the route
-// and the handler to which a program gives it.
+// The method and the caller's identity are omitted, because the key is already scoped to them. Also
+// omitted is anything that may differ between retries: the host, proxies, the requested response
+// format, dates, tokens, cookies, trace IDs, and the route or handler that serves the request.
 //
-// Of an ordinary request this is the SHA-256 of path, query and content as they were sent, which is what the first release stored.
-func Identity(r *http.Request, path string, content []byte, further ...string) []byte {
-	parts := [][]byte{[]byte(path), []byte(query(target(r).RawQuery)), content}
-	for _, name := range slices.Concat(deciding, further) {
+// For a typical request, the result is the SHA-256 hash of the path, query and content as they were
+// sent, which is what release 0.1.0 stored.
+func Identity(r *http.Request, path string, content []byte, extraHeaders ...string) []byte {
+	parts := [][]byte{[]byte(path), []byte(canonicalQuery(originalURL(r).RawQuery)), content}
+	for _, name := range slices.Concat(identityHeaders, extraHeaders) {
 		if values := r.Header.Values(name); len(values) > 0 {
 			parts = append(parts, []byte(http.CanonicalHeaderKey(name)), []byte(strings.Join(values, ", ")))
 		}
@@ -39,7 +42,8 @@ func Identity(r *http.Request, path string, content []byte, further ...string) [
 	return sum[:]
 }
 
-// Joined puts parts behind each other with their lengths, so that nothing can move from one to the next.
+// Joined concatenates parts, each prefixed with its length, so that the boundaries between them are
+// unambiguous.
 func Joined(parts ...[]byte) (b []byte) {
 	for _, p := range parts {
 		b = append(binary.AppendUvarint(b, uint64(len(p))), p...)
@@ -47,10 +51,10 @@ func Joined(parts ...[]byte) (b []byte) {
 	return b
 }
 
-// Path returns the path of a request with each segment in the one form of all that decode to the same. An encoded slash is part
-// of a segment.
+// Path returns the request's path with each segment in a canonical percent-encoding. An encoded
+// slash remains part of its segment.
 func Path(r *http.Request) string {
-	segments := strings.Split(SentPath(target(r)), "/")
+	segments := strings.Split(SentPath(originalURL(r)), "/")
 	for i, s := range segments {
 		if text, err := url.PathUnescape(s); err == nil {
 			segments[i] = escape(text)
@@ -59,9 +63,10 @@ func Path(r *http.Request) string {
 	return strings.Join(segments, "/")
 }
 
-// target returns the address as the caller wrote it, if the program only cut off its beginning, as http.StripPrefix does. A request
-// that the program made of another one has its own.
-func target(r *http.Request) *url.URL {
+// originalURL returns the URL that the client sent, if the server has only removed a prefix from
+// it, as http.StripPrefix does. If the server rewrote the request in any other way, it returns
+// r.URL.
+func originalURL(r *http.Request) *url.URL {
 	sent, err := url.ParseRequestURI(r.RequestURI)
 	if err != nil || sent.RawQuery != r.URL.RawQuery || !strings.HasSuffix(sent.Path, r.URL.Path) {
 		return r.URL
@@ -69,8 +74,9 @@ func target(r *http.Request) *url.URL {
 	return sent
 }
 
-// SentPath returns the path of an address as it was written. URL.EscapedPath writes a path anew that has characters which should have
-// been encoded, and an encoded slash then separates segments.
+// SentPath returns the path of u exactly as it was sent. In contrast, URL.EscapedPath re-encodes a
+// path that contains characters that should have been escaped, which turns an encoded slash into a
+// separator.
 func SentPath(u *url.URL) string {
 	if text, err := url.PathUnescape(u.RawPath); err == nil && u.RawPath != "" && text == u.Path {
 		return u.RawPath
@@ -78,12 +84,13 @@ func SentPath(u *url.URL) string {
 	return u.EscapedPath()
 }
 
-// escape encodes what can't stand in a segment (RFC 3986, section 3.3), but for brackets, which are sent as they are.
+// escape percent-encodes the bytes that are not allowed in a path segment (RFC 3986, section 3.3),
+// except for brackets, which clients send unescaped.
 func escape(segment string) string {
-	const plain = "-._~!$&'()*+,;=:@[]"
+	const unescaped = "-._~!$&'()*+,;=:@[]"
 	var b strings.Builder
 	for _, c := range []byte(segment) {
-		if '0' <= c && c <= '9' || 'a' <= c|0x20 && c|0x20 <= 'z' || strings.IndexByte(plain, c) >= 0 {
+		if '0' <= c && c <= '9' || 'a' <= c|0x20 && c|0x20 <= 'z' || strings.IndexByte(unescaped, c) >= 0 {
 			b.WriteByte(c)
 		} else {
 			const hex = "0123456789ABCDEF"
@@ -93,8 +100,9 @@ func escape(segment string) string {
 	return b.String()
 }
 
-// query returns the one form of all queries that say the same. One that can't be decoded stays as it is.
-func query(raw string) string {
+// canonicalQuery returns a form that is the same for all equivalent query strings. A query that
+// cannot be decoded is returned unchanged.
+func canonicalQuery(raw string) string {
 	type parameter struct{ name, text string }
 	var list []parameter
 	for pair := range strings.SplitSeq(raw, "&") {

@@ -15,7 +15,8 @@ import (
 // Object is a JSON object.
 type Object map[string]any
 
-// Bytes adds a byte string: as text, or in base 64 when it is not valid UTF-8.
+// Bytes adds a byte string as text. If b is not valid UTF-8, it is base64-encoded and the field
+// name gets the suffix _base64.
 func (o Object) Bytes(name string, b []byte) {
 	if utf8.Valid(b) {
 		o[name] = string(b)
@@ -24,7 +25,7 @@ func (o Object) Bytes(name string, b []byte) {
 	o[name+"_base64"] = base64.StdEncoding.EncodeToString(b)
 }
 
-// KeyValue shows a key, and its value if wanted.
+// KeyValue renders a key and its metadata, and optionally its value.
 func KeyValue(kv *kvoncev1.KeyValue, withValue bool) Object {
 	o := Object{"create_revision": kv.GetCreateRevision(), "mod_revision": kv.GetModRevision(), "version": kv.GetVersion()}
 	o.Bytes("key", kv.GetKey())
@@ -37,7 +38,7 @@ func KeyValue(kv *kvoncev1.KeyValue, withValue bool) Object {
 	return o
 }
 
-// OpResult shows what one operation of a transaction answered.
+// OpResult renders the result of one operation in a transaction.
 func OpResult(r *kvoncev1.OpResult) Object {
 	o := Object{"deleted": r.GetDeleted(), "number": r.GetNumber(), "length": r.GetLength()}
 	if r.GetPrevious() != nil {
@@ -46,7 +47,7 @@ func OpResult(r *kvoncev1.OpResult) Object {
 	return o
 }
 
-// Status shows what a node says of itself.
+// Status renders the status that a node reports.
 func Status(r *kvoncev1.StatusResponse) Object {
 	return Object{"node": r.GetNodeId(), "role": r.GetRole(), "leader": r.GetLeader().GetNodeId(), "ready": r.GetReady(),
 		"term": r.GetTerm(), "commit_index": r.GetCommitIndex(), "applied_index": r.GetAppliedIndex(),
@@ -58,20 +59,20 @@ func Status(r *kvoncev1.StatusResponse) Object {
 		"conflicting_cluster": r.GetConflictingCluster(), "warnings": Warnings(r), "storage": Storage(r)}
 }
 
-// Storage shows a node's disk use. Figures that the node does not report are 0.
+// Storage renders a node's disk usage. Values that the node does not report are 0.
 func Storage(r *kvoncev1.StatusResponse) Object {
 	s := r.GetStorage()
 	return Object{"disk_free_bytes": s.GetDiskFreeBytes(), "disk_total_bytes": s.GetDiskTotalBytes(),
 		"archive_disk_bytes": s.GetArchiveDiskBytes(), "archive_records": s.GetArchiveRecords()}
 }
 
-// Member shows a member of the cluster.
+// Member renders a cluster member.
 func Member(m *kvoncev1.Member) Object {
 	return Object{"id": m.GetId(), "voter": m.GetVoter(), "raft": m.GetRaftAddress(), "client": m.GetClientAddress(),
 		"http": m.GetHttpAddress(), "version": m.GetVersion(), "feature_level": m.GetFeatureLevel()}
 }
 
-// Client shows a registered client. Its ID is a string, because JSON readers round large numbers.
+// Client renders a registered client. Its ID is a string, because JSON parsers round large numbers.
 func Client(c *kvoncev1.ClientInfo) Object {
 	return Object{"id": strconv.FormatUint(c.GetId(), 10), "name": c.GetName(), "ttl_ms": c.GetTtlMs(), "idle_ms": c.GetIdleMs(),
 		"first_outstanding": c.GetFirstOutstanding(), "answers": c.GetAnswers(), "answer_bytes": c.GetAnswerBytes(),

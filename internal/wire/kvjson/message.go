@@ -8,38 +8,41 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// calls has what the body of each call about a message says.
+// calls maps the name of each inbox call to the parser for its body.
 var calls = map[string]func(*fields) *kvoncev1.InboxCall{
 	"process": readProcess, "begin": readBegin, "extend": readExtend, "complete": readComplete, "abandon": readAbandon,
-	"resolve": readResolve, "redrive": readRedrive, "discard": readDiscard, "consumer": readSpans,
+	"resolve": readResolve, "redrive": readRedrive, "discard": readDiscard, "consumer": readRetention,
 	"release": readRelease, "retry": readRetry,
 }
 
-// ParseCall reads what a call about a message says beside consumer and key. Name is that of the call, such as process. A blank text
-// says nothing, like {}. The error says which part is invalid, and what belongs there.
+// ParseCall parses the body of the named inbox call, such as "process". The body holds everything
+// except the consumer and the message key. A blank body is equivalent to {}. An error names the
+// invalid field and what was expected.
 func ParseCall(name string, b []byte) (*kvoncev1.InboxCall, error) {
-	from, ok := calls[name]
+	parse, ok := calls[name]
 	if !ok {
 		return nil, fmt.Errorf("unknown inbox call %q", name)
 	}
 	if IsBlank(b) {
 		b = []byte("{}")
 	}
-	return read(b, object(from))
+	return read(b, object(parse))
 }
 
 func payload(body []byte) (content []byte, size uint64) { return body, uint64(len(body)) }
 
-// readDelivery takes the SHA-256 of the body for the fingerprint if none is given, as the Go client does.
+// readDelivery parses the fields that describe a delivery. As in the Go client, the fingerprint
+// defaults to the SHA-256 hash of the body.
 func readDelivery(f *fields) *kvoncev1.Delivery {
-	body := mayBytes(f, "body")
-	d := &kvoncev1.Delivery{Fingerprint: may(f, "fingerprint", nil, hexBytes), CorrelationId: may(f, "correlation_id", "", text)}
+	body := optionalBytes(f, "body")
+	d := &kvoncev1.Delivery{Fingerprint: optional(f, "fingerprint", nil, hexBytes), CorrelationId: optional(f, "correlation_id", "", text)}
 	if len(d.GetFingerprint()) == 0 {
 		sum := sha256.Sum256(body)
 		d.Fingerprint = sum[:]
 	}
-	if f.has("entity", "entity_base64", "sequence") { // without the other, each would mean no order, or the first place in it
-		d.Entity, d.Sequence = mustBytes(f, "entity"), must(f, "sequence", unsigned)
+	// Require both: a lone field would silently mean unordered, or sequence 0.
+	if f.has("entity", "entity_base64", "sequence") {
+		d.Entity, d.Sequence = requiredBytes(f, "entity"), required(f, "sequence", unsigned)
 	}
 	d.Payload, d.PayloadBytes = payload(body)
 	return d
@@ -47,46 +50,50 @@ func readDelivery(f *fields) *kvoncev1.Delivery {
 
 func readProcess(f *fields) *kvoncev1.InboxCall {
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Process{Process: &kvoncev1.Process{Delivery: readDelivery(f),
-		Txn: mayTxn(f), Result: mayBytes(f, "result"), RecordFailed: may(f, "record_failed", false, flag)}}}
+		Txn: optionalTxn(f), Result: optionalBytes(f, "result"), RecordFailed: optional(f, "record_failed", false, flag)}}}
 }
 
 func readComplete(f *fields) *kvoncev1.InboxCall {
-	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{Fence: must(f, "fence", unsigned),
-		Txn: mayTxn(f), Result: mayBytes(f, "result"), RecordFailed: may(f, "record_failed", false, flag)}}}
+	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{Fence: required(f, "fence", unsigned),
+		Txn: optionalTxn(f), Result: optionalBytes(f, "result"), RecordFailed: optional(f, "record_failed", false, flag)}}}
 }
 
-// mayTxn reads what happens with the mark that a message is done, if anything does.
-func mayTxn(f *fields) *kvoncev1.Txn { return may(f, "txn", &kvoncev1.Txn{}, object(readTxn)) }
+// optionalTxn parses the optional transaction that is applied atomically when the message is marked
+// as processed.
+func optionalTxn(f *fields) *kvoncev1.Txn {
+	return optional(f, "txn", &kvoncev1.Txn{}, object(readTxn))
+}
 
 func readBegin(f *fields) *kvoncev1.InboxCall {
-	b := &kvoncev1.Begin{Delivery: readDelivery(f), LeaseMs: may(f, "lease_ms", 0, unsigned), External: may(f, "external", false, flag)}
-	owner := sha256.Sum256([]byte(must(f, "owner", nonEmpty)))
+	b := &kvoncev1.Begin{Delivery: readDelivery(f), LeaseMs: optional(f, "lease_ms", 0, unsigned), External: optional(f, "external", false, flag)}
+	owner := sha256.Sum256([]byte(required(f, "owner", nonEmpty)))
 	b.Owner = owner[:16]
-	if b.GetExternal() || f.has("span_ms") { // no span would mean that the outside keeps no keys
-		b.External, b.SpanMs = must(f, "external", flag), must(f, "span_ms", unsigned)
+	// Require both: an omitted span_ms would mean that the downstream system does not deduplicate.
+	if b.GetExternal() || f.has("span_ms") {
+		b.External, b.SpanMs = required(f, "external", flag), required(f, "span_ms", unsigned)
 	}
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: b}}
 }
 
 func readExtend(f *fields) *kvoncev1.InboxCall {
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: &kvoncev1.Extend{
-		Fence: must(f, "fence", unsigned), LeaseMs: may(f, "lease_ms", 0, unsigned)}}}
+		Fence: required(f, "fence", unsigned), LeaseMs: optional(f, "lease_ms", 0, unsigned)}}}
 }
 
 func readAbandon(f *fields) *kvoncev1.InboxCall {
-	a := &kvoncev1.Abandon{Fence: must(f, "fence", unsigned), NotSent: may(f, "not_sent", false, flag),
-		GiveUp: may(f, "give_up", false, flag), Reason: may(f, "reason", "", text)}
-	a.Payload, a.PayloadBytes = payload(mayBytes(f, "body"))
+	a := &kvoncev1.Abandon{Fence: required(f, "fence", unsigned), NotSent: optional(f, "not_sent", false, flag),
+		GiveUp: optional(f, "give_up", false, flag), Reason: optional(f, "reason", "", text)}
+	a.Payload, a.PayloadBytes = payload(optionalBytes(f, "body"))
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Abandon{Abandon: a}}
 }
 
 func readRelease(f *fields) *kvoncev1.InboxCall {
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Release{Release: &kvoncev1.Release{
-		Fence: must(f, "fence", unsigned), Reason: may(f, "reason", "", text)}}}
+		Fence: required(f, "fence", unsigned), Reason: optional(f, "reason", "", text)}}}
 }
 
 func readRetry(f *fields) *kvoncev1.InboxCall {
-	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: must(f, "fingerprint", hexBytes)}}}
+	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: required(f, "fingerprint", hexBytes)}}}
 }
 
 var verdicts = map[string]kvoncev1.Resolve_Verdict{"applied": kvoncev1.Resolve_WAS_APPLIED,
@@ -94,24 +101,25 @@ var verdicts = map[string]kvoncev1.Resolve_Verdict{"applied": kvoncev1.Resolve_W
 
 func readResolve(f *fields) *kvoncev1.InboxCall {
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Resolve{Resolve: &kvoncev1.Resolve{
-		Verdict: must(f, "verdict", among(verdicts)), Result: mayBytes(f, "result"), Reason: may(f, "reason", "", text)}}}
+		Verdict: required(f, "verdict", enum(verdicts)), Result: optionalBytes(f, "result"), Reason: optional(f, "reason", "", text)}}}
 }
 
 func readRedrive(f *fields) *kvoncev1.InboxCall {
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{Redrive: &kvoncev1.Redrive{
-		Fingerprint: must(f, "fingerprint", hexBytes), NewMessageKey: mustBytes(f, "as"), RedriveKey: must(f, "request_key", text)}}}
+		Fingerprint: required(f, "fingerprint", hexBytes), NewMessageKey: requiredBytes(f, "as"), RedriveKey: required(f, "request_key", text)}}}
 }
 
 func readDiscard(f *fields) *kvoncev1.InboxCall {
-	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Discard{Discard: &kvoncev1.Discard{Fingerprint: must(f, "fingerprint", hexBytes)}}}
+	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Discard{Discard: &kvoncev1.Discard{Fingerprint: required(f, "fingerprint", hexBytes)}}}
 }
 
-// readSpans reads how long a consumer's records are kept. 0 is the default of the cluster, as is what isn't said beside the others.
-func readSpans(f *fields) *kvoncev1.InboxCall {
-	s := &kvoncev1.Spans{RetentionMs: may(f, "retention_ms", 0, unsigned), ResultRetentionMs: may(f, "result_retention_ms", 0, unsigned),
-		RedeliveryHorizonMs: may(f, "redelivery_horizon_ms", 0, unsigned), EntityRetentionMs: may(f, "entity_retention_ms", 0, unsigned)}
-	if len(f.there) == 0 {
-		f.lacks = "one of " + strings.Join(f.known, ", ")
+// readRetention parses a consumer's retention settings. A value that is 0 or omitted selects the
+// cluster default.
+func readRetention(f *fields) *kvoncev1.InboxCall {
+	s := &kvoncev1.Spans{RetentionMs: optional(f, "retention_ms", 0, unsigned), ResultRetentionMs: optional(f, "result_retention_ms", 0, unsigned),
+		RedeliveryHorizonMs: optional(f, "redelivery_horizon_ms", 0, unsigned), EntityRetentionMs: optional(f, "entity_retention_ms", 0, unsigned)}
+	if len(f.present) == 0 {
+		f.missing = "one of " + strings.Join(f.known, ", ")
 	}
 	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{Spans: s}}}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestParseCall(t *testing.T) {
-	sum := "YZXLcki/PdZs21sxuy40wgfDtVpP4IyzOSDNdCyqJ3w=" // the SHA-256 of USD 100
+	sum := "YZXLcki/PdZs21sxuy40wgfDtVpP4IyzOSDNdCyqJ3w=" // SHA-256 of "USD 100"
 	for _, c := range []struct{ name, in, want string }{
 		{"process", `{"body":"USD 100","entity":"a","sequence":2,"correlation_id":"c","txn":{"then":[{"get":{"key":"k"}}]},"result_base64":"/w==","record_failed":true}`,
 			`{"process":{"delivery":{"fingerprint":"` + sum + `","entity":"YQ==","sequence":"2","correlationId":"c","payload":"VVNEIDEwMA==","payloadBytes":"7"},
@@ -37,10 +37,10 @@ func TestParseCall(t *testing.T) {
 		require.JSONEq(t, c.want, string(b))
 	}
 	_, err := ParseCall("process", []byte("\ufeff\r\n"))
-	require.NoError(t, err, "a message may be marked as done without a word")
+	require.NoError(t, err, "a blank body is a valid process call")
 }
 
-func TestParseCallSaysWhatIsWrong(t *testing.T) {
+func TestParseCallErrorsNameTheInvalidField(t *testing.T) {
 	for _, c := range [][3]string{
 		{"process", `{"results":""}`, `input has an unknown field "results"`},
 		{"process", `{"fingerprint":"x"}`, "fingerprint must be pairs of hexadecimal digits"},

@@ -15,44 +15,47 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// value is a part of a JSON text that is being read. The functions that read one say what it must be: null never is.
+// value is a JSON value that is being parsed. Each parsing function requires a specific type, and
+// none accepts null.
 type value struct {
 	raw jsontext.Value
-	// path tells where it stands, such as then[0].put.value; it is empty for the whole.
+	// path locates the value, as in then[0].put.value. It is empty for the root.
 	path string
-	// problem is the first thing in the whole text that is invalid. What is read after it doesn't count.
-	problem *error
+	// firstErr points to the first error in the whole document. Once it is set, further results are
+	// discarded.
+	firstErr *error
 }
 
-// read reads a text as a whole.
-func read[T any](b []byte, as func(value) T) (T, error) {
-	var problem error
-	b, problem = unmarked(b)
-	x := as(value{raw: b, problem: &problem})
-	return x, problem
+// read parses a complete JSON document with the given function.
+func read[T any](b []byte, parse func(value) T) (T, error) {
+	var firstErr error
+	b, firstErr = trimInput(b)
+	x := parse(value{raw: b, firstErr: &firstErr})
+	return x, firstErr
 }
 
-func (v value) refuse(format string, args ...any) {
-	if *v.problem != nil {
+func (v value) fail(format string, args ...any) {
+	if *v.firstErr != nil {
 		return
 	}
 	subject := v.path
 	if subject == "" {
 		subject = "input"
 	}
-	*v.problem = fmt.Errorf("%s %s", subject, fmt.Sprintf(format, args...))
+	*v.firstErr = fmt.Errorf("%s %s", subject, fmt.Sprintf(format, args...))
 }
 
-// mustBe refuses a value for what it is.
-func (v value) mustBe(what string) { v.refuse("must be %s, not %s", what, v.shown()) }
+// mustBe records an error for a value that is not of the expected type.
+func (v value) mustBe(expected string) { v.fail("must be %s, not %s", expected, v.describe()) }
 
-// maxShown is how much of a number a message repeats.
+// maxShown is the maximum number of bytes of a number that an error message quotes.
 const maxShown = 40
 
 var kinds = map[jsontext.Kind]string{jsontext.KindString: "a string", jsontext.KindBeginObject: "an object", jsontext.KindBeginArray: "an array"}
 
-// shown names a value for a message. Texts are left out: they may be long, or secret.
-func (v value) shown() string {
+// describe describes the value for an error message. It omits the contents of strings, which may be
+// long or secret.
+func (v value) describe() string {
 	if kind, ok := kinds[v.raw.Kind()]; ok {
 		return kind
 	}
@@ -66,11 +69,11 @@ func text(v value) (s string) {
 	return s
 }
 
-// nonEmpty reads a text that says something.
+// nonEmpty parses a string that must not be empty.
 func nonEmpty(v value) string {
 	s := text(v)
 	if s == "" {
-		v.refuse("is empty")
+		v.fail("is empty")
 	}
 	return s
 }
@@ -80,7 +83,7 @@ func textBytes(v value) []byte { return []byte(text(v)) }
 func base64Bytes(v value) []byte {
 	b, err := base64.StdEncoding.DecodeString(text(v))
 	if err != nil {
-		v.refuse("must be base64 with padding")
+		v.fail("must be base64 with padding")
 	}
 	return b
 }
@@ -88,7 +91,7 @@ func base64Bytes(v value) []byte {
 func hexBytes(v value) []byte {
 	b, err := hex.DecodeString(text(v))
 	if err != nil {
-		v.refuse("must be pairs of hexadecimal digits")
+		v.fail("must be pairs of hexadecimal digits")
 	}
 	return b
 }
@@ -116,90 +119,92 @@ func unsigned(v value) uint64 {
 	return n
 }
 
-// among reads the name of one of some things.
-func among[T any](things map[string]T) func(value) T {
+// enum returns a parser for a string that must be one of the keys of values.
+func enum[T any](values map[string]T) func(value) T {
 	return func(v value) T {
-		thing, ok := things[text(v)]
+		result, ok := values[text(v)]
 		if !ok {
-			v.refuse("must be one of %s", strings.Join(slices.Sorted(maps.Keys(things)), ", "))
+			v.fail("must be one of %s", strings.Join(slices.Sorted(maps.Keys(values)), ", "))
 		}
-		return thing
+		return result
 	}
 }
 
-// list reads a list of what each reads.
+// list returns a parser for an array whose elements are parsed by each.
 func list[T any](each func(value) T) func(value) []T {
 	return func(v value) (out []T) {
 		if v.raw.Kind() != jsontext.KindBeginArray {
 			v.mustBe("an array")
 		}
 		for raw := range elements(v.raw) {
-			if *v.problem != nil {
+			if *v.firstErr != nil {
 				break
 			}
-			out = append(out, each(value{raw, v.path + "[" + strconv.Itoa(len(out)) + "]", v.problem}))
+			out = append(out, each(value{raw, v.path + "[" + strconv.Itoa(len(out)) + "]", v.firstErr}))
 		}
 		return out
 	}
 }
 
-// elements returns those of a list whose syntax is right. Each counts until the next one
-// comes: all at once could take thirty times the text.
+// elements iterates over a syntactically valid JSON array. Each element is valid only until the
+// next one is yielded. Holding all elements at once could take 30 times the memory of the input.
 func elements(raw jsontext.Value) iter.Seq[jsontext.Value] {
 	return func(yield func(jsontext.Value) bool) {
 		d := jsontext.NewDecoder(bytes.NewBuffer(raw))
-		_, _ = d.ReadToken() // the bracket; an error comes again
+		_, _ = d.ReadToken() // skip the bracket; ReadValue reports any error again
 		for v, err := d.ReadValue(); err == nil && yield(v); v, err = d.ReadValue() {
 		}
 	}
 }
 
-// fields are those of an object. Each is asked for by name, as one that must be there or one that may be missing. An object has
-// no others, and names are matched exactly.
+// fields holds the members of a JSON object. The parser requests each one by its exact name, as
+// required or optional. Any field that it does not request is an error.
 type fields struct {
 	value
-	there map[string]jsontext.Value
-	known []string
-	lacks string
+	present map[string]jsontext.Value
+	known   []string
+	missing string
 }
 
-// object reads an object by what from asks for.
-func object[T any](from func(*fields) T) func(value) T {
+// object returns a parser for a JSON object whose fields are read by parse.
+func object[T any](parse func(*fields) T) func(value) T {
 	return func(v value) (x T) {
 		f := fields{value: v}
 		if f.open() {
-			x = from(&f)
+			x = parse(&f)
 			f.close()
 		}
 		return x
 	}
 }
 
-// open finds the fields. All mistakes of syntax come out when that of the whole text is opened.
+// open splits the object into fields, and reports whether it succeeded. Opening the root object
+// detects all syntax errors in the document.
 func (f *fields) open() bool {
-	err := json.Unmarshal(f.raw, &f.there)
+	err := json.Unmarshal(f.raw, &f.present)
 	switch {
 	case f.raw.Kind() != jsontext.KindBeginObject && f.raw.Kind() != jsontext.KindInvalid:
 		f.mustBe("an object")
-	case err != nil && *f.problem == nil:
-		*f.problem = syntaxProblem(f.raw, err)
+	case err != nil && *f.firstErr == nil:
+		*f.firstErr = syntaxError(f.raw, err)
 	}
-	return *f.problem == nil
+	return *f.firstErr == nil
 }
 
-// close refuses what nobody asked for before what is missing, which may be the same field with its name misspelled.
+// close checks for unknown and missing fields. It reports unknown fields first, because a missing
+// field may just be misspelled.
 func (f *fields) close() {
-	for _, name := range slices.Sorted(maps.Keys(f.there)) {
+	for _, name := range slices.Sorted(maps.Keys(f.present)) {
 		if !slices.Contains(f.known, name) {
-			f.refuse("has an unknown field %.64q; valid fields: %s", name, strings.Join(f.known, ", "))
+			f.fail("has an unknown field %.64q; valid fields: %s", name, strings.Join(f.known, ", "))
 		}
 	}
-	if f.lacks != "" {
-		f.refuse("must have %s", f.lacks)
+	if f.missing != "" {
+		f.fail("must have %s", f.missing)
 	}
 }
 
-// has tells whether any of some fields is there.
+// has reports whether any of the named fields is present.
 func (f *fields) has(names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {
 		_, ok := f.get(name)
@@ -211,56 +216,59 @@ func (f *fields) get(name string) (value, bool) {
 	if !slices.Contains(f.known, name) {
 		f.known = append(f.known, name)
 	}
-	raw, ok := f.there[name]
-	return value{raw, strings.TrimPrefix(f.path+"."+name, "."), f.problem}, ok
+	raw, ok := f.present[name]
+	return value{raw, strings.TrimPrefix(f.path+"."+name, "."), f.firstErr}, ok
 }
 
-// may reads a field that can be missing, and then stands for other.
-func may[T any](f *fields, name string, other T, as func(value) T) T {
+// optional parses a field, or returns def if it is absent.
+func optional[T any](f *fields, name string, def T, parse func(value) T) T {
 	if v, ok := f.get(name); ok {
-		return as(v)
+		return parse(v)
 	}
-	return other
+	return def
 }
 
-// must reads a field that has to be there.
-func must[T any](f *fields, name string, as func(value) T) T { return one(f, choice[T]{name, as}) }
+// required parses a field that must be present.
+func required[T any](f *fields, name string, parse func(value) T) T {
+	return exactlyOne(f, choice[T]{name, parse})
+}
 
-// choice is one of several fields that exclude each other.
+// choice is one of several mutually exclusive fields.
 type choice[T any] struct {
-	name string
-	as   func(value) T
+	name  string
+	parse func(value) T
 }
 
-// one reads the field of which exactly one has to be there.
-func one[T any](f *fields, choices ...choice[T]) (x T) {
-	var names, there []string
+// exactlyOne parses whichever of the choices is present. It is an error unless exactly one is.
+func exactlyOne[T any](f *fields, choices ...choice[T]) (x T) {
+	var names, present []string
 	for _, c := range choices {
 		names = append(names, c.name)
 		if v, ok := f.get(c.name); ok {
-			there = append(there, c.name)
-			x = c.as(v)
+			present = append(present, c.name)
+			x = c.parse(v)
 		}
 	}
 	switch {
-	case len(there) == 1:
+	case len(present) == 1:
 	case len(names) == 1:
-		f.lacks = names[0]
+		f.missing = names[0]
 	default:
-		f.lacks = "exactly one of " + strings.Join(names, ", ")
+		f.missing = "exactly one of " + strings.Join(names, ", ")
 	}
 	return x
 }
 
-// mustBytes reads a byte string that has to be there: text under its name, or base 64 under one that ends with _base64.
-func mustBytes(f *fields, name string) []byte {
-	return one(f, choice[[]byte]{name, textBytes}, choice[[]byte]{name + "_base64", base64Bytes})
+// requiredBytes parses a byte string that must be present, either as text in the named field or as
+// base64 in the field with the suffix _base64.
+func requiredBytes(f *fields, name string) []byte {
+	return exactlyOne(f, choice[[]byte]{name, textBytes}, choice[[]byte]{name + "_base64", base64Bytes})
 }
 
-// mayBytes reads a byte string that can be missing, and then is empty.
-func mayBytes(f *fields, name string) []byte {
+// optionalBytes is like requiredBytes, but returns nil if the field is absent.
+func optionalBytes(f *fields, name string) []byte {
 	if !f.has(name, name+"_base64") {
 		return nil
 	}
-	return mustBytes(f, name)
+	return requiredBytes(f, name)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Result shows what a transaction answered.
+// Result renders the result of a transaction.
 func Result(r *kvoncev1.CommandResult) Object {
 	ops := make([]Object, 0, len(r.GetOps()))
 	for _, o := range r.GetOps() {
@@ -16,7 +16,7 @@ func Result(r *kvoncev1.CommandResult) Object {
 	return Object{"succeeded": r.GetSucceeded(), "ops": ops, "revision": r.GetRevision()}
 }
 
-// Decision shows what became of a call about a message at a cluster time.
+// Decision renders the result of an inbox call. Durations are relative to cluster time now.
 func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 	i := r.GetInbox()
 	o := Object{"status": lower(i.GetStatus())}
@@ -33,7 +33,7 @@ func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 	case kvoncev1.InboxResult_ABANDONED:
 		addFailures(o, i)
 	case kvoncev1.InboxResult_CHANGED:
-		if i.GetPayloadBytes() > 0 { // of a dead letter that was handed out
+		if i.GetPayloadBytes() > 0 { // the call returned a dead letter's payload
 			o["payload_bytes"] = i.GetPayloadBytes()
 			o.Bytes("payload", i.GetPayload())
 		}
@@ -51,13 +51,13 @@ func addFailures(o Object, i *kvoncev1.InboxResult) {
 	}
 }
 
-// lower returns the name of a value of an enumeration.
+// lower returns the name of an enum value in lower case.
 func lower(v interface{ String() string }) string { return strings.ToLower(v.String()) }
 
-// between returns the milliseconds from one cluster time to another, 0 when that is before.
+// between returns the milliseconds from one cluster time to another, or 0 if to is before from.
 func between(from, to uint64) uint64 { return to - min(from, to) }
 
-// Message shows what is known of a message at a cluster time.
+// Message renders an inbox record. Durations are relative to cluster time now.
 func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 	o := Object{
 		"state": lower(m.GetState()), "age_ms": between(m.GetSinceMs(), now), "known_ms": between(m.GetCreatedMs(), now),
@@ -72,7 +72,8 @@ func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 	return o
 }
 
-// DeadLetter shows a message that was put aside, as of a cluster time; with its payload if wanted.
+// DeadLetter renders a dead letter, optionally with its payload. Durations are relative to cluster
+// time now.
 func DeadLetter(d *kvoncev1.DeadLetter, now uint64, withPayload bool) Object {
 	o := Object{
 		"fingerprint": hex.EncodeToString(d.GetFingerprint()), "original_fingerprint": hex.EncodeToString(d.GetOriginalFingerprint()),
@@ -88,7 +89,7 @@ func DeadLetter(d *kvoncev1.DeadLetter, now uint64, withPayload bool) Object {
 	return o
 }
 
-// Consumer shows how long the records of a consumer are kept.
+// Consumer renders a consumer's retention settings and record counts.
 func Consumer(c *kvoncev1.Consumer) Object {
 	s := c.GetSpans()
 	o := Object{"declared": c.GetDeclared(), "retention_ms": s.GetRetentionMs(), "result_retention_ms": s.GetResultRetentionMs(),
@@ -101,7 +102,7 @@ func Consumer(c *kvoncev1.Consumer) Object {
 	return o
 }
 
-// InboxStats shows the counts of what is kept for all consumers.
+// InboxStats renders the inbox totals for all consumers.
 func InboxStats(s *kvoncev1.InboxStats) Object {
 	return Object{"records": s.GetRecords(), "in_progress": s.GetInProgress(), "completed": s.GetCompleted(), "released": s.GetReleased(),
 		"uncertain": s.GetUncertain(), "stale": s.GetStale(), "dead": s.GetDead(), "dead_letters": s.GetDeadLetters(),

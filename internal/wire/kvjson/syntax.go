@@ -12,19 +12,20 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// byteOrderMark is what some editors put before UTF-8. It says nothing.
+// byteOrderMark is the prefix that some editors add to UTF-8 files. It is ignored.
 var byteOrderMark = []byte("\ufeff")
 
-// utf16Marks begin a text in UTF-16, which is how some shells save what a command prints.
+// utf16Marks are the UTF-16 byte order marks. Some shells save redirected output as UTF-16.
 var utf16Marks = [][]byte{{0xff, 0xfe}, {0xfe, 0xff}}
 
-// IsBlank tells whether a text holds nothing but spaces, as what echo prints.
+// IsBlank reports whether text contains only white space, like the output of a bare echo command.
 func IsBlank(text []byte) bool { return len(trimmed(text)) == 0 }
 
 func trimmed(text []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(text, byteOrderMark)) }
 
-// unmarked returns a text without what stands round it.
-func unmarked(text []byte) ([]byte, error) {
+// trimInput removes a byte order mark and surrounding white space. It rejects blank and UTF-16
+// input.
+func trimInput(text []byte) ([]byte, error) {
 	for _, mark := range utf16Marks {
 		if bytes.HasPrefix(text, mark) {
 			return nil, errors.New("input is UTF-16, must be UTF-8")
@@ -36,8 +37,9 @@ func unmarked(text []byte) ([]byte, error) {
 	return trimmed(text), nil
 }
 
-// maxDepth is how deep lists and objects may stand in each other in a text that has a canonical form. Putting the fields of an object in order
-// copies all that is in it: a few megabytes that are nested thousands deep would take a processor for many seconds.
+// maxDepth limits the nesting of arrays and objects that Canonical accepts. Sorting an object's
+// fields copies all of its contents, so a few megabytes nested thousands of levels deep would take
+// many seconds of CPU time.
 const maxDepth = 100
 
 func tooDeep(text []byte) bool {
@@ -60,11 +62,11 @@ func tooDeep(text []byte) bool {
 	return false
 }
 
-// Canonical returns the one form of all JSON texts that say the same: they may differ in spaces, in the order of fields and in how
-// characters are escaped. Numbers stay as they are written: a double doesn't hold all of them, and what is rounded could be that of
-// another text.
+// Canonical returns a form that is the same for all JSON documents that differ only in white space,
+// field order or character escapes. Numbers are kept as written, because rounding them to float64
+// could make different documents equal.
 func Canonical(text []byte) ([]byte, error) {
-	text, err := unmarked(text)
+	text, err := trimInput(text)
 	if err != nil {
 		return nil, err
 	}
@@ -73,13 +75,13 @@ func Canonical(text []byte) ([]byte, error) {
 	}
 	v := jsontext.Value(text).Clone()
 	if err := v.Format(jsontext.ReorderRawObjects(true)); err != nil {
-		return nil, syntaxProblem(text, err)
+		return nil, syntaxError(text, err)
 	}
 	return v, nil
 }
 
-// syntaxProblem says why a text isn't JSON, and where.
-func syntaxProblem(text []byte, err error) error {
+// syntaxError converts a JSON syntax error to a message that gives its cause and location.
+func syntaxError(text []byte, err error) error {
 	var s *jsontext.SyntacticError
 	if !errors.As(err, &s) {
 		return err
@@ -97,7 +99,7 @@ func syntaxProblem(text []byte, err error) error {
 	return fmt.Errorf("invalid JSON at line %d, column %d: %w", line, column, s.Err)
 }
 
-// pathOf writes a JSON pointer as messages do.
+// pathOf formats a JSON pointer for error messages, as in then[0].put.value.
 func pathOf(p jsontext.Pointer) string {
 	path := ""
 	for name := range p.Tokens() {

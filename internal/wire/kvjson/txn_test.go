@@ -27,8 +27,9 @@ func TestParseTxn(t *testing.T) {
 		"elseOps": [{"delete":{"key":"YQ=="}}, {"increment":{"key":"bg==","delta":"-2"}}, {"incrementWithMin":{"key":"bg==","delta":"1"}}, {"deleteRange":{"start":"YQ==","end":"Yg=="}}]}`, string(b))
 }
 
-// What a program leaves out when it means a value must not have an effect of its own.
-func TestMissingIsNoValue(t *testing.T) {
+// A required field that is omitted or null is an error. It must not silently become a zero value,
+// which could have an unintended effect.
+func TestMissingAndNullFieldsAreRejected(t *testing.T) {
 	for in, want := range map[string]string{
 		`{"then":[{"delete_range":{"start":"c"}}]}`:                "then[0].delete_range must have exactly one of end, end_base64",
 		`{"then":[{"delete_range":{"end":"c"}}]}`:                  "then[0].delete_range must have exactly one of start, start_base64",
@@ -56,22 +57,22 @@ func TestMissingIsNoValue(t *testing.T) {
 	}
 }
 
-func TestExamplesOfTheDocs(t *testing.T) {
+func TestDocumentedTransactionsParse(t *testing.T) {
 	for _, example := range doctest.Blocks(t, "docs/guides/transactions.md", "transaction") {
 		_, err := ParseTxn([]byte(example.Text))
 		require.NoError(t, err, example.Text)
 	}
 }
 
-// The same amount as that of kvclient incr and POST /v1/incr.
-func TestIncrementAddsOne(t *testing.T) {
+// The default amount is the same as for kvclient incr and POST /v1/incr.
+func TestIncrementDefaultsToOne(t *testing.T) {
 	got, err := ParseTxn([]byte(`{"then":[{"increment":{"key":"n"}},{"increment":{"key":"n","by":0}}]}`))
 	require.NoError(t, err)
 	require.Equal(t, int64(1), got.GetThenOps()[0].GetIncrement().GetDelta())
 	require.Zero(t, got.GetThenOps()[1].GetIncrement().GetDelta())
 }
 
-func TestParseTxnSaysWhatIsWrong(t *testing.T) {
+func TestParseTxnErrorsNameTheInvalidField(t *testing.T) {
 	for in, want := range map[string]string{
 		`{"than":[]}`: `input has an unknown field "than"; valid fields: compare, then, else`,
 		`{"then":[{"put":{"Key":"a","value":"1"}}]}`:                       `then[0].put has an unknown field "Key"; valid fields: key, key_base64, value, value_base64, ttl_ms`,
@@ -104,8 +105,8 @@ func TestParseTxnSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// Editors and shells put something round a text that says the same without it.
-func TestParseTxnAsItWasSaved(t *testing.T) {
+// Editors and shells may add a byte order mark or white space, which must not change the result.
+func TestParseTxnIgnoresByteOrderMarkAndWhitespace(t *testing.T) {
 	plain, err := ParseTxn([]byte(`{"then":[{"put":{"key":"a","value":"é"}}]}`))
 	require.NoError(t, err)
 	for _, in := range []string{
@@ -118,7 +119,7 @@ func TestParseTxnAsItWasSaved(t *testing.T) {
 	}
 }
 
-func TestCanonical(t *testing.T) {
+func TestCanonicalNormalizesEquivalentJSON(t *testing.T) {
 	canonical := func(in string) string {
 		before := in
 		b, err := Canonical([]byte(in))
@@ -130,7 +131,7 @@ func TestCanonical(t *testing.T) {
 	require.Equal(t, want, canonical(want))
 	require.Equal(t, want, canonical("\ufeff{\"then\" : [ ],\n\"else\":[{\"increment\":{\"key\":\"\\u00e9\",\"by\":9007199254740993}}]} \n"))
 	require.NotEqual(t, want, canonical(strings.Replace(want, "993", "992", 1)))
-	require.NotEqual(t, canonical(`{"eur":1234567890123456.78}`), canonical(`{"eur":1234567890123456.79}`), "they are one double")
+	require.NotEqual(t, canonical(`{"eur":1234567890123456.78}`), canonical(`{"eur":1234567890123456.79}`), "the numbers differ although they round to the same float64")
 	for _, in := range []string{"", "{", `{"a":1,"a":1}`, `"\ud800"`} {
 		_, err := Canonical([]byte(in))
 		require.Error(t, err, in)
@@ -140,11 +141,12 @@ func TestCanonical(t *testing.T) {
 	}
 	require.True(t, strings.HasPrefix(canonical(nested(maxDepth)), `{"a":0,"b":[{"a":0,`))
 	_, err := Canonical([]byte(nested(maxDepth + 2)))
-	require.Error(t, err, "each object in another one is copied with it")
+	require.Error(t, err, "deep nesting is too expensive to canonicalize")
 	canonical("[" + strings.Repeat(nested(maxDepth/2)+",", maxDepth) + "0]")
 }
 
-// Whatever a text is, it is refused or means the same in its canonical form, and that has no other canonical form.
+// Any input is either rejected, or parses to the same transaction as its canonical form. Canonical
+// is idempotent.
 func FuzzParseTxn(f *testing.F) {
 	for _, in := range []string{
 		`{"compare":[{"key":"a","op":"<","value":"1"}],"then":[{"put":{"key":"a","value_base64":"/wA=","ttl_ms":5}},{"get":{"key":"b"}}]}`,
@@ -170,8 +172,8 @@ func FuzzParseTxn(f *testing.F) {
 	})
 }
 
-// Anybody may send this, before rights are looked at.
-func TestListIsLeftAtItsFirstProblem(t *testing.T) {
+// The body is parsed before permissions are checked, so any caller can send a huge invalid array.
+func TestArrayParsingStopsAtFirstError(t *testing.T) {
 	text := []byte(`{"then":[0` + strings.Repeat(",0", 100_000) + `]}`)
 	require.Less(t, testing.AllocsPerRun(1, func() {
 		_, err := ParseTxn(text)

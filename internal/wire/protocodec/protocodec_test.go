@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// fill sets fields by chance, and returns how many messages and strings it has made.
+// fill sets fields at random, and returns the number of messages and strings that it created.
 func fill(r *rand.Rand, m protoreflect.Message) (parts int) {
 	fields := m.Descriptor().Fields()
 	for _, i := range r.Perm(fields.Len()) {
@@ -61,8 +61,9 @@ func requireEncodes(t *testing.T, want, m proto.Message) {
 	require.True(t, proto.Equal(want, got), "want %v\ngot %v", want, got)
 }
 
-// Released programs have the protobuf library at their end.
-func TestAgreesWithTheLibrary(t *testing.T) {
+// Released clients and nodes use the standard protobuf library, so this codec must be compatible
+// with it.
+func TestCodecMatchesProtobufLibrary(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 1000 {
 		for _, m := range []proto.Message{&kvoncev1.SessionRequest{}, &kvoncev1.SessionResponse{}, &kvoncev1.StatusResponse{}, &kvoncev1.PeerHello{}} {
@@ -82,16 +83,17 @@ func TestAgreesWithTheLibrary(t *testing.T) {
 	}
 }
 
-func TestKindWithoutContentKeepsItsKind(t *testing.T) {
+func TestNilOneofMemberIsEncodedAsEmptyMessage(t *testing.T) {
 	requireEncodes(t, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{}}}, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{}})
 }
 
-func TestGroupsAreRefused(t *testing.T) {
+func TestGroupsAreRejected(t *testing.T) {
 	_, err := ShapeOf(&kvoncev1.Request{}).Parts([]byte("\x7b\x7c"))
 	require.ErrorIs(t, err, ErrGroup)
 }
 
-// Any bytes without a group are refused by both, or mean the same to both.
+// For any input without groups, this package and the protobuf library either both fail or decode
+// the same message.
 func FuzzDecode(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 50 {
@@ -101,8 +103,8 @@ func FuzzDecode(f *testing.F) {
 		require.NoError(f, err)
 		f.Add(b)
 	}
-	f.Add([]byte("\x2a\x03\x12\x01\xff")) // a name that is no text
-	f.Add([]byte("\x10\x01"))             // a number in the place of a message
+	f.Add([]byte("\x2a\x03\x12\x01\xff")) // a name that is not valid UTF-8
+	f.Add([]byte("\x10\x01"))             // a varint where a message is expected
 	f.Fuzz(func(t *testing.T, b []byte) {
 		want, got := &kvoncev1.Request{}, &kvoncev1.Request{}
 		_, err := ShapeOf(got).Parts(b)

@@ -10,23 +10,24 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// ErrGroup refuses what proto3 never writes. To skip groups in groups would take a hundred bytes of stack for each one of theirs.
+// ErrGroup is returned for a protobuf group, which proto3 never produces. Groups are rejected
+// because skipping nested ones would take 100 bytes of stack per byte of input.
 var ErrGroup = errors.New("protobuf groups are not supported")
 
 var (
-	errMalformed = errors.New("invalid protobuf wire format")
-	errNoText    = errors.New("string field is not valid UTF-8")
+	errMalformed   = errors.New("invalid protobuf wire format")
+	errInvalidUTF8 = errors.New("string field is not valid UTF-8")
 )
 
 // Field is one field of an encoded message.
 type Field struct {
 	Number protowire.Number
 	Type   protowire.Type
-	// Value is the field without its tag and length.
+	// Value is the encoded field without its tag and length.
 	Value []byte
 }
 
-// Next returns the first field of an encoded message, and what follows it.
+// Next returns the first field of an encoded message and the remaining bytes.
 func Next(b []byte) (f Field, rest []byte, err error) {
 	var n int
 	if f.Number, f.Type, n = protowire.ConsumeTag(b); n < 0 || f.Number > protowire.MaxValidNumber {
@@ -48,17 +49,17 @@ func Next(b []byte) (f Field, rest []byte, err error) {
 	return f, b[n:], nil
 }
 
-// Shape says which fields of a type of message hold messages and strings.
+// Shape describes which fields of a message type hold nested messages or strings.
 type Shape struct {
-	fields []*Shape // by number; nil for other fields
+	fields []*Shape // indexed by field number; nil for other field types
 }
 
 var (
-	text   = &Shape{} // stands for a string
-	shapes sync.Map   // by descriptor
+	stringShape = &Shape{} // sentinel for string fields
+	shapes      sync.Map   // cache of shapes, keyed by message descriptor
 )
 
-// ShapeOf returns the shape of the type of a message, which must not contain itself.
+// ShapeOf returns the shape of m's type, which must not be recursive.
 func ShapeOf(m proto.Message) *Shape { return shapeOf(m.ProtoReflect().Descriptor()) }
 
 func shapeOf(d protoreflect.MessageDescriptor) *Shape {
@@ -73,7 +74,7 @@ func shapeOf(d protoreflect.MessageDescriptor) *Shape {
 		}
 		switch f.Kind() {
 		case protoreflect.StringKind:
-			s.fields[f.Number()] = text
+			s.fields[f.Number()] = stringShape
 		case protoreflect.MessageKind:
 			s.fields[f.Number()] = shapeOf(f.Message())
 		}
@@ -82,12 +83,13 @@ func shapeOf(d protoreflect.MessageDescriptor) *Shape {
 	return s
 }
 
-// Parts counts the messages and strings in an encoded message: each may take two bytes there, and a hundred once it is decoded. It fails where
-// proto.Unmarshal would and with ErrGroup, and allocates nothing.
+// Parts counts the nested messages and strings in an encoded message. Each can take as little as 2
+// bytes on the wire but 100 bytes once decoded. Parts fails on the same input as proto.Unmarshal,
+// and also with ErrGroup. It does not allocate.
 func (s *Shape) Parts(b []byte) (parts int, err error) {
-	if s == text {
+	if s == stringShape {
 		if !utf8.Valid(b) {
-			return 0, errNoText
+			return 0, errInvalidUTF8
 		}
 		return 0, nil
 	}

@@ -7,10 +7,10 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// size is that of a trace id, a span id and the flags.
+// size is the encoded length of a trace ID, a span ID and the trace flags.
 const size = 16 + 8 + 1
 
-// Of returns the place in a trace that ctx has, nil if it has none or the trace isn't recorded.
+// Of returns the encoded span context of ctx, or nil if there is none or the trace is not sampled.
 func Of(ctx context.Context) []byte {
 	c := trace.SpanContextFromContext(ctx)
 	if !c.IsValid() || !c.IsSampled() {
@@ -20,7 +20,8 @@ func Of(ctx context.Context) []byte {
 	return append(append(append(make([]byte, 0, size), t[:]...), s[:]...), byte(c.TraceFlags()))
 }
 
-// Parse reads what Of has returned on another machine. Anything else gives a context that isn't valid.
+// Parse decodes a span context that Of encoded on another machine. For malformed input it returns
+// an invalid span context.
 func Parse(b []byte) trace.SpanContext {
 	if len(b) != size {
 		return trace.SpanContext{}

@@ -39,7 +39,7 @@ func (s *State) loadAccess(b []byte) error {
 // Access returns the access control rules. The returned value is immutable.
 func (s *State) Access() *access.Rules { return s.access.rules }
 
-// accessFailures says how a change of the rules fails.
+// accessFailures maps each error from changing the access rules to its Failure.
 var accessFailures = [...]Failure{access.Invalid: InvalidCommand, access.Unknown: NameUnknown, access.Full: AccessFull, access.NoAdministrator: NoAdministrator}
 
 // monitorLevel is the feature level that adds the monitor permission.
@@ -51,23 +51,25 @@ func grantsMonitor(c access.Change) bool {
 
 func (s *State) setAccess(changes []access.Change) *Answer {
 	if i := slices.IndexFunc(changes, grantsMonitor); i >= 0 && s.Level() < monitorLevel {
-		// Fail as older versions do: on an unknown permission, unless an earlier change fails first.
+		// Fail as older versions do: on an unknown permission, unless an earlier change fails
+		// first.
 		changes[i].Role.Grants = []access.Grant{{}}
 	}
-	next, why, about := s.access.rules.With(s.time, changes)
-	if why != access.None {
-		return failed(accessFailures[why], 0, about)
+	next, reason, detail := s.access.rules.With(s.time, changes)
+	if reason != access.None {
+		return failed(accessFailures[reason], 0, detail)
 	}
 	old := s.access
 	s.oldAccess, s.access = &old, newAccessState(next)
 	return &Answer{Succeeded: true}
 }
 
-// misplaced tells whether an Idempotency-Key would be recorded for the wrong callers. While there are users, each has keys of its own; those
-// that everybody shared before go on to count, but no new one joins them. So a node that knows of the change finds every record there will be,
-// and can tell where a key belongs.
-func (s *State) misplaced(c *inbox.Call) bool {
-	if s.Level() < uint64(SetAccess.since()) || c.Scope != inbox.ScopeHTTP || c.Owned() == s.access.rules.Enabled {
+// hasWrongKeyOwner reports whether a new Idempotency-Key would be recorded in the wrong namespace.
+// With authentication enabled, each user has a separate namespace. Shared keys recorded before that
+// remain valid, but no new shared key is accepted. A node that has applied the change therefore
+// sees every shared record that will ever exist, and can decide which namespace a key belongs to.
+func (s *State) hasWrongKeyOwner(c *inbox.Call) bool {
+	if s.Level() < uint64(SetAccess.minLevel()) || c.Scope != inbox.ScopeHTTP || c.Owned() == s.access.rules.Enabled {
 		return false
 	}
 	_, known := s.inbox.Get(c.Key)

@@ -11,8 +11,9 @@ import (
 	"github.com/kvonce/kvonce/internal/access"
 )
 
-// administered makes changes that give user anna a token for a time, the right to administer, and enable the rules.
-func administered(ttl uint64) []access.Change {
+// enableAuthChanges returns changes that make user anna an administrator, give her a token with the
+// given TTL, and enable authentication.
+func enableAuthChanges(ttl uint64) []access.Change {
 	return []access.Change{
 		{Verb: access.SetRole, Role: access.Role{Name: "chief", Grants: []access.Grant{{Right: access.Administer}}}},
 		{Verb: access.SetUser, User: access.User{Name: "anna", Roles: []string{"chief"}}},
@@ -21,9 +22,9 @@ func administered(ttl uint64) []access.Change {
 	}
 }
 
-func TestRightsWaitForTheirLevel(t *testing.T) {
+func TestAccessChangesRequireFeatureLevel2(t *testing.T) {
 	w := newWorld(t)
-	set := &Command{Kind: SetAccess, Access: administered(0)}
+	set := &Command{Kind: SetAccess, Access: enableAuthChanges(0)}
 	require.Equal(t, uint64(2), set.Level())
 	digest := w.s.Digest()
 	require.Equal(t, UnknownCommand, w.run(set).Failure)
@@ -36,7 +37,7 @@ func TestRightsWaitForTheirLevel(t *testing.T) {
 	require.Equal(t, w.s.Digest(), again.Digest())
 }
 
-func TestChangesOfRightsAreMadeTogetherOrNotAtAll(t *testing.T) {
+func TestAccessChangesAreAtomic(t *testing.T) {
 	w := newWorld(t)
 	w.apply(&Entry{Rise: 2})
 	digest := w.s.Digest()
@@ -45,18 +46,18 @@ func TestChangesOfRightsAreMadeTogetherOrNotAtAll(t *testing.T) {
 		NoAdministrator: {Verb: access.RemoveUser, User: access.User{Name: "anna"}},
 		InvalidCommand:  {Verb: access.SetUser},
 	} {
-		require.Equal(t, failure, w.run(&Command{Kind: SetAccess, Access: append(administered(0), last)}).Failure)
+		require.Equal(t, failure, w.run(&Command{Kind: SetAccess, Access: append(enableAuthChanges(0), last)}).Failure)
 		require.True(t, w.s.Access().Empty())
 		require.Equal(t, digest, w.s.Digest())
 	}
 }
 
-func TestTokensEndByClusterTime(t *testing.T) {
+func TestTokensExpireByClusterTime(t *testing.T) {
 	w := newWorld(t)
 	w.apply(&Entry{Rise: 2})
 	require.False(t, w.s.Expirable())
-	w.run(&Command{Kind: SetAccess, Access: administered(1500)})
-	require.True(t, w.s.Expirable(), "time has to go on")
+	w.run(&Command{Kind: SetAccess, Access: enableAuthChanges(1500)})
+	require.True(t, w.s.Expirable(), "cluster time must keep advancing")
 	w.time = 1499
 	w.apply(&Entry{})
 	require.Len(t, w.s.Access().Tokens, 1)
@@ -66,12 +67,13 @@ func TestTokensEndByClusterTime(t *testing.T) {
 	require.False(t, w.s.Expirable())
 }
 
-// Whatever the order of a repeat and of what changes whose the keys are, no message is recorded twice.
-func TestIdempotencyKeysMoveToTheirUsers(t *testing.T) {
+// No request is recorded twice, even if authentication is enabled or disabled between the first
+// attempt and a retry.
+func TestIdempotencyKeysArePerUserWhenAuthIsEnabled(t *testing.T) {
 	w := newWorld(t)
 	w.apply(&Entry{Rise: 2})
 	send := func(consumer, key string) (Failure, inbox.Status) {
-		c := about(inbox.Process, key, "content")
+		c := messageCall(inbox.Process, key, "content")
 		c.Scope, c.Name = inbox.ScopeHTTP, consumer
 		a := w.run(message(c, increment("sum", 1)))
 		if a.Inbox == nil {
@@ -87,7 +89,7 @@ func TestIdempotencyKeysMoveToTheirUsers(t *testing.T) {
 	}
 	expect(shared, "before", NoFailure, inbox.Processed)
 	expect(annas, "before", AccessChanged, 0)
-	w.run(&Command{Kind: SetAccess, Access: administered(0)})
+	w.run(&Command{Kind: SetAccess, Access: enableAuthChanges(0)})
 	expect(shared, "before", NoFailure, inbox.Duplicate)
 	expect(shared, "since", AccessChanged, 0)
 	expect(annas, "since", NoFailure, inbox.Processed)
@@ -98,8 +100,9 @@ func TestIdempotencyKeysMoveToTheirUsers(t *testing.T) {
 	require.Equal(t, "3", w.value("sum"))
 }
 
-// A snapshot holds the rules in one record, which has to be read again.
-func TestRulesStayReadable(t *testing.T) {
+// A snapshot stores all access rules in one record, so the quota must keep that record small enough
+// to load.
+func TestAccessRulesAtQuotaFitInSnapshot(t *testing.T) {
 	w := newWorld(t)
 	w.apply(&Entry{Rise: 2})
 	grants := make([]access.Grant, 256)

@@ -10,21 +10,22 @@ import (
 // Result is the result of one touch, item or request in an entry.
 type Result struct {
 	registry.Decision
-	// Time is cluster time after the entry, in milliseconds.
+	// Time is the cluster time after the entry was applied, in milliseconds.
 	Time uint64
 	// Claim is set for a digest claim, which the node must compare with its own digest.
 	Claim *Claim
 	// Retry reports that the entry had no memory left for the response, and that the caller can
-	// safely get it by sending the same request again. Outcome tells whether this attempt ran.
+	// safely get it by sending the same request again. Outcome reports whether this attempt ran.
 	Retry bool
-	// fresh is what Bytes say, when the command has just run: whoever answers the caller needn't decode them.
-	fresh *Answer
+	// decoded is the decoded form of Bytes. It is set if the command has just run, so that the node
+	// can respond without decoding Bytes.
+	decoded *Answer
 }
 
 // Answer returns a command's response, or nil if there is none. Do not modify its byte slices.
 func (r *Result) Answer() (*Answer, error) {
-	if r.fresh != nil || r.Bytes == nil {
-		return r.fresh, nil
+	if r.decoded != nil || r.Bytes == nil {
+		return r.decoded, nil
 	}
 	return DecodeAnswer(r.Bytes)
 }
@@ -57,7 +58,7 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	if s.jumpPending {
 		s.jump()
 	}
-	s.rise(e.Rise)
+	s.raiseLevel(e.Rise)
 	a := applier{s: s, at: registry.Stamp{Time: s.time, Index: index, Term: term}, lim: s.settings.limits()}
 	a.results = make([]Result, 0, e.Results())
 	for i := range e.Touches {
@@ -70,32 +71,35 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	return a.results, nil
 }
 
-// advance moves cluster time forward, by at most a step: whatever a leader stamps, time can't jump.
+// advance moves cluster time forward by at most maxStep, so that time cannot jump even if a leader
+// proposes a wrong timestamp.
 func (s *State) advance(e *Entry) {
 	s.time = max(s.earliestNextTime(), min(e.Time, s.time+maxStep))
 	s.entryWall = min(e.Wall, inbox.MaxTime)
 	s.wall = max(s.wall, s.entryWall)
 }
 
-// applier applies the parts of one entry.
+// applier applies the touches and items of one log entry.
 type applier struct {
 	s       *State
 	at      registry.Stamp
 	lim     registry.Limits
 	results []Result
-	running evaluation // of the command that is being decided
+	running evaluation // the command being evaluated
 
 	responseBytes uint64 // total size of the responses so far
 }
 
-// evaluate returns the evaluation of the next command. There is one at a time.
+// evaluate prepares and returns the evaluation of the next command. Only one evaluation is active
+// at a time.
 func (a *applier) evaluate(client uint64, salt, command []byte) *evaluation {
 	a.s.caller = client
 	a.running = evaluation{s: a.s, salt: salt, command: command}
 	return &a.running
 }
 
-// add appends a result. A decision of a refusal carries the position of the entry that refused.
+// add appends a result. A decision without a log position, such as a rejection, gets the index and
+// term of the current entry.
 func (a *applier) add(d registry.Decision) {
 	if d.Index == 0 {
 		d.Index, d.Term = a.at.Index, a.at.Term
@@ -116,8 +120,8 @@ func (a *applier) item(it *Item) {
 	switch {
 	case it.Kind == ItemGenesis:
 		a.genesis(&it.Genesis)
-	case !a.s.born:
-		a.refuseAll(it)
+	case !a.s.initialized:
+		a.rejectNotReady(it)
 	case it.Kind == ItemGroup:
 		a.group(&it.Group)
 	case it.Kind == ItemRegister:
@@ -145,7 +149,7 @@ func (a *applier) close(c *Close) {
 	a.add(d)
 }
 
-// failure is the decision on something that wasn't asked by a registered client.
+// failure returns the decision for a failed item that is not a request of a registered client.
 func failure(f Failure) registry.Decision {
 	outcome := registry.NotApplied
 	if f == NotReady {
@@ -154,8 +158,9 @@ func failure(f Failure) registry.Decision {
 	return registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: failed(f, 0, "").Encode()}
 }
 
-// refuseAll answers everything that comes before the genesis.
-func (a *applier) refuseAll(it *Item) {
+// rejectNotReady fails an item that precedes the genesis entry with NotReady, adding one result per
+// request.
+func (a *applier) rejectNotReady(it *Item) {
 	n := 1
 	if it.Kind == ItemGroup {
 		n = len(it.Group.Requests)
@@ -165,30 +170,31 @@ func (a *applier) refuseAll(it *Item) {
 	}
 }
 
-// genesis begins the cluster. On a state that has begun it changes nothing.
+// genesis initializes the cluster. It has no effect if the state is already initialized.
 func (a *applier) genesis(g *Genesis) {
 	s := a.s
 	if g.Settings.check() != nil {
 		a.add(failure(InvalidSetting))
 		return
 	}
-	if s.born {
+	if s.initialized {
 		a.add(registry.Decision{Code: registry.Done, Outcome: registry.NotApplied})
 		return
 	}
-	s.born, s.clusterName, s.incarnation, s.settings = true, g.ClusterName, g.Incarnation, g.Settings
+	s.initialized, s.clusterName, s.incarnation, s.settings = true, g.ClusterName, g.Incarnation, g.Settings
 	a.lim = s.settings.limits()
 	a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
 }
 
-// node stores a node record. The folder of an id never changes: a node that lost its folder lost its vote with it.
+// node stores a node record. A node ID can never change its data directory, because a node that has
+// lost its directory has also lost the record of its Raft vote.
 func (a *applier) node(n *Node) {
-	if was, ok := a.s.nodes.Get(n.ID); ok && was.Folder != n.Folder || n.ID == "" {
+	if old, ok := a.s.nodes.Get(n.ID); ok && old.Folder != n.Folder || n.ID == "" {
 		a.add(failure(InvalidCommand))
 		return
 	}
-	kept := *n // n is a part of the entry, which must not be held in memory by it
-	a.s.nodes.Set(n.ID, &kept)
+	stored := *n // copy, so that the state does not retain the whole entry
+	a.s.nodes.Set(n.ID, &stored)
 	a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
 }
 
@@ -198,9 +204,10 @@ func (a *applier) unregistered(command []byte) {
 	}
 	e := a.evaluate(0, nil, command)
 	outcome, bytes := e.Evaluate()
-	if most := a.lim.MaxAnswer(); registry.AnswerOverhead+uint64(len(bytes)) > most { // as for a registered client
+	// Same limit as for a registered client.
+	if limit := a.lim.MaxAnswer(); registry.AnswerOverhead+uint64(len(bytes)) > limit {
 		e.Discard()
-		a.add(registry.Decision{Code: registry.AnswerTooLarge, Outcome: registry.NotApplied, Limit: most})
+		a.add(registry.Decision{Code: registry.AnswerTooLarge, Outcome: registry.NotApplied, Limit: limit})
 		return
 	}
 	if outcome == registry.Applied {
@@ -208,40 +215,42 @@ func (a *applier) unregistered(command []byte) {
 	}
 	a.lim = a.s.settings.limits()
 	a.add(registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: bytes})
-	a.answered(len(command) > 0 && inbox.Kind(command[0]).Valid())
+	a.finishResult(len(command) > 0 && inbox.Kind(command[0]).Valid())
 }
 
-// answered gives the newest result the answer of the command that it is of, if that has run.
-func (a *applier) answered(deduplicated bool) {
+// finishResult attaches the decoded response to the latest result if its command has just run, and
+// charges the result to the entry's response budget.
+func (a *applier) finishResult(deduplicated bool) {
 	r := &a.results[len(a.results)-1]
 	if r.Code == registry.Done && r.Outcome == registry.Applied && !r.Replayed {
-		r.fresh = a.running.fresh
+		r.decoded = a.running.decoded
 	}
-	a.running.fresh = nil
+	a.running.decoded = nil
 	a.charge(r, deduplicated)
 }
 
 func (a *applier) group(g *Group) {
-	client, gone := a.s.clients.Open(g.Client, g.Verifier)
+	client, opened := a.s.clients.Open(g.Client, g.Verifier)
 	for i := range g.Requests {
 		q := &g.Requests[i]
 		if client == nil {
-			a.add(a.gone(gone, g, q))
+			a.add(a.decideUnknownClient(opened, g, q))
 			continue
 		}
 		if a.rejectRequestOverBudget(g, q) {
 			continue
 		}
 		a.add(a.request(g.Client, client, q))
-		a.answered(true)
+		a.finishResult(true)
 	}
 	if client != nil {
 		client.End()
 	}
 }
 
-// gone decides on a request of a client that isn't registered, or not any more.
-func (a *applier) gone(opened registry.Decision, g *Group, q *Request) registry.Decision {
+// decideUnknownClient returns the decision for a request whose client is not registered, or is no
+// longer registered.
+func (a *applier) decideUnknownClient(opened registry.Decision, g *Group, q *Request) registry.Decision {
 	d, ok := a.s.clients.Stored(g.Client, g.Verifier, q.Seq, func() registry.Fingerprint {
 		if q.Cancel {
 			return q.Fingerprint

@@ -8,12 +8,13 @@ import (
 const (
 	// archiveLevel is the feature level from which finished messages can be archived.
 	archiveLevel = 3
-	// maxRemovedBytes is the size of inbox data after which an entry stops removing what is due. It
-	// bounds what the entry reads from the archive.
+	// maxRemovedBytes is the amount of expired inbox data after which an entry stops removing more.
+	// It limits how much the entry reads from the archive.
 	maxRemovedBytes = 8 * mib
-	// maxBytesPerMillisecond is the size of finished messages after which cluster time must advance.
-	// Time pauses under overload, and only past milliseconds can be archived. Applying this much
-	// takes far longer than 1 ms, so cluster time remains a lower bound on real time.
+	// maxBytesPerMillisecond is how many bytes of messages may finish in one millisecond before
+	// cluster time is forced to advance. Cluster time pauses under overload, and only messages from
+	// past milliseconds can be archived. Applying this much data takes far longer than 1 ms, so
+	// cluster time remains a lower bound on real time.
 	maxBytesPerMillisecond = 16 * mib
 )
 
@@ -24,7 +25,8 @@ func (s *State) UseArchive(a inbox.Archive) { s.inbox.UseArchive(a) }
 // Archives reports whether the feature level allows archiving.
 func (s *State) Archives() bool { return s.Level() >= archiveLevel }
 
-// ArchivableBytes returns the size of what [State.Archivable] returns, in O(1).
+// ArchivableBytes returns the total size of the messages that [State.Archivable] returns. It takes
+// constant time.
 func (s *State) ArchivableBytes() uint64 {
 	if !s.Archives() {
 		return 0
@@ -36,8 +38,8 @@ func (s *State) ArchivableBytes() uint64 {
 // Archivable returns the finished messages that can move to the archive, oldest first.
 func (s *State) Archivable() []*inbox.Record { return s.inbox.Archivable(s.time) }
 
-// MarkArchived frees the memory of a batch of those messages; see [inbox.Inbox.MarkArchived]. It
-// changes neither the digest nor the result of any entry.
+// MarkArchived frees the memory of a batch of messages that were written to the archive; see
+// [inbox.Inbox.MarkArchived]. It changes neither the digest nor the result of any entry.
 func (s *State) MarkArchived(batch []*inbox.Record) { s.inbox.MarkArchived(batch) }
 
 func (s *State) applyExpiryOrder() {

@@ -18,7 +18,7 @@ func worldAtLevel3(t *testing.T, changes ...Change) *world {
 }
 
 func processFor(scope inbox.Scope, consumer, key string, resultBytes int) *Command {
-	c := about(inbox.Process, key, "")
+	c := messageCall(inbox.Process, key, "")
 	c.Scope, c.Name, c.Result = scope, consumer, make([]byte, resultBytes)
 	return message(c)
 }
@@ -29,7 +29,7 @@ func requireFull(t *testing.T, a *Answer, setting string) {
 	require.Equal(t, setting, a.Detail)
 }
 
-func TestOneCallerCannotBlockTheOthers(t *testing.T) {
+func TestFullConsumerQuotaDoesNotBlockOtherConsumers(t *testing.T) {
 	const resultBytes = 1000
 	for _, x := range []struct {
 		change  Change
@@ -56,9 +56,9 @@ func TestOneCallerCannotBlockTheOthers(t *testing.T) {
 	}
 }
 
-func TestMemoryQuotaCoversOnlyWhatCannotBeArchived(t *testing.T) {
+func TestMemoryQuotaExcludesFinishedMessages(t *testing.T) {
 	w := worldAtLevel3(t, Change{InboxMemoryBytes, mib})
-	begin := func(i int) *Answer { return w.run(message(about(inbox.Begin, fmt.Sprintf("%04000d", i), ""))) }
+	begin := func(i int) *Answer { return w.run(message(messageCall(inbox.Begin, fmt.Sprintf("%04000d", i), ""))) }
 	first, open := begin(0), 1
 	for ; begin(open).Failure == NoFailure; open++ {
 		require.LessOrEqual(t, w.s.Inbox().MemoryBytes(), uint64(mib))
@@ -66,13 +66,13 @@ func TestMemoryQuotaCoversOnlyWhatCannotBeArchived(t *testing.T) {
 	requireFull(t, begin(open), "inbox_memory_bytes")
 	require.Equal(t, inbox.Processed, w.run(processFor(inbox.ScopeUser, "payments", "finished at once", 500*kib)).Inbox.Status)
 
-	complete := about(inbox.Complete, fmt.Sprintf("%04000d", 0), "")
+	complete := messageCall(inbox.Complete, fmt.Sprintf("%04000d", 0), "")
 	complete.Fence, complete.Result = first.Inbox.Fence, make([]byte, 500*kib)
 	require.Equal(t, inbox.Processed, w.run(message(complete)).Inbox.Status)
 	require.Equal(t, inbox.Granted, begin(open).Inbox.Status)
 }
 
-func TestArchiveRulesWaitForTheirLevel(t *testing.T) {
+func TestArchivingRequiresFeatureLevel3(t *testing.T) {
 	w := newWorld(t, Change{InboxRetention, 1000})
 	w.apply(&Entry{Rise: 2})
 	require.Equal(t, InvalidSetting, w.run(&Command{Kind: SetSettings, Changes: []Change{{HTTPKeyRecords, 1}}}).Failure)
@@ -97,7 +97,7 @@ func TestArchiveRulesWaitForTheirLevel(t *testing.T) {
 	require.Zero(t, w.s.Inbox().Stats().Records, "one entry removes more than 8 MiB")
 }
 
-func TestLocalSnapshotIsNoBackup(t *testing.T) {
+func TestLocalSnapshotCannotBeReadWithoutArchive(t *testing.T) {
 	w := worldAtLevel3(t)
 	w.run(processFor(inbox.ScopeUser, "c", "m", 1))
 	w.time = 1
@@ -114,17 +114,18 @@ func TestLocalSnapshotIsNoBackup(t *testing.T) {
 	require.Equal(t, w.s.Inbox().Stats(), back.Inbox().Stats())
 }
 
-func TestMessageKeysOfAnEntry(t *testing.T) {
+func TestMessageKeysReturnsKeysNamedInEntry(t *testing.T) {
 	a, b := processFor(inbox.ScopeUser, "c", "a", 1), processFor(inbox.ScopeHTTP, "\x00PUT", "b", 1)
 	e := Entry{Items: []Item{
 		{Kind: ItemUnregistered, Command: a.Encode()},
-		{Kind: ItemUnregistered, Command: plain(put("k", "v")).Encode()},
+		{Kind: ItemUnregistered, Command: opCommand(put("k", "v")).Encode()},
 		{Kind: ItemGroup, Group: Group{Requests: []Request{{Cancel: true}, {Command: b.Encode()}}}},
 	}}
 	require.Equal(t, []inbox.Key{a.Inbox.Key, b.Inbox.Key}, MessageKeys(e.Encode(nil)))
 }
 
-// Founders of different versions may compare or exchange the state before the genesis.
+// The initial members of a cluster may run different versions, and may compare or exchange the
+// state before genesis.
 func TestEmptyStateKeepsTheDigestOfLevel2(t *testing.T) {
 	require.Equal(t, uint64(0xcdf236850b441a2e), New().Digest())
 }

@@ -13,32 +13,33 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// verifierOf gives each number a verifier of its own.
+// verifierOf returns a distinct verifier for each n.
 func verifierOf(n uint64) (v registry.Verifier) {
 	copy(v[:], fmt.Sprintf("verifier-%d", n))
 	return v
 }
 
-// born returns a state with a genesis and the given number of registered clients.
-func born(tb testing.TB, clients int, changes ...Change) *State {
+// newInitializedState returns a state with genesis applied and the given number of registered
+// clients.
+func newInitializedState(tb testing.TB, clients int, changes ...Change) *State {
 	tb.Helper()
 	settings, bad := formatDefaults().With(changes...)
 	require.Nil(tb, bad)
 	s := New()
 	mustApply(tb, s, &Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "test", Settings: settings}}}})
-	open(tb, s, 0, clients)
+	registerClients(tb, s, 0, clients)
 	return s
 }
 
-// mustApply applies an entry behind those that were applied before.
+// mustApply applies e as the next log entry and fails the test on error.
 func mustApply(tb testing.TB, s *State, e *Entry) []Result {
 	tb.Helper()
 	results, err := s.Apply(s.index+1, 1, e.Encode(nil))
 	require.NoError(tb, err)
 	require.Len(tb, results, e.Results())
 	for _, r := range results {
-		if r.fresh != nil {
-			require.Equal(tb, r.Bytes, r.fresh.Encode(), "what the caller hears is what a retry will hear")
+		if r.decoded != nil {
+			require.Equal(tb, r.Bytes, r.decoded.Encode(), "the first response must equal the stored response")
 		}
 	}
 	return results
@@ -58,7 +59,8 @@ func fill(tb testing.TB, s *State, n int) {
 	}
 }
 
-// increments makes an entry of n increments by clients 1 to n, each with its next sequence.
+// increments builds an entry with n increments, sent in turn by the clients, each with its next
+// sequence number.
 func increments(n int, clients uint64, next []uint64, turn *uint64, time uint64) *Entry {
 	e := &Entry{Time: time}
 	for range n {
@@ -77,12 +79,12 @@ func increments(n int, clients uint64, next []uint64, turn *uint64, time uint64)
 	return e
 }
 
-// BenchmarkApply applies batches of increments, with a copy after each as a node publishes one.
+// BenchmarkApply applies batches of increments. Like a node, it copies the state after each entry.
 func BenchmarkApply(b *testing.B) {
 	for _, clients := range []int{16, 256} {
 		for _, batch := range []int{1, 16, 256} {
 			b.Run(fmt.Sprintf("clients=%d/batch=%d", clients, batch), func(b *testing.B) {
-				s := born(b, clients)
+				s := newInitializedState(b, clients)
 				next, turn := make([]uint64, clients+1), uint64(0)
 				entries := make([][]byte, b.N)
 				for i := range entries {
@@ -104,11 +106,11 @@ func BenchmarkApply(b *testing.B) {
 
 var sink *State
 
-// BenchmarkCopy shows that a copy costs the same whatever is in the state.
+// BenchmarkCopy shows that the cost of a copy does not depend on the size of the state.
 func BenchmarkCopy(b *testing.B) {
 	for _, keys := range []int{10_000, 1_000_000} {
 		b.Run(fmt.Sprintf("keys=%d", keys), func(b *testing.B) {
-			s := born(b, 0)
+			s := newInitializedState(b, 0)
 			fill(b, s, keys)
 			b.ReportAllocs()
 			b.ResetTimer()
@@ -119,20 +121,20 @@ func BenchmarkCopy(b *testing.B) {
 	}
 }
 
-// BenchmarkExpireOne removes one due client among many by an otherwise empty entry.
+// BenchmarkExpireOne measures an empty entry that removes one expired client out of many.
 func BenchmarkExpireOne(b *testing.B) {
 	for _, clients := range []int{1000, 1_000_000} {
 		b.Run(fmt.Sprintf("clients=%d", clients), func(b *testing.B) {
-			s := born(b, clients, Change{RemovalsPerEntry, 1})
+			s := newInitializedState(b, clients, Change{RemovalsPerEntry, 1})
 			for t := uint64(0); s.time <= 5*minute; t += maxStep {
-				s.advance(&Entry{Time: t}) // time passes, and nothing is removed
+				s.advance(&Entry{Time: t}) // advance time without removing anything
 			}
 			tick := (&Entry{Time: s.time}).Encode(nil)
 			b.ResetTimer()
 			for i := range b.N {
 				if i%clients == clients-1 {
 					b.StopTimer()
-					s = born(b, clients, Change{RemovalsPerEntry, 1})
+					s = newInitializedState(b, clients, Change{RemovalsPerEntry, 1})
 					s.time = 5 * minute
 					b.StartTimer()
 				}
@@ -144,11 +146,11 @@ func BenchmarkExpireOne(b *testing.B) {
 	}
 }
 
-// BenchmarkIdleClients applies entries of one write beside idle clients.
+// BenchmarkIdleClients applies single-write entries while many idle clients are registered.
 func BenchmarkIdleClients(b *testing.B) {
 	for _, idle := range []int{1, 10_000} {
 		b.Run(fmt.Sprintf("idle=%d", idle), func(b *testing.B) {
-			s := born(b, idle)
+			s := newInitializedState(b, idle)
 			next, turn := make([]uint64, 2), uint64(0)
 			b.ReportAllocs()
 			b.ResetTimer()
@@ -165,7 +167,7 @@ func BenchmarkIdleClients(b *testing.B) {
 
 // BenchmarkSnapshot writes and reads a million small keys.
 func BenchmarkSnapshot(b *testing.B) {
-	s := born(b, 0)
+	s := newInitializedState(b, 0)
 	fill(b, s, 1_000_000)
 	var snapshot bytes.Buffer
 	require.NoError(b, s.WriteSnapshot(&snapshot))
@@ -187,31 +189,32 @@ func BenchmarkSnapshot(b *testing.B) {
 	})
 }
 
-// BenchmarkOneShotClients opens a million clients and leaves them, a day's worth at a time. What they take is given back:
-// the heap after the second day is what it was after the first.
+// BenchmarkOneShotClients registers a million clients and lets them expire, on each of two
+// simulated days. It checks that their memory is freed: the heap must not grow from the first day
+// to the second.
 func BenchmarkOneShotClients(b *testing.B) {
 	const clients = 1_000_000
 	for range b.N {
-		s := born(b, 0)
+		s := newInitializedState(b, 0)
 		var days []float64
 		for day := range 2 {
-			open(b, s, day*clients, clients)
-			b.ReportMetric(heap(), "MiB-open")
+			registerClients(b, s, day*clients, clients)
+			b.ReportMetric(heapMiB(), "MiB-open")
 			results := mustApply(b, s, &Entry{Time: s.time, Items: []Item{{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(1 << 62)}}}})
-			require.Equal(b, registry.ClientsFull, results[0].Code, "the limit is reported, nobody is evicted")
+			require.Equal(b, registry.ClientsFull, results[0].Code, "registration is rejected and no client is evicted")
 			for s.Registry().Clients()+s.Registry().Tombstones() > 0 {
 				mustApply(b, s, &Entry{Time: s.time + maxStep})
 			}
-			days = append(days, heap())
+			days = append(days, heapMiB())
 			b.ReportMetric(days[day], fmt.Sprintf("MiB-after-day-%d", day+1))
 		}
-		require.Less(b, days[1], days[0]+8, "nothing is left of them")
+		require.Less(b, days[1], days[0]+8, "expired clients must not leak memory")
 		sink = s
 	}
 }
 
-// open registers clients from a number on.
-func open(tb testing.TB, s *State, from, n int) {
+// registerClients registers n clients, using the verifiers numbered from+1 to from+n.
+func registerClients(tb testing.TB, s *State, from, n int) {
 	for done := 0; done < n; {
 		e := &Entry{Time: s.time}
 		for range min(1000, n-done) {
@@ -222,18 +225,18 @@ func open(tb testing.TB, s *State, from, n int) {
 	}
 }
 
-// heap returns what is in use after a collection, in MiB.
-func heap() float64 {
+// heapMiB runs a garbage collection and returns the live heap size in MiB.
+func heapMiB() float64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc) / (1 << 20)
 }
 
-// received returns a state whose inbox knows n messages, all done at time 0.
-func received(tb testing.TB, n int) *State {
+// stateWithMessages returns a state whose inbox holds n messages, all completed at time 0.
+func stateWithMessages(tb testing.TB, n int) *State {
 	tb.Helper()
-	s := born(tb, 0, Change{RemovalsPerEntry, 1}, Change{InboxRetention, 1 * second})
+	s := newInitializedState(tb, 0, Change{RemovalsPerEntry, 1}, Change{InboxRetention, 1 * second})
 	for done := 0; done < n; {
 		e := &Entry{}
 		for range min(1000, n-done) {
@@ -246,29 +249,31 @@ func received(tb testing.TB, n int) *State {
 	return s
 }
 
-// payment processes message n, which debits an account.
+// payment returns an item that processes message n and debits an account.
 func payment(n int) Item {
-	c := message(about(inbox.Process, fmt.Sprintf("order-%08d", n), "usd-100"), increment("balance", -100))
+	c := message(messageCall(inbox.Process, fmt.Sprintf("order-%08d", n), "usd-100"), increment("balance", -100))
 	return Item{Kind: ItemUnregistered, Command: c.Encode()}
 }
 
-// BenchmarkInbox processes one new message, and forgets one that is due, beside few and many that are known. Each is an
-// entry of its own. The state is copied after each, as a node publishes one.
+// BenchmarkInbox measures processing one new message and expiring one old message, in a small and a
+// large inbox. Each operation is a separate entry. Like a node, it copies the state after each
+// entry.
 func BenchmarkInbox(b *testing.B) {
 	for _, known := range []int{1000, 1_000_000} {
-		full := received(b, known)
-		process, forget := make([][]byte, 1000), make([][]byte, 1000)
+		full := stateWithMessages(b, known)
+		process, expire := make([][]byte, 1000), make([][]byte, 1000)
 		for i := range process {
 			process[i] = (&Entry{Items: []Item{payment(known + i)}}).Encode(nil)
-			forget[i] = (&Entry{Time: 1 * second}).Encode(nil)
+			expire[i] = (&Entry{Time: 1 * second}).Encode(nil)
 		}
-		b.Run(fmt.Sprintf("process/known=%d", known), func(b *testing.B) { repeat(b, full, process) })
-		b.Run(fmt.Sprintf("forget/known=%d", known), func(b *testing.B) { repeat(b, full, forget) })
+		b.Run(fmt.Sprintf("process/known=%d", known), func(b *testing.B) { benchmarkEntries(b, full, process) })
+		b.Run(fmt.Sprintf("forget/known=%d", known), func(b *testing.B) { benchmarkEntries(b, full, expire) })
 	}
 }
 
-// repeat applies entries to a copy of a state, and begins with another copy when it is through.
-func repeat(b *testing.B, from *State, entries [][]byte) {
+// benchmarkEntries applies entries to a copy of a state. After the last entry it starts over with a
+// new copy.
+func benchmarkEntries(b *testing.B, from *State, entries [][]byte) {
 	b.ReportAllocs()
 	s := from
 	for i := range b.N {

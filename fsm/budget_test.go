@@ -30,33 +30,34 @@ var largeCallers = map[string]func(client, i uint64) Item{
 		return Item{Kind: ItemGroup, Group: Group{Client: client, Verifier: verifierOf(1), Requests: []Request{q}}}
 	},
 	"messages": func(_, i uint64) Item {
-		return unregisteredItem(message(about(inbox.Process, fmt.Sprint(i), "x"), readLarge...))
+		return unregisteredItem(message(messageCall(inbox.Process, fmt.Sprint(i), "x"), readLarge...))
 	},
 	"duplicates": func(_, _ uint64) Item {
-		return unregisteredItem(message(about(inbox.Process, "m", "x"), readLarge...))
+		return unregisteredItem(message(messageCall(inbox.Process, "m", "x"), readLarge...))
 	},
 }
 
-// applyLargeReads applies one entry with many large responses, and checks what holds at every level.
+// applyLargeReads applies one entry with many large responses and checks the invariants that hold
+// at every feature level.
 func applyLargeReads(t *testing.T, level uint64, caller string) (*world, []Item, []Result) {
 	w := newWorld(t)
-	w.s.rise(level)
+	w.s.raiseLevel(level)
 	client := w.register(1)
-	w.run(plain(put("large", strings.Repeat("x", 1e6))))
+	w.run(opCommand(put("large", strings.Repeat("x", 1e6))))
 	var items []Item
 	for i := range uint64(largeReads) {
 		items = append(items, largeCallers[caller](client, i))
 	}
-	results := w.apply(&Entry{Items: append(items, unregisteredItem(plain(increment("small", 7))))})
+	results := w.apply(&Entry{Items: append(items, unregisteredItem(opCommand(increment("small", 7))))})
 	held := 0
 	for _, r := range results {
 		held += len(r.Bytes)
-		if r.fresh != nil {
+		if r.decoded != nil {
 			held += len(r.Bytes)
 		}
 	}
 	require.Less(t, held, 34*mib)
-	require.EqualValues(t, 7, answerOf(t, results[largeReads]).Ops[0].Number, "small writes are unaffected")
+	require.EqualValues(t, 7, responseOf(t, results[largeReads]).Ops[0].Number, "small writes are unaffected")
 	return w, items, results[:largeReads]
 }
 
@@ -69,7 +70,7 @@ func TestEntryRejectsReadsBeyondItsResponseBudget(t *testing.T) {
 				if r.Outcome == registry.Refused {
 					r = w.apply(&Entry{Items: items[i : i+1]})[0]
 				}
-				require.Len(t, answerOf(t, r).Ops[1].Keys[0].Value, 1e6)
+				require.Len(t, responseOf(t, r).Ops[1].Keys[0].Value, 1e6)
 			}
 			requireEachRanOnce(t, w, caller)
 		})
@@ -85,7 +86,7 @@ func TestEarlierLevelsRunEveryCommandAndDropResponses(t *testing.T) {
 			require.Equal(t, caller != "unregistered", last.Retry)
 			if caller != "unregistered" {
 				again := w.apply(&Entry{Items: items[largeReads-1:]})[0]
-				require.Len(t, answerOf(t, again).Ops[1].Keys[0].Value, 1e6)
+				require.Len(t, responseOf(t, again).Ops[1].Keys[0].Value, 1e6)
 			}
 			requireEachRanOnce(t, w, caller)
 		})
@@ -102,8 +103,8 @@ func requireEachRanOnce(t *testing.T, w *world, caller string) {
 
 func TestRetryIsReplayedBeyondTheResponseBudget(t *testing.T) {
 	w := newWorld(t)
-	w.s.rise(budgetLevel)
-	w.run(plain(put("large", strings.Repeat("x", 1e6))))
+	w.s.raiseLevel(budgetLevel)
+	w.run(opCommand(put("large", strings.Repeat("x", 1e6))))
 	items := []Item{largeCallers["registered"](w.register(1), 0)}
 	for range 20 {
 		items = append(items, largeCallers["unregistered"](0, 0))

@@ -22,8 +22,8 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew; formats that were released must not change")
 
-// everything is an entry with all that an entry can hold.
-func everything() *Entry {
+// entryWithAllItems returns an entry that contains a touch and every kind of item.
+func entryWithAllItems() *Entry {
 	v := verifierOf(1)
 	p := registry.Progress{First: 2, Received: []registry.Range{{Low: 3, High: 4}, {Low: 6, High: 6}}}
 	txn := &Command{Kind: Transaction, Txn: Txn{
@@ -31,7 +31,7 @@ func everything() *Entry {
 		Then: []Op{{Kind: Put, Key: []byte("k"), Value: []byte("v"), TTL: 5, Previous: true}, {Kind: Delete, Key: []byte("k"), Previous: true}, {Kind: DeleteRange, Key: []byte("a"), End: []byte("b")},
 			{Kind: Increment, Key: []byte("k"), Delta: -1}, {Kind: Append, Key: []byte("k"), Value: []byte("v")}},
 		Else: []Op{{Kind: Get, Key: []byte("k")}, {Kind: ReadRange, Key: []byte("a"), End: []byte("b"), Limit: 3, KeysOnly: true}}}}
-	begin := about(inbox.Begin, "order-1", "usd-100")
+	begin := messageCall(inbox.Begin, "order-1", "usd-100")
 	begin.External, begin.Span, begin.Lease, begin.Entity, begin.Sequence = true, hour, minute, "account", 7
 	return &Entry{Time: 1, Wall: 2, Touches: []Touch{{Client: 7, Verifier: v, Progress: p}}, Items: []Item{
 		{Kind: ItemGroup, Group: Group{Client: 7, Verifier: v, Requests: []Request{
@@ -40,7 +40,7 @@ func everything() *Entry {
 		{Kind: ItemRegister, Register: registry.Registration{Verifier: v, Name: "name", TTL: 5000, Ordered: true}},
 		{Kind: ItemClose, Close: Close{Client: 7, Verifier: v, First: 3, Unresolved: true}},
 		{Kind: ItemUnregistered, Command: (&Command{Kind: SetSettings, Changes: []Change{{Window, 5}}}).Encode()},
-		{Kind: ItemUnregistered, Command: message(about(inbox.Process, "order-1", "usd-100"), increment("balance", -100)).Encode()},
+		{Kind: ItemUnregistered, Command: message(messageCall(inbox.Process, "order-1", "usd-100"), increment("balance", -100)).Encode()},
 		{Kind: ItemUnregistered, Command: message(begin).Encode()},
 		{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "c", Incarnation: Incarnation{1}, Settings: formatDefaults()}},
 		{Kind: ItemNode, Node: Node{ID: "n1", Folder: Incarnation{2}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
@@ -61,21 +61,21 @@ func golden(t *testing.T, name string, got []byte) {
 	require.Equal(t, want, got, "the bytes of %s differ from those that were written before", name)
 }
 
-func TestFormatsStayWhatTheyAre(t *testing.T) {
-	golden(t, "entry.v1", everything().Encode(nil))
-	golden(t, "snapshot.v1", snapshotOf(t, full(t)))
-	f := FingerprintOf([]byte("saltsalt"), plain(increment("k", 1)).Encode())
+func TestEncodingsMatchGoldenFiles(t *testing.T) {
+	golden(t, "entry.v1", entryWithAllItems().Encode(nil))
+	golden(t, "snapshot.v1", snapshotOf(t, stateWithAllRecordKinds(t)))
+	f := FingerprintOf([]byte("saltsalt"), opCommand(increment("k", 1)).Encode())
 	golden(t, "fingerprint.v1", f[:])
-	var later []byte // the defaults that stand for what isn't written
-	for i, d := range SettingInfos()[firstSettings:] {
-		later = fmt.Appendf(later, "%d %s %d\n", firstSettings+i, d.Name, formatDefaults()[firstSettings+i])
+	var later []byte // defaults assumed for settings that the encoding omits
+	for i, d := range SettingInfos()[numRequiredSettings:] {
+		later = fmt.Appendf(later, "%d %s %d\n", numRequiredSettings+i, d.Name, formatDefaults()[numRequiredSettings+i])
 	}
 	golden(t, "settings.v1", later)
 }
 
-// What was written before there was an inbox, or any of its settings, is still read, and has the same bytes and so the same
-// digest when it is written again.
-func TestFormatsOfTheCoreStay(t *testing.T) {
+// Data written before the inbox and its settings existed can still be decoded. It re-encodes to the
+// same bytes and therefore has the same digest.
+func TestPreInboxEncodingsRoundTrip(t *testing.T) {
 	b, err := os.ReadFile("testdata/golden/entry-core.v1")
 	require.NoError(t, err)
 	e, err := DecodeEntry(b)
@@ -86,19 +86,19 @@ func TestFormatsOfTheCoreStay(t *testing.T) {
 	require.Equal(t, b, snapshotOf(t, restored(t, b)))
 }
 
-func TestEntryIsReadAsItWasWritten(t *testing.T) {
-	e := everything()
+func TestEntryEncodingRoundTrips(t *testing.T) {
+	e := entryWithAllItems()
 	got, err := DecodeEntry(e.Encode(nil))
 	require.NoError(t, err)
 	require.Equal(t, e, got)
 	require.Equal(t, e.Results(), 12)
-	_, err = DecodeEntry(append([]byte{risingVersion + 1}, e.Encode(nil)[1:]...))
+	_, err = DecodeEntry(append([]byte{raiseLevelVersion + 1}, e.Encode(nil)[1:]...))
 	require.ErrorIs(t, err, errVersion)
 }
 
-// A setting that is added later changes no bytes until somebody sets it, and what was written before it existed is read
-// with its default.
-func TestSettingsHaveRoomForMore(t *testing.T) {
+// A new setting does not change the encoding until it is set. Data written before the setting
+// existed decodes with its default.
+func TestSettingsEncodingOmitsTrailingDefaults(t *testing.T) {
 	defaults := []uint64{1, 2, 3, 4}
 	for _, c := range []struct{ values, bytes []uint64 }{
 		{[]uint64{1, 2, 3, 4}, []uint64{2, 1, 2}},
@@ -124,11 +124,11 @@ func TestSettingsHaveRoomForMore(t *testing.T) {
 	}
 }
 
-// A fingerprint is that of the command and its salt, and of nothing else.
-func TestFingerprintTellsRequestsApart(t *testing.T) {
+// A fingerprint depends only on the command and its salt.
+func TestFingerprintDistinguishesRequests(t *testing.T) {
 	seen := map[registry.Fingerprint]bool{}
 	for _, salt := range []string{"", "a", "b"} {
-		for _, c := range []*Command{plain(increment("k", 1)), plain(increment("k", 2)), plain(put("k", "1")), plain(put("k", "")), plain(Op{Kind: Delete, Key: []byte("k")})} {
+		for _, c := range []*Command{opCommand(increment("k", 1)), opCommand(increment("k", 2)), opCommand(put("k", "1")), opCommand(put("k", "")), opCommand(Op{Kind: Delete, Key: []byte("k")})} {
 			f := FingerprintOf([]byte(salt), c.Encode())
 			require.False(t, seen[f])
 			seen[f] = true
@@ -154,16 +154,17 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 	})
 }
 
-// Every field of the state is in the digest, or is the position in the log, or doesn't outlive a command, or is a number for operators.
+// The digest covers every field of the state except the log position, per-command scratch data and
+// metrics.
 func TestG6DigestCoversTheState(t *testing.T) {
 	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "access": true}
-	outside := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldAccess": true, "call": true, "message": true, "reader": true, "scratch": true,
+	excluded := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldAccess": true, "call": true, "message": true, "reader": true, "scratch": true,
 		"expired": true, "caller": true}
-	s := full(t)
+	s := stateWithAllRecordKinds(t)
 	typ := reflect.TypeFor[State]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name
-		if tables[name] || outside[name] {
+		if tables[name] || excluded[name] {
 			continue
 		}
 		x := s.Copy()
@@ -185,15 +186,15 @@ func TestG6DigestCoversTheState(t *testing.T) {
 }
 
 func FuzzDecodeEntry(f *testing.F) {
-	f.Add(everything().Encode(nil))
+	f.Add(entryWithAllItems().Encode(nil))
 	f.Add([]byte{entryVersion, 0, 0, 0, 0})
 	f.Add((&Entry{Rise: 2}).Encode(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, err := DecodeEntry(b)
 		if err == nil {
-			require.Equal(t, b, e.Encode(nil), "what decodes has one encoding")
+			require.Equal(t, b, e.Encode(nil), "a valid entry has exactly one encoding")
 		}
-		s := small(t)
+		s := stateWithLowLimits(t)
 		results, err := s.Apply(s.index+1, 1, b)
 		if err == nil {
 			require.Len(t, results, e.Results())
@@ -203,13 +204,13 @@ func FuzzDecodeEntry(f *testing.F) {
 }
 
 func FuzzDecodeCommand(f *testing.F) {
-	for _, c := range []*Command{plain(put("k", "v")), plain(increment("k", -1)), {Kind: SetSettings, Changes: []Change{{Window, 5}}}} {
+	for _, c := range []*Command{opCommand(put("k", "v")), opCommand(increment("k", -1)), {Kind: SetSettings, Changes: []Change{{Window, 5}}}} {
 		f.Add(c.Encode())
 	}
-	f.Add(everything().Items[0].Group.Requests[0].Command)
-	f.Add(everything().Items[4].Command)
-	f.Add(everything().Items[5].Command)
-	for _, r := range numbers().Items[0].Group.Requests {
+	f.Add(entryWithAllItems().Items[0].Group.Requests[0].Command)
+	f.Add(entryWithAllItems().Items[4].Command)
+	f.Add(entryWithAllItems().Items[5].Command)
+	for _, r := range numericEntry().Items[0].Group.Requests {
 		f.Add(r.Command)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -233,7 +234,7 @@ func FuzzDecodeAnswer(f *testing.F) {
 }
 
 func FuzzReadSnapshot(f *testing.F) {
-	f.Add(snapshotOf(f, full(f)))
+	f.Add(snapshotOf(f, stateWithAllRecordKinds(f)))
 	f.Add([]byte(snapshotMagic))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := ReadLocalSnapshot(bytes.NewReader(b)); err == nil {

@@ -12,7 +12,7 @@ import (
 
 // Hard limits of the encoding. Settings may impose lower ones.
 const (
-	// MaxCommandBytes is the size of the largest command that an entry can carry.
+	// MaxCommandBytes is the maximum size of an encoded command in a log entry.
 	MaxCommandBytes = 8 * mib
 	// MaxSaltBytes is the maximum length of a request's salt.
 	MaxSaltBytes = 16
@@ -20,8 +20,9 @@ const (
 	MaxReceivedRanges = 64
 	// MaxKeyTTL is the maximum TTL of a key in milliseconds (100 years).
 	MaxKeyTTL = 100 * 365 * 24 * hour
-	// maxParts bounds the lists of a transaction before the setting is looked at.
-	maxParts = 1 << 16
+	// maxListLen limits the length of a command's lists during decoding, before the configured
+	// limit is checked.
+	maxListLen = 1 << 16
 )
 
 // Kind is the type of a command or transaction operation. Its values are part of the log format;
@@ -41,8 +42,8 @@ const (
 	IncrementWithMin Kind = 8
 	// PutEphemeral is a put of a key that is deleted when its client closes or expires.
 	PutEphemeral Kind = 9
-	// JoinLock appends an ephemeral key to the queue of the lock named Op.Key. TryLock fails instead
-	// if the queue is not empty.
+	// JoinLock appends an ephemeral key to the queue of the lock named Op.Key. TryLock fails
+	// instead if the queue is not empty.
 	JoinLock Kind = 10
 	TryLock  Kind = 11
 	// CheckLock fails unless Op.Key holds its lock.
@@ -66,8 +67,9 @@ type Op struct {
 	KeysOnly bool   // omits the values from a range read
 }
 
-// Fields of an operation, as bits that tell which follow. Defaults are left out, so that a field that is added later
-// changes neither the bytes nor the fingerprint of the commands before it.
+// Bit flags that indicate which fields of an encoded operation are present. Fields with default
+// values are omitted, so adding a field later changes neither the encoding nor the fingerprint of
+// existing commands.
 const (
 	hasValue = 1 << iota
 	hasEnd
@@ -79,8 +81,9 @@ const (
 	hasMin
 )
 
-// allowed lists the fields that a kind uses.
-func (k Kind) allowed() (fields uint64, ok bool) {
+// allowedFields returns the flags of the fields that an operation of kind k may set. ok is false if
+// k is not an operation.
+func (k Kind) allowedFields() (fields uint64, ok bool) {
 	switch k {
 	case Put:
 		return hasValue | hasTTL | hasPrevious, true
@@ -149,8 +152,8 @@ var (
 
 func (l atLevel) decodeOp(r *canon.Reader) (o Op) {
 	o.Kind = Kind(r.Byte())
-	allowed, ok := o.Kind.allowed()
-	if !ok || o.Kind.since() > l {
+	allowed, ok := o.Kind.allowedFields()
+	if !ok || o.Kind.minLevel() > l {
 		r.Fail(errUnknownKind)
 	}
 	o.Key = r.Bytes(MaxCommandBytes)
@@ -201,10 +204,11 @@ const (
 	TargetVersion        Target = 2
 	TargetModRevision    Target = 3
 	TargetCreateRevision Target = 4
-	// TargetExists tests with Equal or NotEqual whether the key exists (Number 1) or not (Number 0).
+	// TargetExists tests with Equal or NotEqual whether the key exists (Number 1) or not (Number
+	// 0).
 	TargetExists Target = 5
-	// TargetInteger compares the value as a signed 64-bit decimal integer. A missing key counts as 0,
-	// and a non-numeric value fails the transaction.
+	// TargetInteger compares the value as a signed 64-bit decimal integer. A missing key counts as
+	// 0, and a non-numeric value fails the transaction.
 	TargetInteger Target = 6
 )
 
@@ -241,7 +245,7 @@ func (l atLevel) decodeCompare(r *canon.Reader) (c Compare) {
 	default:
 		c.Number = r.Uint()
 	}
-	if c.Relation < Equal || c.Relation > Greater || c.Target < TargetValue || c.Target > TargetInteger || c.Target.since() > l {
+	if c.Relation < Equal || c.Relation > Greater || c.Target < TargetValue || c.Target > TargetInteger || c.Target.minLevel() > l {
 		r.Fail(errField)
 	}
 	if c.Target == TargetExists && (c.Relation > NotEqual || c.Number > 1) {
@@ -262,13 +266,13 @@ type Command struct {
 	Kind    Kind
 	Op      Op
 	Txn     Txn
-	Inbox   *inbox.Call     // nil for other commands
+	Inbox   *inbox.Call     // nil unless the command is an inbox call
 	Changes []Change        // for SetSettings
 	Access  []access.Change // for SetAccess
 }
 
-// likelyBytes is what the canonical bytes of most such commands fit into.
-func (c *Command) likelyBytes() int {
+// sizeHint returns a buffer capacity that fits the encoding of most commands of this kind.
+func (c *Command) sizeHint() int {
 	if len(c.Op.Key) > 0 {
 		return len(c.Op.Key) + len(c.Op.Value) + 12
 	}
@@ -277,7 +281,7 @@ func (c *Command) likelyBytes() int {
 
 // Encode returns the canonical encoding of the command.
 func (c *Command) Encode() []byte {
-	b := make([]byte, 0, c.likelyBytes())
+	b := make([]byte, 0, c.sizeHint())
 	switch c.Kind {
 	case Transaction:
 		return c.Txn.append(append(b, byte(c.Kind)))
@@ -304,7 +308,7 @@ func (t *Txn) append(b []byte) []byte {
 }
 
 func (l atLevel) decodeTxn(r *canon.Reader) Txn {
-	return Txn{canon.ReadList(r, maxParts, l.decodeCompare), canon.ReadList(r, maxParts, l.decodeOp), canon.ReadList(r, maxParts, l.decodeOp)}
+	return Txn{canon.ReadList(r, maxListLen, l.decodeCompare), canon.ReadList(r, maxListLen, l.decodeOp), canon.ReadList(r, maxListLen, l.decodeOp)}
 }
 
 // DecodeCommand decodes a command. It rejects any encoding that is not canonical.
@@ -312,7 +316,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	return atLevel(FeatureLevel).decodeCommand(b, new(canon.Reader), new(inbox.Call))
 }
 
-// decodeCommand reads with r, and puts a call of the inbox, if the command is one, into call.
+// decodeCommand decodes b, reusing r as the reader. If the command is an inbox call, it is decoded
+// into call.
 func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c Command, err error) {
 	*r = *canon.NewReader(b)
 	if len(b) > 0 {
@@ -323,7 +328,7 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c C
 	case c.Kind == Transaction:
 		r.Byte()
 		c.Txn = l.decodeTxn(r)
-	case kind.Valid() && c.Kind.since() <= l:
+	case kind.Valid() && c.Kind.minLevel() <= l:
 		*call = inbox.DecodeCall(r)
 		c.Inbox = call
 		if kind.HasTxn() {
@@ -331,14 +336,14 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c C
 		}
 	case c.Kind == SetSettings:
 		r.Byte()
-		c.Changes = canon.ReadList(r, maxParts, func(r *canon.Reader) Change {
-			return Change{Setting(r.Count(maxParts)), r.Uint()}
+		c.Changes = canon.ReadList(r, maxListLen, func(r *canon.Reader) Change {
+			return Change{Setting(r.Count(maxListLen)), r.Uint()}
 		})
-	case c.Kind == SetAccess && c.Kind.since() <= l:
+	case c.Kind == SetAccess && c.Kind.minLevel() <= l:
 		r.Byte()
-		c.Access = canon.ReadList(r, maxParts, access.DecodeChange)
+		c.Access = canon.ReadList(r, maxListLen, access.DecodeChange)
 	case c.Kind == Get, c.Kind == ReadRange:
-		return Command{}, errUnknownKind // they change nothing and need no log
+		return Command{}, errUnknownKind // standalone reads do not go through the log
 	default:
 		c.Op = l.decodeOp(r)
 	}
@@ -348,7 +353,7 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c C
 	return c, nil
 }
 
-// fingerprintScheme is the first byte of fingerprints that FingerprintOf makes.
+// fingerprintScheme is the first byte of every fingerprint returned by FingerprintOf.
 const fingerprintScheme = 1
 
 // FingerprintOf returns the first 128 bits of a SHA-256 over a request's salt and encoded command,
@@ -357,7 +362,7 @@ const fingerprintScheme = 1
 func FingerprintOf(salt, command []byte) (f registry.Fingerprint) {
 	h := sha256.New()
 	head := canon.AppendBytes(append(make([]byte, 0, 2+MaxSaltBytes), fingerprintScheme), salt)
-	_, _ = h.Write(head) // a hash never fails
+	_, _ = h.Write(head) // hash writes never fail
 	_, _ = h.Write(command)
 	var sum [sha256.Size]byte
 	f[0] = fingerprintScheme

@@ -10,29 +10,29 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-func TestCommandsAndTheirAnswers(t *testing.T) {
+func TestBasicCommandsReturnExpectedResults(t *testing.T) {
 	w := newWorld(t)
-	a := w.run(plain(put("k", "one")))
+	a := w.run(opCommand(put("k", "one")))
 	require.Equal(t, &Answer{Revision: 1, Succeeded: true, Ops: []OpResult{{}}}, a)
-	a = w.run(plain(Op{Kind: Put, Key: []byte("k"), Value: []byte("two"), Previous: true}))
+	a = w.run(opCommand(Op{Kind: Put, Key: []byte("k"), Value: []byte("two"), Previous: true}))
 	require.Equal(t, []KeyValue{{Key: []byte("k"), Value: []byte("one"), CreateRevision: 1, ModRevision: 1, Version: 1}}, a.Ops[0].Keys)
 	kv, _ := w.s.Read([]byte("k"))
 	require.Equal(t, KeyValue{Key: []byte("k"), Value: []byte("two"), CreateRevision: 1, ModRevision: 2, Version: 2}, kv)
-	require.Equal(t, int64(-5), w.run(plain(increment("n", -5))).Ops[0].Number, "a missing key counts as 0")
-	require.Equal(t, uint64(5), w.run(plain(Op{Kind: Append, Key: []byte("k"), Value: []byte("!!")})).Ops[0].Length)
-	require.Equal(t, uint64(1), w.run(plain(Op{Kind: Delete, Key: []byte("k")})).Ops[0].Deleted)
+	require.Equal(t, int64(-5), w.run(opCommand(increment("n", -5))).Ops[0].Number, "a missing key counts as 0")
+	require.Equal(t, uint64(5), w.run(opCommand(Op{Kind: Append, Key: []byte("k"), Value: []byte("!!")})).Ops[0].Length)
+	require.Equal(t, uint64(1), w.run(opCommand(Op{Kind: Delete, Key: []byte("k")})).Ops[0].Deleted)
 	before := w.s.Revision()
-	require.Zero(t, w.run(plain(Op{Kind: Delete, Key: []byte("k")})).Ops[0].Deleted)
-	require.Equal(t, before, w.s.Revision(), "a command that changes no key makes no revision")
-	w.run(plain(put("k", "again")))
+	require.Zero(t, w.run(opCommand(Op{Kind: Delete, Key: []byte("k")})).Ops[0].Deleted)
+	require.Equal(t, before, w.s.Revision(), "a command that changes no key does not advance the revision")
+	w.run(opCommand(put("k", "again")))
 	kv, _ = w.s.Read([]byte("k"))
-	require.Equal(t, []uint64{before + 1, 1}, []uint64{kv.CreateRevision, kv.Version}, "a key that was deleted begins anew")
+	require.Equal(t, []uint64{before + 1, 1}, []uint64{kv.CreateRevision, kv.Version}, "a recreated key starts at version 1")
 }
 
-func TestDeleteRangeAndPages(t *testing.T) {
+func TestRangePaginationAndDeletion(t *testing.T) {
 	w := newWorld(t, Change{PageKeys, 2})
 	for _, k := range []string{"a", "b", "c", "d", "e"} {
-		w.run(plain(put(k, "v")))
+		w.run(opCommand(put(k, "v")))
 	}
 	page, more := w.s.ReadRange([]byte("b"), nil, 0, true)
 	require.True(t, more)
@@ -42,16 +42,16 @@ func TestDeleteRangeAndPages(t *testing.T) {
 	require.False(t, more)
 	require.Equal(t, "b", string(page[0].Key))
 	before := w.s.Revision()
-	require.Equal(t, uint64(3), w.run(plain(Op{Kind: DeleteRange, Key: []byte("b"), End: []byte("e")})).Ops[0].Deleted)
+	require.Equal(t, uint64(3), w.run(opCommand(Op{Kind: DeleteRange, Key: []byte("b"), End: []byte("e")})).Ops[0].Deleted)
 	require.Equal(t, before+1, w.s.Revision())
 	require.Equal(t, 2, w.s.Keys())
 }
 
-func TestFailuresHaveNoEffect(t *testing.T) {
+func TestFailedCommandsHaveNoEffect(t *testing.T) {
 	w := newWorld(t, Change{MaxKeyBytes, 16}, Change{MaxValueBytes, 32}, Change{MaxTxnOps, 2}, Change{MaxRequestBytes, 1024})
-	w.run(plain(put("text", "x")))
-	w.run(plain(put("max", "9223372036854775807")))
-	w.run(plain(put("min", "-9223372036854775808")))
+	w.run(opCommand(put("text", "x")))
+	w.run(opCommand(put("max", "9223372036854775807")))
+	w.run(opCommand(put("min", "-9223372036854775808")))
 	digest := w.s.Digest()
 	long, large := strings.Repeat("k", 17), strings.Repeat("v", 33)
 	many := Txn{Then: []Op{put("a", "1"), put("b", "1"), put("c", "1")}}
@@ -61,17 +61,17 @@ func TestFailuresHaveNoEffect(t *testing.T) {
 		want  Failure
 		limit uint64
 	}{
-		{"empty key", plain(put("", "x")), KeyEmpty, 0},
-		{"long key", plain(put(long, "x")), KeyTooLong, 16},
-		{"large value", plain(put("a", large)), ValueTooLarge, 32},
-		{"append beyond the limit", plain(Op{Kind: Append, Key: []byte("text"), Value: []byte(strings.Repeat("v", 32))}), ValueTooLarge, 32},
-		{"increment of text", plain(increment("text", 1)), NotANumber, 0},
-		{"overflow", plain(increment("max", 1)), Overflow, 0},
-		{"overflow below", plain(increment("min", -1)), Overflow, 0},
+		{"empty key", opCommand(put("", "x")), KeyEmpty, 0},
+		{"long key", opCommand(put(long, "x")), KeyTooLong, 16},
+		{"large value", opCommand(put("a", large)), ValueTooLarge, 32},
+		{"append beyond the limit", opCommand(Op{Kind: Append, Key: []byte("text"), Value: []byte(strings.Repeat("v", 32))}), ValueTooLarge, 32},
+		{"increment of text", opCommand(increment("text", 1)), NotANumber, 0},
+		{"overflow", opCommand(increment("max", 1)), Overflow, 0},
+		{"overflow below", opCommand(increment("min", -1)), Overflow, 0},
 		{"overflow from 0", &Command{Kind: Transaction, Txn: Txn{Then: []Op{increment("z", math.MinInt64), increment("z", -1)}}}, Overflow, 0},
-		{"long ttl", plain(Op{Kind: Put, Key: []byte("a"), TTL: MaxKeyTTL + 1}), InvalidCommand, MaxKeyTTL},
+		{"long ttl", opCommand(Op{Kind: Put, Key: []byte("a"), TTL: MaxKeyTTL + 1}), InvalidCommand, MaxKeyTTL},
 		{"large txn", &Command{Kind: Transaction, Txn: many}, TxnTooLarge, 2},
-		{"large command", plain(put("a", strings.Repeat("v", 2000))), CommandTooLarge, 1024},
+		{"large command", opCommand(put("a", strings.Repeat("v", 2000))), CommandTooLarge, 1024},
 		{"setting out of range", &Command{Kind: SetSettings, Changes: []Change{{MaxTxnOps, 0}}}, InvalidSetting, 0},
 		{"unknown setting", &Command{Kind: SetSettings, Changes: []Change{{numSettings, 1}}}, InvalidSetting, 0},
 		{"ttls that contradict each other", &Command{Kind: SetSettings, Changes: []Change{{ClientTTLMin, hour}}}, InvalidSetting, 0},
@@ -85,15 +85,15 @@ func TestFailuresHaveNoEffect(t *testing.T) {
 	}
 }
 
-func TestNumbersAreCanonicalDecimal(t *testing.T) {
+func TestIncrementAcceptsOnlyCanonicalDecimals(t *testing.T) {
 	w := newWorld(t)
 	for text, ok := range map[string]bool{"0": true, "-1": true, "+1": false, "01": false, "-0": false, " 1": false, "1 ": false, "1e3": false, "": false} {
-		w.run(plain(put("n", text)))
-		require.Equal(t, ok, w.run(plain(increment("n", 1))).Failure == NoFailure, "%q", text)
+		w.run(opCommand(put("n", text)))
+		require.Equal(t, ok, w.run(opCommand(increment("n", 1))).Failure == NoFailure, "%q", text)
 	}
 }
 
-func TestUnknownCommandsAndBytes(t *testing.T) {
+func TestUnknownAndMalformedCommandsAreRejected(t *testing.T) {
 	w := newWorld(t)
 	digest := w.s.Digest()
 	for _, c := range []struct {
@@ -104,22 +104,22 @@ func TestUnknownCommandsAndBytes(t *testing.T) {
 		{[]byte{byte(Get), 1, 'k', 0}, UnknownCommand},
 		{nil, InvalidCommand},
 		{[]byte{byte(Put), 1}, InvalidCommand},
-		{[]byte{byte(Put), 1, 'k', 0, 9}, InvalidCommand},       // bytes after the end
-		{[]byte{byte(Increment), 1, 'k', 1, 0}, InvalidCommand}, // a field of another kind
+		{[]byte{byte(Put), 1, 'k', 0, 9}, InvalidCommand},       // trailing bytes
+		{[]byte{byte(Increment), 1, 'k', 1, 0}, InvalidCommand}, // a field that increments do not use
 	} {
 		r := w.apply(&Entry{Items: []Item{{Kind: ItemUnregistered, Command: c.bytes}}})
-		require.Equal(t, c.want, answerOf(t, r[0]).Failure, "%v", c.bytes)
+		require.Equal(t, c.want, responseOf(t, r[0]).Failure, "%v", c.bytes)
 		require.Equal(t, registry.NotApplied, r[0].Outcome)
 	}
 	r := w.apply(&Entry{Items: []Item{{Kind: 63, Command: []byte("of a later version")}}})
-	require.Equal(t, UnknownCommand, answerOf(t, r[0]).Failure)
+	require.Equal(t, UnknownCommand, responseOf(t, r[0]).Failure)
 	require.Equal(t, digest, w.s.Digest())
 }
 
-func TestTransactionComparesAndBranches(t *testing.T) {
+func TestTransactionSelectsBranchByComparisons(t *testing.T) {
 	w := newWorld(t)
-	w.run(plain(put("k", "b")))
-	w.run(plain(put("k", "b"))) // create 1, mod 2, version 2
+	w.run(opCommand(put("k", "b")))
+	w.run(opCommand(put("k", "b"))) // create 1, mod 2, version 2
 	holds := func(c Compare) bool {
 		a := w.run(&Command{Kind: Transaction, Txn: Txn{Compares: []Compare{c}, Then: []Op{{Kind: Get, Key: []byte("k")}}}})
 		require.Equal(t, NoFailure, a.Failure)
@@ -154,36 +154,36 @@ func TestTransactionComparesAndBranches(t *testing.T) {
 	require.Equal(t, []string{"b", "2"}, []string{w.value("k"), w.value("x")})
 }
 
-func TestKeysWithATimeToLive(t *testing.T) {
+func TestKeysExpireAfterTTL(t *testing.T) {
 	w := newWorld(t, Change{RemovalsPerEntry, 1})
 	for _, k := range []string{"a", "b", "c"} {
-		w.run(plain(Op{Kind: Put, Key: []byte(k), Value: []byte("1"), TTL: 1000}))
+		w.run(opCommand(Op{Kind: Put, Key: []byte(k), Value: []byte("1"), TTL: 1000}))
 	}
-	require.Equal(t, int64(2), w.run(plain(increment("a", 1))).Ops[0].Number)
+	require.Equal(t, int64(2), w.run(opCommand(increment("a", 1))).Ops[0].Number)
 	kv, _ := w.s.Read([]byte("a"))
 	require.Equal(t, uint64(1000), kv.TTL, "an increment keeps the time to live")
-	w.run(plain(put("c", "1")))
+	w.run(opCommand(put("c", "1")))
 	kv, _ = w.s.Read([]byte("c"))
-	require.Zero(t, kv.TTL, "a put without one clears it")
+	require.Zero(t, kv.TTL, "a put without a TTL clears the TTL")
 	w.time = 1000
 	before := w.s.Revision()
-	require.Equal(t, NoFailure, w.run(plain(Op{Kind: Append, Key: []byte("b"), Value: []byte("x")})).Failure)
-	require.Equal(t, "x", w.value("b"), "a key is absent from its deadline on, removed or not")
+	require.Equal(t, NoFailure, w.run(opCommand(Op{Kind: Append, Key: []byte("b"), Value: []byte("x")})).Failure)
+	require.Equal(t, "x", w.value("b"), "an expired key is absent even before it is removed")
 	require.Equal(t, []string{"-", "1"}, []string{w.value("a"), w.value("c")})
-	require.Equal(t, before+2, w.s.Revision(), "the append, and the batch of removals")
+	require.Equal(t, before+2, w.s.Revision(), "one revision for the append and one for the removals")
 	require.Equal(t, 2, w.s.Keys())
 }
 
-func TestQuotaRefusesGrowthAndClearsByItself(t *testing.T) {
+func TestKeySpaceQuotaRejectsGrowthUntilSpaceIsFreed(t *testing.T) {
 	w := newWorld(t, Change{KeySpaceBytes, mib}, Change{MaxValueBytes, mib})
-	w.run(plain(put("big", strings.Repeat("x", 900_000))))
-	a := w.run(plain(put("more", strings.Repeat("x", 200_000))))
+	w.run(opCommand(put("big", strings.Repeat("x", 900_000))))
+	a := w.run(opCommand(put("more", strings.Repeat("x", 200_000))))
 	require.Equal(t, KeySpaceFull, a.Failure)
-	require.Equal(t, NoFailure, w.run(plain(put("big", "small"))).Failure)
-	require.Equal(t, NoFailure, w.run(plain(put("more", strings.Repeat("x", 200_000)))).Failure)
+	require.Equal(t, NoFailure, w.run(opCommand(put("big", "small"))).Failure)
+	require.Equal(t, NoFailure, w.run(opCommand(put("more", strings.Repeat("x", 200_000)))).Failure)
 }
 
-func TestGenesisComesFirstAndOnce(t *testing.T) {
+func TestGenesisIsRequiredFirstAndAppliesOnlyOnce(t *testing.T) {
 	s := New()
 	r := mustApply(t, s, &Entry{Items: []Item{
 		{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(1)}},
@@ -192,7 +192,7 @@ func TestGenesisComesFirstAndOnce(t *testing.T) {
 		{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(1)}},
 	}})
 	for _, x := range r[:3] {
-		require.Equal(t, NotReady, answerOf(t, x).Failure)
+		require.Equal(t, NotReady, responseOf(t, x).Failure)
 		require.Equal(t, registry.Refused, x.Outcome)
 	}
 	require.Equal(t, registry.Applied, r[3].Outcome)
@@ -203,7 +203,7 @@ func TestGenesisComesFirstAndOnce(t *testing.T) {
 	require.Equal(t, Incarnation{1}, s.Incarnation())
 }
 
-func TestG2NodeKeepsItsFolder(t *testing.T) {
+func TestG2NodeCannotChangeDataDirectory(t *testing.T) {
 	w := newWorld(t)
 	node := Node{ID: "n1", Folder: Incarnation{1}, ClientAddress: "a:1"}
 	w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: node}}})
@@ -213,12 +213,12 @@ func TestG2NodeKeepsItsFolder(t *testing.T) {
 	emptied := node
 	emptied.Folder = Incarnation{2}
 	r := w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: emptied}}})
-	require.Equal(t, InvalidCommand, answerOf(t, r[0]).Failure)
+	require.Equal(t, InvalidCommand, responseOf(t, r[0]).Failure)
 	got, _ := w.s.Node("n1")
 	require.Equal(t, moved, *got)
 }
 
-func TestTimeMovesInSteps(t *testing.T) {
+func TestClusterTimeAdvancesByAtMostMaxStep(t *testing.T) {
 	w := newWorld(t)
 	for _, c := range []struct{ stamp, want uint64 }{{100, 100}, {50, 100}, {10_000, 2100}, {10_000, 4100}, {4100, 4100}} {
 		w.time = c.stamp
@@ -229,11 +229,12 @@ func TestTimeMovesInSteps(t *testing.T) {
 	require.NoError(t, err)
 	_, err = w.s.Apply(w.s.index+1, 1, (&Entry{Wall: 3}).Encode(nil))
 	require.NoError(t, err)
-	require.Equal(t, uint64(7), w.s.Wall(), "the highest is kept")
+	require.Equal(t, uint64(7), w.s.Wall(), "the highest wall time is kept")
 }
 
-// Order inside an entry: time, touches, requests, removals. A touch that is in the log before the removal counts.
-func TestG9TouchInTheEntryOfTheDeadlineCounts(t *testing.T) {
+// An entry advances time, then applies touches and requests, and only then removes expired items. A
+// touch in the entry that reaches the client's deadline therefore keeps the client alive.
+func TestG9KeepAliveAtDeadlinePreventsExpiry(t *testing.T) {
 	w := newWorld(t, Change{ClientTTLMin, 1000}, Change{ClientTTL, 1000})
 	touched, idle := w.register(1), w.register(2)
 	w.time = 1000
@@ -244,55 +245,56 @@ func TestG9TouchInTheEntryOfTheDeadlineCounts(t *testing.T) {
 	require.False(t, alive)
 }
 
-func TestG1LimitLoweredLaterDoesNotRefuseWhatRan(t *testing.T) {
+func TestG1RetryIsReplayedAfterLimitIsLowered(t *testing.T) {
 	w := newWorld(t)
 	id := w.register(1)
-	c := plain(put("k", strings.Repeat("v", 1000)))
+	c := opCommand(put("k", strings.Repeat("v", 1000)))
 	first := w.request(1, id, 1, 1, c)
 	w.run(&Command{Kind: SetSettings, Changes: []Change{{MaxValueBytes, 16}}})
 	again := w.request(1, id, 1, 1, c)
 	require.True(t, again.Replayed)
 	require.Equal(t, first.Bytes, again.Bytes)
-	require.Equal(t, ValueTooLarge, answerOf(t, w.request(1, id, 2, 1, c)).Failure)
-	require.True(t, w.request(1, id, 2, 1, c).Replayed, "the refusal is a stored answer")
+	require.Equal(t, ValueTooLarge, responseOf(t, w.request(1, id, 2, 1, c)).Failure)
+	require.True(t, w.request(1, id, 2, 1, c).Replayed, "the failure is stored and replayed")
 }
 
-func TestG1RepeatedIncrementCountsOnce(t *testing.T) {
+func TestG1RetriedIncrementAppliesOnce(t *testing.T) {
 	w := newWorld(t)
 	id := w.register(1)
 	for range 3 {
-		r := w.request(1, id, 1, 1, plain(increment("n", 1)))
-		require.Equal(t, int64(1), answerOf(t, r).Ops[0].Number)
+		r := w.request(1, id, 1, 1, opCommand(increment("n", 1)))
+		require.Equal(t, int64(1), responseOf(t, r).Ops[0].Number)
 	}
 	require.Equal(t, "1", w.value("n"))
-	require.Equal(t, registry.Reused, w.request(1, id, 1, 1, plain(increment("n", 2))).Code)
+	require.Equal(t, registry.Reused, w.request(1, id, 1, 1, opCommand(increment("n", 2))).Code)
 	require.Equal(t, "1", w.value("n"))
 }
 
-func TestAnswersWithoutRoomLeaveNoEffect(t *testing.T) {
+func TestCommandHasNoEffectIfResponseExceedsQuota(t *testing.T) {
 	w := newWorld(t, Change{ClientAnswerBytes, 64 * kib})
 	id := w.register(1)
-	w.run(plain(put("big", strings.Repeat("x", 100_000))))
+	w.run(opCommand(put("big", strings.Repeat("x", 100_000))))
 	digest := w.s.keys.keys.Sum()
-	r := w.request(1, id, 1, 1, plain(Op{Kind: Put, Key: []byte("big"), Value: []byte("y"), Previous: true}))
+	r := w.request(1, id, 1, 1, opCommand(Op{Kind: Put, Key: []byte("big"), Value: []byte("y"), Previous: true}))
 	require.Equal(t, registry.AnswerTooLarge, r.Code)
 	require.Equal(t, registry.NotApplied, r.Outcome)
 	require.Equal(t, digest, w.s.keys.keys.Sum())
-	w.run(plain(put("half", strings.Repeat("x", 40_000))))
+	w.run(opCommand(put("half", strings.Repeat("x", 40_000))))
 	get := &Command{Kind: Transaction, Txn: Txn{Then: []Op{{Kind: Get, Key: []byte("half")}, increment("n", 1)}}}
 	require.Equal(t, registry.Done, w.request(1, id, 2, 1, get).Code)
 	require.Equal(t, registry.AnswersFull, w.request(1, id, 3, 1, get).Code)
-	require.Equal(t, "1", w.value("n"), "what had no room for its answer didn't run")
-	require.Equal(t, registry.Done, w.request(1, id, 3, 3, get).Code, "the first outstanding one is exempt")
+	require.Equal(t, "1", w.value("n"), "a request whose response exceeds the quota has no effect")
+	require.Equal(t, registry.Done, w.request(1, id, 3, 3, get).Code, "the oldest outstanding request is exempt from the quota")
 	require.Equal(t, "2", w.value("n"))
 }
 
-// A transaction that reads more than any answer may hold is refused as ever, and takes no more memory than that on each node that applies it. Its
-// other failures stay what they are.
-func TestReadsOfATransactionTakeBoundedMemory(t *testing.T) {
+// A transaction that reads more than the maximum response size is rejected, and applying it uses
+// memory only in proportion to that limit. If the transaction also fails for another reason, that
+// failure is reported.
+func TestTransactionReadsUseBoundedMemory(t *testing.T) {
 	w := newWorld(t, Change{ClientAnswerBytes, mib}, Change{InboxResultBytes, mib})
 	for _, key := range []string{"a", "b"} {
-		require.Equal(t, NoFailure, w.run(plain(put(key, strings.Repeat("x", mib/2)))).Failure)
+		require.Equal(t, NoFailure, w.run(opCommand(put(key, strings.Repeat("x", mib/2)))).Failure)
 	}
 	reads := func(last Op) *Command {
 		txn := Txn{Then: []Op{{Kind: Put, Key: []byte("c"), Value: []byte("v")}}}
@@ -314,14 +316,14 @@ func TestReadsOfATransactionTakeBoundedMemory(t *testing.T) {
 
 	id := w.register(1)
 	require.Equal(t, registry.AnswerTooLarge, w.request(1, id, 1, 1, reads(put("d", "v"))).Code)
-	require.Equal(t, NotANumber, answerOf(t, w.request(1, id, 2, 1, reads(increment("a", 1)))).Failure)
+	require.Equal(t, NotANumber, responseOf(t, w.request(1, id, 2, 1, reads(increment("a", 1)))).Failure)
 	require.Equal(t, "-", w.value("c"))
 }
 
-// However often a transaction changes a long value, one copy of the old one is kept to undo it.
-func TestManyChangesOfAKeyTakeBoundedMemory(t *testing.T) {
+// The undo list keeps only one copy of a large value, no matter how often a transaction changes it.
+func TestRepeatedWritesToOneKeyUseBoundedMemory(t *testing.T) {
 	w := newWorld(t)
-	w.run(plain(put("k", strings.Repeat("x", mib/2))))
+	w.run(opCommand(put("k", strings.Repeat("x", mib/2))))
 	digest, txn := w.s.keys.keys.Sum(), Txn{}
 	for range 100 {
 		txn.Then = append(txn.Then, Op{Kind: Append, Key: []byte("k"), Value: []byte("y")})
@@ -329,7 +331,7 @@ func TestManyChangesOfAKeyTakeBoundedMemory(t *testing.T) {
 	require.Equal(t, NoFailure, w.s.evaluate((&Command{Kind: Transaction, Txn: txn}).Encode()).Failure)
 	held := 0
 	for _, u := range w.s.keys.undo {
-		held += len(u.was)
+		held += len(u.before)
 	}
 	require.Less(t, held, mib)
 	w.s.keys.discard()

@@ -14,14 +14,14 @@ import (
 
 const year2026 = 1_767_225_600_000 // Unix time in milliseconds
 
-// issue returns the revision, fencing token and client id that a single entry hands out.
+// issue applies one entry and returns the revision, fencing token and client ID that it assigns.
 func issue(t testing.TB, s *State, wall uint64) [3]uint64 {
 	r := mustApply(t, s, &Entry{Wall: wall, Items: []Item{
-		unregisteredItem(plain(put("k", "v"))),
-		unregisteredItem(message(about(inbox.Begin, fmt.Sprint(s.index), "x"))),
+		unregisteredItem(opCommand(put("k", "v"))),
+		unregisteredItem(message(messageCall(inbox.Begin, fmt.Sprint(s.index), "x"))),
 		{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(s.index)}},
 	}})
-	return [3]uint64{answerOf(t, r[0]).Revision, answerOf(t, r[1]).Inbox.Fence, r[2].Client.ID}
+	return [3]uint64{responseOf(t, r[0]).Revision, responseOf(t, r[1]).Inbox.Fence, r[2].Client.ID}
 }
 
 func requireIncrease(t require.TestingT, before, after [3]uint64, by uint64) {
@@ -33,9 +33,9 @@ func requireIncrease(t require.TestingT, before, after [3]uint64, by uint64) {
 
 func TestCountersIncreaseAcrossAnySequenceOfRestores(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		s, wall := born(t, 0), uint64(year2026)
+		s, wall := newInitializedState(t, 0), uint64(year2026)
 		backups := []*State{s.Copy()}
-		offset := rapid.Uint64Range(0, 1000).Draw(rt, "restores by 0.2.0") * leap
+		offset := rapid.Uint64Range(0, 1000).Draw(rt, "restores by 0.2.0") * fallbackJump
 		s.keys.revision = offset
 		s.clients.SetLastID(offset)
 		s.inbox.SetFence(offset)
@@ -55,7 +55,7 @@ func TestCountersIncreaseAcrossAnySequenceOfRestores(t *testing.T) {
 }
 
 func TestCountersJumpOnlyOnce(t *testing.T) {
-	s := born(t, 0)
+	s := newInitializedState(t, 0)
 	s.Restore("test", Incarnation{1})
 	require.EqualValues(t, 3, s.Level())
 	first := issue(t, s, year2026)
@@ -63,12 +63,12 @@ func TestCountersJumpOnlyOnce(t *testing.T) {
 	require.Equal(t, [3]uint64{first[0] + 1, first[1] + 1, first[2] + 1}, next)
 }
 
-func TestCountersPassTheirSourceClusterDespiteAWrongClock(t *testing.T) {
+func TestRestoredCountersExceedSourceClusterDespiteWrongClock(t *testing.T) {
 	for _, wall := range []uint64{0, year2026 - day, 10 * year2026, math.MaxUint64} {
-		s := born(t, 0)
+		s := newInitializedState(t, 0)
 		s.Restore("test", Incarnation{1})
 		before := issue(t, s, year2026)
 		s.Restore("test", Incarnation{2})
-		requireIncrease(t, before, issue(t, s, wall), leap)
+		requireIncrease(t, before, issue(t, s, wall), fallbackJump)
 	}
 }

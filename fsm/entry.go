@@ -8,13 +8,13 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// entryVersion is the first byte of an entry that doesn't raise the feature level.
+// entryVersion is the first byte of an entry that does not raise the feature level.
 const entryVersion = 1
 
 // Entry is a log entry: a batch of touches and items with one timestamp. Applying it advances time,
 // raises the feature level, applies touches, applies items and expires records, in that order.
 type Entry struct {
-	// Rise is the feature level to which the entry raises the state, 0 for none.
+	// Rise is the feature level to which the entry raises the state, or 0 to leave it unchanged.
 	Rise uint64
 	// Time is the cluster time proposed by the leader, in milliseconds.
 	Time uint64
@@ -98,7 +98,7 @@ type Close struct {
 // Incarnation is the random 128-bit ID of a cluster or a data directory.
 type Incarnation [16]byte
 
-// Genesis is the first command of a cluster.
+// Genesis is the command that initializes a new cluster.
 type Genesis struct {
 	ClusterName string
 	Incarnation Incarnation
@@ -115,7 +115,7 @@ type Node struct {
 	FeatureLevel                            uint64
 }
 
-const maxLabel = 1024 // bytes of a name, address or version
+const maxLabelBytes = 1024 // limit on a name, address or version string
 
 // Results returns the number of results that [State.Apply] produces for the entry.
 func (e *Entry) Results() int {
@@ -133,7 +133,7 @@ func (e *Entry) Results() int {
 // Encode appends the canonical encoding of the entry to b.
 func (e *Entry) Encode(b []byte) []byte {
 	if e.Rise > 0 {
-		b = canon.AppendUint(append(b, risingVersion), e.Rise)
+		b = canon.AppendUint(append(b, raiseLevelVersion), e.Rise)
 	} else {
 		b = append(b, entryVersion)
 	}
@@ -156,12 +156,13 @@ func appendProgress(b []byte, p registry.Progress) []byte {
 	})
 }
 
-// append writes the kind, the length of the body and the body, so that a node that doesn't know a kind can skip it.
+// append encodes the item as its kind followed by a length-prefixed body, so that a node can skip
+// an item of unknown kind.
 func (it *Item) append(b []byte) []byte {
-	return canon.AppendMade(append(b, byte(it.Kind)), it.body)
+	return canon.AppendMade(append(b, byte(it.Kind)), it.appendBody)
 }
 
-func (it *Item) body(b []byte) []byte {
+func (it *Item) appendBody(b []byte) []byte {
 	switch it.Kind {
 	case ItemGroup:
 		b = canon.AppendUint(b, it.Group.Client)
@@ -223,7 +224,7 @@ func DecodeEntry(b []byte) (*Entry, error) {
 	e := &Entry{}
 	switch r.Byte() {
 	case entryVersion:
-	case risingVersion:
+	case raiseLevelVersion:
 		if e.Rise = r.Uint(); e.Rise < 2 {
 			r.Fail(canon.ErrNotCanonical)
 		}
@@ -277,7 +278,7 @@ func decodeItem(r *canon.Reader) (it Item) {
 	case ItemClaim:
 		it.Claim.Scheme = body.Byte()
 		it.Claim.Index, it.Claim.Sum = body.Uint(), body.Uint()
-	default: // an unregistered command, or a kind of a later version, of which only the bytes are known
+	default: // an unregistered command or an unknown kind from a later version: keep the raw body
 		it.Command = body.Fixed(body.Len())
 	}
 	if err := body.Done(); err != nil {
@@ -299,21 +300,21 @@ func decodeRequest(r *canon.Reader) (q Request) {
 }
 
 func decodeGenesis(r *canon.Reader) (g Genesis) {
-	g.ClusterName = string(r.Bytes(maxLabel))
+	g.ClusterName = string(r.Bytes(maxLabelBytes))
 	copy(g.Incarnation[:], r.Fixed(len(g.Incarnation)))
 	g.Settings = decodeSettings(r)
 	return g
 }
 
 func decodeNode(r *canon.Reader) *Node {
-	n := &Node{ID: string(r.Bytes(maxLabel))}
+	n := &Node{ID: string(r.Bytes(maxLabelBytes))}
 	copy(n.Folder[:], r.Fixed(len(n.Folder)))
 	for _, s := range [...]*string{&n.RaftAddress, &n.ClientAddress, &n.HTTPAddress, &n.Version} {
-		*s = string(r.Bytes(maxLabel))
+		*s = string(r.Bytes(maxLabelBytes))
 	}
 	n.FeatureLevel = r.Uint()
 	return n
 }
 
-// clone copies what a command keeps in the state: the entry's bytes belong to the log.
+// clone copies bytes that the state retains. The entry's own bytes belong to the Raft log.
 func clone(b []byte) []byte { return bytes.Clone(b) }

@@ -28,8 +28,9 @@ func (p packed) owner() uint64 {
 	return ownerOf(p.Deadline())
 }
 
-// ownedKey is an entry of the index of ephemeral keys. Deleting a range leaves stale entries, so
-// that it takes no time per key. Replicas differ in those, so every use must check the key itself.
+// ownedKey is an entry in the index of ephemeral keys. A range deletion leaves stale entries
+// behind, to avoid a cost per key. Stale entries differ between replicas, so every use of an entry
+// must check it against the key space.
 type ownedKey struct {
 	client uint64
 	key    string
@@ -58,13 +59,13 @@ func (k *keyspace) indexed(client uint64) (entries []ownedKey) {
 	return entries
 }
 
-// ownsFewerThan reports whether a client has room for another ephemeral key.
+// ownsFewerThan reports whether a client owns fewer than limit ephemeral keys.
 func (k *keyspace) ownsFewerThan(client, limit uint64) bool {
 	entries := k.indexed(client)
 	if uint64(len(entries)) < limit {
 		return true
 	}
-	k.suspects = entries
+	k.maybeStale = entries
 	var owned uint64
 	for _, o := range entries {
 		if k.owns(o) {
@@ -74,8 +75,8 @@ func (k *keyspace) ownsFewerThan(client, limit uint64) bool {
 	return owned < limit
 }
 
-// pruneOwners removes the index entries that a command has made or found stale. It must wait until
-// the command is kept or discarded, because discarding can bring a key back.
+// pruneOwners removes the index entries that a command made stale or found to be stale. It must not
+// run until the command is committed or rolled back, because a rollback can restore a key.
 func (k *keyspace) pruneOwners() {
 	prune := func(o ownedKey) {
 		if o.client != 0 && !k.owns(o) {
@@ -84,17 +85,18 @@ func (k *keyspace) pruneOwners() {
 	}
 	if k.owners.Len() > 0 {
 		for _, u := range k.undo {
-			prune(ownedKey{u.was.owner(), u.key})
-			prune(ownedKey{u.is.owner(), u.key})
+			prune(ownedKey{u.before.owner(), u.key})
+			prune(ownedKey{u.after.owner(), u.key})
 		}
 	}
-	for _, o := range k.suspects {
+	for _, o := range k.maybeStale {
 		prune(o)
 	}
-	k.suspects = nil
+	k.maybeStale = nil
 }
 
-// removeOwned removes the ephemeral keys of a client that has ended, and returns their number.
+// removeOwned removes the ephemeral keys of a closed or expired client and returns how many it
+// removed.
 func (k *keyspace) removeOwned(client uint64) (removed uint64) {
 	for _, o := range k.indexed(client) {
 		if k.owns(o) {
@@ -115,13 +117,13 @@ func (k *keyspace) removeAllOwned(now uint64) {
 }
 
 // putEphemeral writes a key that belongs to the client whose request is being evaluated.
-func (s *State) putEphemeral(key string, was *record, value []byte) *Answer {
+func (s *State) putEphemeral(key string, old *record, value []byte) *Answer {
 	if s.caller == 0 {
 		return failed(InvalidCommand, 0, "ephemeral")
 	}
 	limit := s.settings[EphemeralKeys]
-	if ownerOf(was.deadline) != s.caller && !s.keys.ownsFewerThan(s.caller, limit) {
+	if ownerOf(old.deadline) != s.caller && !s.keys.ownsFewerThan(s.caller, limit) {
 		return failed(EphemeralFull, limit, "ephemeral")
 	}
-	return s.write(key, was, value, ownedFlag|s.caller)
+	return s.write(key, old, value, ownedFlag|s.caller)
 }

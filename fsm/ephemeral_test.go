@@ -31,13 +31,13 @@ func (o *owner) closing() *Entry {
 	return &Entry{Items: []Item{{Kind: ItemClose, Close: Close{Client: o.id, Verifier: verifierOf(o.n), First: o.last + 1}}}}
 }
 
-func (o *owner) do(ops ...Op) *Answer { return answerOf(o.w.t, o.w.apply(o.entry(txnOf(ops...)))[0]) }
+func (o *owner) do(ops ...Op) *Answer { return responseOf(o.w.t, o.w.apply(o.entry(txnOf(ops...)))[0]) }
 
 func ephemeral(key, value string) Op {
 	return Op{Kind: PutEphemeral, Key: []byte(key), Value: []byte(value)}
 }
 
-func TestEphemeralKeysEndWithTheirClient(t *testing.T) {
+func TestEphemeralKeysAreDeletedWhenClientClosesOrExpires(t *testing.T) {
 	w := newLevel3World(t)
 	closes, expires := w.newOwner(1, 60_000), w.newOwner(2, 5000)
 	closes.do(ephemeral("closed", "v"), ephemeral("taken", "v"), ephemeral("made-permanent", "v"), ephemeral("counter", "1"))
@@ -52,8 +52,8 @@ func TestEphemeralKeysEndWithTheirClient(t *testing.T) {
 	require.Empty(t, w.events(), "only the client itself can close")
 	w.apply(closes.closing())
 	require.Equal(t, []string{"delete closed=", "delete counter="}, w.events())
-	require.Empty(t, w.pass(4999))
-	require.Equal(t, []string{"expire taken="}, w.pass(1))
+	require.Empty(t, w.advanceTime(4999))
+	require.Equal(t, []string{"expire taken="}, w.advanceTime(1))
 	require.Equal(t, "w", w.value("made-permanent"))
 	require.Zero(t, w.s.keys.owners.Len())
 }
@@ -67,7 +67,7 @@ func TestEphemeralKeysNeedAClientAndLevel3(t *testing.T) {
 	}
 	w := newLevel3World(t)
 	w.newOwner(1, 5000).do(put("k", "v"))
-	require.Equal(t, InvalidCommand, w.run(plain(ephemeral("k", "v"))).Failure)
+	require.Equal(t, InvalidCommand, w.run(opCommand(ephemeral("k", "v"))).Failure)
 	require.Equal(t, InvalidCommand, w.run(txnOf(Op{Kind: JoinLock, Key: []byte("k")})).Failure)
 }
 
@@ -80,7 +80,7 @@ func TestEphemeralLimitCountsOnlyLiveKeys(t *testing.T) {
 		require.Equal(t, NoFailure, o.do(removeRange("", ""), ephemeral(fmt.Sprint(i), "v")).Failure)
 		require.LessOrEqual(t, w.s.keys.owners.Len(), 3, "stale index entries are bounded")
 	}
-	// The failed transaction finds the index entry stale, and then brings its key back.
+	// The transaction makes the index entry stale, and its rollback then restores the key.
 	require.Equal(t, EphemeralFull, o.do(remove("99"), ephemeral("x", ""), ephemeral("y", ""), ephemeral("z", "")).Failure)
 	w.apply(o.closing())
 	require.Equal(t, []string{"delete 99="}, w.events())
@@ -91,7 +91,7 @@ func TestExpiringClientsShareTheRemovalBudget(t *testing.T) {
 	for n := range uint64(2) {
 		w.newOwner(n+1, 5000).do(ephemeral(fmt.Sprint(n, "a"), ""), ephemeral(fmt.Sprint(n, "b"), ""), ephemeral(fmt.Sprint(n, "c"), ""))
 	}
-	require.Len(t, w.pass(5000), 3, "all keys of one client")
+	require.Len(t, w.advanceTime(5000), 3, "all keys of one client")
 	require.True(t, w.s.Overdue())
 	w.apply(&Entry{})
 	require.Len(t, w.events(), 3)

@@ -10,39 +10,41 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// evaluation runs one command tentatively. It is the registry.Command of a request.
+// evaluation runs one command tentatively, so that its effects can be kept or discarded. It
+// implements registry.Command.
 type evaluation struct {
-	s             *State
-	salt, command []byte
-	fingerprint   registry.Fingerprint
-	known         bool
-	fresh         *Answer // of a command that had its effect; that of a call of the inbox doesn't outlive it
+	s              *State
+	salt, command  []byte
+	fingerprint    registry.Fingerprint
+	hasFingerprint bool
+	decoded        *Answer // response on success; nil for inbox calls (they alias State.message)
 }
 
 // Fingerprint implements registry.Command.
 func (e *evaluation) Fingerprint() registry.Fingerprint {
-	if !e.known {
-		e.fingerprint, e.known = FingerprintOf(e.salt, e.command), true
+	if !e.hasFingerprint {
+		e.fingerprint, e.hasFingerprint = FingerprintOf(e.salt, e.command), true
 	}
 	return e.fingerprint
 }
 
-// Evaluate implements registry.Command. A command that fails has changed nothing when it returns. A call of the inbox
-// that records a failure hasn't failed itself.
+// Evaluate implements registry.Command. If the command fails, its changes are rolled back before
+// Evaluate returns. An inbox call that records a failure counts as applied.
 func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
 	a := e.s.evaluate(e.command)
 	if a.Failure != NoFailure && a.Inbox == nil {
 		e.Discard()
-		return registry.NotApplied, e.s.encoded(a)
+		return registry.NotApplied, e.s.encodeResponse(a)
 	}
 	if a.Inbox == nil {
-		e.fresh = a
+		e.decoded = a
 	}
-	return registry.Applied, e.s.encoded(a)
+	return registry.Applied, e.s.encodeResponse(a)
 }
 
-// encoded returns the canonical bytes of an answer in no more memory than they take: many are kept for long.
-func (s *State) encoded(a *Answer) []byte {
+// encodeResponse returns the canonical encoding of a response without spare capacity, because many
+// responses are retained for a long time.
+func (s *State) encodeResponse(a *Answer) []byte {
 	s.scratch = a.append(s.scratch[:0])
 	return clone(s.scratch)
 }
@@ -55,7 +57,7 @@ func (e *evaluation) Keep() {
 	}
 	e.s.oldSettings, e.s.oldAccess = nil, nil
 	e.s.inbox.Commit(&e.s.message.Change)
-	e.s.forgetCall()
+	e.s.resetCall()
 }
 
 // Discard implements registry.Command.
@@ -67,23 +69,25 @@ func (e *evaluation) Discard() {
 	if e.s.oldAccess != nil {
 		e.s.access, e.s.oldAccess = *e.s.oldAccess, nil
 	}
-	e.s.forgetCall()
+	e.s.resetCall()
 }
 
-// forgetCall lets go of what a call of the inbox and the decision on it refer to.
-func (s *State) forgetCall() {
+// resetCall clears the current inbox call and its decision, releasing the memory that they
+// reference.
+func (s *State) resetCall() {
 	s.reader, s.call, s.message = canon.Reader{}, inbox.Call{}, inbox.Decision{}
 }
 
-// evaluate runs a command. Effects stand in the state, to be kept or discarded.
+// evaluate runs a command. Its effects remain pending in the state until they are kept or
+// discarded.
 func (s *State) evaluate(command []byte) *Answer {
 	c, err := atLevel(s.Level()).decodeCommand(command, &s.reader, &s.call)
 	limit := s.settings[MaxRequestBytes]
-	large := uint64(len(command)) > limit
+	tooLarge := uint64(len(command)) > limit
 	switch {
 	case err == nil && inbox.Kind(c.Kind).Valid():
-		return s.inboxCall(&c, large)
-	case large:
+		return s.inboxCall(&c, tooLarge)
+	case tooLarge:
 		return failed(CommandTooLarge, limit, "command")
 	case err == errUnknownKind:
 		return failed(UnknownCommand, 0, "command")
@@ -93,18 +97,19 @@ func (s *State) evaluate(command []byte) *Answer {
 	return s.run(&c)
 }
 
-// run runs a command on the key space or the settings.
+// run runs a command that is not an inbox call and enforces the key space quota.
 func (s *State) run(c *Command) *Answer {
 	before := s.keys.keys.Size()
-	return s.bounded(before, s.dispatch(c))
+	return s.enforceKeySpaceQuota(before, s.dispatch(c))
 }
 
-// bounded completes an answer, unless the key space has grown beyond its limit.
-func (s *State) bounded(before uint64, a *Answer) *Answer {
+// enforceKeySpaceQuota fails the command if it grew the key space beyond its quota. Otherwise it
+// sets the revision of the response and returns it.
+func (s *State) enforceKeySpaceQuota(sizeBefore uint64, a *Answer) *Answer {
 	if a.Failure != NoFailure {
 		return a
 	}
-	if limit, size := s.settings[KeySpaceBytes], s.keys.keys.Size(); size > limit && size > before {
+	if limit, size := s.settings[KeySpaceBytes], s.keys.keys.Size(); size > limit && size > sizeBefore {
 		return failed(KeySpaceFull, limit, "key space")
 	}
 	a.Revision = s.keys.revision
@@ -123,7 +128,7 @@ func (s *State) dispatch(c *Command) *Answer {
 	case SetAccess:
 		return s.setAccess(c.Access)
 	}
-	a := &struct { // one allocation
+	a := &struct { // allocate the response and its result together
 		Answer
 		only [1]OpResult
 	}{}
@@ -136,13 +141,13 @@ func (s *State) dispatch(c *Command) *Answer {
 
 func (s *State) setSettings(changes []Change) *Answer {
 	for _, c := range changes {
-		if c.Setting.since() > atLevel(s.Level()) {
+		if c.Setting.minLevel() > atLevel(s.Level()) {
 			return failed(InvalidSetting, 0, unknownSetting(c.Setting).Name)
 		}
 	}
 	next, err := s.settings.With(changes...)
 	if err != nil {
-		return failed(InvalidSetting, 0, err.Name) // the text of the error is no part of the state
+		return failed(InvalidSetting, 0, err.Name) // the error text must not become replicated state
 	}
 	old := s.settings
 	s.oldSettings, s.settings = &old, next
@@ -172,27 +177,28 @@ func (s *State) txn(t *Txn) *Answer {
 	return s.ops(ops, a)
 }
 
-// ops runs the operations of a transaction. Once they have read more than any answer may hold, what the others read is dropped: the answer is refused
-// as too large, but a failure that comes later still counts.
+// ops runs the operations of a transaction. Once they have read more than the maximum response
+// size, data from further reads is dropped. The remaining operations still run, because a failure
+// among them takes precedence over rejecting the response as too large.
 func (s *State) ops(ops []Op, a *Answer) *Answer {
 	limits := s.settings.limits()
-	most, held := max(limits.MaxAnswer(), s.settings[InboxResultBytes]), uint64(0)
+	maxBytes, readBytes := max(limits.MaxAnswer(), s.settings[InboxResultBytes]), uint64(0)
 	a.Ops = make([]OpResult, len(ops))
 	for i := range ops {
 		if f := s.op(&ops[i], &a.Ops[i]); f != nil {
 			return f
 		}
-		if held > most {
+		if readBytes > maxBytes {
 			a.Ops[i].Keys = nil
 		}
 		for _, kv := range a.Ops[i].Keys {
-			held += uint64(len(kv.Key) + len(kv.Value))
+			readBytes += uint64(len(kv.Key) + len(kv.Value))
 		}
 	}
 	return a
 }
 
-// holds decides a comparison, or returns why it can't be made.
+// holds reports whether a comparison is true, or returns a failure if it cannot be evaluated.
 func (s *State) holds(c *Compare) (bool, *Answer) {
 	r := s.keys.get(string(c.Key), s.time)
 	if c.Target != TargetInteger {
@@ -202,7 +208,7 @@ func (s *State) holds(c *Compare) (bool, *Answer) {
 	return c.Relation.holds(cmp.Compare(n, c.Integer)), f
 }
 
-// holds compares what needs no number in the value.
+// holds reports whether the comparison is true for r. It handles every target except TargetInteger.
 func (c *Compare) holds(r *record) bool {
 	switch c.Target {
 	case TargetValue:
@@ -243,7 +249,8 @@ func (s *State) checkKey(key []byte) *Answer {
 	return nil
 }
 
-// op runs one operation; a failure is returned and leaves what ran before it to be discarded.
+// op runs one operation. It returns nil on success. On failure, the caller must discard the changes
+// made so far.
 func (s *State) op(o *Op, out *OpResult) *Answer {
 	switch o.Kind {
 	case DeleteRange:
@@ -257,52 +264,52 @@ func (s *State) op(o *Op, out *OpResult) *Answer {
 		return f
 	}
 	key := string(o.Key)
-	was := s.keys.get(key, s.time)
+	old := s.keys.get(key, s.time)
 	switch o.Kind {
 	case Put:
-		return s.put(o, key, &was, out)
+		return s.put(o, key, &old, out)
 	case PutEphemeral:
-		out.previous(o.Previous, &was, s.time)
-		return s.putEphemeral(key, &was, o.Value)
+		out.setPrevious(o.Previous, &old, s.time)
+		return s.putEphemeral(key, &old, o.Value)
 	case JoinLock, TryLock:
 		return s.joinLock(o, out)
 	case CheckLock:
 		return s.checkLock(key)
 	case Delete:
-		if was.exists() {
+		if old.exists() {
 			out.Deleted = 1
-			out.previous(o.Previous, &was, s.time)
+			out.setPrevious(o.Previous, &old, s.time)
 			s.keys.remove(key)
 		}
 	case Increment, IncrementWithMin:
-		return s.increment(o, key, &was, out)
+		return s.increment(o, key, &old, out)
 	case Append:
-		return s.append(o, key, &was, out)
+		return s.append(o, key, &old, out)
 	case Get:
-		out.previous(true, &was, s.time)
+		out.setPrevious(true, &old, s.time)
 	}
 	return nil
 }
 
-func (out *OpResult) previous(wanted bool, was *record, now uint64) {
-	if wanted && was.exists() {
-		out.Keys = []KeyValue{was.keyValue(now)}
+func (out *OpResult) setPrevious(wanted bool, old *record, now uint64) {
+	if wanted && old.exists() {
+		out.Keys = []KeyValue{old.keyValue(now)}
 	}
 }
 
-func (s *State) put(o *Op, key string, was *record, out *OpResult) *Answer {
+func (s *State) put(o *Op, key string, old *record, out *OpResult) *Answer {
 	var deadline uint64
 	if o.TTL > MaxKeyTTL {
 		return failed(InvalidCommand, MaxKeyTTL, "ttl_ms")
 	} else if o.TTL > 0 {
 		deadline = s.time + o.TTL
 	}
-	out.previous(o.Previous, was, s.time)
-	return s.write(key, was, o.Value, deadline)
+	out.setPrevious(o.Previous, old, s.time)
+	return s.write(key, old, o.Value, deadline)
 }
 
-func (s *State) increment(o *Op, key string, was *record, out *OpResult) *Answer {
-	n, f := was.number()
+func (s *State) increment(o *Op, key string, old *record, out *OpResult) *Answer {
+	n, f := old.number()
 	if f != nil {
 		return f
 	}
@@ -313,10 +320,11 @@ func (s *State) increment(o *Op, key string, was *record, out *OpResult) *Answer
 	if o.Kind == IncrementWithMin && out.Number < o.Min {
 		return failed(BelowMin, 0, "value")
 	}
-	return s.write(key, was, strconv.AppendInt(make([]byte, 0, 20), out.Number, 10), was.deadline)
+	return s.write(key, old, strconv.AppendInt(make([]byte, 0, 20), out.Number, 10), old.deadline)
 }
 
-// number returns the value as a number, or the failure that it is none. A missing key counts as 0.
+// number parses the value as an integer, or returns a NotANumber failure. A missing key counts as
+// 0.
 func (r *record) number() (int64, *Answer) {
 	if !r.exists() {
 		return 0, nil
@@ -328,7 +336,8 @@ func (r *record) number() (int64, *Answer) {
 	return n, nil
 }
 
-// parseDecimal accepts what an increment writes and nothing else: no sign for positive numbers, no leading zeros.
+// parseDecimal parses an integer in exactly the format that an increment writes: no plus sign and
+// no leading zeros.
 func parseDecimal(s string) (int64, bool) {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
@@ -338,21 +347,21 @@ func parseDecimal(s string) (int64, bool) {
 	return n, string(strconv.AppendInt(canonical[:0], n, 10)) == s
 }
 
-func (s *State) append(o *Op, key string, was *record, out *OpResult) *Answer {
-	value := append(append(make([]byte, 0, len(was.value)+len(o.Value)), was.value...), o.Value...)
+func (s *State) append(o *Op, key string, old *record, out *OpResult) *Answer {
+	value := append(append(make([]byte, 0, len(old.value)+len(o.Value)), old.value...), o.Value...)
 	out.Length = uint64(len(value))
-	return s.write(key, was, value, was.deadline)
+	return s.write(key, old, value, old.deadline)
 }
 
-// write puts a new record in the place of was.
-func (s *State) write(key string, was *record, value []byte, deadline uint64) *Answer {
+// write stores a new record for key, replacing old.
+func (s *State) write(key string, old *record, value []byte, deadline uint64) *Answer {
 	if limit := s.settings[MaxValueBytes]; uint64(len(value)) > limit {
 		return failed(ValueTooLarge, limit, "value")
 	}
 	next := s.keys.revision + 1
-	r := record{key: key, create: next, mod: next, version: was.version + 1, deadline: deadline}
-	if was.exists() {
-		r.create = was.create
+	r := record{key: key, create: next, mod: next, version: old.version + 1, deadline: deadline}
+	if old.exists() {
+		r.create = old.create
 	}
 	s.keys.set(&r, value)
 	return nil
@@ -364,8 +373,8 @@ func (s *State) readRange(o *Op, out *OpResult) {
 }
 
 func (s *State) page(start, end []byte, limit uint64, keysOnly bool) ([]KeyValue, bool) {
-	if most := s.settings[PageKeys]; limit == 0 || limit > most {
-		limit = most
+	if maxKeys := s.settings[PageKeys]; limit == 0 || limit > maxKeys {
+		limit = maxKeys
 	}
 	return s.keys.page(string(start), string(end), limit, s.settings[PageBytes], keysOnly, s.time)
 }

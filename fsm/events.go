@@ -14,7 +14,8 @@ type EventType uint8
 const (
 	EventPut EventType = iota + 1
 	EventDelete
-	// EventExpire means that the key's TTL has passed, or that the client that owned it has expired.
+	// EventExpire means that the key's TTL has passed, or that the client that owned it has
+	// expired.
 	EventExpire
 )
 
@@ -38,7 +39,7 @@ func (e *Event) Put() (value string, createRevision, version uint64) {
 	if e.Type != EventPut {
 		return "", 0, 0
 	}
-	r := packed(e.data).open()
+	r := packed(e.data).unpack()
 	return r.value, r.create, r.version
 }
 
@@ -47,8 +48,8 @@ func (e *Event) Size() int { return eventOverhead + len(e.data) }
 
 const eventOverhead = 40
 
-// Mutation is what one operation did to the key space. It takes constant time to record, even for
-// the deletion of a range, and any goroutine may expand it into events.
+// Mutation describes the change that one operation made to the key space. It takes constant time to
+// record, even for a range deletion, and any goroutine may expand it into events.
 type Mutation struct {
 	event   Event
 	deleted *deletedRange
@@ -91,8 +92,8 @@ func (m *Mutation) Events(yield func(Event) bool) {
 	yield(e)
 }
 
-// Mutations returns what the last call of [State.Apply] did to the key space, in order. The slice
-// is valid until the next call.
+// Mutations returns the key space changes made by the last call of [State.Apply], in order. The
+// slice is valid until the next call.
 func (s *State) Mutations() []Mutation { return s.keys.mutations }
 
 // recordMutations derives the mutations of a revision from its undo list.
@@ -105,13 +106,13 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 		switch {
 		case u.deleted != nil:
 			add(EventDelete, "", u.deleted)
-		case u.was.expired(now): // also when a put overtakes its removal
+		case u.before.expired(now): // includes an expired key overwritten before its removal
 			add(EventExpire, u.key, nil)
-		case u.is == "":
+		case u.after == "":
 			add(removal, u.key, nil)
 		}
-		if u.is != "" {
-			add(EventPut, string(u.is), nil)
+		if u.after != "" {
+			add(EventPut, string(u.after), nil)
 		}
 	}
 }
@@ -132,5 +133,5 @@ func (s *State) Listing(start, end string, withExpired bool) iter.Seq[KeyValue] 
 }
 
 func ascendRange(keys *cow.Ranges[packed], start, end string, f func(record) bool) {
-	keys.Ascend(start, func(p packed) bool { return (end == "" || p.Key() < end) && f(p.open()) })
+	keys.Ascend(start, func(p packed) bool { return (end == "" || p.Key() < end) && f(p.unpack()) })
 }

@@ -27,7 +27,7 @@ func eventsOf(s *State) (events []Event) {
 	return events
 }
 
-// events describes what the last entry did.
+// events returns the events of the last entry as strings.
 func (w *world) events() (out []string) {
 	for _, e := range eventsOf(w.s) {
 		value, _, _ := e.Put()
@@ -36,8 +36,8 @@ func (w *world) events() (out []string) {
 	return out
 }
 
-// pass advances cluster time, and returns the events of all entries that this takes.
-func (w *world) pass(ms uint64) (events []string) {
+// advanceTime advances cluster time by ms and returns the events of all entries applied to do so.
+func (w *world) advanceTime(ms uint64) (events []string) {
 	for w.time = w.s.Time() + ms; w.s.Time() < w.time; {
 		w.apply(&Entry{})
 		events = append(events, w.events()...)
@@ -68,7 +68,7 @@ func TestEventsOfATransactionShareARevision(t *testing.T) {
 	require.Empty(t, w.events())
 }
 
-func TestExpiryIsReportedEvenIfAPutOvertakesIt(t *testing.T) {
+func TestExpiryEventIsEmittedWhenExpiredKeyIsOverwritten(t *testing.T) {
 	w := newWorld(t)
 	w.run(txnOf(withTTL(put("a", "1"), 1000), withTTL(put("b", "1"), 1000), withTTL(put("c", "1"), 1000)))
 	w.time += 1000
@@ -79,12 +79,12 @@ func TestExpiryIsReportedEvenIfAPutOvertakesIt(t *testing.T) {
 func TestRangeDeletionRecordsOneMutation(t *testing.T) {
 	w := newWorld(t)
 	for i := range 1000 {
-		w.run(plain(put(fmt.Sprint("k", i), "v")))
+		w.run(opCommand(put(fmt.Sprint("k", i), "v")))
 	}
-	w.run(plain(removeRange("k", "l")))
+	w.run(opCommand(removeRange("k", "l")))
 	mutations := slices.Clone(w.s.Mutations())
 	require.Len(t, mutations, 1)
-	w.run(plain(put("k-later", "v")))
+	w.run(opCommand(put("k-later", "v")))
 	require.Len(t, slices.Collect(mutations[0].Events), 1000, "it can be expanded after later entries")
 }
 
@@ -108,8 +108,8 @@ func drawKeyOp(t *rapid.T) Op {
 	return ephemeral(k, "2")
 }
 
-// A listing followed by the events equals every later listing, and a replica that was loaded from a
-// snapshot, and so has no stale index entries, behaves exactly like one that was not.
+// Replaying the events on top of a listing reproduces every later listing. In addition, a replica
+// loaded from a snapshot, which has no stale index entries, behaves exactly like the original.
 func TestEventsReproduceTheState(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		w := newLevel3World(t, Change{EphemeralKeys, 3}, Change{RemovalsPerEntry, 1})

@@ -5,30 +5,31 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// due is an item of any kind that can expire. Removal goes in order of (deadline, kind, id).
-type due struct {
+// expiringItem is an item of any kind that can expire. Items are removed in (deadline, kind, ID)
+// order.
+type expiringItem struct {
 	registry.Due
-	key string // the id of a key
+	key string // set if Kind is kindKey
 }
 
-// nextDue returns the item with the lowest deadline. At equal deadlines the lowest kind goes first: the registry's, then
-// keys, then tokens, then the inbox's, which keeps its own kinds in order.
-func (s *State) nextDue() (next due, ok bool) {
+// nextDue returns the item with the earliest deadline. Ties are broken by kind: registry records
+// first, then keys, then tokens, then inbox records. The inbox orders its own kinds.
+func (s *State) nextDue() (next expiringItem, ok bool) {
 	next.Due, ok = s.clients.NextDue(s.settings.limits())
 	if k := s.keys.keys.Due(); k != "" && (!ok || k.Deadline() < next.Deadline) {
-		next, ok = due{registry.Due{Deadline: k.Deadline(), Kind: kindKey}, k.Key()}, true
+		next, ok = expiringItem{registry.Due{Deadline: k.Deadline(), Kind: kindKey}, k.Key()}, true
 	}
 	if end, found := s.access.rules.Due(); found && (!ok || end < next.Deadline) {
-		next, ok = due{registry.Due{Deadline: end, Kind: kindAccess}, ""}, true
+		next, ok = expiringItem{registry.Due{Deadline: end, Kind: kindAccess}, ""}, true
 	}
 	if deadline, found := s.inbox.NextDue(); found && (!ok || deadline < next.Deadline) {
-		next, ok = due{registry.Due{Deadline: deadline, Kind: inbox.KindRecord}, ""}, true
+		next, ok = expiringItem{registry.Due{Deadline: deadline, Kind: inbox.KindRecord}, ""}, true
 	}
 	return next, ok
 }
 
-// removeDue removes what is due, at most as many items as the settings allow for one entry; the rest waits for the
-// next one. A batch of keys is one revision.
+// removeDue removes expired items, up to the RemovalsPerEntry setting. The rest are left for the
+// next entry. All keys removed in one call share one revision.
 func (s *State) removeDue() {
 	defer s.inbox.TrimReadAhead()
 	budget, inboxBytes := s.settings[RemovalsPerEntry], s.inbox.Bytes()
@@ -47,7 +48,7 @@ func (s *State) removeDue() {
 			s.inbox.RemoveDue(s.time)
 		default:
 			s.clients.RemoveDue(next.Due, s.time)
-			if next.Kind == registry.KindClient { // its keys go at once, even beyond the budget
+			if next.Kind == registry.KindClient { // remove all its ephemeral keys, even over budget
 				budget -= min(budget-1, s.keys.removeOwned(next.ID))
 			}
 		}
@@ -58,7 +59,7 @@ func (s *State) removeDue() {
 	s.clients.DropExcess(s.settings.limits(), budget)
 }
 
-// Expiry counts items that were removed for one reason.
+// Expiry is the number of items that expired for one reason.
 type Expiry struct {
 	Reason string
 	Count  uint64

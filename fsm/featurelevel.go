@@ -21,8 +21,9 @@ import (
 //	   ephemeral keys and locks
 const FeatureLevel = 3
 
-// risingVersion is the first byte of an entry that raises the feature level; the level follows it, in every later version.
-const risingVersion = 2
+// raiseLevelVersion is the first byte of an entry that raises the feature level. The new level
+// follows it directly, and all future versions must keep this layout.
+const raiseLevelVersion = 2
 
 // Rise records an increase of the feature level.
 type Rise struct {
@@ -35,7 +36,7 @@ type Rise struct {
 // RisesTo returns the feature level that an encoded entry raises the state to, or 0 if it does not
 // raise it. It also accepts entries written by later versions.
 func RisesTo(entry []byte) uint64 {
-	if len(entry) == 0 || entry[0] != risingVersion {
+	if len(entry) == 0 || entry[0] != raiseLevelVersion {
 		return 0
 	}
 	return canon.NewReader(entry[1:]).Uint()
@@ -53,12 +54,12 @@ func (s *State) Level() uint64 {
 // effect when a record was written. The caller must not modify it.
 func (s *State) Rises() []Rise { return s.rises }
 
-// atLevel reads commands as a state at this feature level does. What came later is as unknown to it as to the versions that don't
-// have it, so that all answer the same.
+// atLevel is a feature level at which commands are decoded. Features of later levels are treated as
+// unknown, just as older versions treat them, so that all nodes return the same response.
 type atLevel uint64
 
-// since returns the level from which on a kind is known.
-func (k Kind) since() atLevel {
+// minLevel returns the feature level that introduced the kind.
+func (k Kind) minLevel() atLevel {
 	if k >= Kind(inbox.Release) && k <= Kind(inbox.ResumeAll) {
 		return retryLevel
 	}
@@ -71,8 +72,8 @@ func (k Kind) since() atLevel {
 	return 1
 }
 
-// since returns the level from which on a target is known.
-func (t Target) since() atLevel {
+// minLevel returns the feature level that introduced the target.
+func (t Target) minLevel() atLevel {
 	if t == TargetInteger {
 		return 2
 	}
@@ -81,34 +82,36 @@ func (t Target) since() atLevel {
 
 // Level returns the feature level that the command requires. Do not propose it at a lower level.
 func (c *Command) Level() uint64 {
-	level := c.Kind.since()
+	level := c.Kind.minLevel()
 	for _, change := range c.Changes {
-		level = max(level, change.Setting.since())
+		level = max(level, change.Setting.minLevel())
 	}
 	if slices.ContainsFunc(c.Access, grantsMonitor) {
 		level = max(level, monitorLevel)
 	}
 	for i := range c.Txn.Compares {
-		level = max(level, c.Txn.Compares[i].Target.since())
+		level = max(level, c.Txn.Compares[i].Target.minLevel())
 	}
 	for _, ops := range [...][]Op{c.Txn.Then, c.Txn.Else} {
 		for i := range ops {
-			level = max(level, ops[i].Kind.since())
+			level = max(level, ops[i].Kind.minLevel())
 		}
 	}
 	return uint64(level)
 }
 
-// rise raises the feature level, or does nothing when it isn't higher. Copies of the state share the list.
-func (s *State) rise(to uint64) {
-	if s.born && to > s.Level() {
+// raiseLevel raises the feature level to the given level, if that is higher. It copies the history
+// before appending, because copies of the state share it.
+func (s *State) raiseLevel(to uint64) {
+	if s.initialized && to > s.Level() {
 		s.rises = append(slices.Clip(s.rises), Rise{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})
 		s.applyHTTPRetention()
 		s.applyExpiryOrder()
 	}
 }
 
-// appendRises appends nothing before the first rise: until then the state has the bytes that the first release gives it.
+// appendRises appends the feature level history. It appends nothing if the level was never raised,
+// which preserves the encoding of the first release.
 func appendRises(b []byte, rises []Rise) []byte {
 	return canon.AppendLater(b, rises, func(r *Rise, b []byte) []byte {
 		for _, n := range [...]uint64{r.Level, r.Index, r.Time, r.Wall} {

@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/internal/canon"
 )
 
-func TestLevelRisesAndNeverFalls(t *testing.T) {
+func TestFeatureLevelNeverDecreases(t *testing.T) {
 	w := newWorld(t)
 	require.Equal(t, uint64(1), w.s.Level())
 	w.time = 500
@@ -17,7 +17,7 @@ func TestLevelRisesAndNeverFalls(t *testing.T) {
 	second := Rise{Level: 2, Index: w.s.Index(), Time: 500, Wall: 7000}
 	before := w.s.Copy()
 	w.time = 900
-	for _, rise := range []uint64{5, 5, 3} { // two levels are skipped
+	for _, rise := range []uint64{5, 5, 3} { // skips levels 3 and 4
 		w.apply(&Entry{Rise: rise})
 		require.Equal(t, uint64(5), w.s.Level())
 	}
@@ -31,8 +31,8 @@ func TestLevelRisesAndNeverFalls(t *testing.T) {
 	require.Equal(t, w.s.Digest(), again.Digest())
 }
 
-// A state below the level answers as the versions do that don't have the setting.
-func TestRequireTLSWaitsForItsLevel(t *testing.T) {
+// Below feature level 2, the state responds like older versions that do not know the setting.
+func TestRequireTLSSettingRequiresFeatureLevel2(t *testing.T) {
 	w := newWorld(t)
 	set := &Command{Kind: SetSettings, Changes: []Change{{RequireTLS, 1}}}
 	require.Equal(t, uint64(2), set.Level())
@@ -43,8 +43,9 @@ func TestRequireTLSWaitsForItsLevel(t *testing.T) {
 	require.Equal(t, uint64(1), w.s.Settings()[RequireTLS])
 }
 
-// Copies that rise apart must not write into one list.
-func TestCopiesRiseApart(t *testing.T) {
+// Copies of a state that raise their levels independently must not append to a shared history
+// slice.
+func TestStateCopiesRaiseFeatureLevelIndependently(t *testing.T) {
 	w := newWorld(t)
 	w.apply(&Entry{Rise: 2})
 	one, other := w.s.Copy(), w.s.Copy()
@@ -53,14 +54,14 @@ func TestCopiesRiseApart(t *testing.T) {
 	require.Equal(t, []uint64{3, 4, 2}, []uint64{one.Level(), other.Level(), w.s.Level()})
 }
 
-func TestAClusterThatHasntBegunDoesntRise(t *testing.T) {
+func TestFeatureLevelCannotBeRaisedBeforeGenesis(t *testing.T) {
 	s := New()
 	mustApply(t, s, &Entry{Rise: 2})
 	require.Equal(t, uint64(1), s.Level())
 }
 
-// The level can be read from an entry whose other bytes this version doesn't understand.
-func TestRisesTo(t *testing.T) {
+// RisesTo reads the level even if this version cannot decode the rest of the entry.
+func TestRisesToReadsLevelFromUnknownEntryFormat(t *testing.T) {
 	e := &Entry{Rise: 300, Time: 1}
 	b := e.Encode(nil)
 	require.Equal(t, uint64(300), RisesTo(b))
@@ -68,13 +69,14 @@ func TestRisesTo(t *testing.T) {
 	require.Zero(t, RisesTo((&Entry{Time: 300}).Encode(nil)))
 	require.Zero(t, RisesTo(nil))
 	for _, low := range []byte{0, 1} {
-		_, err := DecodeEntry(append([]byte{risingVersion, low}, b[3:]...))
+		_, err := DecodeEntry(append([]byte{raiseLevelVersion, low}, b[3:]...))
 		require.ErrorIs(t, err, canon.ErrNotCanonical)
 	}
 }
 
-// A snapshot says nothing of levels before the first rise, so that the first release reads it; afterwards it has one form.
-func TestRisesHaveOneForm(t *testing.T) {
+// A snapshot omits the feature level history until the level is first raised, so that the first
+// release can read it. A non-empty history has exactly one valid encoding.
+func TestFeatureLevelHistoryEncodingIsCanonical(t *testing.T) {
 	require.Empty(t, appendRises(nil, New().rises))
 	for _, bad := range [][]byte{{0}, {1, 1, 9, 9, 9}, {2, 3, 9, 9, 9, 2, 9, 9, 9}} {
 		r := canon.NewReader(bytes.Clone(bad))

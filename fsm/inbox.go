@@ -5,14 +5,16 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// retryLevel is the feature level that adds failure counts and the calls from [inbox.Release] on.
+// retryLevel is the feature level that adds failure counts, [inbox.Release] and the call kinds
+// after it.
 const retryLevel = 3
 
-// inboxCall decides a call of the inbox. The transaction of a message that is done now runs in the same step, so that
-// mark and effect stay together or go together. Limits count for what is done now: one that was lowered since must not turn a
-// message that is done into one that isn't. Large tells that the command is above its limit.
-func (s *State) inboxCall(c *Command, large bool) *Answer {
-	if s.misplaced(c.Inbox) {
+// inboxCall applies an inbox call. If the call completes a message, the message's transaction runs
+// in the same step, so the record and the effects are committed or discarded together. tooLarge
+// reports that the command exceeds the size limit. Limits apply only to new work: lowering a limit
+// must not make an already completed message appear unprocessed.
+func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
+	if s.hasWrongKeyOwner(c.Inbox) {
 		return failed(AccessChanged, 0, "Idempotency-Key")
 	}
 	if s.KeepsHorizons() {
@@ -23,15 +25,15 @@ func (s *State) inboxCall(c *Command, large bool) *Answer {
 	s.addOptionalQuotas(&limits)
 	*d = s.inbox.Decide(inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall}, &limits, c.Inbox)
 	if d.Problem != nil {
-		return problem(d.Problem)
+		return inboxFailure(d.Problem)
 	}
-	if d.Run && large {
+	if d.Run && tooLarge {
 		return failed(CommandTooLarge, s.settings[MaxRequestBytes], "command")
 	}
 	if !d.Run {
-		return s.known(d)
+		return s.respondWithoutRunning(d)
 	}
-	a := s.runFor(d, c, &limits)
+	a := s.runMessageTxn(d, c, &limits)
 	if a.Failure != NoFailure && !s.recordFailure(d, c, &limits, a) {
 		return a
 	}
@@ -39,9 +41,9 @@ func (s *State) inboxCall(c *Command, large bool) *Answer {
 	return a
 }
 
-// known answers a call whose transaction doesn't run, with what it answered when the message was done, if that is kept and may
-// be given.
-func (s *State) known(d *inbox.Decision) *Answer {
+// respondWithoutRunning builds the response to a call whose transaction does not run. It replays
+// the message's original response if that is still stored and fits the response size limit.
+func (s *State) respondWithoutRunning(d *inbox.Decision) *Answer {
 	a := &Answer{Revision: s.keys.revision, Succeeded: d.Succeeded}
 	if d.Stored != nil {
 		if first, err := DecodeAnswer(d.Stored); err == nil {
@@ -49,54 +51,55 @@ func (s *State) known(d *inbox.Decision) *Answer {
 		}
 	}
 	a.Inbox = &d.Answer
-	if d.Answer.Status == inbox.Duplicate && !s.hasRoom(a) {
+	if d.Answer.Status == inbox.Duplicate && !s.fitsResponseLimit(a) {
 		d.Answer.Status, d.Answer.Result = inbox.DuplicateResultGone, nil
 		return &Answer{Revision: s.keys.revision, Succeeded: d.Succeeded, Inbox: &d.Answer}
 	}
 	return a
 }
 
-// hasRoom tells whether an answer is one that may be given.
-func (s *State) hasRoom(a *Answer) bool {
+// fitsResponseLimit reports whether a response is within the maximum response size.
+func (s *State) fitsResponseLimit(a *Answer) bool {
 	limits := s.settings.limits()
 	s.scratch = a.append(s.scratch[:0])
 	return registry.AnswerOverhead+uint64(len(s.scratch)) <= limits.MaxAnswer()
 }
 
-// runFor runs the transaction of a message, and puts its answer into the mark.
-func (s *State) runFor(d *inbox.Decision, c *Command, limits *inbox.Limits) *Answer {
+// runMessageTxn runs a message's transaction and stores the response in the message's record.
+func (s *State) runMessageTxn(d *inbox.Decision, c *Command, limits *inbox.Limits) *Answer {
 	before := s.keys.keys.Size()
-	a := s.bounded(before, s.txn(&c.Txn))
+	a := s.enforceKeySpaceQuota(before, s.txn(&c.Txn))
 	if a.Failure != NoFailure {
 		return a
 	}
 	a.Sources = s.sourcesOf(c, a.Succeeded)
-	p := d.Ran(limits, c.Inbox.Result, s.encoded(a), a.Succeeded)
-	if p != nil && a.Sources != nil { // the work is done, and must be recorded even if its sources do not fit
+	p := d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
+	if p != nil && a.Sources != nil { // record the completed work even if its sources do not fit
 		a.Sources = nil
-		p = d.Ran(limits, c.Inbox.Result, s.encoded(a), a.Succeeded)
+		p = d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
 	}
 	if p != nil {
-		return problem(p)
+		return inboxFailure(p)
 	}
-	if d.Answer.Status == inbox.CompareFailed { // nothing is recorded, so nothing may have happened
+	if d.Answer.Status == inbox.CompareFailed { // the message is not recorded, so undo its effects
 		s.keys.discard()
 		a.Revision = s.keys.revision
 	}
 	return a
 }
 
-// recordFailure makes a failure the answer for ever, without any effect, and tells whether it did. A request that came over
-// HTTP has been told that it was not applied, so a later copy must not run. A message of a queue comes again and may fare
-// better then.
+// recordFailure discards the transaction's effects, stores its failure as the permanent response,
+// and reports whether it did so. This applies only to HTTP requests: the caller is told that the
+// request was not applied, so a later retry must not run. A queue message is redelivered and may
+// succeed then.
 func (s *State) recordFailure(d *inbox.Decision, c *Command, limits *inbox.Limits, a *Answer) bool {
-	if c.Inbox.Scope != inbox.ScopeHTTP || d.Ran(limits, nil, s.encoded(a), false) != nil {
+	if c.Inbox.Scope != inbox.ScopeHTTP || d.Ran(limits, nil, s.encodeResponse(a), false) != nil {
 		return false
 	}
 	s.keys.discard()
 	return d.Answer.Status != inbox.CompareFailed
 }
 
-func problem(p *inbox.Problem) *Answer {
+func inboxFailure(p *inbox.Problem) *Answer {
 	return failed(InboxFailure+Failure(p.Code), p.Limit, p.Detail)
 }

@@ -25,7 +25,7 @@ func TestFailuresAreTrackedFromLevel3(t *testing.T) {
 	for level, tracked := range map[uint64]bool{2: false, 3: true} {
 		w := newWorld(t)
 		w.apply(&Entry{Rise: level})
-		begin := about(inbox.Begin, "m", "x")
+		begin := messageCall(inbox.Begin, "m", "x")
 		begin.External = true
 		abandon := message(inbox.Call{Kind: inbox.Abandon, Key: begin.Key, Reason: "timeout"})
 		abandon.Inbox.Fence = w.run(message(begin)).Inbox.Fence
@@ -35,7 +35,7 @@ func TestFailuresAreTrackedFromLevel3(t *testing.T) {
 		r, _ := restored(t, snapshotOf(t, w.s)).Inbox().Get(abandon.Inbox.Key)
 		require.Equal(t, tracked, r.LastError == "timeout")
 
-		first, second := about(inbox.Process, "first", "x"), about(inbox.Process, "second", "x")
+		first, second := messageCall(inbox.Process, "first", "x"), messageCall(inbox.Process, "second", "x")
 		first.Entity, second.Entity = "e", "e"
 		w.run(message(first))
 		require.Equal(t, tracked, w.run(message(second)).Inbox.SameSequence)
@@ -56,10 +56,10 @@ func TestRestoredStateStartsPaused(t *testing.T) {
 		require.Equal(t, member(), member())
 		w.s = restored(t, member())
 
-		unseen := message(about(inbox.Process, "m", "x"), put("k", "v"))
+		unseen := message(messageCall(inbox.Process, "m", "x"), put("k", "v"))
 		require.Equal(t, inbox.DetailPaused, w.run(unseen).Detail)
 		require.Equal(t, "-", w.value("k"))
-		request := about(inbox.Process, "m", "x")
+		request := messageCall(inbox.Process, "m", "x")
 		request.ConsumerKey = inbox.ConsumerKey{Scope: inbox.ScopeHTTP, Name: "\x00put"}
 		require.Equal(t, inbox.Processed, w.status(message(request)))
 		require.Equal(t, inbox.Changed, w.status(message(inbox.Call{Kind: inbox.Resume})))

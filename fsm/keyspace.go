@@ -6,8 +6,9 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// Kinds of records besides the registry's, as numbered in snapshots and digests; see registry.KindClient. 4 to 8
-// are kept for what expires in the inbox, 20 to 31 for its other records.
+// Record kinds used in snapshots and digests, in addition to those of the registry; see
+// registry.KindClient. Kinds 4 to 8 are reserved for inbox records that expire, and 20 to 31 for
+// other inbox records.
 const (
 	kindKey    = 3
 	kindLocks  = 15
@@ -16,22 +17,24 @@ const (
 	kindAccess = 19
 )
 
-// keyspace is the ordered map. Its changes can be undone until they are kept.
+// keyspace is the ordered key-value map. Changes are pending until keep commits them or discard
+// rolls them back.
 type keyspace struct {
-	keys      *cow.Ranges[packed]
-	revision  uint64
-	undo      []undo
-	scratch   []byte // for a record that is made
-	owners    *cow.Index[ownedKey]
-	suspects  []ownedKey // see pruneOwners
-	mutations []Mutation // of the entry that is being applied
+	keys       *cow.Ranges[packed]
+	revision   uint64
+	undo       []undo
+	scratch    []byte // buffer for encoding a record
+	owners     *cow.Index[ownedKey]
+	maybeStale []ownedKey // see pruneOwners
+	mutations  []Mutation // changes made by the entry being applied
 }
 
-// undo restores what stood at a key before a change, or the whole map as it was.
+// undo records how to roll back one change: the previous record of a key, or the whole map before a
+// range deletion.
 type undo struct {
-	key     string
-	was, is packed // "" for none
-	deleted *deletedRange
+	key           string
+	before, after packed // "" if the key is absent
+	deleted       *deletedRange
 }
 
 func newKeyspace() keyspace {
@@ -42,34 +45,36 @@ func (k *keyspace) copy() keyspace {
 	return keyspace{keys: k.keys.Copy(), owners: k.owners.Copy(), revision: k.revision}
 }
 
-// get returns the record at key, the zero record if there is none or its deadline has passed.
+// get returns the record for key, or the zero record if the key is absent or has expired.
 func (k *keyspace) get(key string, now uint64) record {
-	if r := k.keys.Get(key).open(); !r.expired(now) {
+	if r := k.keys.Get(key).unpack(); !r.expired(now) {
 		return r
 	}
 	return record{}
 }
 
-// set, remove and removeRange are the only ways in which keys change.
+// set stores a record with the given value. All changes to keys go through set, remove and
+// removeRange.
 func (k *keyspace) set(r *record, value []byte) {
-	k.scratch = r.appendWith(k.scratch[:0], value)
+	k.scratch = r.appendWithValue(k.scratch[:0], value)
 	p := packed(k.scratch)
-	key, was := p.Key(), k.keys.Set(p)
+	key, old := p.Key(), k.keys.Set(p)
 	k.index(p)
-	if n := len(k.undo); n > 0 && k.undo[n-1].key == key && k.undo[n-1].is != "" && k.undo[n-1].is.owner() == p.owner() {
-		k.undo[n-1].is = p // repeated appends must not retain every value
+	if n := len(k.undo); n > 0 && k.undo[n-1].key == key && k.undo[n-1].after != "" && k.undo[n-1].after.owner() == p.owner() {
+		k.undo[n-1].after = p // repeated appends must not retain every value
 		return
 	}
-	k.undo = append(k.undo, undo{key: key, was: was, is: p})
+	k.undo = append(k.undo, undo{key: key, before: old, after: p})
 }
 
 func (k *keyspace) remove(key string) {
-	if was := k.keys.Delete(key); was != "" {
-		k.undo = append(k.undo, undo{key: was.Key(), was: was})
+	if old := k.keys.Delete(key); old != "" {
+		k.undo = append(k.undo, undo{key: old.Key(), before: old})
 	}
 }
 
-// removeRange removes the keys in [start, end) that a read would find, and returns how many they were. No end is no end.
+// removeRange removes the unexpired keys in [start, end) and returns how many it removed. An empty
+// end means unbounded.
 func (k *keyspace) removeRange(start, end string, now uint64) uint64 {
 	before := k.keys.Copy()
 	n := k.keys.DeleteRange(start, end, now)
@@ -79,46 +84,47 @@ func (k *keyspace) removeRange(start, end string, now uint64) uint64 {
 	return uint64(n)
 }
 
-// keep makes the changes since the last keep or discard last. Removal is the event type for
-// removed keys whose TTL had not passed.
+// keep commits the pending changes as one revision. removal is the event type to report for removed
+// keys that had not reached their TTL.
 func (k *keyspace) keep(now uint64, removal EventType) {
 	if len(k.undo) > 0 {
 		k.revision++
 		k.recordMutations(now, removal)
 	}
-	k.forgetUndo()
+	k.clearUndo()
 }
 
-// discard undoes them.
+// discard rolls back the pending changes.
 func (k *keyspace) discard() {
 	for i := len(k.undo) - 1; i >= 0; i-- {
 		switch u := k.undo[i]; {
 		case u.deleted != nil:
 			k.keys = u.deleted.keys
-		case u.was != "":
-			k.keys.Set(u.was)
+		case u.before != "":
+			k.keys.Set(u.before)
 		default:
 			k.keys.Delete(u.key)
 		}
 	}
-	k.forgetUndo()
+	k.clearUndo()
 }
 
-// forgetUndo empties the list without letting go of its memory, and lets go of the records in it.
-func (k *keyspace) forgetUndo() {
+// clearUndo empties the undo list. It keeps the list's capacity but releases the records in it.
+func (k *keyspace) clearUndo() {
 	k.pruneOwners()
 	clear(k.undo)
 	k.undo = k.undo[:0]
 }
 
-// page reads keys in [start, end), at most limit of them, until they hold maxBytes. It gives at least one.
+// page reads keys in [start, end), up to limit keys and maxBytes bytes. It returns at least one key
+// if the range is not empty.
 func (k *keyspace) page(start, end string, limit, maxBytes uint64, keysOnly bool, now uint64) (page []KeyValue, more bool) {
 	var size uint64
 	k.keys.Ascend(start, func(p packed) bool {
 		if end != "" && p.Key() >= end {
 			return false
 		}
-		r := p.open()
+		r := p.unpack()
 		if r.expired(now) {
 			return true
 		}
@@ -140,7 +146,7 @@ func (k *keyspace) load(b []byte) error {
 	if err != nil {
 		return fmt.Errorf("key record: %w", err)
 	}
-	if r := p.open(); r.create == 0 || r.create > r.mod || r.mod > k.revision || r.version == 0 {
+	if r := p.unpack(); r.create == 0 || r.create > r.mod || r.mod > k.revision || r.version == 0 {
 		return fmt.Errorf("key %q has invalid revisions (created %d, modified %d, current %d)", r.key, r.create, r.mod, k.revision)
 	}
 	if !k.keys.Push(p) {

@@ -9,10 +9,10 @@ import (
 
 const million = 1_000_000
 
-// filled returns a state with a million keys of 16 bytes and values of 100, put in a random order.
+// filled returns a state with a million 16-byte keys and 100-byte values, inserted in random order.
 func filled(b *testing.B, ttl uint64) *State {
 	b.Helper()
-	s := born(b, 0)
+	s := newInitializedState(b, 0)
 	order := rand.New(rand.NewPCG(1, 2)).Perm(million)
 	for ; len(order) > 0; order = order[1000:] {
 		mustApply(b, s, puts(order[:1000], ttl))
@@ -20,27 +20,28 @@ func filled(b *testing.B, ttl uint64) *State {
 	return s
 }
 
-// puts makes an entry that puts a value at each of the keys.
+// puts builds an entry that writes a value to each of the keys.
 func puts(keys []int, ttl uint64) *Entry {
 	e := &Entry{}
 	for _, n := range keys {
-		c := plain(Op{Kind: Put, Key: fmt.Appendf(nil, "key-%012d", n), Value: bytes.Repeat([]byte{byte(n)}, 100), TTL: ttl})
+		c := opCommand(Op{Kind: Put, Key: fmt.Appendf(nil, "key-%012d", n), Value: bytes.Repeat([]byte{byte(n)}, 100), TTL: ttl})
 		e.Items = append(e.Items, Item{Kind: ItemUnregistered, Command: c.Encode()})
 	}
 	return e
 }
 
-// BenchmarkPut puts into a million keys, 64 an entry, with a copy after each as a node publishes one.
+// BenchmarkPut writes to a key space of a million keys, with 64 puts per entry. Like a node, it
+// copies the state after each entry.
 func BenchmarkPut(b *testing.B) {
 	const batch = 64
 	for _, ttl := range []uint64{0, 1000 * minute} {
-		empty := heap()
+		empty := heapMiB()
 		s := filled(b, ttl)
-		perKey := (heap() - empty) * (1 << 20) / million
+		perKey := (heapMiB() - empty) * (1 << 20) / million
 		random := rand.New(rand.NewPCG(3, 4))
 		entries := make([][]byte, 512)
 		for i := range entries {
-			entries[i] = puts(some(random, batch), ttl).Encode(nil)
+			entries[i] = puts(randomKeys(random, batch), ttl).Encode(nil)
 		}
 		b.Run(fmt.Sprintf("ttl=%d", ttl), func(b *testing.B) {
 			b.ReportAllocs()
@@ -57,10 +58,10 @@ func BenchmarkPut(b *testing.B) {
 	}
 }
 
-// BenchmarkDeleteRange deletes a million keys by one command.
+// BenchmarkDeleteRange deletes a million keys with one command.
 func BenchmarkDeleteRange(b *testing.B) {
 	full := filled(b, 0)
-	e := (&Entry{Items: []Item{{Kind: ItemUnregistered, Command: plain(Op{Kind: DeleteRange, Key: []byte("key-000000000001"), End: []byte("key-000000999999")}).Encode()}}}).Encode(nil)
+	e := (&Entry{Items: []Item{{Kind: ItemUnregistered, Command: opCommand(Op{Kind: DeleteRange, Key: []byte("key-000000000001"), End: []byte("key-000000999999")}).Encode()}}}).Encode(nil)
 	b.ResetTimer()
 	for range b.N {
 		s := full.Copy()
@@ -70,7 +71,7 @@ func BenchmarkDeleteRange(b *testing.B) {
 	}
 }
 
-// BenchmarkExpire removes a million keys that are due, a thousand an entry.
+// BenchmarkExpire removes a million expired keys, 1,000 per entry.
 func BenchmarkExpire(b *testing.B) {
 	full := filled(b, 1000)
 	tick := (&Entry{Time: 1000}).Encode(nil)
@@ -87,8 +88,8 @@ func BenchmarkExpire(b *testing.B) {
 	}
 }
 
-// some draws keys.
-func some(random *rand.Rand, n int) (keys []int) {
+// randomKeys returns n random key numbers.
+func randomKeys(random *rand.Rand, n int) (keys []int) {
 	for range n {
 		keys = append(keys, random.IntN(million))
 	}

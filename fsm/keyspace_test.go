@@ -15,14 +15,15 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// model is the key space as a plain map that is copied for each command.
+// model is a reference implementation of the key space: a plain map that is cloned for each
+// command.
 type model struct {
 	keys           map[string]record
 	revision, time uint64
 }
 
-// run runs operations, all or none, and tells what they answered.
-func (m *model) run(ops []Op) (answers []OpResult, ok bool) {
+// run runs ops atomically. It returns their results and reports whether all succeeded.
+func (m *model) run(ops []Op) (results []OpResult, ok bool) {
 	before := maps.Clone(m.keys)
 	changed := false
 	for _, o := range ops {
@@ -31,21 +32,21 @@ func (m *model) run(ops []Op) (answers []OpResult, ok bool) {
 			m.keys = before
 			return nil, false
 		}
-		answers, changed = append(answers, out), changed || touched
+		results, changed = append(results, out), changed || touched
 	}
 	if changed {
 		m.revision++
 	}
-	return answers, true
+	return results, true
 }
 
 func (m *model) op(o *Op) (out OpResult, changed, ok bool) {
-	was := m.keys[string(o.Key)]
-	if was.expired(m.time) {
-		was = record{}
+	old := m.keys[string(o.Key)]
+	if old.expired(m.time) {
+		old = record{}
 	}
-	next := record{key: string(o.Key), create: was.create, mod: m.revision + 1, version: was.version + 1, deadline: was.deadline}
-	if was.version == 0 {
+	next := record{key: string(o.Key), create: old.create, mod: m.revision + 1, version: old.version + 1, deadline: old.deadline}
+	if old.version == 0 {
 		next.create = next.mod
 	}
 	switch o.Kind {
@@ -57,9 +58,9 @@ func (m *model) op(o *Op) (out OpResult, changed, ok bool) {
 		out.Deleted = uint64(before - len(m.keys))
 		return out, out.Deleted > 0, true
 	case Delete:
-		if was.version > 0 {
+		if old.version > 0 {
 			out.Deleted = 1
-			delete(m.keys, was.key)
+			delete(m.keys, old.key)
 		}
 		return out, out.Deleted > 0, true
 	case Put:
@@ -68,11 +69,11 @@ func (m *model) op(o *Op) (out OpResult, changed, ok bool) {
 			next.deadline = m.time + o.TTL
 		}
 	case Append:
-		next.value = was.value + string(o.Value)
+		next.value = old.value + string(o.Value)
 		out.Length = uint64(len(next.value))
 	case Increment:
-		n, err := strconv.ParseInt(cmp.Or(was.value, "0"), 10, 64)
-		if err != nil || was.version > 0 && was.value == "" {
+		n, err := strconv.ParseInt(cmp.Or(old.value, "0"), 10, 64)
+		if err != nil || old.version > 0 && old.value == "" {
 			return out, false, false
 		}
 		out.Number = n + o.Delta
@@ -82,7 +83,7 @@ func (m *model) op(o *Op) (out OpResult, changed, ok bool) {
 	return out, true, true
 }
 
-// expire removes what is due, the earliest first, and then the lowest key.
+// expire removes up to budget expired keys, in (deadline, key) order.
 func (m *model) expire(budget int) {
 	var due []record
 	for _, r := range m.keys {
@@ -99,7 +100,7 @@ func (m *model) expire(budget int) {
 	}
 }
 
-// requireEqual compares all that is kept, and what is derived from it.
+// requireEqual requires s to match the model in its records, digest, size and revision.
 func (m *model) requireEqual(t require.TestingT, s *State) {
 	var sum, size uint64
 	var want, got []record
@@ -109,14 +110,14 @@ func (m *model) requireEqual(t require.TestingT, s *State) {
 		sum += cow.Hash(kindKey, r.append(nil))
 		size += keyOverhead + uint64(len(r.key)+len(r.value))
 	}
-	s.keys.keys.Ascend("", func(p packed) bool { got = append(got, p.open()); return true })
+	s.keys.keys.Ascend("", func(p packed) bool { got = append(got, p.unpack()); return true })
 	require.Equal(t, want, got)
 	require.Equal(t, []uint64{sum, size, m.revision}, []uint64{s.keys.keys.Sum(), s.KeySpaceBytes(), s.Revision()})
 }
 
-// TestKeySpaceAgainstAMap runs the same transactions on a state and on a plain map, time passing, with many keys that have
-// expired and not been removed yet (G6).
-func TestKeySpaceAgainstAMap(t *testing.T) {
+// TestKeySpaceMatchesMapModel runs the same transactions on a state and on a plain map while time
+// advances. Many keys are expired but not yet removed (G6).
+func TestKeySpaceMatchesMapModel(t *testing.T) {
 	const budget = 3
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, Change{RemovalsPerEntry, budget})
@@ -142,15 +143,15 @@ func TestKeySpaceAgainstAMap(t *testing.T) {
 				}
 				ops = append(ops, o)
 			}
-			answers, ok := m.run(ops)
+			results, ok := m.run(ops)
 			a := w.run(&Command{Kind: Transaction, Txn: Txn{Then: ops}})
 			require.Equal(t, ok, a.Failure == NoFailure)
-			require.Equal(t, answers, a.Ops)
+			require.Equal(t, results, a.Ops)
 			m.expire(budget)
 			m.requireEqual(t, w.s)
 		}
 	})
 }
 
-// append appends the canonical bytes of a record with its own value.
-func (r *record) append(b []byte) []byte { return r.appendWith(b, []byte(r.value)) }
+// append appends the canonical encoding of the record, including r.value.
+func (r *record) append(b []byte) []byte { return r.appendWithValue(b, []byte(r.value)) }

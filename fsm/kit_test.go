@@ -10,14 +10,16 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// world is a state with the position in the log that it has reached.
+// world is a test harness that holds a state and the cluster time to use for the next entry.
 type world struct {
 	t    testing.TB
 	s    *State
 	time uint64
 }
 
-func newWorld(t testing.TB, changes ...Change) *world { return &world{t: t, s: born(t, 0, changes...)} }
+func newWorld(t testing.TB, changes ...Change) *world {
+	return &world{t: t, s: newInitializedState(t, 0, changes...)}
+}
 
 // apply applies an entry stamped with the world's time.
 func (w *world) apply(e *Entry) []Result {
@@ -29,19 +31,19 @@ func (w *world) apply(e *Entry) []Result {
 func (w *world) run(c *Command) *Answer {
 	w.t.Helper()
 	r := w.apply(&Entry{Items: []Item{{Kind: ItemUnregistered, Command: c.Encode()}}})
-	return answerOf(w.t, r[0])
+	return responseOf(w.t, r[0])
 }
 
-func answerOf(t testing.TB, r Result) *Answer {
+func responseOf(t testing.TB, r Result) *Answer {
 	t.Helper()
 	a, err := DecodeAnswer(r.Bytes)
 	require.NoError(t, err)
 	return a
 }
 
-func plain(o Op) *Command { return &Command{Kind: o.Kind, Op: o} }
+func opCommand(o Op) *Command { return &Command{Kind: o.Kind, Op: o} }
 
-// message makes a call of the inbox with a transaction.
+// message builds a command from an inbox call and the operations of its transaction.
 func message(c inbox.Call, then ...Op) *Command {
 	if c.Name == "" {
 		c.Name = "payments"
@@ -49,8 +51,8 @@ func message(c inbox.Call, then ...Op) *Command {
 	return &Command{Kind: Kind(c.Kind), Inbox: &c, Txn: Txn{Then: then}}
 }
 
-// about names a message by its key, with a content.
-func about(kind inbox.Kind, key, content string) inbox.Call {
+// messageCall builds an inbox call for the message with the given key. content is its fingerprint.
+func messageCall(kind inbox.Kind, key, content string) inbox.Call {
 	c := inbox.Call{Kind: kind, Fingerprint: content}
 	c.Message = key
 	if kind == inbox.Begin {
@@ -65,7 +67,7 @@ func increment(key string, delta int64) Op {
 	return Op{Kind: Increment, Key: []byte(key), Delta: delta}
 }
 
-// value returns what a reader sees, "-" for nothing.
+// value returns the value of key, or "-" if the key does not exist.
 func (w *world) value(key string) string {
 	kv, ok := w.s.Read([]byte(key))
 	if !ok {
@@ -74,7 +76,7 @@ func (w *world) value(key string) string {
 	return string(kv.Value)
 }
 
-// register registers a client with a verifier of its own.
+// register registers a client with verifier n and returns its ID.
 func (w *world) register(n uint64) uint64 {
 	w.t.Helper()
 	r := w.apply(&Entry{Items: []Item{{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(n)}}}})

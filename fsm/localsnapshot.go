@@ -7,8 +7,9 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// A local snapshot holds the extent of the archived messages, directly after the head, in place of
-// the messages themselves. With nothing archived it has the format of feature levels 1 and 2.
+// Instead of the archived messages themselves, a local snapshot stores their extent, which
+// describes the part of the archive that is in use. The extent directly follows the head record. If
+// nothing is archived, a local snapshot has the format of feature levels 1 and 2.
 
 var errNeedsArchive = errors.New("it refers to a node's message archive, so it cannot be read on its own")
 
@@ -20,8 +21,9 @@ func (s *State) WriteLocalSnapshot(w io.Writer) error {
 	return s.writeSnapshot(w, s.inbox.Extent(), s.inbox.MemoryRecords)
 }
 
-// ReadLocalSnapshot is like [ReadSnapshot], but also accepts what [State.WriteLocalSnapshot] wrote.
-// The caller must then provide the archived messages with [State.UseArchive].
+// ReadLocalSnapshot is like [ReadSnapshot], but also accepts snapshots from
+// [State.WriteLocalSnapshot]. The caller must then provide the archived messages with
+// [State.UseArchive].
 func ReadLocalSnapshot(r io.Reader) (*State, error) {
 	s, extent := New(), inbox.NewExtent()
 	load := func(kind byte, b []byte) error {
@@ -44,7 +46,7 @@ func (s *State) loadExtent(e inbox.Extent) (digest uint64, err error) {
 	return s.Digest(), err
 }
 
-// SnapshotExtent tells which archived messages a local snapshot refers to.
+// SnapshotExtent identifies the archived messages that a local snapshot refers to.
 type SnapshotExtent struct {
 	Incarnation Incarnation
 	Index       uint64

@@ -15,7 +15,7 @@ const (
 	// MaxLockTTL is the longest TTL of a client that may join a lock, in milliseconds. It is not a
 	// setting, because a restored cluster cannot know what the setting was in the history it lost.
 	MaxLockTTL = 60 * second
-	// maxPredecessors is how many of the keys ahead of it a new waiter is told about.
+	// maxPredecessors is the maximum number of preceding queue keys returned to a new waiter.
 	maxPredecessors = 8
 
 	lockSeparator = "#"
@@ -31,7 +31,8 @@ func LockRange(name []byte) (start, end string) {
 	return string(name) + lockSeparator, string(name) + string(lockSeparator[0]+1)
 }
 
-// eachWaiter calls f for the queue of a lock, holder first. It skips unrelated keys in the range.
+// eachWaiter calls f for each key in a lock's queue, starting with the holder. It skips unrelated
+// keys in the range.
 func (s *State) eachWaiter(name string, f func(record) bool) {
 	start, end := LockRange([]byte(name))
 	ascendRange(s.keys.keys, start, end, func(r record) bool {
@@ -45,7 +46,8 @@ func isWaiter(suffix string, created uint64) bool {
 	return ok && len(suffix) == tokenDigits && uint64(n) == created
 }
 
-// joinLock appends the caller to a queue. The result has the token, and the nearest keys ahead.
+// joinLock appends the calling client to a lock's queue. The result contains the fencing token and
+// the nearest preceding keys.
 func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 	if client, ok := s.clients.Client(s.caller); ok && client.TTL > MaxLockTTL {
 		return failed(InvalidCommand, MaxLockTTL, "client ttl_ms")
@@ -58,7 +60,7 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 	if f := s.checkKey([]byte(key)); f != nil {
 		return f
 	}
-	if was := s.keys.get(key, s.time); was.exists() { // one transaction joins twice
+	if old := s.keys.get(key, s.time); old.exists() { // the same transaction already joined
 		return failed(InvalidCommand, 0, "lock")
 	}
 	var ahead []string

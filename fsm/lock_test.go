@@ -8,7 +8,7 @@ import (
 
 func join(name string) Op { return Op{Kind: JoinLock, Key: []byte(name)} }
 
-// queue joins a lock and returns the new key.
+// queue joins a lock's queue and returns the new key.
 func (o *owner) queue(name string) string {
 	a := o.do(join(name))
 	require.Equal(o.w.t, NoFailure, a.Failure)
@@ -20,7 +20,7 @@ func (w *world) writeThrough(key, value string) Failure {
 	return w.run(txnOf(Op{Kind: CheckLock, Key: []byte(key)}, put("data", value))).Failure
 }
 
-func TestOnlyTheFirstInTheQueueCanWrite(t *testing.T) {
+func TestOnlyLockHolderPassesCheckLock(t *testing.T) {
 	w := newLevel3World(t)
 	paused, next := w.newOwner(1, 5000), w.newOwner(2, 60_000)
 	first, second := paused.queue("job"), next.queue("job")
@@ -29,19 +29,19 @@ func TestOnlyTheFirstInTheQueueCanWrite(t *testing.T) {
 	require.Equal(t, NoFailure, w.writeThrough(first, "first"))
 	require.Equal(t, LockLost, w.writeThrough(second, "too early"))
 
-	w.pass(5000)
+	w.advanceTime(5000)
 	require.Equal(t, NoFailure, w.writeThrough(second, "second"))
 	require.Equal(t, LockLost, w.writeThrough(first, "too late"))
 	require.Equal(t, LockLost, w.writeThrough("data", "not a lock"))
 	require.Equal(t, "second", w.value("data"))
 
-	w.run(plain(remove(second)))
-	w.run(plain(put(second, "")))
+	w.run(opCommand(remove(second)))
+	w.run(opCommand(put(second, "")))
 	require.Equal(t, LockLost, w.writeThrough(second, "recreated"))
 	require.Equal(t, NoFailure, next.do(Op{Kind: TryLock, Key: []byte("job")}).Failure)
 }
 
-func TestJoinReportsTheNearestKeysAhead(t *testing.T) {
+func TestJoinLockReturnsNearestPredecessors(t *testing.T) {
 	w := newLevel3World(t)
 	o := w.newOwner(1, 5000)
 	o.do(put("job#0", ""), put("job#note", ""), join("job#nested"), join("jobs"))
@@ -57,7 +57,7 @@ func TestJoinReportsTheNearestKeysAhead(t *testing.T) {
 	}
 }
 
-func TestInvalidJoins(t *testing.T) {
+func TestInvalidJoinLockIsRejected(t *testing.T) {
 	w := newLevel3World(t, Change{MaxKeyBytes, 30})
 	o := w.newOwner(1, MaxLockTTL)
 	require.Equal(t, KeyEmpty, o.do(join("")).Failure)
@@ -67,7 +67,7 @@ func TestInvalidJoins(t *testing.T) {
 	require.Zero(t, w.s.Keys())
 }
 
-func TestRestoreEndsLocksAndGrantsNoneForTheLongestTTL(t *testing.T) {
+func TestRestoreReleasesLocksAndSuspendsLockingForMaxTTL(t *testing.T) {
 	w := newLevel3World(t)
 	o := w.newOwner(1, 5000)
 	o.do(ephemeral("member", "v"), put("plain", "v"))
@@ -78,12 +78,12 @@ func TestRestoreEndsLocksAndGrantsNoneForTheLongestTTL(t *testing.T) {
 	began := w.s.Time()
 	require.Equal(t, LockLost, w.writeThrough(old, "late"))
 
-	w.pass(began + MaxLockTTL - 10 - w.s.Time())
+	w.advanceTime(began + MaxLockTTL - 10 - w.s.Time())
 	o = w.newOwner(2, 5000)
 	a := o.do(join("job"))
 	require.Equal(t, LocksSuspended, a.Failure)
 	require.Equal(t, began+MaxLockTTL-w.s.Time(), a.Limit)
 	require.Equal(t, NoFailure, o.do(ephemeral("member", "v")).Failure)
-	w.pass(10)
+	w.advanceTime(10)
 	require.Greater(t, o.queue("job"), old)
 }

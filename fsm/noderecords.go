@@ -23,7 +23,7 @@ func NodeRecords(entry []byte) (records []Node) {
 // hasItem looks for a kind of item without decoding the item bodies.
 func hasItem(entry []byte, kind ItemKind) bool {
 	r := canon.NewReader(entry)
-	if r.Byte() == risingVersion {
+	if r.Byte() == raiseLevelVersion {
 		r.Uint()
 	}
 	r.Uint() // cluster time

@@ -2,22 +2,26 @@ package fsm
 
 import "github.com/kvonce/kvonce/internal/canon"
 
-// record is a key with its value. The zero record stands for a key that is absent.
+// record is a key with its value and metadata. The zero record represents an absent key.
 type record struct {
 	key, value           string
 	create, mod, version uint64
-	// deadline is the cluster time from which the key is absent, 0 for never. See also ownedFlag.
+	// deadline is the cluster time at which the key expires, or 0 if it never does. See also
+	// ownedFlag.
 	deadline uint64
 }
 
-// packed holds the canonical bytes of a record, in which it is kept: a key takes little more memory than its bytes.
+// packed is the canonical encoding of a record. Keys are stored in this form to minimize memory
+// overhead.
 type packed string
 
-// keyOverhead is what a key counts against the key space besides its own bytes and its value's.
+// keyOverhead is the number of bytes that each key counts against the key space quota, in addition
+// to the lengths of its key and value.
 const keyOverhead = 96
 
-// appendWith appends the canonical bytes that the record has with a value, which so needn't become a string first.
-func (r *record) appendWith(b, value []byte) []byte {
+// appendWithValue appends the canonical encoding of the record, using value instead of r.value.
+// This avoids converting the value to a string first.
+func (r *record) appendWithValue(b, value []byte) []byte {
 	b = canon.AppendBytes(b, r.key)
 	b = canon.AppendBytes(b, value)
 	for _, n := range [...]uint64{r.create, r.mod, r.version, r.deadline} {
@@ -26,7 +30,7 @@ func (r *record) appendWith(b, value []byte) []byte {
 	return b
 }
 
-// pack checks the canonical bytes of a record.
+// pack validates an encoded record and returns it in packed form.
 func pack(b []byte) (packed, error) {
 	in := canon.NewReader(b)
 	in.Bytes(MaxCommandBytes)
@@ -37,8 +41,8 @@ func pack(b []byte) (packed, error) {
 	return packed(b), in.Done()
 }
 
-// open returns the record, which is the zero one for "".
-func (p packed) open() (r record) {
+// unpack decodes the record. It returns the zero record if p is empty.
+func (p packed) unpack() (r record) {
 	if p == "" {
 		return r
 	}
@@ -50,7 +54,7 @@ func (p packed) open() (r record) {
 	return r
 }
 
-// uint and bytes read what canon has written, and return what follows it.
+// uint decodes a varint written by package canon and returns it with the remaining input.
 func (p packed) uint() (n uint64, rest packed) {
 	for i, shift := 0, 0; ; i, shift = i+1, shift+7 {
 		n |= uint64(p[i]&0x7f) << shift
@@ -67,7 +71,7 @@ func (p packed) bytes() (s string, rest packed) {
 
 // Key implements cow.Canonical.
 func (p packed) Key() string {
-	if n := p[0]; n < 0x80 { // most are short
+	if n := p[0]; n < 0x80 { // fast path: the length fits in one byte
 		return string(p[1 : 1+n])
 	}
 	key, _ := p.bytes()
@@ -81,7 +85,8 @@ func (p packed) Size() uint64 {
 	return keyOverhead + uint64(len(key)) + value
 }
 
-// Deadline implements cow.Canonical. It stands last, behind a byte that ends another number.
+// Deadline implements cow.Canonical. The deadline is the last varint, so Deadline scans backward to
+// the final byte of the preceding varint.
 func (p packed) Deadline() uint64 {
 	i := len(p) - 1
 	for p[i-1] >= 0x80 {
@@ -99,7 +104,7 @@ func (r *record) exists() bool { return r.version > 0 }
 
 func (r *record) expired(now uint64) bool { return r.deadline != 0 && r.deadline <= now }
 
-// keyValue returns the record as a read sees it.
+// keyValue converts the record to the KeyValue that a read returns.
 func (r *record) keyValue(now uint64) KeyValue {
 	kv := KeyValue{Key: []byte(r.key), Value: append([]byte(nil), r.value...), CreateRevision: r.create, ModRevision: r.mod, Version: r.version}
 	if r.deadline != 0 && ownerOf(r.deadline) == 0 {

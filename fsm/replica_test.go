@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// history draws entries of every kind for a handful of clients and keys.
+// history generates random entries of every kind for a small set of clients and keys.
 type history struct {
 	time uint64
 }
@@ -61,7 +61,7 @@ func item(t *rapid.T) Item {
 	case 4:
 		return Item{Kind: ItemKind(rapid.IntRange(32, 63).Draw(t, "later")), Command: []byte("later")}
 	}
-	n := id(t) // clients have the verifier of their number more often than not
+	n := id(t) // a client usually has the verifier that matches its ID
 	g := Group{Client: n, Verifier: verifierOf(n)}
 	for range rapid.IntRange(1, 3).Draw(t, "requests") {
 		q := Request{Seq: rapid.Uint64Range(0, 9).Draw(t, "seq"), Progress: progress(t), Salt: []byte("salt"), Command: command(t).Encode()}
@@ -84,10 +84,10 @@ func command(t *rapid.T) *Command {
 		return &Command{Kind: Transaction, Txn: Txn{Compares: []Compare{{Key: []byte("a"), Relation: Equal, Target: TargetExists, Number: 1}},
 			Then: []Op{op(t), op(t)}, Else: []Op{op(t)}}}
 	}
-	return plain(op(t))
+	return opCommand(op(t))
 }
 
-// call draws a call of the inbox about a handful of messages and fences.
+// call generates a random inbox call for a small set of messages and fencing tokens.
 func call(t *rapid.T) inbox.Call {
 	kind := rapid.SampledFrom([]inbox.Kind{inbox.Process, inbox.Process, inbox.Begin, inbox.Begin, inbox.Extend, inbox.Complete, inbox.Complete, inbox.Abandon,
 		inbox.Resolve, inbox.SetConsumer, inbox.Redrive, inbox.Discard, inbox.Attach,
@@ -146,24 +146,25 @@ func op(t *rapid.T) Op {
 	return Op{Kind: Increment, Key: key, Delta: 1}
 }
 
-// small settings make everything expire and run full soon.
-func small(t testing.TB) *State {
-	return born(t, 0, Change{ClientTTLMin, 1000}, Change{ClientTTL, 3000}, Change{TombstoneSpan, 4000}, Change{MaxTombstones, 2},
+// stateWithLowLimits returns a state with short TTLs and small quotas, so that tests reach them
+// quickly.
+func stateWithLowLimits(t testing.TB) *State {
+	return newInitializedState(t, 0, Change{ClientTTLMin, 1000}, Change{ClientTTL, 3000}, Change{TombstoneSpan, 4000}, Change{MaxTombstones, 2},
 		Change{RemovalsPerEntry, 2}, Change{Window, 4}, Change{MaxClients, 3}, Change{InboxRecords, 4}, Change{InboxDeadLetters, 2},
 		Change{InboxRetention, 3000}, Change{InboxLease, 1000}, Change{MaxClockSkew, 1000})
 }
 
-// Two replicas that are fed the same log are equal, in state and in answers, though one is replaced by what its own
-// snapshot holds every now and then, and copies of the other are alive.
-func TestG6G7ReplicasAreEqualWhateverHappensToThem(t *testing.T) {
+// Two replicas that apply the same log have the same state and responses, even though one is
+// periodically reloaded from its own snapshot and the other has live copies.
+func TestG6G7ReplicasStayEqualAcrossSnapshotsAndCopies(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		a, b, h := small(t), small(t), &history{}
+		a, b, h := stateWithLowLimits(t), stateWithLowLimits(t), &history{}
 		var copies []*State
 		for range rapid.IntRange(1, 40).Draw(rt, "entries") {
 			e := h.entry(rt).Encode(nil)
 			ra, errA := a.Apply(a.index+1, 1, bytes.Clone(e))
 			rb, errB := b.Apply(b.index+1, 1, e)
-			clear(e) // the log's bytes are the log's own
+			clear(e) // the state must not alias the entry's bytes
 			require.Equal(t, errA, errB)
 			require.Equal(t, ra, rb)
 			require.Equal(t, a.Digest(), b.Digest())
@@ -175,19 +176,19 @@ func TestG6G7ReplicasAreEqualWhateverHappensToThem(t *testing.T) {
 			}
 		}
 		require.Equal(t, snapshotOf(t, a), snapshotOf(t, b))
-		require.Equal(t, a.KeySpaceBytes(), b.KeySpaceBytes(), "accounts equal a recount")
+		require.Equal(t, a.KeySpaceBytes(), b.KeySpaceBytes(), "tracked sizes must match recomputed sizes")
 		require.Equal(t, a.clients.AnswerBytes(), b.clients.AnswerBytes())
 		require.Equal(t, a.inbox.Stats(), b.inbox.Stats())
 		for _, c := range copies {
-			require.Equal(t, c.Digest(), restored(t, snapshotOf(t, c)).Digest(), "a copy stays what it was")
+			require.Equal(t, c.Digest(), restored(t, snapshotOf(t, c)).Digest(), "a copy must not change")
 		}
 	})
 }
 
-// Bytes that are no entry give every replica the same error and change nothing but the position in the log.
-func TestPoisonEntriesAreTheSameForAll(t *testing.T) {
+// An undecodable entry gives every replica the same error and changes only the log position.
+func TestUndecodableEntryFailsIdenticallyOnAllReplicas(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		a, b, h := small(t), small(t), &history{}
+		a, b, h := stateWithLowLimits(t), stateWithLowLimits(t), &history{}
 		e := h.entry(rt).Encode(nil)
 		if rapid.Bool().Draw(rt, "random") {
 			e = rapid.SliceOfN(rapid.Byte(), 0, 64).Draw(rt, "bytes")
@@ -211,18 +212,18 @@ func TestPoisonEntriesAreTheSameForAll(t *testing.T) {
 	})
 }
 
-// full returns a state with a record of every kind.
-func full(t testing.TB) *State {
-	w := &world{t: t, s: small(t)}
+// stateWithAllRecordKinds returns a state with a record of every kind.
+func stateWithAllRecordKinds(t testing.TB) *State {
+	w := &world{t: t, s: stateWithLowLimits(t)}
 	a, b := w.register(1), w.register(2)
-	w.request(1, a, 1, 1, plain(put("k", "v")))
-	w.request(2, b, 1, 1, plain(Op{Kind: Put, Key: []byte("ttl"), Value: []byte("v"), TTL: 100_000}))
+	w.request(1, a, 1, 1, opCommand(put("k", "v")))
+	w.request(2, b, 1, 1, opCommand(Op{Kind: Put, Key: []byte("ttl"), Value: []byte("v"), TTL: 100_000}))
 	w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: Node{ID: "n1", Folder: Incarnation{1}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
 		{Kind: ItemClose, Close: Close{Client: b, Verifier: verifierOf(2), First: 1, Unresolved: true}}}})
-	begin := about(inbox.Begin, "m1", "x")
+	begin := messageCall(inbox.Begin, "m1", "x")
 	begin.External, begin.Entity, begin.Sequence = true, "e", 1
 	for _, c := range []*Command{message(begin), message(inbox.Call{Kind: inbox.Complete, Key: message(begin).Inbox.Key, Fence: 1, Result: []byte("r")}, increment("n", 1)),
-		message(about(inbox.Process, "m1", "y"))} {
+		message(messageCall(inbox.Process, "m1", "y"))} {
 		require.Equal(t, NoFailure, w.run(c).Failure)
 	}
 	require.Equal(t, inbox.Stats{Records: 1, Consumers: 1, Entities: 1, Letters: 1, Completed: 1, Fence: 1, Bytes: w.s.inbox.Stats().Bytes}, w.s.inbox.Stats())
@@ -231,12 +232,12 @@ func full(t testing.TB) *State {
 	return w.s
 }
 
-func TestDamagedSnapshotIsRefused(t *testing.T) {
+func TestCorruptSnapshotIsRejected(t *testing.T) {
 	slow.Test(t)
-	s := full(t)
+	s := stateWithAllRecordKinds(t)
 	good := snapshotOf(t, s)
 	require.Equal(t, s.Digest(), restored(t, good).Digest())
-	refuse := func(b []byte, what string, at int) {
+	requireRejected := func(b []byte, what string, at int) {
 		got, err := ReadSnapshot(bytes.NewReader(b))
 		require.Error(t, err, "%s at %d", what, at)
 		require.Nil(t, got, "%s at %d", what, at)
@@ -245,37 +246,37 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 		for bit := range 8 {
 			b := bytes.Clone(good)
 			b[i] ^= 1 << bit
-			refuse(b, "bit flip", i)
+			requireRejected(b, "bit flip", i)
 		}
-		refuse(good[:i], "truncated", i)
+		requireRejected(good[:i], "truncated", i)
 	}
-	refuse(append(bytes.Clone(good), 0), "a byte after the end", len(good))
+	requireRejected(append(bytes.Clone(good), 0), "a byte after the end", len(good))
 }
 
-// A state that was damaged in memory isn't written.
-func TestG6DamagedStateIsNotWritten(t *testing.T) {
-	s := full(t)
+// WriteSnapshot fails if the state was corrupted in memory.
+func TestG6CorruptStateFailsSnapshot(t *testing.T) {
+	s := stateWithAllRecordKinds(t)
 	r := string(s.keys.keys.Get("k"))
 	unsafe.Slice(unsafe.StringData(r), len(r))[strings.Index(r, "v")] ^= 1
 	require.ErrorIs(t, s.WriteSnapshot(io.Discard), ErrCorrupt)
 }
 
-// failing takes n bytes and then fails.
-type failing struct{ n int }
+// failingWriter accepts n bytes and then returns an error.
+type failingWriter struct{ n int }
 
-func (f *failing) Write(b []byte) (int, error) {
+func (f *failingWriter) Write(b []byte) (int, error) {
 	if f.n -= len(b); f.n < 0 {
 		return 0, errors.New("disk full")
 	}
 	return len(b), nil
 }
 
-func TestSnapshotThatCannotBeWrittenFails(t *testing.T) {
-	require.Error(t, full(t).WriteSnapshot(&failing{100}))
+func TestWriteSnapshotReturnsWriterError(t *testing.T) {
+	require.Error(t, stateWithAllRecordKinds(t).WriteSnapshot(&failingWriter{100}))
 }
 
-// What changes while a copy is written out doesn't reach it.
-func TestMutationDoesNotReachAWriterOfACopy(t *testing.T) {
+// Changes to a state do not affect a snapshot that is concurrently written from a copy of it.
+func TestSnapshotOfCopyIsIsolatedFromConcurrentWrites(t *testing.T) {
 	w := newWorld(t)
 	fill(t, w.s, 5000)
 	want := snapshotOf(t, w.s)
@@ -284,20 +285,20 @@ func TestMutationDoesNotReachAWriterOfACopy(t *testing.T) {
 	var got []byte
 	wg.Go(func() { got = snapshotOf(t, copied) })
 	for range 2000 {
-		w.run(plain(increment("n", 1)))
-		w.run(plain(Op{Kind: DeleteRange}))
+		w.run(opCommand(increment("n", 1)))
+		w.run(opCommand(Op{Kind: DeleteRange}))
 	}
 	wg.Wait()
 	require.Equal(t, want, got)
 }
 
-// The budget counts what was removed and nothing else: a replica that has seen a hundred touches, and one that was made
-// from its snapshot and has seen none, remove the same with each entry.
-func TestG7BudgetCountsRemovalsAlone(t *testing.T) {
+// The removal budget counts only actual removals. A replica that has applied 100 touches and a
+// replica loaded from its snapshot must remove the same items in each entry.
+func TestG7RemovalBudgetCountsOnlyRemovals(t *testing.T) {
 	a := newWorld(t, Change{RemovalsPerEntry, 2})
 	id := a.register(1)
 	for n := range 9 {
-		a.run(plain(Op{Kind: Put, Key: []byte{'a' + byte(n)}, TTL: 1500}))
+		a.run(opCommand(Op{Kind: Put, Key: []byte{'a' + byte(n)}, TTL: 1500}))
 	}
 	for range 100 {
 		a.apply(&Entry{Touches: []Touch{{Client: id, Verifier: verifierOf(1)}}})

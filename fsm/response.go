@@ -38,7 +38,7 @@ const (
 	// AccessChanged means that authentication was enabled or disabled after the node chose the
 	// namespace of an Idempotency-Key. Nothing was recorded, and the node must choose again.
 	AccessChanged Failure = 17
-	// EphemeralFull means that the client has as many ephemeral keys as it may.
+	// EphemeralFull means that the client has reached its limit of ephemeral keys.
 	EphemeralFull Failure = 18
 	// LockLost means that the key of a CheckLock does not hold its lock.
 	LockLost Failure = 19
@@ -66,12 +66,13 @@ type Answer struct {
 	Succeeded bool
 	// Ops has one result per executed operation.
 	Ops []OpResult
-	// Inbox is the response to an inbox call, or nil for other commands and rejected calls. If it is
-	// set, the fields above describe the message's transaction, whether that ran now or for an earlier
-	// delivery, and any Failure is recorded with the message.
+	// Inbox is the response to an inbox call, or nil for other commands and rejected calls. If it
+	// is set, the fields above describe the message's transaction, whether that ran now or for an
+	// earlier delivery, and any Failure is recorded with the message.
 	Inbox *inbox.Answer
-	// Sources lists the keys that Ops came from, so that a node can decide who may see them in the
-	// response to a duplicate. It is set only for messages processed with authentication enabled.
+	// Sources lists the keys that the results in Ops came from, so that a node can check the
+	// caller's permissions before it replays them for a duplicate. It is set only for messages
+	// processed with authentication enabled.
 	Sources []Source
 }
 

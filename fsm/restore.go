@@ -9,7 +9,7 @@ import (
 // Restore turns s into the initial state of a new cluster. Keys, messages and settings are kept,
 // and cluster time resumes. Node records are dropped and all clients expire; the outcome of any
 // request that s has not recorded is unknown. Ephemeral keys are deleted, and no lock is granted
-// until those of the old cluster must have expired.
+// until all locks of the old cluster are certain to have expired.
 //
 // With the same name, the new cluster replaces the old one. With a different name it is a clone,
 // which the old cluster's nodes and clients must not follow. See also [State.JumpPending].
@@ -21,16 +21,17 @@ func (s *State) Restore(clusterName string, id Incarnation) {
 	}
 	s.clusterName, s.incarnation, s.entryWall = clusterName, id, s.wall
 	s.nodes = New().nodes
-	s.rise(jumpLevel)
+	s.raiseLevel(jumpLevel)
 	s.clients.Restore(s.time, s.clients.LastID())
 	s.keys.removeAllOwned(s.time)
 	s.locksFrom = s.time + MaxLockTTL
-	s.jumpPending = s.born
+	s.jumpPending = s.initialized
 }
 
-// PauseConsumers pauses all consumers, including those that s has never seen, so that workers cannot
-// repeat the side effects of lost history. Call it only after [State.Restore], which raises the
-// feature level, and on every member: it changes the digest.
+// PauseConsumers pauses all consumers, including those that s has never seen, so that workers
+// cannot repeat side effects whose records were lost in the restore. Call it only after
+// [State.Restore], which raises the feature level. Call it on every member, because it changes the
+// digest.
 func (s *State) PauseConsumers() { s.inbox.SetAllPaused(true) }
 
 // Replaced describes a predecessor: a cluster that was replaced by a restore or recovery.
@@ -52,7 +53,8 @@ func (s *State) Replaces(id Incarnation) (Replaced, bool) {
 // Replaced returns the cluster's predecessors, oldest first.
 func (s *State) Replaced() []Replaced { return s.replaced }
 
-// appendReplaced appends nothing when there are none: a cluster that was never restored has the bytes that the first release gives it.
+// appendReplaced appends the list of predecessors. It appends nothing for an empty list, so a
+// cluster that was never restored keeps the encoding of the first release.
 func appendReplaced(b []byte, list []Replaced) []byte {
 	return canon.AppendLater(b, list, func(x *Replaced, b []byte) []byte {
 		return canon.AppendUint(canon.AppendUint(append(b, x.Cluster[:]...), x.Index), x.Term)
@@ -67,9 +69,10 @@ func decodeReplaced(r *canon.Reader) []Replaced {
 	})
 }
 
-// Established reports whether the cluster has applied an entry of its own. Nodes and clients of
-// a predecessor yield to a restored or recovered cluster only then.
+// Established reports whether the cluster has applied at least one entry that it did not inherit.
+// Nodes and clients of a predecessor accept a restored or recovered cluster as its replacement only
+// once it is established.
 func (s *State) Established() bool {
 	n := len(s.replaced)
-	return s.born && (n == 0 || s.index > s.replaced[n-1].Index)
+	return s.initialized && (n == 0 || s.index > s.replaced[n-1].Index)
 }

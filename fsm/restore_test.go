@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// contents reads what a state's snapshot says of itself.
+// contents writes a snapshot of s and returns its summary.
 func contents(t testing.TB, s *State) *Contents {
 	t.Helper()
 	c, err := ReadContents(bytes.NewReader(snapshotOf(t, s)))
@@ -19,8 +19,8 @@ func contents(t testing.TB, s *State) *Contents {
 	return c
 }
 
-func TestContentsOfASnapshot(t *testing.T) {
-	s := full(t)
+func TestReadContentsSummarizesSnapshotAndDetectsCorruption(t *testing.T) {
+	s := stateWithAllRecordKinds(t)
 	c := contents(t, s)
 	require.Equal(t, s.Digest(), c.Digest)
 	require.Equal(t, []uint64{uint64(s.Keys()), 1, 1, 0, 1}, []uint64{c.Keys, c.Clients, c.Messages, c.Requests, c.DeadLetters})
@@ -28,18 +28,19 @@ func TestContentsOfASnapshot(t *testing.T) {
 		[]any{c.Index, c.Term, c.Time, c.Revision, c.ClusterName, c.Incarnation})
 	snapshot := snapshotOf(t, s)
 	for i := range snapshot {
-		damaged := bytes.Clone(snapshot)
-		damaged[i] ^= 1
-		_, err := ReadContents(bytes.NewReader(damaged))
+		corrupt := bytes.Clone(snapshot)
+		corrupt[i] ^= 1
+		_, err := ReadContents(bytes.NewReader(corrupt))
 		require.Error(t, err, "byte %d", i)
 	}
 }
 
-// Data, answers by key and time stay; nodes, clients and numbers are those of another cluster.
-func TestRestoredState(t *testing.T) {
-	w := &world{t: t, s: full(t)}
+// A restore keeps the data, stored message responses and cluster time. It drops the nodes and
+// clients, and moves the counters past those of the old cluster.
+func TestRestoreKeepsDataAndResetsClusterIdentity(t *testing.T) {
+	w := &world{t: t, s: stateWithAllRecordKinds(t)}
 	a := w.register(3)
-	w.request(3, a, 1, 1, plain(increment("n", 1)))
+	w.request(3, a, 1, 1, opCommand(increment("n", 1)))
 	before, time := contents(t, w.s), w.s.Time()
 	revision := w.s.Revision()
 	w.s.Restore("other", Incarnation{9})
@@ -49,27 +50,29 @@ func TestRestoredState(t *testing.T) {
 	require.Equal(t, before.DataDigest, after.DataDigest)
 	require.NotEqual(t, before.Digest, after.Digest)
 	require.Equal(t, []any{"other", Incarnation{9}, time}, []any{w.s.ClusterName(), w.s.Incarnation(), w.s.Time()})
-	require.GreaterOrEqual(t, w.s.Level(), uint64(jumpLevel), "versions that don't know what ended its clients must not read it")
+	require.GreaterOrEqual(t, w.s.Level(), uint64(jumpLevel), "older versions must not load a restored state")
 	_, known := w.s.Node("n1")
-	require.False(t, known, "or a node with this id couldn't have another folder")
+	require.False(t, known, "node records must be dropped so that an ID can be reused with a new directory")
 
 	require.Equal(t, "2", w.value("n"))
-	require.Equal(t, inbox.Duplicate, w.run(message(about(inbox.Process, "m1", "x"), increment("n", 1))).Inbox.Status)
+	require.Equal(t, inbox.Duplicate, w.run(message(messageCall(inbox.Process, "m1", "x"), increment("n", 1))).Inbox.Status)
 	require.Equal(t, "2", w.value("n"))
-	require.Greater(t, w.run(plain(put("k", "new"))).Revision, revision+leap/2, "a revision that somebody has from the old cluster is of nothing else")
-	granted := w.run(message(about(inbox.Begin, "m2", "x")))
-	require.Greater(t, granted.Inbox.Fence, uint64(leap))
-	require.Greater(t, w.register(4), uint64(leap))
+	require.Greater(t, w.run(opCommand(put("k", "new"))).Revision, revision+fallbackJump/2, "revisions of the old cluster must not be reused")
+	granted := w.run(message(messageCall(inbox.Begin, "m2", "x")))
+	require.Greater(t, granted.Inbox.Fence, uint64(fallbackJump))
+	require.Greater(t, w.register(4), uint64(fallbackJump))
 }
 
-// The other cluster may have gone on, so that what it did later for a client is unknown here. Nothing of it runs again, and answers are still given.
-func TestRestoredClientsHearWhatIsCertain(t *testing.T) {
+// The old cluster may have kept running after the backup, so the outcome of a client's later
+// requests is unknown. The restored cluster executes none of that client's requests, but still
+// replays stored responses.
+func TestRestoredClusterReportsOnlyKnownOutcomes(t *testing.T) {
 	w := newWorld(t)
 	a, expired := w.register(1), w.register(2)
-	w.request(1, a, 1, 1, plain(increment("n", 1)))
-	first := w.request(1, a, 2, 2, plain(increment("n", 1)))
+	w.request(1, a, 1, 1, opCommand(increment("n", 1)))
+	first := w.request(1, a, 2, 2, opCommand(increment("n", 1)))
 	w.apply(&Entry{Items: []Item{{Kind: ItemClose, Close: Close{Client: expired, Verifier: verifierOf(2), First: 1, Unresolved: true}}}})
-	for id := range byte(2) { // a client may be behind by more than one
+	for id := range byte(2) { // a client may miss more than one restore
 		w.s.Restore("test", Incarnation{9, id})
 		w.s = restored(t, snapshotOf(t, w.s))
 		for _, c := range []struct {
@@ -78,7 +81,7 @@ func TestRestoredClientsHearWhatIsCertain(t *testing.T) {
 			outcome               registry.Outcome
 		}{{1, a, 1, registry.Stale, registry.Unknown}, {1, a, 2, registry.Done, registry.Applied}, {1, a, 3, registry.Expired, registry.Unknown},
 			{2, expired, 1, registry.Expired, registry.Unknown}, {7, a, 2, registry.WrongSecret, registry.Refused}} {
-			r := w.request(c.verifier, c.client, c.seq, 1, plain(increment("n", 1)))
+			r := w.request(c.verifier, c.client, c.seq, 1, opCommand(increment("n", 1)))
 			require.Equal(t, []any{c.code, c.outcome}, []any{r.Code, r.Outcome}, "%+v", c)
 			if c.code == registry.Done {
 				require.True(t, r.Replayed)
@@ -92,9 +95,10 @@ func TestRestoredClientsHearWhatIsCertain(t *testing.T) {
 	}
 }
 
-// Whoever takes the place of a cluster says so, in snapshots too. A copy under another name does not.
-func TestPredecessors(t *testing.T) {
-	s := full(t)
+// A restored cluster records its predecessors, and the list survives a snapshot. A clone with a
+// different name has none.
+func TestRestoreRecordsPredecessorsUnlessRenamed(t *testing.T) {
+	s := stateWithAllRecordKinds(t)
 	name, first := s.ClusterName(), s.Incarnation()
 	last := Replaced{first, s.Index(), s.Term()}
 	replaces := func(s *State, id Incarnation) bool { _, ok := s.Replaces(id); return ok }
@@ -111,5 +115,5 @@ func TestPredecessors(t *testing.T) {
 	require.False(t, replaces(other, first) || replaces(other, Incarnation{1}))
 	r := canon.NewReader([]byte{0})
 	decodeReplaced(r)
-	require.ErrorIs(t, r.Err(), canon.ErrNotCanonical, "none has one form")
+	require.ErrorIs(t, r.Err(), canon.ErrNotCanonical, "an empty list must be omitted")
 }

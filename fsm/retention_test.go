@@ -16,7 +16,7 @@ func TestHTTPRetentionAppliesToStoredKeys(t *testing.T) {
 		w := newWorld(t, Change{InboxRecords, 2}, Change{HTTPRetention, x.from})
 		w.apply(&Entry{Rise: x.level})
 		for _, route := range []string{"\x00put", "\x00txn"} {
-			c := about(inbox.Process, "key", "x")
+			c := messageCall(inbox.Process, "key", "x")
 			c.ConsumerKey = inbox.ConsumerKey{Scope: inbox.ScopeHTTP, Name: route}
 			require.Equal(t, inbox.Processed, w.status(message(c)))
 		}

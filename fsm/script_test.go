@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// TestScripts runs testdata/scripts: see testdata/README.md for the commands.
+// TestScripts runs the scripts in testdata/scripts. See testdata/README.md for the script commands.
 func TestScripts(t *testing.T) {
 	require.NotNil(t, flag.Lookup("rewrite"), "datadriven's flag")
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
@@ -23,7 +23,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// script is a world that commands change.
+// script is a world that is driven by script commands.
 type script struct{ world }
 
 func (w *script) command(t *testing.T, d *datadriven.TestData) string {
@@ -33,13 +33,13 @@ func (w *script) command(t *testing.T, d *datadriven.TestData) string {
 		require.Nil(t, bad)
 		return w.show(&Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "script", Settings: s}}}})
 	case "time":
-		w.time = number(t, d, "t")
+		w.time = uintArg(t, d, "t")
 		return w.show(&Entry{}) + fmt.Sprintf("T=%d\n", w.s.Time())
 	case "register":
-		return w.show(&Entry{Items: []Item{{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(number(t, d, "v")), TTL: number(t, d, "ttl")}}}})
+		return w.show(&Entry{Items: []Item{{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(uintArg(t, d, "v")), TTL: uintArg(t, d, "ttl")}}}})
 	case "touch":
-		id := number(t, d, "client")
-		return w.show(&Entry{Touches: []Touch{{Client: id, Verifier: verifierOf(id), Progress: registry.Progress{First: number(t, d, "F")}}}})
+		id := uintArg(t, d, "client")
+		return w.show(&Entry{Touches: []Touch{{Client: id, Verifier: verifierOf(id), Progress: registry.Progress{First: uintArg(t, d, "F")}}}})
 	case "do":
 		return w.show(&Entry{Items: items(t, d)})
 	case "snapshot":
@@ -53,8 +53,8 @@ func (w *script) command(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-// number reads an argument that may be missing.
-func number(t *testing.T, d *datadriven.TestData, name string) (n uint64) {
+// uintArg returns the value of an optional numeric argument, or 0 if it is missing.
+func uintArg(t *testing.T, d *datadriven.TestData, name string) (n uint64) {
 	if d.HasArg(name) {
 		d.ScanArgs(t, name, &n)
 	}
@@ -72,9 +72,10 @@ func changesOf(t *testing.T, d *datadriven.TestData) (list []Change) {
 	return list
 }
 
-// items makes one item for each line of the input, all of one entry. The arguments make it a request of a client.
+// items builds the items of one entry, one per input line. If a client argument is given, they are
+// requests of that client.
 func items(t *testing.T, d *datadriven.TestData) (list []Item) {
-	client, seq, first := number(t, d, "client"), number(t, d, "s"), number(t, d, "F")
+	client, seq, first := uintArg(t, d, "client"), uintArg(t, d, "s"), uintArg(t, d, "F")
 	for line := range strings.Lines(d.Input) {
 		command := parse(t, strings.Fields(line)).Encode()
 		it := Item{Kind: ItemUnregistered, Command: command}
@@ -88,7 +89,8 @@ func items(t *testing.T, d *datadriven.TestData) (list []Item) {
 	return list
 }
 
-// parse reads "put k v [ttl]", "incr k n", "append k v", "delete k", "get k" and "if k v then ... ; else ...".
+// parse parses a script command: "put k v [ttl]", "incr k n", "append k v", "delete k", "get k" or
+// "if k v then ... ; else ...".
 func parse(t *testing.T, f []string) *Command {
 	if f[0] == "if" {
 		rest := strings.SplitN(strings.Join(f[4:], " "), " else ", 2)
@@ -99,7 +101,7 @@ func parse(t *testing.T, f []string) *Command {
 		}
 		return c
 	}
-	return plain(ops(t, strings.Join(f, " "))[0])
+	return opCommand(ops(t, strings.Join(f, " "))[0])
 }
 
 func ops(t *testing.T, text string) (list []Op) {
@@ -130,7 +132,7 @@ var codeNames = map[registry.Code]string{registry.Done: "done", registry.Expired
 
 var outcomeNames = map[registry.Outcome]string{registry.Applied: "applied", registry.NotApplied: "not applied", registry.Refused: "refused", registry.Unknown: "unknown"}
 
-// show applies an entry and tells the results, one a line.
+// show applies an entry and formats its results, one per line.
 func (w *script) show(e *Entry) string {
 	var b strings.Builder
 	for _, r := range w.apply(e) {
@@ -143,14 +145,14 @@ func (w *script) show(e *Entry) string {
 			fmt.Fprintf(&b, " client %d", r.Client.ID)
 		}
 		if r.Bytes != nil {
-			b.WriteString(": " + tell(answerOf(w.t, r)))
+			b.WriteString(": " + formatResponse(responseOf(w.t, r)))
 		}
 		b.WriteString("\n")
 	}
 	return b.String()
 }
 
-func tell(a *Answer) string {
+func formatResponse(a *Answer) string {
 	if a.Failure != NoFailure {
 		return fmt.Sprintf("failure %d, limit %d, %s", a.Failure, a.Limit, a.Detail)
 	}

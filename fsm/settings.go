@@ -53,10 +53,11 @@ const (
 	numSettings
 )
 
-// firstSettings is how many settings the formats began with. One that is added later stands behind them, and its
-// first default is part of the formats: what was written before the setting existed means that
-// value, for ever.
-const firstSettings = int(PageBytes) + 1
+// numRequiredSettings is the number of settings in the original format, which are always encoded.
+// Settings added later follow them and may be omitted. The initial default of such a setting is
+// part of the format and must never change, because data written before the setting existed is read
+// with that value.
+const numRequiredSettings = int(PageBytes) + 1
 
 // SettingInfo describes a setting. Values outside [Min, Max] are rejected. Max is a hard limit that
 // fits the wire protocol.
@@ -117,8 +118,8 @@ var settingInfos = [numSettings]SettingInfo{
 	EphemeralKeys:        {"ephemeral_keys_per_client", 1000, 1, 10_000, "count", "maximum number of ephemeral keys of one client, including the locks that it holds or waits for"},
 }
 
-// since returns the level from which on a setting is known.
-func (s Setting) since() atLevel {
+// minLevel returns the feature level that introduced the setting.
+func (s Setting) minLevel() atLevel {
 	if s >= InboxMemoryBytes {
 		return archiveLevel
 	}
@@ -146,9 +147,9 @@ func formatDefaults() Settings {
 	return s
 }
 
-// unbornSettings returns the settings before the genesis. Those after level 2 have their defaults, so
-// that the encoding leaves them out.
-func unbornSettings() (s Settings) {
+// preGenesisSettings returns the settings of an uninitialized state. Settings added after level 2
+// have their defaults, so that the encoding omits them.
+func preGenesisSettings() (s Settings) {
 	defaults := formatDefaults()
 	copy(s[InboxMemoryBytes:], defaults[InboxMemoryBytes:])
 	return s
@@ -173,8 +174,9 @@ type Change struct {
 	Value   uint64
 }
 
-// ForGenesis returns s without the settings that feature level 1 lacks, which older versions among
-// the founders could not read. See [Settings.AddedBetween].
+// ForGenesis returns s with the settings added after feature level 1 reset to their defaults,
+// because initial members that run an older version could not decode them. See
+// [Settings.AddedBetween].
 func (s Settings) ForGenesis() Settings {
 	for _, c := range s.AddedBetween(1, FeatureLevel) {
 		s[c.Setting] = settingInfos[c.Setting].Default
@@ -182,11 +184,11 @@ func (s Settings) ForGenesis() Settings {
 	return s
 }
 
-// AddedBetween returns the settings that come into existence when the feature level rises, as far
-// as s has values other than their defaults.
+// AddedBetween returns the settings that are added by raising the feature level from from to to and
+// that have non-default values in s.
 func (s Settings) AddedBetween(from, to uint64) (changes []Change) {
 	for i, value := range s {
-		if level := uint64(Setting(i).since()); from < level && level <= to && value != settingInfos[i].Default {
+		if level := uint64(Setting(i).minLevel()); from < level && level <= to && value != settingInfos[i].Default {
 			changes = append(changes, Change{Setting(i), value})
 		}
 	}
@@ -251,22 +253,23 @@ func (s *Settings) inboxLimits() inbox.Limits {
 
 func (s *Settings) append(b []byte) []byte {
 	defaults := formatDefaults()
-	return appendValues(b, s[:], defaults[:], firstSettings)
+	return appendValues(b, s[:], defaults[:], numRequiredSettings)
 }
 
-// decodeSettings demands a value for each of the first settings: a default that was compiled into one node must not
-// decide.
+// decodeSettings decodes settings. Every required setting must be present, so that the result never
+// depends on a default compiled into one node.
 func decodeSettings(r *canon.Reader) (s Settings) {
 	s = formatDefaults()
-	decodeValues(r, s[:], firstSettings)
+	decodeValues(r, s[:], numRequiredSettings)
 	return s
 }
 
-// appendValues appends the first values, and those behind them up to the last that isn't its default. So a setting that
-// nobody has changed alters no bytes and no digest, and versions that know different settings can work together.
-func appendValues(b []byte, values, defaults []uint64, first int) []byte {
+// appendValues appends the required values, followed by the optional values up to the last one that
+// differs from its default. An unchanged optional setting therefore affects neither the encoding
+// nor the digest, which lets versions with different sets of settings work together.
+func appendValues(b []byte, values, defaults []uint64, required int) []byte {
 	n := len(values)
-	for n > first && values[n-1] == defaults[n-1] {
+	for n > required && values[n-1] == defaults[n-1] {
 		n--
 	}
 	b = canon.AppendUint(b, uint64(n))
@@ -276,15 +279,16 @@ func appendValues(b []byte, values, defaults []uint64, first int) []byte {
 	return b
 }
 
-// decodeValues reads what appendValues wrote over the defaults.
-func decodeValues(r *canon.Reader, values []uint64, first int) {
+// decodeValues decodes the output of appendValues into values, which must already hold the
+// defaults.
+func decodeValues(r *canon.Reader, values []uint64, required int) {
 	n := r.Uint()
-	if r.Err() == nil && (n < uint64(first) || n > uint64(len(values))) {
-		r.Fail(fmt.Errorf("found %d settings, but this version supports %d to %d", n, first, len(values)))
+	if r.Err() == nil && (n < uint64(required) || n > uint64(len(values))) {
+		r.Fail(fmt.Errorf("found %d settings, but this version supports %d to %d", n, required, len(values)))
 	}
 	for i := range values[:min(n, uint64(len(values)))] {
 		v := r.Uint()
-		if i >= first && uint64(i) == n-1 && v == values[i] {
+		if i >= required && uint64(i) == n-1 && v == values[i] {
 			r.Fail(canon.ErrNotCanonical)
 		}
 		values[i] = v

@@ -17,20 +17,25 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// A snapshot is the magic and version, then records as (kind, length, bytes): the head first, then the tables in
-// the order of their keys (finished messages in queue order, from feature level 3), then an end
-// record (kind 0) with the number of records and the digest; then the XXH64 of everything before
-// it.
+// snapshotMagic is the magic number and format version at the start of a snapshot. It is followed
+// by records encoded as (kind, length, bytes):
+//   - the head record
+//   - the records of each table in key order (from feature level 3, finished messages are in queue
+//     order)
+//   - an end record (kind 0) with the record count and the digest
+//
+// The snapshot ends with the XXH64 checksum of all preceding bytes.
 const snapshotMagic = "KVONCE\x00\x01"
 
 const (
 	kindEnd = 0
-	// maxRecord bounds a record before it is allocated: the largest answer is below it.
-	maxRecord = 64 * mib
+	// maxRecordBytes limits the size of a record before memory is allocated for it. It exceeds the
+	// size of the largest response.
+	maxRecordBytes = 64 * mib
 )
 
-// errSnapshot is wrapped by every error about the content of a snapshot.
-var errSnapshot = errors.New("snapshot is corrupt")
+// errCorruptSnapshot is wrapped by every error caused by invalid snapshot content.
+var errCorruptSnapshot = errors.New("snapshot is corrupt")
 
 // ErrCorrupt is wrapped by the error of WriteSnapshot when the state does not match its own digest.
 var ErrCorrupt = errors.New("the state in memory is corrupt")
@@ -45,7 +50,8 @@ func (s *State) WriteSnapshot(w io.Writer) error {
 // recordScan calls a function for records until it returns false.
 type recordScan func(func(kind byte, rec cow.Record) bool)
 
-// writeSnapshot writes the given inbox records, and refers to those in the extent.
+// writeSnapshot writes a snapshot that contains the records from inboxRecords and refers to the
+// archived ones by their extent.
 func (s *State) writeSnapshot(w io.Writer, archived inbox.Extent, inboxRecords recordScan) error {
 	out := &snapshotWriter{w: bufio.NewWriterSize(w, 1<<18), sum: xxhash.New()}
 	out.write([]byte(snapshotMagic))
@@ -69,7 +75,7 @@ func (s *State) writeSnapshot(w io.Writer, archived inbox.Extent, inboxRecords r
 	return out.end()
 }
 
-// digestOf returns what a snapshot record adds to the digest.
+// digestOf returns a snapshot record's contribution to the digest.
 func digestOf(kind byte, record []byte) uint64 {
 	switch {
 	case describesExtent(kind):
@@ -83,7 +89,7 @@ func digestOf(kind byte, record []byte) uint64 {
 type snapshotWriter struct {
 	w       *bufio.Writer
 	sum     hash.Hash64
-	head    []byte // scratch for kind and length of a record
+	head    []byte // buffer for a record's kind and length
 	scratch []byte
 	rows    uint64
 	digest  uint64
@@ -94,7 +100,7 @@ func (o *snapshotWriter) write(b []byte) {
 	if o.err != nil {
 		return
 	}
-	_, _ = o.sum.Write(b) // a hash never fails
+	_, _ = o.sum.Write(b) // hash writes never fail
 	_, o.err = o.w.Write(b)
 }
 
@@ -104,7 +110,7 @@ func (o *snapshotWriter) record(kind byte, b []byte) {
 	o.write(b)
 }
 
-// row writes a record of a table. It goes on as long as the writer has no error.
+// row writes a table record. It returns false once a write has failed, which stops the scan.
 func (o *snapshotWriter) row(kind byte, r cow.Record) bool {
 	return o.canonical(kind, r.Append(o.scratch[:0]))
 }
@@ -139,7 +145,8 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	return s, nil
 }
 
-// readRecords gives the head and each record to whoever loads them, and compares checksum and digest at the end.
+// readRecords reads a snapshot, passing the head to loadHead and every other record to load. At the
+// end it verifies the checksum and the digest returned by finish.
 func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, b []byte) error, finish func() (digest uint64, err error)) error {
 	in := openSnapshot(r, loadHead)
 	for in.err == nil {
@@ -150,7 +157,7 @@ func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, 
 			return in.end(b, digest)
 		}
 		in.rows++
-		in.order(kind)
+		in.checkOrder(kind)
 		if in.err == nil {
 			in.check(load(kind, b))
 		}
@@ -158,7 +165,8 @@ func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, 
 	return in.err
 }
 
-// openSnapshot reads up to the first record after the head.
+// openSnapshot reads the magic number and the head, and returns a reader positioned at the next
+// record.
 func openSnapshot(r io.Reader, loadHead func([]byte) error) *snapshotReader {
 	in := &snapshotReader{r: bufio.NewReaderSize(r, 1<<18), sum: xxhash.New()}
 	if magic := in.read(len(snapshotMagic)); in.err == nil && string(magic) != snapshotMagic {
@@ -219,8 +227,8 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 	return fmt.Errorf("unknown record kind %d", kind)
 }
 
-// tables is the order in which the tables stand in a snapshot.
-var tables = [...]byte{inbox.KindBound, inbox.KindSegment,
+// tableOrder lists the record kinds in the order in which they appear in a snapshot.
+var tableOrder = [...]byte{inbox.KindBound, inbox.KindSegment,
 	kindNode, kindAccess, kindLocks, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
 	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity, inbox.KindDeadLetter, inbox.KindPause}
 
@@ -229,13 +237,13 @@ type snapshotReader struct {
 	sum   *xxhash.Digest
 	buf   []byte
 	rows  uint64
-	table int // that of the last row
+	table int // index in tableOrder of the previous row
 	err   error
 }
 
-// order checks that a row stands in the table of the last one or in a later one.
-func (in *snapshotReader) order(kind byte) {
-	at := bytes.IndexByte(tables[in.table:], kind)
+// checkOrder checks that a row belongs to the same table as the previous row, or to a later one.
+func (in *snapshotReader) checkOrder(kind byte) {
+	at := bytes.IndexByte(tableOrder[in.table:], kind)
 	if at < 0 {
 		in.fail(fmt.Sprintf("record of kind %d is out of order", kind))
 		return
@@ -245,7 +253,7 @@ func (in *snapshotReader) order(kind byte) {
 
 func (in *snapshotReader) check(err error) {
 	if in.err == nil && err != nil {
-		in.err = fmt.Errorf("%w: %w", errSnapshot, err)
+		in.err = fmt.Errorf("%w: %w", errCorruptSnapshot, err)
 	}
 }
 
@@ -264,7 +272,7 @@ func (in *snapshotReader) read(n int) []byte {
 		in.check(err)
 		return nil
 	}
-	_, _ = in.sum.Write(b) // a hash never fails
+	_, _ = in.sum.Write(b) // hash writes never fail
 	return b
 }
 
@@ -279,13 +287,13 @@ func (in *snapshotReader) record() (kind byte, b []byte) {
 	switch {
 	case err != nil:
 		in.check(err)
-	case n > maxRecord || length.n > 1 && length.last == 0:
+	case n > maxRecordBytes || length.n > 1 && length.last == 0:
 		in.fail("record length is too large or not canonical")
 	}
-	return kind, in.read(int(min(n, maxRecord)))
+	return kind, in.read(int(min(n, maxRecordBytes)))
 }
 
-// byteReader reads single bytes through the checksum.
+// byteReader reads a snapshot one byte at a time and includes the bytes in the checksum.
 type byteReader struct {
 	in   *snapshotReader
 	n    int
@@ -303,12 +311,12 @@ func (b *byteReader) ReadByte() (byte, error) {
 	return b.last, nil
 }
 
-// end checks the counts, the digest and the checksum, and that nothing follows.
+// end verifies the record count, digest and checksum, and checks that there is no trailing data.
 func (in *snapshotReader) end(b []byte, digest uint64) error {
 	r := canon.NewReader(b)
 	rows := r.Uint()
-	said := r.Fixed(8)
-	if r.Done() != nil || rows != in.rows || binary.BigEndian.Uint64(said) != digest {
+	storedDigest := r.Fixed(8)
+	if r.Done() != nil || rows != in.rows || binary.BigEndian.Uint64(storedDigest) != digest {
 		in.fail("record count or digest mismatch")
 	}
 	want := in.sum.Sum64()

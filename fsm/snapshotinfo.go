@@ -14,7 +14,8 @@ type Contents struct {
 	Incarnation Incarnation
 	// Index and Term identify the last entry in the snapshot.
 	Index, Term uint64
-	// Time is cluster time and Wall the highest wall time of a leader, in milliseconds.
+	// Time is the cluster time and Wall is the highest wall time of any leader, both in
+	// milliseconds.
 	Time, Wall uint64
 	// Revision is the key space revision, and Level is the feature level.
 	Revision, Level uint64

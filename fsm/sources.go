@@ -11,7 +11,7 @@ const sourcesLevel = 3
 // sourcesMarker is the first byte of a response that lists its sources. No Failure has this value.
 const sourcesMarker = 0xff
 
-// Source is a key, or a range of keys, that an operation result reveals something about.
+// Source is a key or key range about which an operation's result reveals information.
 type Source struct {
 	Key []byte
 	// Range reports that the source extends to End, exclusive, or to the last key if End is empty.
@@ -19,8 +19,8 @@ type Source struct {
 	End   []byte
 }
 
-// sourcesOf returns the sources to store with the response to a message. They take memory for as
-// long as the result is retained, so they are stored only where a permission check will use them.
+// sourcesOf returns the sources to store with a message's response. They use memory for as long as
+// the result is retained, so they are stored only if a permission check will need them.
 func (s *State) sourcesOf(c *Command, succeeded bool) (list []Source) {
 	if s.Level() < sourcesLevel || !s.Access().Enabled || c.Inbox.Scope != inbox.ScopeUser {
 		return nil

@@ -8,43 +8,43 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// maxStep is the most by which one entry moves cluster time, in milliseconds.
+// maxStep is the maximum amount by which one entry advances cluster time, in milliseconds.
 const maxStep = 2 * second
 
 // State is the replicated state. Create it with [New] and change it with [State.Apply]. It is not
 // safe for concurrent use, even for reads, but any number of goroutines may read a [State.Copy].
 type State struct {
-	index, term uint64 // of the last entry applied
-	time, wall  uint64 // milliseconds: cluster time, highest wall time of a leader
-	entryWall   uint64 // wall time of the entry that is being applied
-	born        bool   // the genesis was applied
+	index, term uint64 // position of the last applied entry
+	time, wall  uint64 // cluster time and highest leader wall time, in milliseconds
+	entryWall   uint64 // wall time of the entry being applied
+	initialized bool   // genesis has been applied
 	jumpPending bool   // see JumpPending
 	clusterName string
 	incarnation Incarnation
 	settings    Settings
-	replaced    []Replaced // clusters whose place this one took, oldest first
-	rises       []Rise     // of the feature level, oldest first
-	oldSettings *Settings  // while a command that changes them is evaluated
+	replaced    []Replaced // predecessor clusters, oldest first
+	rises       []Rise     // feature level history, oldest first
+	oldSettings *Settings  // saved for rollback while a settings change is evaluated
 	access      accessState
-	oldAccess   *accessState // likewise
+	oldAccess   *accessState // saved for rollback while an access change is evaluated
 	nodes       *cow.Table[string, *Node]
 	keys        keyspace
 	locksFrom   uint64 // cluster time before which no lock is granted; 0 unless restored
 	caller      uint64 // the registered client whose command is being evaluated, if any
 	clients     *registry.Registry
 	inbox       *inbox.Inbox
-	call        inbox.Call     // of the command that is being evaluated
-	message     inbox.Decision // on that call
-	reader      canon.Reader   // of that command
-	scratch     []byte         // for answers
+	call        inbox.Call     // inbox call of the command being evaluated
+	message     inbox.Decision // pending decision for call
+	reader      canon.Reader   // reused to decode commands
+	scratch     []byte         // buffer for encoding responses
 
-	expired [kindAccess + 1]uint64 // by kind, see Expired
+	expired [kindAccess + 1]uint64 // expiry counts by record kind; see Expired
 }
 
 // New returns the empty state that a cluster starts from.
 func New() *State {
 	return &State{
-		settings: unbornSettings(),
+		settings: preGenesisSettings(),
 		access:   newAccessState(&access.Rules{}),
 		nodes:    cow.NewTable[string, *Node](kindNode, func(a, b string) bool { return a < b }),
 		keys:     newKeyspace(),
@@ -75,12 +75,12 @@ func (s *State) Time() uint64 { return s.time }
 func (s *State) Wall() uint64 { return s.wall }
 
 // Born reports whether genesis has been applied. Until then, other commands fail with NotReady.
-func (s *State) Born() bool { return s.born }
+func (s *State) Born() bool { return s.initialized }
 
-// ClusterName returns the name given at genesis.
+// ClusterName returns the name that the cluster was initialized with.
 func (s *State) ClusterName() string { return s.clusterName }
 
-// Incarnation returns the id of the cluster.
+// Incarnation returns the cluster's ID.
 func (s *State) Incarnation() Incarnation { return s.incarnation }
 
 // Settings returns the settings.
@@ -101,10 +101,10 @@ func (s *State) Registry() *registry.Registry { return s.clients }
 // Inbox returns the message inbox. The caller must not modify it.
 func (s *State) Inbox() *inbox.Inbox { return s.inbox }
 
-// Node returns the record of a node.
+// Node returns the record of the node with the given ID, and reports whether it exists.
 func (s *State) Node(id string) (*Node, bool) { return s.nodes.Get(id) }
 
-// EachNode calls f for the node records in order of their ids until f returns false.
+// EachNode calls f for each node record in ID order, until f returns false.
 func (s *State) EachNode(f func(*Node) bool) { s.nodes.Scan(f) }
 
 // Read returns a key and reports whether it exists and has not expired.
@@ -139,7 +139,8 @@ func (s *State) Digest() uint64 {
 	return s.locksDigest() + s.clients.Digest() + s.inbox.Digest() + s.keys.keys.Sum() + s.nodes.Sum() + s.access.sum + cow.Hash(kindHead, s.appendHead(nil))
 }
 
-// appendHead appends what isn't in a table: clock, counters, genesis, settings, feature level and the clusters before.
+// appendHead appends the state that is not stored in a table: clocks, counters, genesis data,
+// settings, feature level history and predecessor clusters.
 func (s *State) appendHead(b []byte) []byte {
 	for _, n := range [...]uint64{s.time, s.wall, s.keys.revision, s.clients.LastID()} {
 		b = canon.AppendUint(b, n)

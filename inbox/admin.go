@@ -1,18 +1,19 @@
 package inbox
 
-// resolve ends an uncertain message by an operator's word. It takes a new fence, so that no worker of before can finish.
+// resolve applies an operator's verdict to an uncertain message. It issues a new fencing token, so
+// that no earlier worker can complete the message.
 func (x *call) resolve() Decision {
 	r, ok := x.b.record(&x.Key)
 	switch {
 	case !ok:
-		return problem(&Problem{NotFound, 0, "message_key"})
+		return reject(&Problem{NotFound, 0, "message_key"})
 	case r.State != Uncertain && !r.External || r.State.terminal():
-		return problem(&Problem{NotResolvable, 0, "state"})
-	case x.at.Time < r.Lease: // whoever holds it may still finish it
-		return problem(&Problem{NotResolvable, r.Lease, "lease"})
+		return reject(&Problem{NotResolvable, 0, "state"})
+	case x.at.Time < r.Lease: // the lease holder may still complete the message
+		return reject(&Problem{NotResolvable, r.Lease, "lease"})
 	}
 	if uint64(len(x.Result)) > x.lim.ResultBytes {
-		return problem(&Problem{ResultTooLarge, x.lim.ResultBytes, "result"})
+		return reject(&Problem{ResultTooLarge, x.lim.ResultBytes, "result"})
 	}
 	next := *r
 	next.Since, next.Fence, next.Owner = x.at.Time, x.b.fence+1, [16]byte{}
@@ -20,50 +21,50 @@ func (x *call) resolve() Decision {
 	switch x.Verdict {
 	case WasApplied:
 		next.State, next.Succeeded, next.Result = Completed, true, clone(x.Result)
-		x.follow(&next, &c)
+		x.advanceEntity(&next, &c)
 	case WasNotApplied:
 		next.State = Released
-		next.unsent()
+		next.clearExternal()
 	case GivenUp:
 		next.State = Dead
-		d := x.bury(&next, ReasonResolved, c)
+		d := x.deadLetterRejected(&next, ReasonResolved, c)
 		d.Answer.Status = Changed
 		return d
 	}
-	return answered(of(Changed, &next)).with(c)
+	return respond(responseFor(Changed, &next)).with(c)
 }
 
 func (x *call) setConsumer() Decision {
-	was, known := x.consumer, x.consumer != nil
+	old, known := x.consumer, x.consumer != nil
 	if !known && !x.Declared {
-		return answered(Answer{Status: Changed})
+		return respond(Answer{Status: Changed})
 	}
 	if !known && uint64(x.b.consumers.Len()) >= x.lim.Consumers {
-		return problem(&Problem{Full, x.lim.Consumers, "inbox_consumers"})
+		return reject(&Problem{Full, x.lim.Consumers, "inbox_consumers"})
 	}
-	next := &Consumer{ConsumerKey: x.ConsumerKey, Declared: x.Declared, Spans: x.lim.spans(x.Scope)}
+	next := &Consumer{ConsumerKey: x.ConsumerKey, Declared: x.Declared, Spans: x.lim.defaultSpans(x.Scope)}
 	if x.Declared {
-		next.Spans = x.Spans.filled(x.lim.spans(x.Scope).Retention)
+		next.Spans = x.Spans.withDefaults(x.lim.defaultSpans(x.Scope).Retention)
 		if p := next.Spans.check(); p != nil {
-			return problem(p)
+			return reject(p)
 		}
 	}
-	if known && *was == *next {
-		return answered(Answer{Status: Changed})
+	if known && *old == *next {
+		return respond(Answer{Status: Changed})
 	}
-	return answered(Answer{Status: Changed}).with(Change{consumer: next})
+	return respond(Answer{Status: Changed}).with(Change{consumer: next})
 }
 
-// spans returns those of a consumer that nobody declared.
-func (l *Limits) spans(s Scope) Spans {
+// defaultSpans returns the retention periods of an undeclared consumer in scope s.
+func (l *Limits) defaultSpans(s Scope) Spans {
 	if s == ScopeHTTP {
-		return Spans{}.filled(l.HTTPRetention)
+		return Spans{}.withDefaults(l.HTTPRetention)
 	}
-	return Spans{}.filled(l.Retention)
+	return Spans{}.withDefaults(l.Retention)
 }
 
-// filled returns the spans with what was left open.
-func (s Spans) filled(retention uint64) Spans {
+// withDefaults returns s with its unset retention periods replaced by their defaults.
+func (s Spans) withDefaults(retention uint64) Spans {
 	if s.Retention == 0 {
 		s.Retention = retention
 	}
@@ -76,7 +77,8 @@ func (s Spans) filled(retention uint64) Spans {
 	return s
 }
 
-// check refuses spans under which a message that comes again could be taken for a new one.
+// check rejects retention periods that are out of range, or so short that a redelivered message
+// could be mistaken for a new one.
 func (s *Spans) check() *Problem {
 	switch {
 	case s.Retention == 0 || s.Retention > MaxSpan:
@@ -101,47 +103,48 @@ func (x *call) deadLetter() (*DeadLetter, *Problem) {
 	return d, nil
 }
 
-// redrive hands a dead letter out under a new message key, once: the same request again gets the same answer.
+// redrive releases a dead letter for republishing under a new message key. A dead letter can be
+// redriven only once; a retry of the same request gets the same response.
 func (x *call) redrive() Decision {
 	d, p := x.deadLetter()
 	if p != nil {
-		return problem(p)
+		return reject(p)
 	}
 	if d.Retried {
-		return problem(&Problem{KeyTaken, 0, DetailRetried})
+		return reject(&Problem{KeyTaken, 0, DetailRetried})
 	}
 	a := Answer{Status: Changed, Payload: d.Payload, PayloadBytes: d.PayloadBytes}
 	if d.Redrive != "" {
 		if d.Redrive != x.RedriveKey || d.Redriven != x.NewMessage {
-			return problem(&Problem{KeyTaken, 0, "redrive_key"})
+			return reject(&Problem{KeyTaken, 0, "redrive_key"})
 		}
-		return answered(a)
+		return respond(a)
 	}
 	if _, taken := x.b.record(&Key{x.ConsumerKey, x.NewMessage}); taken {
-		return problem(&Problem{KeyTaken, 0, "new_message_key"})
+		return reject(&Problem{KeyTaken, 0, "new_message_key"})
 	}
 	next := *d
 	next.Redriven, next.Redrive, next.RedrivenAt = x.NewMessage, x.RedriveKey, x.at.Time
-	return answered(a).with(Change{letter: &next})
+	return respond(a).with(Change{letter: &next})
 }
 
 func (x *call) discard() Decision {
 	d, p := x.deadLetter()
 	if p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	return answered(Answer{Status: Changed}).with(Change{discard: &letterKey{d.Key, d.Fingerprint}})
+	return respond(Answer{Status: Changed}).with(Change{discard: &letterKey{d.Key, d.Fingerprint}})
 }
 
 func (x *call) attach() Decision {
 	d, p := x.deadLetter()
 	if p != nil {
-		return problem(p)
+		return reject(p)
 	}
 	next := *d
 	x.keepPayload(&next)
 	if p := x.checkByteQuotas(uint64(len(next.Payload)-len(d.Payload)), true); p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	return answered(Answer{Status: Changed}).with(Change{letter: &next})
+	return respond(Answer{Status: Changed}).with(Change{letter: &next})
 }

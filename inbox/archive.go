@@ -8,12 +8,14 @@ import (
 )
 
 // Archive stores finished records outside the inbox. It may also hold records that an inbox has
-// removed or not yet archived; the inbox's [Extent] tells which ones are live.
+// already removed or has not yet marked as archived; the inbox's [Extent] determines which ones are
+// live.
 type Archive interface {
 	// Find returns the record of a message that lies within the extent, or nil if there is none.
 	Find(k Key, live Extent) (*Record, error)
-	// Read returns a queue's records in order, from a place up to a cluster time, exclusive. It
-	// stops before their [Record.Size] exceeds maxBytes, but returns at least one if there is any.
+	// Read returns a queue's records in order, starting at from and ending before cluster time
+	// before. It limits their total [Record.Size] to maxBytes, but returns at least one record if
+	// any exists.
 	Read(q Queue, from Place, before, maxBytes uint64) ([]*Record, error)
 }
 
@@ -50,8 +52,8 @@ func mustRead(err error) {
 	}
 }
 
-// Queue identifies the completed or the stale records of a consumer. They are ordered by [Place],
-// and expire in that order.
+// Queue identifies either the completed or the stale records of one consumer. The records are
+// ordered by [Place] and expire in that order.
 type Queue struct {
 	ConsumerKey
 	State State
@@ -99,7 +101,8 @@ func (r *Record) Precedes(o *Record) bool { return r.older(o) }
 // Size returns the number of bytes that the record counts against quotas.
 func (r *Record) Size() uint64 { return r.size() }
 
-// WithoutResult returns the record as it is after its result retention, or r if it has no result.
+// WithoutResult returns a copy of the record with its result dropped, as happens when the result
+// retention expires. It returns r itself if r has no result.
 func (r *Record) WithoutResult() *Record {
 	if !r.hasResult() {
 		return r
@@ -109,14 +112,14 @@ func (r *Record) WithoutResult() *Record {
 	return &next
 }
 
-// DecodeArchived decodes what [Record.AppendValue] appended for the finished message with key k.
+// DecodeArchived decodes the output of [Record.AppendValue] for the finished message with key k.
 // The record does not alias value.
 func DecodeArchived(k Key, value []byte) (*Record, error) {
 	in := canon.NewReader(value)
 	return checkFinished(decodeValue(k, in), in)
 }
 
-// DecodeFinished decodes what [Record.Append] appended for a finished message.
+// DecodeFinished decodes the output of [Record.Append] for a finished message.
 func DecodeFinished(record []byte) (*Record, error) {
 	in := canon.NewReader(record)
 	return checkFinished(decodeRecord(in), in)

@@ -2,16 +2,17 @@ package inbox
 
 import "github.com/kvonce/kvonce/internal/cow"
 
-// Archived records wait in lanes of their own, next to those named by an expiry kind. Only the
-// first record of each is known: the one at a cursor.
+// A lane is one of a consumer's expiry queues. Items in memory use the lane numbered by their
+// expiry kind, and archived records use the additional lanes below. Only the first record of an
+// archived lane is tracked, by a segment cursor.
 const (
 	laneCompleted = KindDeadLetter + 1 + iota
 	laneStale
 	laneArchivedResult
 )
 
-// Limits of the read-ahead: per read, for a single record that is not due yet, and on the number of
-// cursors that keep theirs from one entry to the next.
+// Read-ahead limits: the bytes per read, the size of a single record that stays cached before it
+// expires, and the number of readers kept from one log entry to the next.
 const (
 	maxReadAhead   = 128 << 10
 	maxKeptAhead   = 16 << 10
@@ -25,19 +26,19 @@ func (b *Inbox) ExpireInOrder() {
 		return
 	}
 	b.inOrder, b.heads = true, cow.NewIndex(head.less)
-	b.firsts.Ascend(waiting{}, func(w waiting) bool {
+	b.firsts.Ascend(expiryItem{}, func(w expiryItem) bool {
 		b.heads.Add(b.headOf(w))
 		return true
 	})
 }
 
-// dueKind returns what happens to the first item of a lane when it is due.
-func (b *Inbox) dueKind(w waiting) byte {
+// dueKind returns the kind of expiry event that occurs when the first item of a lane is due.
+func (b *Inbox) dueKind(w expiryItem) byte {
 	switch w.kind {
 	case laneCompleted, laneStale:
 		return KindRecord
 	case KindResult, laneArchivedResult:
-		if b.inOrder && b.span(w.ConsumerKey, KindResult) == b.span(w.ConsumerKey, KindRecord) {
+		if b.inOrder && b.retentionFor(w.ConsumerKey, KindResult) == b.retentionFor(w.ConsumerKey, KindRecord) {
 			return KindRecord
 		}
 		return KindResult
@@ -45,13 +46,14 @@ func (b *Inbox) dueKind(w waiting) byte {
 	return w.kind
 }
 
-// dueItem returns the item that a head stands for. Several lanes hold records, and which one holds
-// a record depends on what this node has archived, so ties are broken by message key.
-func (b *Inbox) dueItem(h head) (waiting, bool) {
+// dueItem returns the item to expire for h. Records are spread over several lanes, depending on
+// what this node has archived, so ties are broken by message key to keep the order the same on all
+// nodes.
+func (b *Inbox) dueItem(h head) (expiryItem, bool) {
 	if !b.inOrder || h.kind != KindRecord {
 		return b.first(h.ConsumerKey, h.lane)
 	}
-	var least waiting
+	var least expiryItem
 	for _, lane := range [...]byte{KindRecord, KindResult, laneCompleted, laneStale} {
 		w, ok := b.first(h.ConsumerKey, lane)
 		if ok && b.dueKind(w) == KindRecord && (least.kind == 0 || w.less(least)) {
@@ -61,7 +63,7 @@ func (b *Inbox) dueItem(h head) (waiting, bool) {
 	return least, least.kind != 0
 }
 
-func (s *segment) firstWaiting() waiting {
+func (s *segment) firstWaiting() expiryItem {
 	lane := byte(laneCompleted)
 	if s.State == Stale {
 		lane = laneStale
@@ -69,43 +71,45 @@ func (s *segment) firstWaiting() waiting {
 	return s.waitingAt(s.first, lane, s.records)
 }
 
-func (s *segment) firstResultWaiting() waiting {
+func (s *segment) firstResultWaiting() expiryItem {
 	return s.waitingAt(s.firstResult, laneArchivedResult, s.results)
 }
 
-func (s *segment) waitingAt(p Place, lane byte, count uint64) waiting {
+func (s *segment) waitingAt(p Place, lane byte, count uint64) expiryItem {
 	if count == 0 {
-		return waiting{}
+		return expiryItem{}
 	}
-	return waiting{ConsumerKey: s.ConsumerKey, kind: lane, base: p.Since, id: p.Message}
+	return expiryItem{ConsumerKey: s.ConsumerKey, kind: lane, base: p.Since, id: p.Message}
 }
 
-// moveFirst changes the first item of a lane. The zero waiting stands for an empty lane.
-func (b *Inbox) moveFirst(was, next waiting) {
+// moveFirst changes the first item of a lane from old to next. A zero expiryItem represents an
+// empty lane.
+func (b *Inbox) moveFirst(old, next expiryItem) {
 	switch {
-	case was == next:
-	case was.kind == 0:
+	case old == next:
+	case old.kind == 0:
 		b.addFirst(next)
 	case next.kind == 0:
-		b.removeFirst(was)
+		b.removeFirst(old)
 	default:
-		b.replaceFirst(was, next)
+		b.replaceFirst(old, next)
 	}
 }
 
-// removeArchived removes the first record of a segment. Its row stays until the node cleans up.
+// removeArchived removes the first record of a segment. The row stays in the archive until the node
+// deletes obsolete rows.
 func (b *Inbox) removeArchived(q Queue) {
 	s := b.segmentCopy(q)
 	rows := b.reader(q, false)
-	r := s.asRead(rows.take(s.first))
+	r := s.visibleRecord(rows.take(s.first))
 	s.records, s.bytes, s.sum = s.records-1, s.bytes-r.size(), s.sum-b.hash(r)
 	if s.records > 0 {
-		s.first = rows.following(func(*Record) bool { return true })
+		s.first = rows.nextMatch(func(*Record) bool { return true })
 	} else if s.bytes != 0 || s.sum != 0 {
 		mustRead(q.corrupt("its records do not add up to the stored totals"))
 	}
 	if r.hasResult() {
-		s.passResult(rows)
+		s.advanceResultCursor(rows)
 	}
 	b.setSegment(s)
 	b.account(q, -1, -int64(r.size()))
@@ -121,17 +125,17 @@ func (b *Inbox) dropArchivedResult(k ConsumerKey) {
 	next := r.WithoutResult()
 	freed := r.size() - next.size()
 	s.bytes, s.sum = s.bytes-freed, s.sum-b.hash(r)+b.hash(next)
-	s.passResult(rows)
+	s.advanceResultCursor(rows)
 	b.setSegment(s)
 	b.account(q, 0, -int64(freed))
 	b.expiredBytes += freed
 }
 
-// passResult moves the result cursor past the row that was just taken.
-func (s *segment) passResult(rows *rowReader) {
+// advanceResultCursor moves the result cursor past the row that was just consumed.
+func (s *segment) advanceResultCursor(rows *rowReader) {
 	s.firstResult = Place{}
 	if s.results--; s.results > 0 {
-		s.firstResult = rows.following((*Record).hasResult)
+		s.firstResult = rows.nextMatch((*Record).hasResult)
 	}
 }
 
@@ -144,14 +148,15 @@ func (b *Inbox) hash(r *Record) uint64 {
 // inbox was created or loaded. It is not replicated.
 func (b *Inbox) ExpiredArchiveBytes() uint64 { return b.expiredBytes }
 
-// TrimReadAhead limits the rows that [Inbox.RemoveDue] has read ahead. Call it after each entry.
+// TrimReadAhead limits the memory used by rows that [Inbox.RemoveDue] has read ahead. Call it after
+// each log entry.
 func (b *Inbox) TrimReadAhead() {
 	if b.ahead != nil && len(b.ahead.readers) > maxKeptReaders {
 		b.ahead = nil
 	}
 }
 
-// readAhead is the working memory of expiry. Copies of the inbox do not share it.
+// readAhead caches archive rows that expiry will need next. Copies of the inbox do not share it.
 type readAhead struct {
 	readers map[cursorKey]*rowReader
 	scratch []byte
@@ -163,8 +168,8 @@ type cursorKey struct {
 	results bool
 }
 
-// rowReader reads ahead of a cursor. Its reads grow as they are used up, so the memory of all
-// readers stays proportional to what was removed.
+// rowReader prefetches the rows after a cursor. Its read size grows as rows are consumed, so the
+// total memory of all readers stays proportional to the amount of data removed.
 type rowReader struct {
 	inbox     *Inbox
 	queue     Queue
@@ -198,8 +203,9 @@ func (x *rowReader) take(at Place) *Record {
 	return r
 }
 
-// following returns the place of the next row that matches. The totals say that there is one.
-func (x *rowReader) following(match func(*Record) bool) Place {
+// nextMatch returns the place of the next row that satisfies match. The segment's totals guarantee
+// that one exists.
+func (x *rowReader) nextMatch(match func(*Record) bool) Place {
 	if len(x.rows) == 0 {
 		x.rows = x.read(x.taken.Next())
 	}

@@ -34,7 +34,7 @@ func (b *Inbox) Archivable(now uint64) (records []*Record) {
 	if !b.inOrder {
 		return nil
 	}
-	for _, index := range [...]*cow.Index[*Record]{b.byState, b.waiting.of(KindResult)} {
+	for _, index := range [...]*cow.Index[*Record]{b.byState, b.expiring.of(KindResult)} {
 		index.Ascend(&Record{}, func(r *Record) bool {
 			if r.State.finished() && r.Since < now {
 				records = append(records, r)
@@ -46,8 +46,8 @@ func (b *Inbox) Archivable(now uint64) (records []*Record) {
 	return records
 }
 
-// SplitBatch splits records that are ordered by time after the millisecond in which either limit is
-// reached.
+// SplitBatch splits time-ordered records into a first batch and the rest. The batch ends with the
+// millisecond in which either limit is reached, so records with the same timestamp stay together.
 func SplitBatch(records []*Record, maxRecords, maxBytes uint64) (batch, rest []*Record) {
 	var bytes uint64
 	for i, r := range records {
@@ -59,19 +59,20 @@ func SplitBatch(records []*Record, maxRecords, maxBytes uint64) (batch, rest []*
 	return records, nil
 }
 
-// BoundAfter returns the bound of an inbox that has archived a batch, which must not be empty.
+// BoundAfter returns the [Extent.Bound] that results from archiving batch, which must not be empty.
 func BoundAfter(batch []*Record) uint64 { return batch[len(batch)-1].Since + 1 }
 
-// MarkArchived frees the memory of a batch that is durably in the archive. The batch must be the
-// next whole milliseconds of what [Inbox.Archivable] returned, for this inbox or an earlier copy.
+// MarkArchived frees the memory of a batch that has been durably written to the archive. The batch
+// must hold the oldest remaining records that [Inbox.Archivable] returned for this inbox or an
+// earlier copy, and must not split a millisecond.
 func (b *Inbox) MarkArchived(batch []*Record) {
 	changes := segmentChanges{}
 	for _, captured := range batch {
 		sum := b.records.Sum()
 		r, found := b.records.Delete(&captured.Key)
 		switch {
-		case !found: // it has expired since
-		case r.Since != captured.Since || r.State != captured.State: // and its key was reused
+		case !found: // expired after the batch was taken
+		case r.Since != captured.Since || r.State != captured.State: // expired, and its key was reused
 			b.records.Set(&r.Key, r)
 		default:
 			b.unindexRecord(r)
@@ -102,7 +103,8 @@ func (c *segmentChanges) of(b *Inbox, q Queue) *segment {
 	return s
 }
 
-// segmentCopy returns a queue's segment for modification. It is empty if there is none.
+// segmentCopy returns a modifiable copy of a queue's segment, or an empty segment if the queue has
+// none.
 func (b *Inbox) segmentCopy(q Queue) *segment {
 	if s, ok := b.extent.segment(q); ok {
 		return new(*s)
@@ -110,15 +112,15 @@ func (b *Inbox) segmentCopy(q Queue) *segment {
 	return &segment{Queue: q}
 }
 
-// setSegment stores a segment, or removes it if it is empty, and updates when its records are due.
+// setSegment stores a segment, or removes it if it is empty, and updates the expiry index.
 func (b *Inbox) setSegment(next *segment) {
-	was, ok := b.extent.segment(next.Queue)
+	old, ok := b.extent.segment(next.Queue)
 	if !ok {
-		was = &segment{Queue: next.Queue}
+		old = &segment{Queue: next.Queue}
 	}
-	b.extent.replace(was, next)
-	b.moveFirst(was.firstWaiting(), next.firstWaiting())
-	b.moveFirst(was.firstResultWaiting(), next.firstResultWaiting())
+	b.extent.replace(old, next)
+	b.moveFirst(old.firstWaiting(), next.firstWaiting())
+	b.moveFirst(old.firstResultWaiting(), next.firstResultWaiting())
 }
 
 // record returns the record of a message, from memory or the archive.
@@ -132,7 +134,7 @@ func (b *Inbox) record(k *Key) (*Record, bool) {
 		return nil, false
 	}
 	s, _ := b.extent.segment(row.Queue())
-	return s.asRead(row), true
+	return s.visibleRecord(row), true
 }
 
 // LoadExtent gives an inbox the archived records that its snapshot refers to. Call it once, after

@@ -31,7 +31,8 @@ const (
 	Discard Kind = 72
 	// Attach adds the payload to a dead letter that has none.
 	Attach Kind = 73
-	// Release gives up a grant that may have had an external side effect, as if its lease had expired.
+	// Release releases a grant that may have had an external side effect, as if its lease had
+	// expired.
 	Release Kind = 74
 	// Retry readmits the key of a message that a worker rejected.
 	Retry Kind = 75
@@ -58,7 +59,8 @@ const (
 type Call struct {
 	Kind Kind
 	Key
-	// Fingerprint identifies the content. In a call about a dead letter, it selects the letter.
+	// Fingerprint identifies the message's content. In a call about a dead letter, it selects the
+	// dead letter.
 	Fingerprint string
 	// Fence is the fencing token that Begin returned.
 	Fence uint64
@@ -73,7 +75,7 @@ type Call struct {
 	// Entity and Sequence order the messages of one entity.
 	Entity   string
 	Sequence uint64
-	// Correlation is a label for logs.
+	// Correlation is a correlation ID for logs.
 	Correlation string
 	// Result is stored and returned for every duplicate.
 	Result []byte
@@ -83,8 +85,8 @@ type Call struct {
 	NotSent bool
 	// GiveUp, for Abandon, permanently rejects the message and dead-letters it.
 	GiveUp bool
-	// Reason is the explanation stored in a dead letter. For Abandon and Release, a non-empty reason
-	// also counts as a failure; see [Limits.TrackFailures].
+	// Reason is the explanation stored in a dead letter. For Abandon and Release, a non-empty
+	// reason also counts as a failure; see [Limits.TrackFailures].
 	Reason string
 	// Verdict is the resolution, for Resolve.
 	Verdict Verdict
@@ -98,8 +100,9 @@ type Call struct {
 	NewMessage, RedriveKey string
 }
 
-// Fields of a call, as bits that tell which follow. Defaults are left out, so that a field that is added later changes
-// neither the bytes nor the fingerprint of the calls before it.
+// Bit flags that indicate which fields of an encoded call are present. Fields with default values
+// are omitted, so adding a field later changes neither the encoding nor the fingerprint of existing
+// calls.
 const (
 	hasFingerprint = 1 << iota
 	hasFence
@@ -140,8 +143,8 @@ func (k Kind) changesPause() bool { return k >= Pause && k <= ResumeAll }
 // HasTxn reports whether calls of this kind carry a transaction.
 func (k Kind) HasTxn() bool { return k == Process || k == Complete }
 
-// allowed lists the fields that a kind uses.
-func (k Kind) allowed() uint64 {
+// allowedFields returns the flags of the fields that a call of kind k may set.
+func (k Kind) allowedFields() uint64 {
 	switch k {
 	case Process:
 		return hasMessage | hasEffect
@@ -215,9 +218,9 @@ func (c *Call) Append(b []byte) []byte {
 }
 
 type field[T any] struct {
-	bit   uint64
-	value *T
-	most  uint64
+	bit    uint64
+	value  *T
+	maxLen uint64
 }
 
 func (c *Call) numbers() [5]field[uint64] {
@@ -246,7 +249,7 @@ func DecodeCall(r *canon.Reader) (c Call) {
 	c.Kind = Kind(r.Byte())
 	c.Key = decodeKey(r)
 	f := r.Uint()
-	if f&^c.Kind.allowed() != 0 {
+	if f&^c.Kind.allowedFields() != 0 {
 		r.Fail(errField)
 	}
 	if f&hasOwner != 0 {
@@ -259,12 +262,12 @@ func DecodeCall(r *canon.Reader) (c Call) {
 	}
 	for _, t := range c.texts() {
 		if f&t.bit != 0 {
-			*t.value = string(r.Bytes(t.most))
+			*t.value = string(r.Bytes(t.maxLen))
 		}
 	}
 	for _, t := range c.blobs() {
 		if f&t.bit != 0 {
-			*t.value = r.Bytes(t.most)
+			*t.value = r.Bytes(t.maxLen)
 		}
 	}
 	if f&hasVerdict != 0 {
@@ -294,7 +297,7 @@ func (c *Call) Check() *Problem {
 		return invalid("message_key", MaxMessageKeyBytes)
 	case c.Kind == Begin && c.Owner == [16]byte{}:
 		return invalid("owner", 0)
-	case c.Kind.allowed()&hasFence != 0 && c.Fence == 0:
+	case c.Kind.allowedFields()&hasFence != 0 && c.Fence == 0:
 		return invalid("fence", 0)
 	case c.Entity == "" && c.Sequence != 0:
 		return invalid("entity", MaxMessageKeyBytes)
@@ -318,8 +321,8 @@ func (c *Call) Check() *Problem {
 
 func (c *Call) checkLengths() *Problem {
 	for i, t := range c.texts() {
-		if uint64(len(*t.value)) > t.most {
-			return invalid([...]string{"fingerprint", "entity", "correlation", "reason", "new_message_key", "redrive_key"}[i], t.most)
+		if uint64(len(*t.value)) > t.maxLen {
+			return invalid([...]string{"fingerprint", "entity", "correlation", "reason", "new_message_key", "redrive_key"}[i], t.maxLen)
 		}
 	}
 	return nil

@@ -16,8 +16,8 @@ type Decision struct {
 	recordFailed bool
 }
 
-func problem(p *Problem) Decision         { return Decision{Problem: p} }
-func answered(a Answer) Decision          { return Decision{Answer: a} }
+func reject(p *Problem) Decision          { return Decision{Problem: p} }
+func respond(a Answer) Decision           { return Decision{Answer: a} }
 func (d Decision) with(c Change) Decision { d.Change = c; return d }
 
 // Ran records the message's result, the transaction's encoded response and whether its comparisons
@@ -36,7 +36,7 @@ func (d *Decision) Ran(lim *Limits, result, answer []byte, succeeded bool) *Prob
 	return nil
 }
 
-// call is one call under decision.
+// call holds the context for deciding one Call.
 type call struct {
 	*Call
 	consumer *Consumer
@@ -49,11 +49,11 @@ type call struct {
 // next call. To save memory, Decide may replace the consumer name in c with an equal string.
 func (b *Inbox) Decide(at Moment, lim *Limits, c *Call) Decision {
 	if p := c.Check(); p != nil {
-		return problem(p)
+		return reject(p)
 	}
 	x := &call{Call: c, b: b, at: at, lim: *lim}
 	if known, ok := b.consumer(c.ConsumerKey); ok {
-		x.consumer, c.ConsumerKey = known, known.ConsumerKey // one name for all of its messages
+		x.consumer, c.ConsumerKey = known, known.ConsumerKey // share one name string among the consumer's records
 	}
 	d := x.decide()
 	if !lim.TrackFailures {
@@ -64,7 +64,7 @@ func (b *Inbox) Decide(at Moment, lim *Limits, c *Call) Decision {
 
 func (x *call) decide() Decision {
 	if (x.Kind == Process || x.Kind == Begin) && x.b.Paused(x.ConsumerKey) {
-		return problem(&Problem{Full, 0, DetailPaused})
+		return reject(&Problem{Full, 0, DetailPaused})
 	}
 	switch x.Kind {
 	case Process:
@@ -93,38 +93,40 @@ func (x *call) decide() Decision {
 	return x.attach()
 }
 
-// repeated answers a delivery of a message that isn't run again.
-func (x *call) repeated(r *Record) Decision {
-	a := standing(r)
+// replay responds to a delivery of a message that must not run again.
+func (x *call) replay(r *Record) Decision {
+	a := replayResponse(r)
 	if r.State.terminal() {
-		a.Until = r.Since + x.b.span(r.ConsumerKey, KindRecord)
+		a.Until = r.Since + x.b.retentionFor(r.ConsumerKey, KindRecord)
 	}
 	return Decision{Answer: a, Stored: r.Answer, Succeeded: r.Succeeded}
 }
 
-// known decides what is decided before anything is granted: another message's key, a message that is done or
-// uncertain, and a lease that lives.
-func (x *call) known(r *Record) (Decision, bool) {
+// decideExisting handles the cases in which a delivery cannot proceed: the key belongs to a
+// different message, the message is dead-lettered, finished or uncertain, or its lease is still
+// active. It reports whether one of them applies.
+func (x *call) decideExisting(r *Record) (Decision, bool) {
 	switch {
 	case r == nil:
-		return x.aside()
+		return x.decideDeadLettered()
 	case r.Fingerprint != x.Fingerprint:
 		return x.conflict(r), true
 	case r.State.terminal() || r.State == Uncertain:
-		return x.repeated(r), true
+		return x.replay(r), true
 	case r.State == InProgress && x.at.Time < r.Lease:
-		a := of(InProgressMessage, r)
+		a := responseFor(InProgressMessage, r)
 		a.Until = r.Lease
-		return answered(a), true
-	case r.External && !x.External: // it has no downstream key to pass on, so it can't go on with what may be outside
-		return answered(of(UncertainMessage, r)), true
+		return respond(a), true
+	case r.External && !x.External: // the caller would not send the downstream key, so a retry is unsafe
+		return respond(responseFor(UncertainMessage, r)), true
 	}
 	return Decision{}, false
 }
 
-// aside decides a delivery of a message that was put aside, though its key is free by now: it may have been handed out under
-// another key, or may be yet, and would take effect twice.
-func (x *call) aside() (Decision, bool) {
+// decideDeadLettered handles a delivery of a dead-lettered message whose key is no longer in use.
+// The message must not run: it may have been redriven under another key, or may still be, and would
+// then take effect twice.
+func (x *call) decideDeadLettered() (Decision, bool) {
 	d, ok := x.b.letters.Get(letterKey{x.Key, x.Fingerprint})
 	if !ok || d.Retried {
 		return Decision{}, false
@@ -133,60 +135,60 @@ func (x *call) aside() (Decision, bool) {
 	if d.Reason != ReasonConflict {
 		a.Status = DeadMessage
 	}
-	return x.letter(*d, &Record{Fingerprint: d.Original}, a, Change{}), true
+	return x.writeDeadLetter(*d, &Record{Fingerprint: d.Original}, a, Change{}), true
 }
 
 func (x *call) process() Decision {
 	r, _ := x.b.record(&x.Key)
-	if d, ok := x.known(r); ok {
+	if d, ok := x.decideExisting(r); ok {
 		return d
 	}
-	next := x.next(r)
-	if x.late(next) {
-		return x.stale(r, next)
+	next := x.nextRecord(r)
+	if x.isSuperseded(next) {
+		return x.markStale(r, next)
 	}
 	c := Change{record: next}
-	if r != nil { // whoever holds the old fence must not finish
+	if r != nil { // invalidate the previous fencing token
 		c.fence = x.b.fence + 1
 		next.Fence = c.fence
 	}
 	next.State = Completed
-	x.follow(next, &c)
+	x.advanceEntity(next, &c)
 	if p := x.admit(r, next, &c, len(x.Result)); p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	return Decision{Answer: of(Processed, next), Run: true, Change: c, recordFailed: x.RecordFailed}
+	return Decision{Answer: responseFor(Processed, next), Run: true, Change: c, recordFailed: x.RecordFailed}
 }
 
 func (x *call) begin() Decision {
 	r, _ := x.b.record(&x.Key)
-	if r != nil && r.Fingerprint == x.Fingerprint && x.holds(r) {
-		return answered(granted(r))
+	if r != nil && r.Fingerprint == x.Fingerprint && x.holdsGrant(r) {
+		return respond(granted(r))
 	}
-	if d, ok := x.known(r); ok {
+	if d, ok := x.decideExisting(r); ok {
 		return d
 	}
-	next := x.next(r)
-	if x.late(next) {
-		return x.stale(r, next)
+	next := x.nextRecord(r)
+	if x.isSuperseded(next) {
+		return x.markStale(r, next)
 	}
-	lease, p := x.lease()
+	lease, p := x.leaseDuration()
 	if p != nil {
-		return problem(p)
+		return reject(p)
 	}
 	if x.External {
-		if d, done := x.external(r, next, lease); done {
+		if d, done := x.checkExternal(r, next, lease); done {
 			return d
 		}
 	}
 	c := x.grant(next, lease)
 	if p := x.admit(r, next, &c, 0); p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	return answered(granted(next)).with(c)
+	return respond(granted(next)).with(c)
 }
 
-// grant gives the work to the caller, with a fence that nobody had before.
+// grant leases the message to the caller with a new fencing token.
 func (x *call) grant(next *Record, lease uint64) Change {
 	c := Change{record: next, fence: x.b.fence + 1}
 	next.State, next.Fence, next.Owner, next.Lease = InProgress, c.fence, x.Owner, x.at.Time+lease
@@ -195,7 +197,7 @@ func (x *call) grant(next *Record, lease uint64) Change {
 }
 
 func granted(r *Record) Answer {
-	a := of(Granted, r)
+	a := responseFor(Granted, r)
 	a.Until = r.Lease
 	if r.External {
 		a.Downstream = r.Key.Downstream()
@@ -203,13 +205,13 @@ func granted(r *Record) Answer {
 	return a
 }
 
-// holds tells whether the caller holds a grant that still lives.
-func (x *call) holds(r *Record) bool {
-	return r.State == InProgress && r.Owner == x.Owner && x.at.Time < r.Lease && x.inSpan(r, 0)
+// holdsGrant reports whether the caller holds an unexpired grant for r.
+func (x *call) holdsGrant(r *Record) bool {
+	return r.State == InProgress && r.Owner == x.Owner && x.at.Time < r.Lease && x.withinWindow(r, 0)
 }
 
-// next returns the record as the call would leave it, from the one there is.
-func (x *call) next(r *Record) *Record {
+// nextRecord returns a copy of r, or a new record if r is nil, updated with the fields of the call.
+func (x *call) nextRecord(r *Record) *Record {
 	next := &Record{}
 	if r != nil {
 		*next = *r
@@ -224,8 +226,8 @@ func (x *call) next(r *Record) *Record {
 	return next
 }
 
-// lease returns how long a grant is to last.
-func (x *call) lease() (uint64, *Problem) {
+// leaseDuration returns the requested lease duration, or the default if the call specifies none.
+func (x *call) leaseDuration() (uint64, *Problem) {
 	if x.Lease > x.lim.MaxLease {
 		return 0, invalid("lease_ms", x.lim.MaxLease)
 	}
@@ -235,27 +237,30 @@ func (x *call) lease() (uint64, *Problem) {
 	return x.Lease, nil
 }
 
-// external checks that a lease would end while the downstream surely keeps its key. Cluster time alone is a lower
-// bound of what has passed, and the highest wall time alone can stand still: both must allow it. The base is the first
-// grant that may have sent something, with the wall time of its own entry: the highest one so far may be that of a clock
-// that was ahead.
-func (x *call) external(r, next *Record, lease uint64) (Decision, bool) {
+// checkExternal checks that a lease for external work would end within the downstream idempotency
+// window. If not, it returns the final decision and true.
+//
+// Both clocks must allow the lease, because cluster time is only a lower bound on elapsed time and
+// the highest wall time can stall. The window starts at the first grant that may have sent a
+// request. It uses the wall time of that grant's own entry, because the highest wall time so far
+// may come from a clock that was ahead.
+func (x *call) checkExternal(r, next *Record, lease uint64) (Decision, bool) {
 	next.External = true
 	takeover := r != nil && r.External
 	if p := x.checkWindow(lease); p != nil && (!takeover || x.lim.TrackFailures) {
-		return problem(p), true
+		return reject(p), true
 	}
 	if takeover {
 		next.MaybeSent = r.MaybeSent || r.State == InProgress
 		next.Span = min(r.Span, x.Span)
-		if next.Span == 0 || !x.inSpan(next, lease) {
-			return x.uncertain(r), true
+		if next.Span == 0 || !x.withinWindow(next, lease) {
+			return x.markUncertain(r), true
 		}
 		return Decision{}, false
 	}
 	next.Span, next.FirstTime, next.FirstWall = x.Span, x.at.Time, x.at.EntryWall
-	if !x.inSpan(next, lease) {
-		return problem(&Problem{ClockBehind, x.lim.MaxSkew, "wall clock of the leader"}), true
+	if !x.withinWindow(next, lease) {
+		return reject(&Problem{ClockBehind, x.lim.MaxSkew, "wall clock of the leader"}), true
 	}
 	return Decision{}, false
 }
@@ -270,23 +275,25 @@ func (x *call) checkWindow(lease uint64) *Problem {
 	return nil
 }
 
-// inSpan tells whether a lease from now on ends while the downstream keeps the record's key, if it keeps one.
-func (x *call) inSpan(r *Record, lease uint64) bool {
+// withinWindow reports whether a lease that starts now would end within r's downstream idempotency
+// window. It returns true if r has no window.
+func (x *call) withinWindow(r *Record, lease uint64) bool {
 	return r.Span == 0 || x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.Span && x.at.Time+lease <= r.FirstTime+r.Span
 }
 
-// uncertain makes a record uncertain, unless it is.
-func (x *call) uncertain(r *Record) Decision {
+// markUncertain makes a message uncertain, unless it already is.
+func (x *call) markUncertain(r *Record) Decision {
 	if r.State == Uncertain {
-		return x.repeated(r)
+		return x.replay(r)
 	}
 	next := *r
 	next.State, next.Since = Uncertain, x.at.Time
-	return answered(of(UncertainMessage, &next)).with(Change{record: &next})
+	return respond(responseFor(UncertainMessage, &next)).with(Change{record: &next})
 }
 
-// late tells whether another message of the entity took effect that isn't before this one.
-func (x *call) late(r *Record) bool {
+// isSuperseded reports whether another message for the same entity was already applied with the
+// same or a higher sequence number.
+func (x *call) isSuperseded(r *Record) bool {
 	if r.Entity == "" {
 		return false
 	}
@@ -294,24 +301,26 @@ func (x *call) late(r *Record) bool {
 	return ok && r.Sequence <= last.Sequence && r.Message != last.Message
 }
 
-// stale records that a message came too late. One that may have taken effect outside becomes uncertain instead.
-func (x *call) stale(r, next *Record) Decision {
+// markStale records that a message was superseded. A message that may have had an external side
+// effect becomes uncertain instead.
+func (x *call) markStale(r, next *Record) Decision {
 	if r != nil && r.External {
-		return x.uncertain(r)
+		return x.markUncertain(r)
 	}
 	next.State = Stale
 	c := Change{record: next}
 	if p := x.admit(r, next, &c, 0); p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	a := of(StaleMessage, next)
+	a := responseFor(StaleMessage, next)
 	applied, _ := x.b.Entity(next.ConsumerKey, next.Entity)
 	a.SameSequence = applied.Sequence == next.Sequence
-	return answered(a).with(c)
+	return respond(a).with(c)
 }
 
-// follow puts the mark of the record's entity into the change.
-func (x *call) follow(r *Record, c *Change) {
+// advanceEntity adds to c an update that makes r the last applied message of its entity, unless the
+// entity has a higher sequence number.
+func (x *call) advanceEntity(r *Record, c *Change) {
 	if r.Entity == "" {
 		return
 	}
@@ -321,8 +330,8 @@ func (x *call) follow(r *Record, c *Change) {
 	c.entity = &Entity{r.ConsumerKey, r.Entity, r.Sequence, r.Message, x.at.Time}
 }
 
-// admit checks that there is room for a key or an entity that isn't known yet, and adds the consumer. What is kept already is
-// never refused: a result must not be lost for want of room.
+// admit checks the quotas for a new message key or entity, and creates the consumer if necessary.
+// Existing records are exempt, so that a result is never lost because the inbox is full.
 func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 	b, lim := x.b, x.lim
 	if next.Entity != "" && (r == nil || r.Entity != next.Entity) && uint64(b.entities.Len()) >= lim.Entities {
@@ -339,41 +348,42 @@ func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 	if p := x.checkByteQuotas(next.size()+uint64(result), !next.State.finished()); p != nil {
 		return p
 	}
-	return x.adopt(c)
+	return x.ensureConsumer(c)
 }
 
-// adopt gives a consumer that nobody declared the defaults: for good, but for those of HTTP, which nobody can declare and which
+// ensureConsumer creates a missing consumer with the default retention periods. A user consumer
+// keeps them even if the defaults change. HTTP consumers cannot be declared and are updated to
 // follow the setting.
-func (x *call) adopt(c *Change) *Problem {
-	next := Consumer{ConsumerKey: x.ConsumerKey, Spans: x.lim.spans(x.Scope)}
+func (x *call) ensureConsumer(c *Change) *Problem {
+	next := Consumer{ConsumerKey: x.ConsumerKey, Spans: x.lim.defaultSpans(x.Scope)}
 	switch {
 	case x.consumer != nil && (x.Scope != ScopeHTTP || *x.consumer == next):
 		return nil
 	case x.consumer == nil && uint64(x.b.consumers.Len()) >= x.lim.Consumers:
 		return &Problem{Full, x.lim.Consumers, "inbox_consumers"}
 	}
-	c.consumer = new(next) // most calls end above, and make no garbage
+	c.consumer = new(next) // allocate only here; most calls return above
 	return nil
 }
 
-// conflict puts a message aside whose key another one holds. A request that came over HTTP is only refused: whoever sent it
-// hears of it, and nobody would look for it among the dead letters.
+// conflict dead-letters a message whose key belongs to a different message. An HTTP request is only
+// rejected, because its sender receives the error directly and would not look for a dead letter.
 func (x *call) conflict(r *Record) Decision {
 	if x.Scope == ScopeHTTP {
-		return answered(of(Conflict, r))
+		return respond(responseFor(Conflict, r))
 	}
 	next := DeadLetter{Key: x.Key, Fingerprint: x.Fingerprint, Reason: ReasonConflict, First: x.at.Time}
-	return x.letter(next, r, of(Conflict, r), Change{})
+	return x.writeDeadLetter(next, r, responseFor(Conflict, r), Change{})
 }
 
-// letter writes a dead letter, or counts one more delivery of it.
-func (x *call) letter(next DeadLetter, r *Record, a Answer, c Change) Decision {
-	if was, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint}); ok {
-		next = was.again(next.Reason)
+// writeDeadLetter creates a dead letter, or counts another delivery of an existing one.
+func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) Decision {
+	if old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint}); ok {
+		next = old.rejectedAgain(next.Reason)
 	} else if uint64(x.b.letters.Len()) >= x.lim.Letters {
-		return problem(&Problem{Full, x.lim.Letters, "inbox_dead_letters"})
+		return reject(&Problem{Full, x.lim.Letters, "inbox_dead_letters"})
 	} else if p := x.checkByteQuotas(next.size()+uint64(len(x.Payload)), true); p != nil {
-		return problem(p)
+		return reject(p)
 	}
 	next.Original, next.Last = r.Fingerprint, x.at.Time
 	next.Count++
@@ -386,21 +396,22 @@ func (x *call) letter(next DeadLetter, r *Record, a Answer, c Change) Decision {
 	x.keepPayload(&next)
 	a.WantsPayload = next.PayloadBytes == 0
 	c.letter = &next
-	return answered(a).with(c)
+	return respond(a).with(c)
 }
 
-// again returns the dead letter as it stands when the message is put aside once more. If that has another reason than
-// before, what was done about it doesn't settle it.
-func (d *DeadLetter) again(why Reason) DeadLetter {
+// rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
+// reason has changed, it clears any earlier redrive, which does not resolve the new rejection.
+func (d *DeadLetter) rejectedAgain(reason Reason) DeadLetter {
 	next := *d
 	next.Retried = false
-	if next.Reason != why {
-		next.Reason, next.Redriven, next.Redrive, next.RedrivenAt = why, "", "", 0
+	if next.Reason != reason {
+		next.Reason, next.Redriven, next.Redrive, next.RedrivenAt = reason, "", "", 0
 	}
 	return next
 }
 
-// keepPayload keeps the beginning of the payload, up to the limit, unless there is one.
+// keepPayload stores a prefix of the call's payload in d, up to the size limit, unless d already
+// has a payload.
 func (x *call) keepPayload(d *DeadLetter) {
 	if d.PayloadBytes == 0 && x.PayloadBytes > 0 {
 		kept := min(uint64(len(x.Payload)), x.lim.PayloadBytes)

@@ -32,17 +32,17 @@ func sampleSpans() *Consumer {
 	return &Consumer{sampleConsumer, Spans{Retention: 100, ResultRetention: 50, Horizon: 60, EntityRetention: 90}, true}
 }
 
-// TestG6DigestCoversEveryField changes each field of each kind of record by reflection. A field that is added without
-// being encoded fails here.
+// TestG6DigestCoversEveryField uses reflection to change each field of each kind of record. It
+// fails if a field is added but not encoded.
 func TestG6DigestCoversEveryField(t *testing.T) {
 	checkFields(t, sampleRecord, (*Record).Append)
 	checkFields(t, sampleEntity, (*Entity).Append)
 	checkFields(t, sampleLetter, (*DeadLetter).Append)
 	checkFields(t, sampleSpans, (*Consumer).Append)
-	b := loaded(t)
+	b := inboxWithConsumer(t)
 	before := b.Digest()
 	b.fence++
-	require.NotEqual(t, before, b.Digest(), "the counter of fences")
+	require.NotEqual(t, before, b.Digest(), "fencing token counter")
 }
 
 func checkFields[T any](t *testing.T, sample func() *T, encode func(*T, []byte) []byte) {
@@ -52,7 +52,7 @@ func checkFields[T any](t *testing.T, sample func() *T, encode func(*T, []byte) 
 	})
 }
 
-// TestG6RecordsSurviveASnapshot decodes what was encoded: every field comes back.
+// TestG6RecordsSurviveASnapshot checks that every field survives encoding and decoding.
 func TestG6RecordsSurviveASnapshot(t *testing.T) {
 	r := canon.NewReader(sampleRecord().Append(nil))
 	require.Equal(t, sampleRecord(), decodeRecord(r))
@@ -65,7 +65,8 @@ func TestG6RecordsSurviveASnapshot(t *testing.T) {
 	require.NoError(t, r.Done())
 }
 
-// TestKindsAreDistinct: the digest tells tables apart by the kind, and the kind decides the order among what is due.
+// Record kinds must be distinct, because the digest uses them to distinguish tables and expiry uses
+// them to break ties.
 func TestKindsAreDistinct(t *testing.T) {
 	seen := map[uint64]bool{}
 	for _, kind := range []byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter, KindConsumer, KindFence, KindPause} {
@@ -74,22 +75,24 @@ func TestKindsAreDistinct(t *testing.T) {
 	require.Len(t, seen, 8)
 }
 
-// loaded is an inbox to load records into: a consumer, and fences up to 9.
-func loaded(t require.TestingT) *Inbox {
+// inboxWithConsumer returns an inbox that has one consumer and a fencing token counter of 9, ready
+// for loading records.
+func inboxWithConsumer(t require.TestingT) *Inbox {
 	b := New()
 	require.NoError(t, b.Load(KindFence, counter(9).Append(nil)))
 	require.NoError(t, b.Load(KindConsumer, sampleSpans().Append(nil)))
 	return b
 }
 
-// record is one of a snapshot.
+// record is an encoded snapshot record.
 type record struct {
 	kind  byte
 	bytes []byte
 }
 
-// changed returns what makes records of a sample and a change.
-func changed[T any](kind byte, sample func() *T, encode func(*T, []byte) []byte) func(func(*T)) record {
+// recordBuilder returns a function that applies a change to a new sample and encodes it as a
+// snapshot record.
+func recordBuilder[T any](kind byte, sample func() *T, encode func(*T, []byte) []byte) func(func(*T)) record {
 	return func(change func(*T)) record {
 		x := sample()
 		change(x)
@@ -97,59 +100,59 @@ func changed[T any](kind byte, sample func() *T, encode func(*T, []byte) []byte)
 	}
 }
 
-// TestLoadRefuses what no inbox could have held.
-func TestLoadRefuses(t *testing.T) {
-	message := changed(KindRecord, sampleRecord, (*Record).Append)
+// Load rejects records that a correct inbox could never have written.
+func TestLoadRejectsInvalidRecords(t *testing.T) {
+	message := recordBuilder(KindRecord, sampleRecord, (*Record).Append)
 	open := func(f func(*Record)) record {
 		return message(func(r *Record) { r.State, r.Succeeded, r.Result, r.Answer = InProgress, false, nil, nil; f(r) })
 	}
-	entity := changed(KindEntity, sampleEntity, (*Entity).Append)
-	letter := changed(KindDeadLetter, sampleLetter, (*DeadLetter).Append)
+	entity := recordBuilder(KindEntity, sampleEntity, (*Entity).Append)
+	letter := recordBuilder(KindDeadLetter, sampleLetter, (*DeadLetter).Append)
 	another := func() *Consumer { c := sampleSpans(); c.Name = "zz"; return c }
-	spans := changed(KindConsumer, another, (*Consumer).Append)
+	spans := recordBuilder(KindConsumer, another, (*Consumer).Append)
 	for _, good := range []record{message(func(*Record) {}), open(func(*Record) {}), entity(func(*Entity) {}), letter(func(*DeadLetter) {}), spans(func(*Consumer) {})} {
-		b := loaded(t)
+		b := inboxWithConsumer(t)
 		require.NoError(t, b.Load(good.kind, good.bytes))
 		require.Error(t, b.Load(good.kind, good.bytes), "a record of kind %d twice", good.kind)
-		require.Error(t, loaded(t).Load(good.kind, append(good.bytes, 0)), "bytes after a record of kind %d", good.kind)
+		require.Error(t, inboxWithConsumer(t).Load(good.kind, append(good.bytes, 0)), "bytes after a record of kind %d", good.kind)
 		require.Error(t, New().Load(KindRecord, good.bytes), "a record without its consumer")
 	}
 	for name, bad := range map[string]record{
-		"message of nobody":        message(func(r *Record) { r.Name = "nobody" }),
-		"message without key":      message(func(r *Record) { r.Message = "" }),
-		"unknown scope":            message(func(r *Record) { r.Scope = numScopes }),
-		"unknown state":            message(func(r *Record) { r.State = numStates }),
-		"fence beyond the counter": message(func(r *Record) { r.Fence = 10 }),
-		"grant without fence":      open(func(r *Record) { r.Fence = 0 }),
-		"result before its time":   open(func(r *Record) { r.Result = []byte("x") }),
-		"success before its time":  open(func(r *Record) { r.Succeeded = true }),
-		"result gone and here":     message(func(r *Record) { r.ResultGone = true }),
-		"result gone of nothing":   open(func(r *Record) { r.ResultGone = true }),
-		"span of inside work":      message(func(r *Record) { r.External = false }),
-		"sequence of no entity":    message(func(r *Record) { r.Entity = "" }),
-		"lease out of range":       message(func(r *Record) { r.Lease = MaxTime + 1 }),
-		"wall out of range":        message(func(r *Record) { r.FirstWall = MaxTime + 1 }),
-		"entity of nobody":         entity(func(e *Entity) { e.Name = "nobody" }),
-		"entity without name":      entity(func(e *Entity) { e.Entity = "" }),
-		"entity without message":   entity(func(e *Entity) { e.Message = "" }),
-		"letter of nobody":         letter(func(d *DeadLetter) { d.Name = "nobody" }),
-		"letter never came":        letter(func(d *DeadLetter) { d.Count = 0 }),
-		"letter for no reason":     letter(func(d *DeadLetter) { d.Reason = 0 }),
-		"letter longer than it is": letter(func(d *DeadLetter) { d.PayloadBytes = 2 }),
-		"redriven by nobody":       letter(func(d *DeadLetter) { d.Redrive = "" }),
-		"redriven as nothing":      letter(func(d *DeadLetter) { d.Redriven = "" }),
-		"redriven before":          letter(func(d *DeadLetter) { d.Redriven, d.Redrive = "", "" }),
-		"consumer without name":    spans(func(c *Consumer) { c.Name = "" }),
-		"retention too short":      spans(func(c *Consumer) { c.Horizon = 100 }),
-		"retention out of range":   spans(func(c *Consumer) { c.Retention = MaxSpan + 1 }),
-		"retried and redriven":     letter(func(d *DeadLetter) { d.Reason, d.Retried = ReasonRejected, true }),
-		"explicit zero failures":   {KindRecord, append(open(func(r *Record) { r.Failures = 0 }).bytes, 0, 0)},
-		"unknown paused consumer":  {KindPause, pauseMark("nobody").Append(nil)},
-		"fences twice":             {KindFence, counter(10).Append(nil)},
-		"unknown kind":             {99, nil},
-		"nothing":                  {KindRecord, nil},
+		"message with unknown consumer":   message(func(r *Record) { r.Name = "nobody" }),
+		"message without key":             message(func(r *Record) { r.Message = "" }),
+		"unknown scope":                   message(func(r *Record) { r.Scope = numScopes }),
+		"unknown state":                   message(func(r *Record) { r.State = numStates }),
+		"fence beyond the counter":        message(func(r *Record) { r.Fence = 10 }),
+		"grant without fence":             open(func(r *Record) { r.Fence = 0 }),
+		"unfinished message with result":  open(func(r *Record) { r.Result = []byte("x") }),
+		"unfinished message succeeded":    open(func(r *Record) { r.Succeeded = true }),
+		"result both dropped and stored":  message(func(r *Record) { r.ResultGone = true }),
+		"unfinished with dropped result":  open(func(r *Record) { r.ResultGone = true }),
+		"window without external work":    message(func(r *Record) { r.External = false }),
+		"sequence without entity":         message(func(r *Record) { r.Entity = "" }),
+		"lease out of range":              message(func(r *Record) { r.Lease = MaxTime + 1 }),
+		"wall out of range":               message(func(r *Record) { r.FirstWall = MaxTime + 1 }),
+		"entity with unknown consumer":    entity(func(e *Entity) { e.Name = "nobody" }),
+		"entity without name":             entity(func(e *Entity) { e.Entity = "" }),
+		"entity without message":          entity(func(e *Entity) { e.Message = "" }),
+		"letter with unknown consumer":    letter(func(d *DeadLetter) { d.Name = "nobody" }),
+		"letter with zero deliveries":     letter(func(d *DeadLetter) { d.Count = 0 }),
+		"letter without reason":           letter(func(d *DeadLetter) { d.Reason = 0 }),
+		"payload exceeds stated size":     letter(func(d *DeadLetter) { d.PayloadBytes = 2 }),
+		"redrive without request key":     letter(func(d *DeadLetter) { d.Redrive = "" }),
+		"redrive without new message key": letter(func(d *DeadLetter) { d.Redriven = "" }),
+		"redrive time without redrive":    letter(func(d *DeadLetter) { d.Redriven, d.Redrive = "", "" }),
+		"consumer without name":           spans(func(c *Consumer) { c.Name = "" }),
+		"retention too short":             spans(func(c *Consumer) { c.Horizon = 100 }),
+		"retention out of range":          spans(func(c *Consumer) { c.Retention = MaxSpan + 1 }),
+		"retried and redriven":            letter(func(d *DeadLetter) { d.Reason, d.Retried = ReasonRejected, true }),
+		"explicit zero failures":          {KindRecord, append(open(func(r *Record) { r.Failures = 0 }).bytes, 0, 0)},
+		"unknown paused consumer":         {KindPause, pauseMark("nobody").Append(nil)},
+		"duplicate fencing counter":       {KindFence, counter(10).Append(nil)},
+		"unknown kind":                    {99, nil},
+		"empty record":                    {KindRecord, nil},
 	} {
-		require.Error(t, loaded(t).Load(bad.kind, bad.bytes), name)
+		require.Error(t, inboxWithConsumer(t).Load(bad.kind, bad.bytes), name)
 	}
 	require.Error(t, New().Load(KindFence, counter(0).Append(nil)), "a counter that was never used")
 }

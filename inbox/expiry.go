@@ -2,27 +2,29 @@ package inbox
 
 import "github.com/kvonce/kvonce/internal/cow"
 
-// lanes are the values of waiting.kind.
+// lanes lists the valid values of expiryItem.kind.
 var lanes = [...]byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter,
 	laneCompleted, laneStale, laneArchivedResult}
 
-// waiting says since when something waits, and in which queue. It becomes due a consumer's span after that. The span isn't in
-// it, so that a change of the span touches nothing that waits.
-type waiting struct {
+// expiryItem identifies an item in an expiry queue. The item is due at base plus its consumer's
+// retention period. The period is not stored here, so changing it does not require updating the
+// queued items.
+type expiryItem struct {
 	ConsumerKey
-	kind byte   // 0 for what waits for nothing
+	kind byte   // the item's lane, or 0 if it never expires
 	base uint64 // cluster time in milliseconds
-	// id is the message key or the name of the entity; sub the fingerprint of a dead letter.
+	// id is the message key or entity name. sub is the fingerprint of a dead letter.
 	id, sub string
 }
 
-// ahead orders by kind and consumer alone, so that one stands for all that wait the same span.
-func (a waiting) ahead(b waiting) bool {
+// laneLess orders items by kind and consumer only, so an index that uses it holds one item per
+// consumer and lane.
+func (a expiryItem) laneLess(b expiryItem) bool {
 	return a.kind < b.kind || a.kind == b.kind && a.ConsumerKey.less(b.ConsumerKey)
 }
 
-// less orders what waits in one queue.
-func (a waiting) less(b waiting) bool {
+// less orders the items within one expiry queue.
+func (a expiryItem) less(b expiryItem) bool {
 	switch {
 	case a.ConsumerKey != b.ConsumerKey:
 		return a.ConsumerKey.less(b.ConsumerKey)
@@ -34,27 +36,28 @@ func (a waiting) less(b waiting) bool {
 	return a.sub < b.sub
 }
 
-// queues hold what waits, each kind by itself: most come and go at an end, which is then near.
-type queues struct {
+// expiryQueues holds the items that are waiting to expire, in one index per kind. Separate indexes
+// keep most insertions and removals near the end of an index, where they are cheap.
+type expiryQueues struct {
 	messages [KindExternal - KindRecord + 1]*cow.Index[*Record]
 	entities *cow.Index[*Entity]
 	letters  *cow.Index[*DeadLetter]
 }
 
-func newQueues() (q queues) {
+func newExpiryQueues() (q expiryQueues) {
 	for i := range q.messages {
-		q.messages[i] = cow.NewIndex((*Record).sooner)
+		q.messages[i] = cow.NewIndex((*Record).expiresBefore)
 	}
-	q.entities = cow.NewIndex(func(a, b *Entity) bool { return a.wait().less(b.wait()) })
-	q.letters = cow.NewIndex(func(a, b *DeadLetter) bool { return a.wait().less(b.wait()) })
+	q.entities = cow.NewIndex(func(a, b *Entity) bool { return a.expiry().less(b.expiry()) })
+	q.letters = cow.NewIndex(func(a, b *DeadLetter) bool { return a.expiry().less(b.expiry()) })
 	return q
 }
 
-// of returns the queue of a kind that messages wait in.
-func (q *queues) of(kind byte) *cow.Index[*Record] { return q.messages[kind-KindRecord] }
+// of returns the message queue for an expiry kind.
+func (q *expiryQueues) of(kind byte) *cow.Index[*Record] { return q.messages[kind-KindRecord] }
 
-// Copy returns equal queues in O(1).
-func (q *queues) Copy() (c queues) {
+// Copy returns an independent copy of the queues in O(1).
+func (q *expiryQueues) Copy() (c expiryQueues) {
 	for i := range q.messages {
 		c.messages[i] = q.messages[i].Copy()
 	}
@@ -62,12 +65,12 @@ func (q *queues) Copy() (c queues) {
 	return c
 }
 
-// head is the first waiting item of a consumer and lane.
+// head holds the deadline of the first item in one of a consumer's lanes.
 type head struct {
 	deadline uint64
 	kind     byte // see dueKind
 	ConsumerKey
-	lane byte // the kind of the waiting item
+	lane byte // the item's expiryItem.kind
 }
 
 func (a head) less(b head) bool {
@@ -82,19 +85,20 @@ func (a head) less(b head) bool {
 	return a.lane < b.lane
 }
 
-// waits returns the kind of what a message waits for, 0 for nothing, and since when. One whose result is kept waits for the end
-// of that first.
-func (r *Record) waits() (kind byte, base uint64) {
+// nextExpiry returns the kind of the record's next expiry event, or 0 if it has none, and the
+// cluster time from which the event's delay is measured. If the record has a result, the result
+// expires first.
+func (r *Record) nextExpiry() (kind byte, base uint64) {
 	switch {
-	case r.State == Uncertain && r.Lease == 0: // only an operator ends it
+	case r.State == Uncertain && r.Lease == 0: // only an operator can resolve it
 		return 0, 0
-	case r.State == Uncertain: // he waits for the lease, so time must go on
+	case r.State == Uncertain: // time must advance until the lease ends, so it can be resolved
 		return KindExternal, r.Lease
 	case r.hasResult():
 		return KindResult, r.Since
 	case r.State.terminal():
 		return KindRecord, r.Since
-	case r.External: // a span has begun: it ends known or uncertain, never forgotten
+	case r.External: // external work ends as finished or uncertain; it is never dropped
 		return KindExternal, max(r.Lease, r.FirstTime+r.Span)
 	case r.State == InProgress:
 		return KindRecord, r.Lease
@@ -102,31 +106,31 @@ func (r *Record) waits() (kind byte, base uint64) {
 	return KindRecord, r.Since
 }
 
-// sooner is less for two messages of one queue.
-func (r *Record) sooner(o *Record) bool {
+// expiresBefore reports whether r comes before o in their expiry queue.
+func (r *Record) expiresBefore(o *Record) bool {
 	if r.ConsumerKey != o.ConsumerKey {
 		return r.ConsumerKey.less(o.ConsumerKey)
 	}
-	_, a := r.waits()
-	_, b := o.waits()
+	_, a := r.nextExpiry()
+	_, b := o.nextExpiry()
 	return a < b || a == b && r.Message < o.Message
 }
 
-func (r *Record) wait() waiting {
-	kind, base := r.waits()
-	return waiting{r.ConsumerKey, kind, base, r.Message, ""}
+func (r *Record) expiry() expiryItem {
+	kind, base := r.nextExpiry()
+	return expiryItem{r.ConsumerKey, kind, base, r.Message, ""}
 }
 
-func (e *Entity) wait() waiting {
-	return waiting{e.ConsumerKey, KindEntity, e.Since, e.Entity, ""}
+func (e *Entity) expiry() expiryItem {
+	return expiryItem{e.ConsumerKey, KindEntity, e.Since, e.Entity, ""}
 }
 
-func (d *DeadLetter) wait() waiting {
-	return waiting{d.ConsumerKey, KindDeadLetter, d.RedrivenAt, d.Message, d.Fingerprint}
+func (d *DeadLetter) expiry() expiryItem {
+	return expiryItem{d.ConsumerKey, KindDeadLetter, d.RedrivenAt, d.Message, d.Fingerprint}
 }
 
-// span returns how long after its base an item of this kind is due.
-func (b *Inbox) span(c ConsumerKey, kind byte) uint64 {
+// retentionFor returns how long after its base time a consumer's item of the given kind expires.
+func (b *Inbox) retentionFor(c ConsumerKey, kind byte) uint64 {
 	consumer, ok := b.consumer(c)
 	if !ok {
 		return 0
@@ -142,13 +146,13 @@ func (b *Inbox) span(c ConsumerKey, kind byte) uint64 {
 	return 0
 }
 
-// first returns the waiting item of a consumer and kind with the lowest base.
-func (b *Inbox) first(c ConsumerKey, kind byte) (waiting, bool) {
-	return b.firsts.Get(waiting{ConsumerKey: c, kind: kind})
+// first returns the item with the earliest base time in a consumer's lane.
+func (b *Inbox) first(c ConsumerKey, kind byte) (expiryItem, bool) {
+	return b.firsts.Get(expiryItem{ConsumerKey: c, kind: kind})
 }
 
-// eachFirst calls f for the first items of a consumer.
-func (b *Inbox) eachFirst(c ConsumerKey, f func(waiting)) {
+// eachFirst calls f for the first item in each of a consumer's lanes.
+func (b *Inbox) eachFirst(c ConsumerKey, f func(expiryItem)) {
 	for _, kind := range lanes {
 		if w, ok := b.first(c, kind); ok {
 			f(w)
@@ -156,16 +160,17 @@ func (b *Inbox) eachFirst(c ConsumerKey, f func(waiting)) {
 	}
 }
 
-// headOf returns the head that stands for a first item.
-func (b *Inbox) headOf(w waiting) head {
+// headOf returns the head for w, which must be the first item of its lane.
+func (b *Inbox) headOf(w expiryItem) head {
 	kind := b.dueKind(w)
-	return head{w.base + b.span(w.ConsumerKey, kind), kind, w.ConsumerKey, w.kind}
+	return head{w.base + b.retentionFor(w.ConsumerKey, kind), kind, w.ConsumerKey, w.kind}
 }
 
-// enqueue and dequeue let something wait, and no longer. They keep the first of each queue.
-func enqueue[T interface{ wait() waiting }](b *Inbox, queue *cow.Index[T], x T) {
+// enqueue adds x to an expiry queue, and dequeue removes it. Both keep Inbox.firsts and Inbox.heads
+// up to date.
+func enqueue[T interface{ expiry() expiryItem }](b *Inbox, queue *cow.Index[T], x T) {
 	queue.Add(x)
-	w := x.wait()
+	w := x.expiry()
 	first, ok := b.first(w.ConsumerKey, w.kind)
 	switch {
 	case !ok:
@@ -175,34 +180,35 @@ func enqueue[T interface{ wait() waiting }](b *Inbox, queue *cow.Index[T], x T) 
 	}
 }
 
-func dequeue[T interface{ wait() waiting }](b *Inbox, queue *cow.Index[T], x T) {
+func dequeue[T interface{ expiry() expiryItem }](b *Inbox, queue *cow.Index[T], x T) {
 	queue.Remove(x)
-	w := x.wait()
+	w := x.expiry()
 	if first, _ := b.first(w.ConsumerKey, w.kind); first != w {
 		return
 	}
-	if next, ok := queue.Ceiling(x); ok && next.wait().ConsumerKey == w.ConsumerKey {
-		b.replaceFirst(w, next.wait())
+	if next, ok := queue.Ceiling(x); ok && next.expiry().ConsumerKey == w.ConsumerKey {
+		b.replaceFirst(w, next.expiry())
 		return
 	}
 	b.removeFirst(w)
 }
 
-func (b *Inbox) addFirst(w waiting) {
+func (b *Inbox) addFirst(w expiryItem) {
 	b.firsts.Add(w)
 	b.heads.Add(b.headOf(w))
 }
 
-func (b *Inbox) removeFirst(w waiting) {
+func (b *Inbox) removeFirst(w expiryItem) {
 	b.firsts.Remove(w)
 	b.heads.Remove(b.headOf(w))
 }
 
-// replaceFirst puts another item before all of its queue. Those that came in one log entry have one deadline, and one head.
-func (b *Inbox) replaceFirst(was, next waiting) {
+// replaceFirst makes next the first item of its lane. Items from the same log entry share a
+// deadline, so the head changes only if the base time does.
+func (b *Inbox) replaceFirst(old, next expiryItem) {
 	b.firsts.Add(next)
-	if was.base != next.base {
-		b.heads.Remove(b.headOf(was))
+	if old.base != next.base {
+		b.heads.Remove(b.headOf(old))
 		b.heads.Add(b.headOf(next))
 	}
 }
@@ -241,30 +247,31 @@ func (b *Inbox) RemoveDue(now uint64) {
 	case laneArchivedResult:
 		b.dropArchivedResult(w.ConsumerKey)
 	case KindExternal:
-		b.changeRecord(key, func(r *Record) { r.endInDoubt(now) })
+		b.changeRecord(key, func(r *Record) { r.expireAsUncertain(now) })
 	case KindEntity:
-		was, _ := b.entities.Delete(entityKey{w.ConsumerKey, w.id})
-		dequeue(b, b.waiting.entities, was)
+		old, _ := b.entities.Delete(entityKey{w.ConsumerKey, w.id})
+		dequeue(b, b.expiring.entities, old)
 	case KindDeadLetter:
 		b.removeLetter(letterKey{key, w.sub})
 	}
-	b.dropConsumer(w.ConsumerKey)
+	b.dropConsumerIfUnused(w.ConsumerKey)
 }
 
-// dropResult drops the result of a record in memory, or the whole record if that is what is due.
-// Before ExpireInOrder, a record that is overdue goes with its result, ahead of older records.
+// dropResult drops the result of an in-memory record, or removes the whole record if due is
+// KindRecord. Until ExpireInOrder is called, an overdue record is removed together with its result,
+// even if older records remain.
 func (b *Inbox) dropResult(k Key, due byte, now uint64) {
 	r, ok := b.records.Get(&k)
 	switch {
 	case !ok:
-	case due == KindRecord, !b.inOrder && r.Since+b.span(k.ConsumerKey, KindRecord) <= now:
+	case due == KindRecord, !b.inOrder && r.Since+b.retentionFor(k.ConsumerKey, KindRecord) <= now:
 		b.removeRecord(k)
 	default:
 		b.setRecord(r.WithoutResult())
 	}
 }
 
-func (r *Record) endInDoubt(now uint64) {
+func (r *Record) expireAsUncertain(now uint64) {
 	if r.State != Uncertain {
 		r.State, r.Since = Uncertain, now
 	}
@@ -272,8 +279,8 @@ func (r *Record) endInDoubt(now uint64) {
 }
 
 func (b *Inbox) changeRecord(k Key, change func(*Record)) {
-	if was, ok := b.records.Get(&k); ok {
-		next := *was
+	if old, ok := b.records.Get(&k); ok {
+		next := *old
 		change(&next)
 		b.setRecord(&next)
 	}

@@ -20,8 +20,8 @@ type Extent struct {
 // segment is the archived part of a queue. It is immutable and never empty.
 type segment struct {
 	Queue
-	records, bytes, sum uint64 // of the records as they are read, so without dropped results
-	results             uint64 // the number of records that have one
+	records, bytes, sum uint64 // totals, excluding dropped results
+	results             uint64 // number of records that still have a result
 	// The cursors. Rows before first are removed, and results before firstResult are dropped.
 	first, firstResult Place
 }
@@ -70,8 +70,8 @@ func (e Extent) Contains(q Queue, p Place) bool {
 	return ok && p.Since < e.bound && !p.less(s.first)
 }
 
-// Obsolete returns the cluster times before which neither this state nor any later one needs a
-// queue's rows and its results.
+// Obsolete returns two cluster times. A queue's rows before the first, and its results before the
+// second, are not needed by this state or any later one.
 func (e Extent) Obsolete(q Queue) (rows, results uint64) {
 	s, ok := e.segment(q)
 	switch {
@@ -83,12 +83,14 @@ func (e Extent) Obsolete(q Queue) (rows, results uint64) {
 	return s.first.Since, s.firstResult.Since
 }
 
-// Queues calls f for the queues that have live archived records, from q on, until f returns false.
+// Queues calls f for each queue that has live archived records, starting at from, until f returns
+// false.
 func (e Extent) Queues(from Queue, f func(Queue) bool) {
 	e.segments.Ascend(&segment{Queue: from}, func(s *segment) bool { return f(s.Queue) })
 }
 
-// Scan calls f for a queue's live archived records, from a place on, until f returns false.
+// Scan calls f for each of a queue's live archived records, starting at from, until f returns
+// false.
 func (e Extent) Scan(a Archive, q Queue, from Place, f func(*Record) bool) error {
 	s, ok := e.segment(q)
 	if !ok {
@@ -101,7 +103,7 @@ func (e Extent) Scan(a Archive, q Queue, from Place, f func(*Record) bool) error
 			return err
 		}
 		for _, row := range rows {
-			if !f(s.asRead(row)) {
+			if !f(s.visibleRecord(row)) {
 				return nil
 			}
 		}
@@ -109,7 +111,8 @@ func (e Extent) Scan(a Archive, q Queue, from Place, f func(*Record) bool) error
 	}
 }
 
-// Verify scans a whole queue. Unless f stops it, it then compares the records with the totals.
+// Verify calls f for each of a queue's live archived records. Unless f stops the scan, it then
+// checks the records against the segment's totals.
 func (e Extent) Verify(a Archive, q Queue, f func(*Record) bool) error {
 	want, ok := e.segment(q)
 	if !ok {
@@ -130,8 +133,9 @@ func (e Extent) Verify(a Archive, q Queue, f func(*Record) bool) error {
 	return err
 }
 
-// asRead hides a result that was dropped but is still in the row.
-func (s *segment) asRead(row *Record) *Record {
+// visibleRecord returns row as readers must see it: without its result, if that has expired but is
+// still stored.
+func (s *segment) visibleRecord(row *Record) *Record {
 	if s.results == 0 || row.Place().less(s.firstResult) {
 		return row.WithoutResult()
 	}
@@ -152,13 +156,13 @@ func (s *segment) add(r *Record, hash uint64) {
 	s.results++
 }
 
-// replace exchanges two versions of a segment. One without records stands for none.
-func (e *Extent) replace(was, next *segment) {
-	e.records += next.records - was.records
-	e.bytes += next.bytes - was.bytes
-	e.sum += next.sum - was.sum
+// replace replaces segment old with next. An empty segment represents a missing one.
+func (e *Extent) replace(old, next *segment) {
+	e.records += next.records - old.records
+	e.bytes += next.bytes - old.bytes
+	e.sum += next.sum - old.sum
 	if next.records == 0 {
-		e.segments.Remove(was)
+		e.segments.Remove(old)
 		return
 	}
 	e.segments.Add(next)

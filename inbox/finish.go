@@ -1,69 +1,71 @@
 package inbox
 
-// held returns the record if the caller holds its current fence and it isn't finished.
-func (x *call) held() (*Record, bool) {
+// heldRecord returns the message's record, and reports whether the message is unfinished and the
+// caller holds its current fencing token.
+func (x *call) heldRecord() (*Record, bool) {
 	r, ok := x.b.record(&x.Key)
 	open := ok && (r.State == InProgress || r.State == Uncertain)
-	return r, open && !r.givenBack() && r.Fence == x.Fence
+	return r, open && !r.grantReleased() && r.Fence == x.Fence
 }
 
-// givenBack tells that nobody holds the last grant any more, though no later one was given.
-func (r *Record) givenBack() bool { return r.Owner == [16]byte{} }
+// grantReleased reports whether the last grant was released and no new one has been issued.
+func (r *Record) grantReleased() bool { return r.Owner == [16]byte{} }
 
-// fenced answers a caller that doesn't hold the fence. One that holds it hears what became of the message: it finished
-// it itself and didn't hear of it, or can't prolong what is uncertain.
+// fenced responds to a caller that does not hold an active grant. If the caller's fencing token is
+// current, it gets the message's state instead of Fenced: either it already finished the message
+// and the response was lost, or it is trying to extend an uncertain message.
 func (x *call) fenced(r *Record) Decision {
 	switch {
 	case r == nil:
-		return answered(Answer{Status: Fenced})
+		return respond(Answer{Status: Fenced})
 	case r.Fence == x.Fence && (r.State.terminal() || r.State == Uncertain && x.Kind == Extend):
-		return x.repeated(r)
+		return x.replay(r)
 	}
-	return answered(of(Fenced, r))
+	return respond(responseFor(Fenced, r))
 }
 
 func (x *call) extend() Decision {
-	r, ok := x.held()
+	r, ok := x.heldRecord()
 	if !ok || r.State != InProgress {
 		return x.fenced(r)
 	}
-	lease, p := x.lease()
+	lease, p := x.leaseDuration()
 	if p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	if r.External && !x.inSpan(r, lease) {
-		a := of(NotExtended, r)
+	if r.External && !x.withinWindow(r, lease) {
+		a := responseFor(NotExtended, r)
 		a.Until = r.Lease
-		return answered(a)
+		return respond(a)
 	}
 	next := *r
 	next.Lease = max(r.Lease, x.at.Time+lease)
-	return answered(granted(&next)).with(Change{record: &next})
+	return respond(granted(&next)).with(Change{record: &next})
 }
 
 func (x *call) complete() Decision {
-	r, ok := x.held()
+	r, ok := x.heldRecord()
 	if !ok {
 		return x.fenced(r)
 	}
 	next := *r
 	next.Since = x.at.Time
-	if x.late(r) {
-		return x.stale(r, &next)
+	if x.isSuperseded(r) {
+		return x.markStale(r, &next)
 	}
 	next.State = Completed
 	c := Change{record: &next}
-	x.follow(&next, &c)
-	return Decision{Answer: of(Processed, &next), Run: true, Change: c, recordFailed: x.RecordFailed}
+	x.advanceEntity(&next, &c)
+	return Decision{Answer: responseFor(Processed, &next), Run: true, Change: c, recordFailed: x.RecordFailed}
 }
 
-// abandon decides Abandon and Release. NotSent vouches only for the caller's own grant: if an
-// earlier one may have sent a request, the idempotency window keeps running.
+// abandon decides Abandon and Release. NotSent applies only to the caller's own grant: if an
+// earlier grant may have sent a request, the idempotency window keeps running.
 func (x *call) abandon() Decision {
-	r, ok := x.held()
+	r, ok := x.heldRecord()
 	if !ok {
-		if r != nil && r.Fence == x.Fence && r.givenBack() && !r.State.terminal() {
-			return answered(of(Abandoned, r))
+		if r != nil && r.Fence == x.Fence && r.grantReleased() && !r.State.terminal() {
+			return respond(responseFor(Abandoned, r))
 		}
 		return x.fenced(r)
 	}
@@ -72,24 +74,24 @@ func (x *call) abandon() Decision {
 	if x.Kind == Release && r.State == InProgress && r.Span > 0 {
 		next.MaybeSent = true
 	} else if r.External && (!x.NotSent || r.MaybeSent && (x.GiveUp || r.State == Uncertain)) {
-		if r.State == Uncertain { // possibly a repeated call, which must not count again
-			return x.repeated(r)
+		if r.State == Uncertain { // may be a retry, which must not count as another failure
+			return x.replay(r)
 		}
-		return x.uncertain(&next)
+		return x.markUncertain(&next)
 	}
 	next.State, next.Since, next.Owner = Released, x.at.Time, [16]byte{}
 	if !next.MaybeSent {
-		next.unsent()
+		next.clearExternal()
 	}
 	if !x.GiveUp {
-		return answered(of(Abandoned, &next)).with(Change{record: &next})
+		return respond(responseFor(Abandoned, &next)).with(Change{record: &next})
 	}
 	next.State = Dead
-	return x.bury(&next, ReasonRejected, Change{record: &next})
+	return x.deadLetterRejected(&next, ReasonRejected, Change{record: &next})
 }
 
-// countFailure records the call's reason, if it has one. A full inbox drops the text instead of
-// rejecting the call, which would leave the grant held.
+// countFailure counts a failure and stores its reason, if the call has one. If the inbox is full,
+// it drops the reason instead of rejecting the call, which would leave the grant held.
 func (x *call) countFailure(r *Record) {
 	if !x.lim.TrackFailures || x.Reason == "" {
 		return
@@ -101,13 +103,13 @@ func (x *call) countFailure(r *Record) {
 	}
 }
 
-// unsent forgets that anything could be outside.
-func (r *Record) unsent() {
+// clearExternal resets the record to show that no external side effect can have occurred.
+func (r *Record) clearExternal() {
 	r.External, r.MaybeSent, r.Span, r.FirstTime, r.FirstWall = false, false, 0, 0, 0
 }
 
-// bury writes the dead letter of a message that was given up.
-func (x *call) bury(r *Record, why Reason, c Change) Decision {
-	d := DeadLetter{Key: r.Key, Fingerprint: r.Fingerprint, Reason: why, First: x.at.Time, Correlation: r.Correlation}
-	return x.letter(d, r, of(DeadMessage, r), c)
+// deadLetterRejected writes the dead letter for a permanently rejected message.
+func (x *call) deadLetterRejected(r *Record, reason Reason, c Change) Decision {
+	d := DeadLetter{Key: r.Key, Fingerprint: r.Fingerprint, Reason: reason, First: x.at.Time, Correlation: r.Correlation}
+	return x.writeDeadLetter(d, r, responseFor(DeadMessage, r), c)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/internal/canon"
 )
 
-// calls are one of each kind, with all the fields that it uses.
+// calls returns one sample call of each kind, with all of its allowed fields set.
 func calls() []Call {
 	key := Key{sampleConsumer, "order-1"}
 	message := Call{Key: key, Fingerprint: "f", Entity: "account", Sequence: 4, Correlation: "trace", Payload: []byte("pay"), PayloadBytes: 7}
@@ -35,11 +35,11 @@ func calls() []Call {
 	}
 }
 
-func TestCallsAreReadAsTheyWereWritten(t *testing.T) {
+func TestCallEncodingRoundTrips(t *testing.T) {
 	var kinds []Kind
 	for _, c := range calls() {
 		require.Nil(t, c.Check(), "%+v", c)
-		require.Equal(t, c.Kind.allowed(), c.fields(), "the sample of kind %d has all its fields", c.Kind)
+		require.Equal(t, c.Kind.allowedFields(), c.fields(), "the sample of kind %d has all its fields", c.Kind)
 		r := canon.NewReader(c.Append(nil))
 		require.Equal(t, c, DecodeCall(r))
 		require.NoError(t, r.Done())
@@ -50,8 +50,9 @@ func TestCallsAreReadAsTheyWereWritten(t *testing.T) {
 	}
 }
 
-// TestCallsOutOfRange names the field that is wrong, whatever is in the inbox.
-func TestCallsOutOfRange(t *testing.T) {
+// An invalid call is rejected with the name of the offending field, regardless of the inbox's
+// contents.
+func TestInvalidCallReportsOffendingField(t *testing.T) {
 	long := string(make([]byte, MaxMessageKeyBytes+1))
 	for field, wrong := range map[string]func(*[]Call){
 		"kind":            func(c *[]Call) { (*c)[0].Kind = 1 },
@@ -74,21 +75,21 @@ func TestCallsOutOfRange(t *testing.T) {
 	} {
 		all := calls()
 		wrong(&all)
-		refused := 0
+		rejected := 0
 		for _, c := range all {
-			b := loaded(t)
+			b := inboxWithConsumer(t)
 			before := b.Digest()
 			if d, _ := apply(b, Moment{}, testLimits(), &c, effect{}); d.Problem != nil && d.Problem.Code == Invalid {
 				require.Equal(t, field, d.Problem.Detail)
 				require.Equal(t, before, b.Digest())
-				refused++
+				rejected++
 			}
 		}
-		require.Equal(t, 1, refused, field)
+		require.Equal(t, 1, rejected, field)
 	}
 }
 
-// FuzzDecodeCall: what decodes has one encoding, and any call can be applied.
+// FuzzDecodeCall checks that every decodable call has exactly one encoding and can be applied.
 func FuzzDecodeCall(f *testing.F) {
 	for _, c := range calls() {
 		f.Add(c.Append(nil))
@@ -100,7 +101,7 @@ func FuzzDecodeCall(f *testing.F) {
 			return
 		}
 		require.Equal(t, input, c.Append(nil))
-		b := loaded(t)
+		b := inboxWithConsumer(t)
 		for range 2 {
 			apply(b, Moment{Time: 5, Wall: 5000, EntryWall: 5000}, testLimits(), &c, effect{answer: "ok"})
 			checkInvariants(t, b)
@@ -109,7 +110,7 @@ func FuzzDecodeCall(f *testing.F) {
 	})
 }
 
-// FuzzDecodeAnswer: what decodes has one encoding.
+// FuzzDecodeAnswer checks that every decodable response has exactly one encoding.
 func FuzzDecodeAnswer(f *testing.F) {
 	a := Answer{Status: Granted, Fence: 1, Until: 2, Attempts: 3, Since: 4, Result: []byte("r"), Downstream: "d", WantsPayload: true, Payload: []byte("p"), PayloadBytes: 5}
 	f.Add(a.Append(nil))
@@ -123,8 +124,8 @@ func FuzzDecodeAnswer(f *testing.F) {
 	})
 }
 
-// FuzzLoad: no record makes Load panic, and one that is accepted is written with the same bytes again and leaves an inbox
-// in which everything fits.
+// FuzzLoad checks that Load never panics, that an accepted record re-encodes to the same bytes, and
+// that the inbox's invariants still hold.
 func FuzzLoad(f *testing.F) {
 	f.Add(byte(KindRecord), sampleRecord().Append(nil))
 	f.Add(byte(KindFinished), sampleRecord().Append(nil))
@@ -138,7 +139,7 @@ func FuzzLoad(f *testing.F) {
 	other.Name = "zz"
 	f.Add(byte(KindConsumer), other.Append(nil))
 	f.Fuzz(func(t *testing.T, kind byte, record []byte) {
-		b := loaded(t)
+		b := inboxWithConsumer(t)
 		if b.Load(kind, record) != nil {
 			return
 		}
@@ -146,8 +147,8 @@ func FuzzLoad(f *testing.F) {
 			kind = KindRecord
 		}
 		written := slices.ContainsFunc(records(b), func(rec []byte) bool { return rec[0] == kind && bytes.Equal(rec[1:], record) })
-		require.True(t, written, "a record that was loaded isn't written as it was")
-		if kind != KindConsumer { // one that nobody declared may stand before its messages
+		require.True(t, written, "a loaded record must re-encode to the same bytes")
+		if kind != KindConsumer { // an undeclared consumer is loaded before its messages
 			checkInvariants(t, b)
 		}
 		require.Equal(t, b.Digest(), reload(t, b).Digest())

@@ -4,8 +4,8 @@ import "github.com/kvonce/kvonce/internal/cow"
 
 // Inbox holds message records, entities, dead letters and consumers. Create one with [New].
 type Inbox struct {
-	fence     uint64                    // the last one given
-	records   *cow.Table[*Key, *Record] // the keys are those in the records
+	fence     uint64                    // last fencing token issued
+	records   *cow.Table[*Key, *Record] // each key points into its record
 	entities  *cow.Table[entityKey, *Entity]
 	letters   *cow.Table[letterKey, *DeadLetter]
 	consumers *cow.Table[ConsumerKey, *Consumer]
@@ -19,22 +19,23 @@ type Inbox struct {
 	expiredBytes uint64
 
 	// Derived from the tables and the extent.
-	byState       *cow.Index[*Record] // by consumer, state and age
-	waiting       queues
-	firsts        *cow.Index[waiting] // the first of each consumer and kind
-	heads         *cow.Index[head]    // when each of the firsts is due, the earliest first
-	bytes         uint64
-	counts        [numStates]uint64
-	usages        *cow.Index[consumerUsage]
-	scopes        [numScopes]Usage
-	finishedBytes uint64
-	latest        struct{ since, bytes uint64 } // the last millisecond in which records were finished
-	retried       int                           // the number of dead letters with Retried set
-	last          *Consumer                     // that was looked up, for most calls are about the same; nil for none
+	byState        *cow.Index[*Record] // ordered by consumer, state and age
+	expiring       expiryQueues
+	firsts         *cow.Index[expiryItem] // first item of each consumer and lane
+	heads          *cow.Index[head]       // deadlines of firsts, earliest first
+	bytes          uint64
+	counts         [numStates]uint64
+	usages         *cow.Index[consumerUsage]
+	scopes         [numScopes]Usage
+	finishedBytes  uint64
+	latest         struct{ since, bytes uint64 } // the last millisecond in which records were finished
+	retried        int                           // the number of dead letters with Retried set
+	cachedConsumer *Consumer                     // most recently used consumer, or nil
 }
 
-// older orders the messages of a consumer by state and age. Those with a result, which are most, stand in that order among the
-// waiting ones already, and only there.
+// older orders records by consumer, state and age. It is the order of the byState index. That index
+// omits records with a result, the common case, because the KindResult expiry queue already holds
+// them in this order.
 func (r *Record) older(o *Record) bool {
 	switch {
 	case r.ConsumerKey != o.ConsumerKey:
@@ -58,8 +59,8 @@ func New() *Inbox {
 		extent:    NewExtent(),
 		usages:    newUsages(),
 		byState:   cow.NewIndex((*Record).older),
-		waiting:   newQueues(),
-		firsts:    cow.NewIndex(waiting.ahead),
+		expiring:  newExpiryQueues(),
+		firsts:    cow.NewIndex(expiryItem.laneLess),
 		heads:     cow.NewIndex(head.less),
 	}
 }
@@ -68,13 +69,13 @@ func New() *Inbox {
 func (b *Inbox) Copy() *Inbox {
 	c := *b
 	c.records, c.entities, c.letters, c.consumers = b.records.Copy(), b.entities.Copy(), b.letters.Copy(), b.consumers.Copy()
-	c.byState, c.waiting, c.firsts, c.heads = b.byState.Copy(), b.waiting.Copy(), b.firsts.Copy(), b.heads.Copy()
+	c.byState, c.expiring, c.firsts, c.heads = b.byState.Copy(), b.expiring.Copy(), b.firsts.Copy(), b.heads.Copy()
 	c.pauses, c.usages, c.extent = b.pauses.Copy(), b.usages.Copy(), b.extent.copy()
 	c.ahead = nil
 	return &c
 }
 
-// Digest returns the sum of the hashes of all records; it is 0 for an inbox that was never used.
+// Digest returns the sum of the hashes of all records. It is 0 for an inbox that was never used.
 func (b *Inbox) Digest() uint64 {
 	sum := b.records.Sum() + b.extent.sum + b.entities.Sum() + b.letters.Sum() + b.consumers.Sum() + b.pauses.Sum()
 	if b.fence != 0 {
@@ -97,7 +98,7 @@ type Change struct {
 	consumer *Consumer
 	discard  *letterKey
 	pause    *pauseChange
-	fence    uint64 // the counter's new value, 0 for none
+	fence    uint64 // new value of the fencing token counter, or 0 if unchanged
 }
 
 // Commit applies a change. The inbox must not have changed since the change was decided.
@@ -122,10 +123,10 @@ func (b *Inbox) Commit(c *Change) {
 	}
 	if c.discard != nil {
 		b.removeLetter(*c.discard)
-		b.dropConsumer(c.discard.ConsumerKey)
+		b.dropConsumerIfUnused(c.discard.ConsumerKey)
 	}
 	if c.consumer != nil {
-		b.dropConsumer(c.consumer.ConsumerKey)
+		b.dropConsumerIfUnused(c.consumer.ConsumerKey)
 	}
 }
 
@@ -143,13 +144,13 @@ func (b *Inbox) commitRecord(r *Record) {
 }
 
 func (b *Inbox) setRecord(r *Record) {
-	was, _ := b.records.Set(&r.Key, r)
-	b.forgetRecord(was)
-	b.addedRecord(r)
+	old, _ := b.records.Set(&r.Key, r)
+	b.untrackRecord(old)
+	b.trackRecord(r)
 }
 
-// addedRecord and forgetRecord keep what is derived from the records.
-func (b *Inbox) addedRecord(r *Record) {
+// trackRecord adds r to the indexes and usage totals. untrackRecord reverses this.
+func (b *Inbox) trackRecord(r *Record) {
 	b.account(r.Queue(), 1, int64(r.size()))
 	if r.State.finished() && r.Since >= b.latest.since {
 		b.latest.since, b.latest.bytes = r.Since, b.FinishedBytesAt(r.Since)+r.size()
@@ -157,12 +158,12 @@ func (b *Inbox) addedRecord(r *Record) {
 	if !r.hasResult() {
 		b.byState.Add(r)
 	}
-	if kind, _ := r.waits(); kind != 0 {
-		enqueue(b, b.waiting.of(kind), r)
+	if kind, _ := r.nextExpiry(); kind != 0 {
+		enqueue(b, b.expiring.of(kind), r)
 	}
 }
 
-func (b *Inbox) forgetRecord(r *Record) {
+func (b *Inbox) untrackRecord(r *Record) {
 	if r == nil {
 		return
 	}
@@ -174,41 +175,41 @@ func (b *Inbox) unindexRecord(r *Record) {
 	if !r.hasResult() {
 		b.byState.Remove(r)
 	}
-	if kind, _ := r.waits(); kind != 0 {
-		dequeue(b, b.waiting.of(kind), r)
+	if kind, _ := r.nextExpiry(); kind != 0 {
+		dequeue(b, b.expiring.of(kind), r)
 	}
 }
 
 func (b *Inbox) removeRecord(k Key) {
-	was, _ := b.records.Delete(&k)
-	b.forgetRecord(was)
+	old, _ := b.records.Delete(&k)
+	b.untrackRecord(old)
 }
 
 func (b *Inbox) setEntity(e *Entity) {
-	was, replaced := b.entities.Set(entityKey{e.ConsumerKey, e.Entity}, e)
+	old, replaced := b.entities.Set(entityKey{e.ConsumerKey, e.Entity}, e)
 	if replaced {
-		dequeue(b, b.waiting.entities, was)
+		dequeue(b, b.expiring.entities, old)
 	}
-	enqueue(b, b.waiting.entities, e)
+	enqueue(b, b.expiring.entities, e)
 }
 
 func (b *Inbox) setLetter(d *DeadLetter) {
-	was, _ := b.letters.Set(letterKey{d.Key, d.Fingerprint}, d)
-	b.forgetLetter(was)
-	b.addedLetter(d)
+	old, _ := b.letters.Set(letterKey{d.Key, d.Fingerprint}, d)
+	b.untrackLetter(old)
+	b.trackLetter(d)
 }
 
-func (b *Inbox) addedLetter(d *DeadLetter) {
+func (b *Inbox) trackLetter(d *DeadLetter) {
 	b.accountLetter(d, 1)
 	if d.Retried {
 		b.retried++
 	}
 	if d.Redrive != "" {
-		enqueue(b, b.waiting.letters, d)
+		enqueue(b, b.expiring.letters, d)
 	}
 }
 
-func (b *Inbox) forgetLetter(d *DeadLetter) {
+func (b *Inbox) untrackLetter(d *DeadLetter) {
 	if d == nil {
 		return
 	}
@@ -217,37 +218,39 @@ func (b *Inbox) forgetLetter(d *DeadLetter) {
 		b.retried--
 	}
 	if d.Redrive != "" {
-		dequeue(b, b.waiting.letters, d)
+		dequeue(b, b.expiring.letters, d)
 	}
 }
 
 func (b *Inbox) removeLetter(k letterKey) {
-	was, _ := b.letters.Delete(k)
-	b.forgetLetter(was)
+	old, _ := b.letters.Delete(k)
+	b.untrackLetter(old)
 }
 
-// setConsumer changes the spans of a consumer, and with them when its items become due, in O(1) of their number.
+// setConsumer stores a consumer and updates the deadlines of its items to match its retention
+// periods. The cost does not depend on the number of items.
 func (b *Inbox) setConsumer(c *Consumer) {
-	b.eachFirst(c.ConsumerKey, func(w waiting) { b.heads.Remove(b.headOf(w)) })
+	b.eachFirst(c.ConsumerKey, func(w expiryItem) { b.heads.Remove(b.headOf(w)) })
 	b.consumers.Set(c.ConsumerKey, c)
-	b.last = c
-	b.eachFirst(c.ConsumerKey, func(w waiting) { b.heads.Add(b.headOf(w)) })
+	b.cachedConsumer = c
+	b.eachFirst(c.ConsumerKey, func(w expiryItem) { b.heads.Add(b.headOf(w)) })
 }
 
-// dropConsumer drops a consumer that nobody declared once nothing is left of it.
-func (b *Inbox) dropConsumer(k ConsumerKey) {
+// dropConsumerIfUnused deletes an undeclared consumer once nothing refers to it.
+func (b *Inbox) dropConsumerIfUnused(k ConsumerKey) {
 	if c, ok := b.consumer(k); ok && !c.Declared && b.unused(k) {
 		b.consumers.Delete(k)
-		b.last = nil
+		b.cachedConsumer = nil
 	}
 }
 
-// consumer is Consumer for whoever changes the inbox.
+// consumer is like Consumer, but caches the result, because consecutive calls usually name the same
+// consumer. Only the goroutine that modifies the inbox may call it.
 func (b *Inbox) consumer(k ConsumerKey) (*Consumer, bool) {
-	if b.last == nil || b.last.ConsumerKey != k {
-		b.last, _ = b.consumers.Get(k)
+	if b.cachedConsumer == nil || b.cachedConsumer.ConsumerKey != k {
+		b.cachedConsumer, _ = b.consumers.Get(k)
 	}
-	return b.last, b.last != nil
+	return b.cachedConsumer, b.cachedConsumer != nil
 }
 
 func (b *Inbox) unused(k ConsumerKey) bool {

@@ -9,19 +9,20 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// testLimits are small enough to be reached by hand.
+// testLimits returns limits that are small enough for hand-written tests to reach.
 func testLimits() *Limits {
 	return &Limits{Records: 100, Bytes: 100_000, Consumers: 10, Entities: 10, Letters: 10, ResultBytes: 100, PayloadBytes: 8,
 		Retention: 1000, HTTPRetention: 500, Lease: 10, MaxLease: 50, MaxSkew: 10}
 }
 
-// effect is what the transaction of a message answers.
+// effect is the simulated outcome of a message's transaction.
 type effect struct {
 	answer string
 	fails  bool
 }
 
-// apply decides a call and commits it, as the log does. Ran tells whether the effect stands.
+// apply decides and commits a call, as the state machine does. ran reports whether the
+// transaction's effect was committed.
 func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran bool) {
 	d = b.Decide(at, lim, c)
 	if d.Problem == nil && d.Run {
@@ -34,7 +35,7 @@ func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran
 	return d, d.Run && d.Answer.Status == Processed
 }
 
-// removeDue removes at most budget items, as an entry does.
+// removeDue removes at most budget expired items, as a log entry does.
 func removeDue(b *Inbox, now uint64, budget int) (removed int) {
 	for ; removed < budget; removed++ {
 		if deadline, ok := b.NextDue(); !ok || deadline > now {
@@ -53,7 +54,7 @@ func records(b *Inbox) (out [][]byte) {
 	return out
 }
 
-// reload makes an inbox from the records of another, as a restored snapshot does.
+// reload builds a new inbox from the snapshot records of b.
 func reload(t require.TestingT, b *Inbox) *Inbox {
 	back := New()
 	for _, rec := range records(b) {
@@ -62,10 +63,11 @@ func reload(t require.TestingT, b *Inbox) *Inbox {
 	return back
 }
 
-// checkInvariants recounts everything that is derived from the records.
+// checkInvariants recomputes all derived indexes and totals from the records and compares them with
+// the inbox's.
 func checkInvariants(t require.TestingT, b *Inbox) {
 	var sum, size uint64
-	var waits []waiting
+	var waits []expiryItem
 	var byState []*Record
 	used := map[ConsumerKey]bool{}
 	for _, rec := range records(b) {
@@ -76,13 +78,13 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		require.True(t, r.valid(), "%+v", r)
 		byState = append(byState, r)
 		size, used[r.ConsumerKey] = size+r.size(), true
-		if w := r.wait(); w.kind != 0 {
+		if w := r.expiry(); w.kind != 0 {
 			waits = append(waits, w)
 		}
 		return true
 	})
 	b.entities.Scan(func(e *Entity) bool {
-		used[e.ConsumerKey], waits = true, append(waits, e.wait())
+		used[e.ConsumerKey], waits = true, append(waits, e.expiry())
 		return true
 	})
 	retried := 0
@@ -92,7 +94,7 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		}
 		size, used[d.ConsumerKey] = size+d.size(), true
 		if d.Redrive != "" {
-			waits = append(waits, d.wait())
+			waits = append(waits, d.expiry())
 		}
 		return true
 	})
@@ -105,10 +107,10 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 	require.Equal(t, retried, b.retried, "retried dead letters")
 	require.Equal(t, size, b.bytes, "bytes")
 	checkLists(t, b, byState)
-	checkWaiting(t, b, waits)
+	checkExpiryQueues(t, b, waits)
 	checkConsumerCounts(t, b)
 	b.consumers.Scan(func(c *Consumer) bool {
-		require.True(t, c.Declared || used[c.ConsumerKey], "nothing is left of consumer %q, and nobody declared it", c.Name)
+		require.True(t, c.Declared || used[c.ConsumerKey], "undeclared consumer %q is unused but was not deleted", c.Name)
 		delete(used, c.ConsumerKey)
 		return true
 	})
@@ -136,7 +138,7 @@ func checkConsumerCounts(t require.TestingT, b *Inbox) {
 	})
 }
 
-// order compares two different elements.
+// order converts a less function to a comparison function. The elements must be distinct.
 func order[E any](less func(x, y E) bool) func(x, y E) int {
 	return func(x, y E) int {
 		if less(x, y) {
@@ -146,7 +148,8 @@ func order[E any](less func(x, y E) bool) func(x, y E) int {
 	}
 }
 
-// checkLists compares what List gives, for every consumer and state, with the records.
+// checkLists checks that List, called for every consumer and state, returns exactly the given
+// records.
 func checkLists(t require.TestingT, b *Inbox, want []*Record) {
 	slices.SortFunc(want, order((*Record).older))
 	var got []*Record
@@ -162,16 +165,16 @@ func checkLists(t require.TestingT, b *Inbox, want []*Record) {
 	require.Equal(t, want, got, "records by state")
 }
 
-// checkWaiting compares the queues of what becomes due with what they are made from.
-func checkWaiting(t require.TestingT, b *Inbox, want []waiting) {
-	slices.SortFunc(want, func(x, y waiting) int { return cmp.Or(cmp.Compare(x.kind, y.kind), order(waiting.less)(x, y)) })
-	var got []waiting
-	for _, queue := range b.waiting.messages {
+// checkExpiryQueues checks that the expiry queues and their heads match the given items.
+func checkExpiryQueues(t require.TestingT, b *Inbox, want []expiryItem) {
+	slices.SortFunc(want, func(x, y expiryItem) int { return cmp.Or(cmp.Compare(x.kind, y.kind), order(expiryItem.less)(x, y)) })
+	var got []expiryItem
+	for _, queue := range b.expiring.messages {
 		got = append(got, inQueue(queue, &Record{})...)
 	}
-	got = append(got, inQueue(b.waiting.entities, &Entity{})...)
-	got = append(got, inQueue(b.waiting.letters, &DeadLetter{})...)
-	require.Equal(t, want, got, "what waits")
+	got = append(got, inQueue(b.expiring.entities, &Entity{})...)
+	got = append(got, inQueue(b.expiring.letters, &DeadLetter{})...)
+	require.Equal(t, want, got, "expiry queue contents")
 	heads := 0
 	for i, w := range want {
 		if i > 0 && want[i-1].ConsumerKey == w.ConsumerKey && want[i-1].kind == w.kind {
@@ -179,15 +182,15 @@ func checkWaiting(t require.TestingT, b *Inbox, want []waiting) {
 		}
 		heads++
 		first, _ := b.first(w.ConsumerKey, w.kind)
-		require.Equal(t, w, first, "the first of those that wait")
-		_, ok := b.heads.Get(head{w.base + b.span(w.ConsumerKey, w.kind), w.kind, w.ConsumerKey, w.kind})
-		require.True(t, ok, "the first of those that wait isn't among the heads: %+v", w)
+		require.Equal(t, w, first, "first item of the lane")
+		_, ok := b.heads.Get(head{w.base + b.retentionFor(w.ConsumerKey, w.kind), w.kind, w.ConsumerKey, w.kind})
+		require.True(t, ok, "the first item of the lane has no head: %+v", w)
 	}
 	require.Equal(t, heads, b.heads.Len(), "heads")
 }
 
-// inQueue returns what waits in a queue, from an element on that is before all.
-func inQueue[T interface{ wait() waiting }](queue *cow.Index[T], first T) (all []waiting) {
-	queue.Ascend(first, func(x T) bool { all = append(all, x.wait()); return true })
+// inQueue returns all items in an expiry queue. first must sort before all of them.
+func inQueue[T interface{ expiry() expiryItem }](queue *cow.Index[T], first T) (all []expiryItem) {
+	queue.Ascend(first, func(x T) bool { all = append(all, x.expiry()); return true })
 	return all
 }

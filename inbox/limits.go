@@ -8,13 +8,13 @@ type Moment struct {
 	Wall, EntryWall uint64
 }
 
-// Limits are the settings that decisions depend on.
+// Limits holds the settings that [Inbox.Decide] depends on.
 type Limits struct {
 	// Storage quotas. A full inbox rejects new keys and never evicts existing ones.
 	Records, Bytes, Consumers, Entities, Letters uint64
-	// Optional quotas; 0 means none. MemoryBytes covers what is never archived: open and dead records
-	// and dead letters. The next two apply to each consumer in ScopeUser, the last two to all of
-	// ScopeHTTP.
+	// Optional quotas; 0 means no limit. MemoryBytes covers data that is never archived: unfinished
+	// records, dead records and dead letters. ConsumerRecords and ConsumerBytes apply to each
+	// consumer in ScopeUser. HTTPRecords and HTTPBytes apply to ScopeHTTP as a whole.
 	MemoryBytes, ConsumerRecords, ConsumerBytes, HTTPRecords, HTTPBytes uint64
 	// ResultBytes limits the combined size of a result and its transaction's response. PayloadBytes
 	// limits the payload prefix stored in a dead letter.
@@ -25,9 +25,10 @@ type Limits struct {
 	Lease, MaxLease uint64
 	// MaxSkew is the maximum assumed difference between the wall clocks of two leaders.
 	MaxSkew uint64
-	// TrackFailures enables Failures and LastError in records, and Failures, MaybeSent and SameSequence
-	// in responses. Replicas below feature level 3 cannot decode them. It also rejects a takeover
-	// with an invalid idempotency window, which would otherwise make the message uncertain.
+	// TrackFailures enables Failures and LastError in records, and Failures, MaybeSent and
+	// SameSequence in responses. Replicas below feature level 3 cannot decode them. It also rejects
+	// a takeover with an invalid idempotency window, which would otherwise make the message
+	// uncertain.
 	TrackFailures bool
 }
 
@@ -44,7 +45,8 @@ type Code uint8
 const (
 	// Invalid means that a field is out of range.
 	Invalid Code = iota + 1
-	// Full means that the quota for messages, bytes, dead letters, entities or consumers is reached.
+	// Full means that the quota for messages, bytes, dead letters, entities or consumers is
+	// reached.
 	Full
 	// ResultTooLarge means that a result and its transaction's response exceed Limits.ResultBytes.
 	ResultTooLarge
@@ -52,31 +54,37 @@ const (
 	RetentionTooShort
 	// SpanTooShort means that the idempotency window is too short for the lease and clock skew.
 	SpanTooShort
-	// ClockBehind means that the leader's clock lags an earlier leader's too far to time the window.
+	// ClockBehind means that the leader's clock lags an earlier leader's too far to time the
+	// window.
 	ClockBehind
-	// NotFound means that the record or dead letter doesn't exist.
+	// NotFound means that the record or dead letter does not exist.
 	NotFound
-	// NotResolvable means that the message is not uncertain, or that its lease is still active. In the
-	// second case Problem.Limit is the cluster time at which the lease expires.
+	// NotResolvable means that the message is not uncertain, or that its lease is still active. In
+	// the second case Problem.Limit is the cluster time at which the lease expires.
 	NotResolvable
 	// KeyTaken means that a redrive's new key is in use, or the dead letter was already redriven.
 	KeyTaken
-	// MaxCode is the highest code.
+	// MaxCode is the highest valid Code.
 	MaxCode = KeyTaken
 )
 
 // Values of [Problem.Detail] that give a code a more specific meaning. These problems reuse codes
 // that clients of every version handle safely.
 const (
-	// DetailPaused, with Full: the consumer accepts no messages until it is resumed.
+	// DetailPaused accompanies Full. It means that the consumer accepts no messages until it is
+	// resumed.
 	DetailPaused = "paused"
-	// DetailNotRejected, with NotResolvable: a retried message was not rejected by a worker, or is stale.
+	// DetailNotRejected accompanies NotResolvable. It means that the message to retry was not
+	// rejected by a worker, or is stale.
 	DetailNotRejected = "not rejected"
-	// DetailRedriven, with KeyTaken: a dead letter cannot be retried after a redrive.
+	// DetailRedriven accompanies KeyTaken. It means that the dead letter cannot be retried because
+	// it was redriven.
 	DetailRedriven = "redriven"
-	// DetailRetried, with KeyTaken: a dead letter cannot be redriven during a retry.
+	// DetailRetried accompanies KeyTaken. It means that the dead letter cannot be redriven because
+	// it is being retried.
 	DetailRetried = "retried"
-	// DetailKeyReused, with KeyTaken: a dead letter cannot be retried while another message has its key.
+	// DetailKeyReused accompanies KeyTaken. It means that the dead letter cannot be retried because
+	// another message has its key.
 	DetailKeyReused = "key reused"
 )
 

@@ -6,7 +6,7 @@ func (b *Inbox) Get(k Key) (*Record, bool) { return b.record(&k) }
 // Consumer returns a consumer's retention configuration.
 func (b *Inbox) Consumer(k ConsumerKey) (*Consumer, bool) { return b.consumers.Get(k) }
 
-// DeadLetter returns a dead letter by its key and its own fingerprint.
+// DeadLetter returns the dead letter for the rejected message with the given key and fingerprint.
 func (b *Inbox) DeadLetter(k Key, fingerprint string) (*DeadLetter, bool) {
 	return b.letters.Get(letterKey{k, fingerprint})
 }
@@ -37,7 +37,7 @@ func (b *Inbox) List(c ConsumerKey, s State, after Place, f func(*Record) bool) 
 
 func (b *Inbox) listInMemory(c ConsumerKey, s State, after Place, f func(*Record) bool) {
 	for {
-		next, ok := b.follower(c, s, after)
+		next, ok := b.nextInState(c, s, after)
 		if !ok || !f(next) {
 			return
 		}
@@ -45,15 +45,17 @@ func (b *Inbox) listInMemory(c ConsumerKey, s State, after Place, f func(*Record
 	}
 }
 
-// follower returns the next record in a state. Those that are done stand in two orders.
-func (b *Inbox) follower(c ConsumerKey, s State, after Place) (next *Record, ok bool) {
-	from := &Record{Key: Key{c, after.Message + "\x00"}, State: s, Since: after.Since} // with the lowest key above it
+// nextInState returns the consumer's first in-memory record in state s after the cursor. Completed
+// records are split between two indexes, depending on whether they have a result, so it checks
+// both.
+func (b *Inbox) nextInState(c ConsumerKey, s State, after Place) (next *Record, ok bool) {
+	from := &Record{Key: Key{c, after.Message + "\x00"}, State: s, Since: after.Since} // smallest key after the cursor
 	next, ok = b.byState.Ceiling(from)
 	ok = ok && next.ConsumerKey == c && next.State == s
 	if s != Completed {
 		return next, ok
 	}
-	if done, found := b.waiting.of(KindResult).Ceiling(from); found && done.ConsumerKey == c && (!ok || done.older(next)) {
+	if done, found := b.expiring.of(KindResult).Ceiling(from); found && done.ConsumerKey == c && (!ok || done.older(next)) {
 		return done, true
 	}
 	return next, ok
@@ -89,7 +91,7 @@ type Stats struct {
 	Fence uint64
 }
 
-// Stats returns the counts, in O(1).
+// Stats returns a summary of the inbox in O(1).
 func (b *Inbox) Stats() Stats {
 	return Stats{
 		Records: b.recordCount(), Consumers: uint64(b.consumers.Len()), Entities: uint64(b.entities.Len()),

@@ -7,13 +7,14 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestG1G3G4AgainstTheOracle makes random calls to the inbox and to an implementation with unbounded history, and
-// compares every answer and what is kept.
-func TestG1G3G4AgainstTheOracle(t *testing.T) {
+// TestG1G3G4InboxMatchesReferenceModel sends random calls to the inbox and to a reference
+// implementation with unbounded history. It compares every response and the number of retained
+// items.
+func TestG1G3G4InboxMatchesReferenceModel(t *testing.T) {
 	statuses, codes := map[Status]int{}, map[Code]int{}
-	for range 4 { // rapid makes a hundred worlds each time
+	for range 4 { // rapid.Check runs 100 cases each time
 		rapid.Check(t, func(t *rapid.T) {
-			w := &world{b: New(), o: &oracle{spans: map[ConsumerKey]*Consumer{}}, lim: testLimits(), statuses: statuses, codes: codes}
+			w := &world{b: New(), o: &oracle{consumers: map[ConsumerKey]*Consumer{}}, lim: testLimits(), statuses: statuses, codes: codes}
 			w.lim.Records, w.lim.Entities, w.lim.Letters, w.lim.Consumers, w.lim.Retention = 5, 1, 1, 2, 70
 			w.at = Moment{Wall: 1000, EntryWall: 1000}
 			for range 100 {
@@ -23,7 +24,7 @@ func TestG1G3G4AgainstTheOracle(t *testing.T) {
 		})
 	}
 	for status, name := range statusNames {
-		if status != CompareFailed && status != DeadMessage { // the scripts have them
+		if status != CompareFailed && status != DeadMessage { // covered by the script tests
 			require.NotZero(t, statuses[status], "the random calls never led to %q", name)
 		}
 	}
@@ -32,7 +33,7 @@ func TestG1G3G4AgainstTheOracle(t *testing.T) {
 	}
 }
 
-// world is an inbox and its oracle, with the clocks.
+// world holds an inbox, its reference implementation and the simulated clocks.
 type world struct {
 	b        *Inbox
 	o        *oracle
@@ -43,15 +44,15 @@ type world struct {
 }
 
 func (w *world) step(t *rapid.T) {
-	switch action := die(t, 16, "action"); {
+	switch action := rollDie(t, 16, "action"); {
 	case action < 3:
-		by, budget := uint64(die(t, 30, "time")), die(t, 4, "budget")
+		by, budget := uint64(rollDie(t, 30, "time")), rollDie(t, 4, "budget")
 		w.at.Time += by
 		w.at.EntryWall += by
 		removeDue(w.b, w.at.Time, budget)
 		w.o.tick(w.at.Time, budget)
 	case action < 4:
-		w.at.EntryWall = w.at.Wall + uint64(die(t, 64, "ahead")) - 60
+		w.at.EntryWall = w.at.Wall + uint64(rollDie(t, 64, "ahead")) - 60
 	case action < 5:
 		w.b = reload(t, w.b)
 	default:
@@ -60,18 +61,18 @@ func (w *world) step(t *rapid.T) {
 	w.at.Wall = max(w.at.Wall, w.at.EntryWall)
 	kept := uint64(0)
 	for _, m := range w.o.messages {
-		if !m.forgotten {
+		if !m.expired {
 			kept++
 		}
 	}
 	got := w.b.Stats()
-	require.Equal(t, []uint64{kept, uint64(len(w.o.marks)), uint64(len(w.o.letters)), uint64(len(w.o.spans)), w.o.fence},
+	require.Equal(t, []uint64{kept, uint64(len(w.o.entities)), uint64(len(w.o.letters)), uint64(len(w.o.consumers)), w.o.fence},
 		[]uint64{got.Records, got.Entities, got.Letters, got.Consumers, got.Fence})
 }
 
 func (w *world) call(t *rapid.T) {
 	c := draw(t, w.o.fence)
-	want, code := w.ask(&c)
+	want, code := w.oracleResponse(&c)
 	got, _ := apply(w.b, w.at, w.lim, &c, effect{answer: "ok"})
 	if got.Problem != nil {
 		w.codes[got.Problem.Code]++
@@ -85,7 +86,7 @@ func (w *world) call(t *rapid.T) {
 	require.Equal(t, want, got.Answer, "%+v at %+v", c, w.at)
 }
 
-func (w *world) ask(c *Call) (Answer, Code) {
+func (w *world) oracleResponse(c *Call) (Answer, Code) {
 	switch c.Kind {
 	case Process, Begin:
 		return w.o.deliver(w.at, w.lim, c)
@@ -94,16 +95,17 @@ func (w *world) ask(c *Call) (Answer, Code) {
 	case SetConsumer:
 		return w.o.declare(w.lim, c)
 	}
-	return w.o.hold(w.at, w.lim, c)
+	return w.o.useGrant(w.at, w.lim, c)
 }
 
-// draw makes a call about a handful of messages. Fences are mostly among the last that were given.
+// draw generates a random call for a small set of messages. Its fencing token is one of the most
+// recently issued.
 func draw(t *rapid.T, fence uint64) Call {
 	c := Call{Kind: rapid.SampledFrom([]Kind{Process, Begin, Begin, Begin, Extend, Complete, Abandon, Resolve, SetConsumer}).Draw(t, "kind")}
 	c.Name = rapid.SampledFrom([]string{"a", "a", "a", "b", "c"}).Draw(t, "consumer")
 	if c.Kind == SetConsumer {
-		if c.Declared = die(t, 2, "declared") == 0; c.Declared {
-			c.Spans = Spans{Retention: 60, ResultRetention: uint64(20 + die(t, 40, "results")), EntityRetention: 50}
+		if c.Declared = rollDie(t, 2, "declared") == 0; c.Declared {
+			c.Spans = Spans{Retention: 60, ResultRetention: uint64(20 + rollDie(t, 40, "results")), EntityRetention: 50}
 		}
 		return c
 	}
@@ -112,29 +114,29 @@ func draw(t *rapid.T, fence uint64) Call {
 	switch c.Kind {
 	case Process, Begin:
 		c.Fingerprint = rapid.SampledFrom([]string{"x", "x", "x", "x", "y"}).Draw(t, "content")
-		if die(t, 3, "ordered") == 0 {
-			c.Entity, c.Sequence = rapid.SampledFrom([]string{"e", "e", "f"}).Draw(t, "entity"), uint64(die(t, 4, "sequence"))
+		if rollDie(t, 3, "ordered") == 0 {
+			c.Entity, c.Sequence = rapid.SampledFrom([]string{"e", "e", "f"}).Draw(t, "entity"), uint64(rollDie(t, 4, "sequence"))
 		}
 	case Resolve:
-		c.Verdict = Verdict(1 + die(t, 2, "verdict"))
+		c.Verdict = Verdict(1 + rollDie(t, 2, "verdict"))
 		if c.Verdict == WasApplied {
 			c.Result = []byte("found")
 		}
 	default:
-		c.Fence = max(1, fence-min(fence, uint64(die(t, 3, "fence"))))
+		c.Fence = max(1, fence-min(fence, uint64(rollDie(t, 3, "fence"))))
 	}
 	switch c.Kind {
 	case Begin:
-		c.Owner[0], c.External, c.Lease = byte(1+die(t, 3, "worker")), die(t, 2, "external") == 0, lease
+		c.Owner[0], c.External, c.Lease = byte(1+rollDie(t, 3, "worker")), rollDie(t, 2, "external") == 0, lease
 		if c.External {
 			c.Span = rapid.SampledFrom([]uint64{0, 19, 60, 60, 90}).Draw(t, "span")
 		}
 	case Extend:
 		c.Lease = lease
 	case Process, Complete:
-		c.Result = []byte{byte('a' + die(t, 20, "result"))}
+		c.Result = []byte{byte('a' + rollDie(t, 20, "result"))}
 	case Abandon:
-		c.NotSent = die(t, 2, "not sent") == 0
+		c.NotSent = rollDie(t, 2, "not sent") == 0
 	}
 	return c
 }

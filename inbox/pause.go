@@ -22,8 +22,8 @@ func newPauses() *cow.Table[pauseMark, pauseMark] {
 	return cow.NewTable[pauseMark, pauseMark](KindPause, cmp.Less[pauseMark])
 }
 
-// Paused reports whether a consumer, which need not exist, is paused. HTTP idempotency keys never
-// are: they guard only writes to the key space.
+// Paused reports whether a consumer, which need not exist, is paused. HTTP idempotency keys are
+// never paused, because they guard only writes to the key space.
 func (b *Inbox) Paused(k ConsumerKey) bool {
 	return b.pauses.Len() > 0 && k.Scope == ScopeUser && b.AllPaused() != b.isPauseException(k)
 }
@@ -51,7 +51,7 @@ func (b *Inbox) isPauseException(k ConsumerKey) bool {
 func (b *Inbox) SetAllPaused(paused bool) {
 	previous := b.pauses
 	b.pauses = newPauses()
-	previous.Scan(func(m pauseMark) bool { b.dropConsumer(m.consumer()); return true })
+	previous.Scan(func(m pauseMark) bool { b.dropConsumerIfUnused(m.consumer()); return true })
 	if paused {
 		b.pauses.Set(allConsumers, allConsumers)
 	}
@@ -68,11 +68,11 @@ func (x *call) pause() Decision {
 	paused := x.Kind == Pause || x.Kind == PauseAll
 	c := Change{pause: &pauseChange{pauseMark(x.Name), paused}}
 	if x.Kind.namesConsumer() && paused != x.b.AllPaused() {
-		if p := x.adopt(&c); p != nil {
-			return problem(p)
+		if p := x.ensureConsumer(&c); p != nil {
+			return reject(p)
 		}
 	}
-	return answered(Answer{Status: Changed}).with(c)
+	return respond(Answer{Status: Changed}).with(c)
 }
 
 func (b *Inbox) changePause(c pauseChange) {
@@ -83,6 +83,6 @@ func (b *Inbox) changePause(c pauseChange) {
 		b.pauses.Set(c.target, c.target)
 	default:
 		b.pauses.Delete(c.target)
-		b.dropConsumer(c.target.consumer())
+		b.dropConsumerIfUnused(c.target.consumer())
 	}
 }

@@ -7,7 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A consumer is paused exactly if the last call that covered it was a pause, whatever else happens.
+// A consumer is paused if and only if the most recent pause or resume call that applies to it was a
+// pause. Other calls have no effect on this.
 func TestLastPauseOrResumeWins(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	rapid.Check(t, func(t *rapid.T) {
@@ -24,7 +25,7 @@ func TestLastPauseOrResumeWins(t *testing.T) {
 			d, _ := apply(b, Moment{}, testLimits(), &c, effect{})
 			require.Equal(t, c.Kind == Process && paused[c.Name], d.Problem != nil)
 			require.Equal(t, stored, records(view), "the call changed a copy")
-			removeDue(b, MaxTime, die(t, 2, "expiry"))
+			removeDue(b, MaxTime, rollDie(t, 2, "expiry"))
 			checkInvariants(t, b)
 			b = reload(t, b)
 			for _, name := range names {

@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A message that is known already brings no entity past the limit: its key is forgotten long before the entity.
-func TestKnownMessagesBringNoEntitiesPastTheLimit(t *testing.T) {
+// The entity quota also applies when a message with an existing record introduces a new entity.
+// Otherwise entities could grow without limit, because they can outlive message keys.
+func TestEntityQuotaAppliesToExistingMessages(t *testing.T) {
 	b, lim, at := New(), testLimits(), Moment{Wall: 1000, EntryWall: 1000}
 	call := func(c Call) Decision {
 		c.Name = "payments"

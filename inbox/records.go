@@ -129,7 +129,7 @@ const (
 	numStates State = 7
 )
 
-// terminal tells whether a message in this state is never run again.
+// terminal reports whether a message in this state will not run again.
 func (s State) terminal() bool { return s == Completed || s == Stale || s == Dead }
 
 // Record is the stored state of a message. It is immutable: the inbox replaces it on every change.
@@ -153,14 +153,14 @@ type Record struct {
 	// Lease is the cluster time in milliseconds at which the last lease expires. It is 0 for an
 	// uncertain message whose lease has expired.
 	Lease uint64
-	// Attempts counts the grants.
+	// Attempts is the number of grants issued for the message.
 	Attempts uint64
 	// Failures counts the grants that were released with a reason, since Created.
 	Failures uint64
 	// LastError is the latest of those reasons. Completed and stale records have none.
 	LastError string
-	// Span is the downstream idempotency window in milliseconds, measured from the first send. It is 0
-	// if the downstream system does not deduplicate.
+	// Span is the downstream idempotency window in milliseconds, measured from the first send. It
+	// is 0 if the downstream system does not deduplicate.
 	Span uint64
 	// FirstTime is the cluster time of the first grant that may have sent a downstream request.
 	FirstTime uint64
@@ -168,12 +168,12 @@ type Record struct {
 	FirstWall uint64
 	// Created is the cluster time at which the key was first seen, or readmitted by [Retry].
 	Created uint64
-	// Since is the cluster time of the last change of state.
+	// Since is the cluster time of the last state change.
 	Since uint64
 	// Entity and Sequence order the messages of one entity. An empty Entity means no ordering.
 	Entity   string
 	Sequence uint64
-	// Correlation is the caller's label, for logs.
+	// Correlation is the caller's correlation ID, for logs.
 	Correlation string
 	// Result is the caller's result. Answer is the encoded response to the transaction.
 	Result, Answer []byte
@@ -190,7 +190,7 @@ func (r *Record) EffectUnknown() bool {
 	return r.State == Uncertain || r.MaybeSent && !r.State.terminal()
 }
 
-// hasResult tells whether a result is kept; only what is completed has one.
+// hasResult reports whether the record stores a result. Only completed records do.
 func (r *Record) hasResult() bool { return len(r.Result)+len(r.Answer) > 0 }
 
 // Append appends the canonical encoding of the record.
@@ -256,9 +256,9 @@ type Entity struct {
 	ConsumerKey
 	Entity   string
 	Sequence uint64
-	// Message is the key of that message.
+	// Message is the key of the last applied message.
 	Message string
-	// Since is the cluster time at which it took effect.
+	// Since is the cluster time at which that message was applied.
 	Since uint64
 }
 
@@ -378,8 +378,8 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 type Consumer struct {
 	ConsumerKey
 	Spans
-	// Declared reports that Spans was set explicitly. Other consumers are deleted once empty, unless
-	// they are paused or resumed by name.
+	// Declared reports that Spans was set explicitly. Other consumers are deleted once empty,
+	// unless they are paused or resumed by name.
 	Declared bool
 }
 
@@ -387,9 +387,10 @@ type Consumer struct {
 type Spans struct {
 	// Retention is how long a message key is retained after the message is finished.
 	Retention uint64
-	// ResultRetention is how long its result is kept; at most Retention.
+	// ResultRetention is how long a message's result is retained. It is at most Retention.
 	ResultRetention uint64
-	// Horizon is the broker's maximum redelivery delay, or 0 if undeclared. Retention must exceed it.
+	// Horizon is the broker's maximum redelivery delay, or 0 if undeclared. Retention must exceed
+	// it.
 	Horizon uint64
 	// EntityRetention is how long an entity's last sequence number is retained.
 	EntityRetention uint64

@@ -13,7 +13,8 @@ type Status byte
 const (
 	// Processed means that this call applied the message.
 	Processed Status = 1
-	// Duplicate means that the message was applied earlier. The stored result is returned unchanged.
+	// Duplicate means that the message was applied earlier. The stored result is returned
+	// unchanged.
 	Duplicate Status = 2
 	// DuplicateResultGone means that the message was applied earlier and its result is unavailable.
 	DuplicateResultGone Status = 3
@@ -25,8 +26,8 @@ const (
 	StaleMessage Status = 6
 	// UncertainMessage means that an external side effect may have occurred; see [Resolve].
 	UncertainMessage Status = 7
-	// CompareFailed means that a comparison in the transaction failed. Nothing was recorded, and the
-	// writes of the else branch were rolled back.
+	// CompareFailed means that a comparison in the transaction failed. Nothing was recorded, and
+	// the writes of the else branch were rolled back.
 	CompareFailed Status = 8
 	// Granted means that the caller holds the lease; see Answer.Fence and Answer.Until.
 	Granted Status = 9
@@ -45,19 +46,19 @@ const (
 
 // Aliases kept for backward compatibility.
 const (
-	// Applied is Processed.
+	// Applied is an alias of Processed.
 	//
 	// Deprecated: use Processed.
 	Applied = Processed
-	// DuplicateGone is DuplicateResultGone.
+	// DuplicateGone is an alias of DuplicateResultGone.
 	//
 	// Deprecated: use DuplicateResultGone.
 	DuplicateGone = DuplicateResultGone
-	// Busy is InProgressMessage.
+	// Busy is an alias of InProgressMessage.
 	//
 	// Deprecated: use InProgressMessage.
 	Busy = InProgressMessage
-	// InDoubt is UncertainMessage.
+	// InDoubt is an alias of UncertainMessage.
 	//
 	// Deprecated: use UncertainMessage.
 	InDoubt = UncertainMessage
@@ -69,10 +70,10 @@ type Answer struct {
 	Status Status
 	// Fence is the message's current fencing token. With Granted, it belongs to the caller.
 	Fence uint64
-	// Until is a cluster time in milliseconds: the lease expiry for Granted and InProgressMessage, or
-	// the end of retention for a finished message.
+	// Until is a cluster time in milliseconds: the lease expiry for Granted and InProgressMessage,
+	// or the end of retention for a finished message.
 	Until uint64
-	// Attempts counts the grants for the message.
+	// Attempts is the number of grants issued for the message.
 	Attempts uint64
 	// Since is the cluster time at which the message entered its current state.
 	Since uint64
@@ -133,25 +134,25 @@ func DecodeAnswer(r *canon.Reader) *Answer {
 	return a
 }
 
-// of returns an answer about a record.
-func of(status Status, r *Record) Answer {
+// responseFor returns a response with the given status that describes r.
+func responseFor(status Status, r *Record) Answer {
 	return Answer{Status: status, Fence: r.Fence, Attempts: r.Attempts, Since: r.Since,
 		Failures: r.Failures, MaybeSent: r.EffectUnknown()}
 }
 
-// standing returns what a delivery hears of a message that isn't run again.
-func standing(r *Record) Answer {
+// replayResponse returns the response to a delivery of a message that must not run again.
+func replayResponse(r *Record) Answer {
 	switch {
 	case r.State == Uncertain:
-		return of(UncertainMessage, r)
+		return responseFor(UncertainMessage, r)
 	case r.State == Stale:
-		return of(StaleMessage, r)
+		return responseFor(StaleMessage, r)
 	case r.State == Dead:
-		return of(DeadMessage, r)
+		return responseFor(DeadMessage, r)
 	case r.ResultGone:
-		return of(DuplicateResultGone, r)
+		return responseFor(DuplicateResultGone, r)
 	}
-	a := of(Duplicate, r)
+	a := responseFor(Duplicate, r)
 	a.Result = r.Result
 	return a
 }

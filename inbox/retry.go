@@ -1,24 +1,24 @@
 package inbox
 
-// retry readmits a rejected message. Only its dead letter proves that it never took effect, under
-// this key or another: the record does not show a redrive, and may have expired.
+// retry readmits a rejected message. It relies on the dead letter to prove that the message never
+// took effect under any key, because the record does not show a redrive and may have expired.
 func (x *call) retry() Decision {
 	d, p := x.deadLetter()
 	if p != nil {
-		return problem(p)
+		return reject(p)
 	}
 	r, exists := x.b.record(&x.Key)
 	switch {
 	case d.Redrive != "":
-		return problem(&Problem{KeyTaken, 0, DetailRedriven})
+		return reject(&Problem{KeyTaken, 0, DetailRedriven})
 	case d.Reason != ReasonRejected:
-		return problem(&Problem{NotResolvable, 0, DetailNotRejected})
+		return reject(&Problem{NotResolvable, 0, DetailNotRejected})
 	case exists && r.Fingerprint != d.Fingerprint:
-		return problem(&Problem{KeyTaken, 0, DetailKeyReused})
+		return reject(&Problem{KeyTaken, 0, DetailKeyReused})
 	case exists && d.Retried:
-		return answered(of(Changed, r))
+		return respond(responseFor(Changed, r))
 	case exists && r.State != Dead:
-		return problem(&Problem{NotResolvable, 0, DetailNotRejected})
+		return reject(&Problem{NotResolvable, 0, DetailNotRejected})
 	}
 	return x.readmit(r, *d)
 }
@@ -33,13 +33,13 @@ func (x *call) readmit(r *Record, d DeadLetter) Decision {
 	d.Retried = true
 	c := Change{record: next, letter: &d, fence: next.Fence}
 	if p := x.admit(r, next, &c, 0); p != nil {
-		return problem(p)
+		return reject(p)
 	}
-	return answered(of(Changed, next)).with(c)
+	return respond(responseFor(Changed, next)).with(c)
 }
 
-// finishRetry deletes the dead letter of a retried message that has completed. A stale message was
-// never applied, so its dead letter goes back to the operator.
+// finishRetry deletes the dead letter of a retried message that has completed. If the message
+// became stale instead, it was never applied, so the dead letter is kept for the operator.
 func (b *Inbox) finishRetry(r *Record) {
 	if b.retried == 0 {
 		return

@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Workers and operators make random calls about two messages that share a key. Each message takes
-// effect at most once, where a redrive counts as its effect under the new key.
+// Workers and operators make random calls for two messages that share a key. Each message must take
+// effect at most once. A redrive counts as the message's effect, because it republishes the message
+// under a new key.
 func TestRetriedMessagesTakeEffectOnce(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(400) {
@@ -52,7 +53,8 @@ func (w *retryWorld) draw(random *rand.Rand) *Call {
 	}
 	c := choices[random.IntN(len(choices))]
 	c.Key = Key{sampleConsumer, "m"}
-	// A conflict's dead letter comes back with each delivery, so discarding it permits a second redrive.
+	// Each delivery recreates a conflict's dead letter, so discarding that would allow a second
+	// redrive. Discard only the dead letter of the message that holds the key.
 	if r, ok := w.b.Get(c.Key); ok && random.IntN(15) == 0 {
 		return &Call{Kind: Discard, Key: c.Key, Fingerprint: r.Fingerprint}
 	}

@@ -27,8 +27,8 @@ var kinds = map[string]Kind{"process": Process, "begin": Begin, "extend": Extend
 	"resolve": Resolve, "consumer": SetConsumer, "redrive": Redrive, "discard": Discard, "attach": Attach,
 	"release": Release, "retry": Retry, "pause": Pause, "resume": Resume, "pause-all": PauseAll, "resume-all": ResumeAll}
 
-// TestScripts runs the scripts in testdata; testdata/README.md explains their language. With -rewrite it writes what
-// the inbox does into them.
+// TestScripts runs the scripts in testdata/scripts; testdata/README.md describes their syntax. With
+// -rewrite, it updates the expected output in the scripts.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		s := &script{b: New(), lim: testLimits(), at: Moment{Wall: 5000, EntryWall: 5000}, balance: 1000}
@@ -36,8 +36,8 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// TestScriptsSayWhatTheyShow holds every script to a first line that tells its rule.
-func TestScriptsSayWhatTheyShow(t *testing.T) {
+// Every script must start with a comment that states the rule it tests.
+func TestScriptsStartWithDescription(t *testing.T) {
 	files, err := filepath.Glob("testdata/scripts/*.txt")
 	require.NoError(t, err)
 	require.Greater(t, len(files), 8)
@@ -48,7 +48,7 @@ func TestScriptsSayWhatTheyShow(t *testing.T) {
 	}
 }
 
-// script is an inbox with the clocks of one script and an account that its messages debit.
+// script is the state of one script: an inbox, its clocks, and an account that its messages debit.
 type script struct {
 	b       *Inbox
 	lim     *Limits
@@ -67,7 +67,7 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	case "limits":
 		return s.limits(t, td)
 	case "tick", "outage", "leader":
-		return s.pass(t, td)
+		return s.advanceTime(t, td)
 	case "track-failures":
 		s.lim.TrackFailures = true
 		return "ok\n"
@@ -82,7 +82,8 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	return s.call(t, td, kind)
 }
 
-// call makes one call, as often as the script says, and tells each answer that differs from the one before.
+// call repeats a call the requested number of times, and prints each response that differs from the
+// previous one.
 func (s *script) call(t *testing.T, td *datadriven.TestData, kind Kind) string {
 	c, e, times, debit := s.args(t, td, kind)
 	var out, last string
@@ -91,15 +92,15 @@ func (s *script) call(t *testing.T, td *datadriven.TestData, kind Kind) string {
 		if ran {
 			s.balance -= debit
 		}
-		said := tell(&d)
+		line := formatDecision(&d)
 		if ran {
-			said += " RAN"
+			line += " RAN"
 		}
 		if debit != 0 {
-			said += fmt.Sprintf(" balance=%d", s.balance)
+			line += fmt.Sprintf(" balance=%d", s.balance)
 		}
-		if said != last {
-			out, last = out+said+"\n", said
+		if line != last {
+			out, last = out+line+"\n", line
 		}
 	}
 	return out
@@ -163,9 +164,10 @@ func (s *script) limits(t *testing.T, td *datadriven.TestData) string {
 	return "ok\n"
 }
 
-// pass lets time pass: "tick +N" for all clocks, "outage +N" for those on the wall alone; "leader +N" or "leader -N"
-// is a new leader, whose clock is so far from the one before. Then what is due is removed.
-func (s *script) pass(t *testing.T, td *datadriven.TestData) string {
+// advanceTime runs a clock command and then removes expired items. "tick +N" advances all clocks.
+// "outage +N" advances only wall time. "leader +N" and "leader -N" switch to a leader whose clock
+// differs from the previous one by N.
+func (s *script) advanceTime(t *testing.T, td *datadriven.TestData) string {
 	by := number(t, td.CmdArgs[0].Key)
 	s.at.EntryWall += uint64(by)
 	if td.Cmd == "tick" {
@@ -183,8 +185,8 @@ func (s *script) pass(t *testing.T, td *datadriven.TestData) string {
 	return out + "\n"
 }
 
-// tell prints what matters of a decision.
-func tell(d *Decision) string {
+// formatDecision formats the relevant fields of a decision as script output.
+func formatDecision(d *Decision) string {
 	if p := d.Problem; p != nil {
 		return strings.TrimSuffix(fmt.Sprintf("refused: %s: %s limit=%d", codeNames[p.Code], p.Detail, p.Limit), " limit=0")
 	}
@@ -222,7 +224,7 @@ func tell(d *Decision) string {
 	return out
 }
 
-// state prints everything in the inbox.
+// state formats the full contents of the inbox.
 func (s *script) state() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "time=%d fence=%d bytes=%d\n", s.at.Time, s.b.fence, s.b.bytes)

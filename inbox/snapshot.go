@@ -17,39 +17,39 @@ func (b *Inbox) Records(f func(kind byte, rec cow.Record) bool) { b.scan(b.inOrd
 func (b *Inbox) MemoryRecords(f func(kind byte, rec cow.Record) bool) { b.scan(false, f) }
 
 func (b *Inbox) scan(byQueue bool, f func(kind byte, rec cow.Record) bool) {
-	on := b.fence == 0 || f(KindFence, counter(b.fence))
-	if on {
-		b.consumers.Scan(func(c *Consumer) bool { on = f(KindConsumer, c); return on })
+	more := b.fence == 0 || f(KindFence, counter(b.fence))
+	if more {
+		b.consumers.Scan(func(c *Consumer) bool { more = f(KindConsumer, c); return more })
 	}
-	if on {
-		b.records.Scan(func(r *Record) bool { on = byQueue && r.State.finished() || f(KindRecord, r); return on })
+	if more {
+		b.records.Scan(func(r *Record) bool { more = byQueue && r.State.finished() || f(KindRecord, r); return more })
 	}
-	if on && byQueue {
-		b.consumers.Scan(func(c *Consumer) bool { on = b.scanFinished(c.ConsumerKey, f); return on })
+	if more && byQueue {
+		b.consumers.Scan(func(c *Consumer) bool { more = b.scanFinished(c.ConsumerKey, f); return more })
 	}
-	if on {
-		b.entities.Scan(func(e *Entity) bool { on = f(KindEntity, e); return on })
+	if more {
+		b.entities.Scan(func(e *Entity) bool { more = f(KindEntity, e); return more })
 	}
-	if on {
-		b.letters.Scan(func(d *DeadLetter) bool { on = f(KindDeadLetter, d); return on })
+	if more {
+		b.letters.Scan(func(d *DeadLetter) bool { more = f(KindDeadLetter, d); return more })
 	}
-	if on {
+	if more {
 		b.pauses.Scan(func(m pauseMark) bool { return f(KindPause, m) })
 	}
 }
 
 func (b *Inbox) scanFinished(c ConsumerKey, f func(kind byte, rec cow.Record) bool) bool {
-	on := true
-	emit := func(r *Record) bool { on = f(KindFinished, r); return on }
+	more := true
+	emit := func(r *Record) bool { more = f(KindFinished, r); return more }
 	for _, state := range queueStates {
-		if on {
+		if more {
 			mustRead(b.extent.Verify(b.archive, Queue{c, state}, emit))
 		}
-		if on {
+		if more {
 			b.listInMemory(c, state, Place{}, emit)
 		}
 	}
-	return on
+	return more
 }
 
 // Load adds a snapshot record to the inbox. It rejects records that violate an invariant.
@@ -108,8 +108,9 @@ func (b *Inbox) loadConsumer(c *Consumer) error {
 	return nil
 }
 
-// owned checks that a record's consumer is there and its times can be counted with. The record shares the consumer's name.
-func (b *Inbox) owned(c *ConsumerKey, times ...uint64) error {
+// bindConsumer checks that a record's consumer exists and that its timestamps are in range. To save
+// memory, it makes c share the consumer's name string.
+func (b *Inbox) bindConsumer(c *ConsumerKey, times ...uint64) error {
 	consumer, ok := b.consumers.Get(*c)
 	if !ok {
 		return fmt.Errorf("consumer %q has no record", c.Name)
@@ -124,7 +125,7 @@ func (b *Inbox) owned(c *ConsumerKey, times ...uint64) error {
 }
 
 func (b *Inbox) checkRecord(r *Record) error {
-	if err := b.owned(&r.ConsumerKey, r.Lease, r.FirstTime, r.FirstWall, r.Span, r.Since); err != nil {
+	if err := b.bindConsumer(&r.ConsumerKey, r.Lease, r.FirstTime, r.FirstWall, r.Span, r.Since); err != nil {
 		return err
 	}
 	if r.Fence > b.fence || !r.valid() {
@@ -145,7 +146,7 @@ func (b *Inbox) loadFinished(r *Record) error {
 	if _, duplicated := b.records.Set(&r.Key, r); duplicated {
 		return fmt.Errorf("message %q of consumer %q is duplicated", r.Message, r.Name)
 	}
-	b.addedRecord(r)
+	b.trackRecord(r)
 	return nil
 }
 
@@ -156,7 +157,7 @@ func (b *Inbox) loadRecord(r *Record) error {
 	if !b.records.Push(&r.Key, r) {
 		return fmt.Errorf("message %q of consumer %q is duplicated or out of order", r.Message, r.Name)
 	}
-	b.addedRecord(r)
+	b.trackRecord(r)
 	return nil
 }
 
@@ -172,7 +173,7 @@ func (r *Record) valid() bool {
 }
 
 func (b *Inbox) loadEntity(e *Entity) error {
-	if err := b.owned(&e.ConsumerKey, e.Since); err != nil {
+	if err := b.bindConsumer(&e.ConsumerKey, e.Since); err != nil {
 		return err
 	}
 	if e.Entity == "" || e.Message == "" {
@@ -181,12 +182,12 @@ func (b *Inbox) loadEntity(e *Entity) error {
 	if !b.entities.Push(entityKey{e.ConsumerKey, e.Entity}, e) {
 		return fmt.Errorf("entity %q of consumer %q is duplicated or out of order", e.Entity, e.Name)
 	}
-	enqueue(b, b.waiting.entities, e)
+	enqueue(b, b.expiring.entities, e)
 	return nil
 }
 
 func (b *Inbox) loadLetter(d *DeadLetter) error {
-	if err := b.owned(&d.ConsumerKey, d.RedrivenAt); err != nil {
+	if err := b.bindConsumer(&d.ConsumerKey, d.RedrivenAt); err != nil {
 		return err
 	}
 	redriven := d.Redrive != ""
@@ -198,7 +199,7 @@ func (b *Inbox) loadLetter(d *DeadLetter) error {
 	if !b.letters.Push(letterKey{d.Key, d.Fingerprint}, d) {
 		return fmt.Errorf("dead letter %q of consumer %q is duplicated or out of order", d.Message, d.Name)
 	}
-	b.addedLetter(d)
+	b.trackLetter(d)
 	return nil
 }
 

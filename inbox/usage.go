@@ -2,15 +2,17 @@ package inbox
 
 import "github.com/kvonce/kvonce/internal/cow"
 
-// Usage is what a consumer or a scope counts against quotas, in memory and in the archive.
+// Usage is the quota usage of a consumer or scope, in memory and in the archive.
 type Usage struct {
 	// Bytes covers records, results and dead letters.
 	Records, Bytes uint64
-	// RecordTime and ByteTime add up the records and bytes of messages as they finish, each times its
-	// retention in milliseconds. Their growth per millisecond is the usage that the current rate leads
-	// to. They are not replicated, and restart from 0 with each snapshot that is loaded.
+	// RecordTime and ByteTime accumulate the count and size of messages as they finish, each
+	// multiplied by the retention in milliseconds. Their growth per millisecond is the steady-state
+	// usage at the current message rate. They are not replicated, and restart from 0 when a
+	// snapshot is loaded.
 	RecordTime, ByteTime float64
-	// InProgress, Released and Uncertain count the records in those states, and Letters the dead letters.
+	// InProgress, Released and Uncertain count the records in those states, and Letters the dead
+	// letters.
 	InProgress, Released, Uncertain, Letters uint64
 }
 
@@ -94,15 +96,16 @@ func (b *Inbox) addUsage(k ConsumerKey, delta Usage) {
 	b.usages.Add(u)
 }
 
-// noteRetention counts how long a message that has just finished will occupy the inbox.
+// noteRetention adds a message that has just finished to Usage.RecordTime and Usage.ByteTime.
 func (b *Inbox) noteRetention(r *Record) {
-	retention := float64(b.span(r.ConsumerKey, KindRecord))
+	retention := float64(b.retentionFor(r.ConsumerKey, KindRecord))
 	result := uint64(len(r.Result) + len(r.Answer))
 	b.addUsage(r.ConsumerKey, Usage{RecordTime: retention,
-		ByteTime: float64(r.size()-result)*retention + float64(result)*float64(b.span(r.ConsumerKey, KindResult))})
+		ByteTime: float64(r.size()-result)*retention + float64(result)*float64(b.retentionFor(r.ConsumerKey, KindResult))})
 }
 
-// quota is one limit with the usage that a call would lead to. Its name is stored in responses.
+// quota is a limit together with the usage that a call would result in. Its name is stored in
+// responses.
 type quota struct {
 	name        string
 	used, limit uint64
@@ -131,7 +134,8 @@ func (x *call) checkRecordQuotas() *Problem {
 	return exceeded(quota{"inbox_consumer_records", x.b.ConsumerUsage(x.ConsumerKey).Records + 1, x.lim.ConsumerRecords})
 }
 
-// checkByteQuotas rejects growth that does not fit. Growth is resident if it cannot be archived.
+// checkByteQuotas rejects a call that would grow the inbox beyond a byte quota. resident is true if
+// the added bytes cannot be archived.
 func (x *call) checkByteQuotas(growth uint64, resident bool) *Problem {
 	if x.b.bytes+growth > x.lim.Bytes {
 		return &Problem{Full, x.lim.Bytes, "inbox_bytes"}

@@ -13,9 +13,10 @@ import (
 	"github.com/kvonce/kvonce/jepsen/planted"
 )
 
-// TestBrokenDuplicateCheckIsNoticed builds the core without its duplicate check and runs the tests of G1 against it.
-// They must fail in both packages: a test that can't fail proves nothing.
-func TestBrokenDuplicateCheckIsNoticed(t *testing.T) {
+// TestRemovingDuplicateCheckFailsG1Tests builds the registry without its duplicate check and runs
+// the G1 tests against it. They must fail in both registry and fsm, which shows that they can
+// detect the bug.
+func TestRemovingDuplicateCheckFailsG1Tests(t *testing.T) {
 	slow.Test(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -18,7 +18,8 @@ const (
 type Code uint8
 
 const (
-	// Done means that the request was executed, now or earlier. See Outcome and Bytes for the result.
+	// Done means that the request was executed, now or earlier. See Outcome and Bytes for the
+	// result.
 	Done Code = iota + 1
 	// Invalid means that a sequence number, TTL or name length is out of range.
 	Invalid
@@ -26,9 +27,10 @@ const (
 	WrongSecret
 	// Expired means that the client expired or was closed. The outcome comes from its tombstone.
 	Expired
-	// UnknownClient means that neither a client nor a tombstone has the id.
+	// UnknownClient means that no client or tombstone has the ID.
 	UnknownClient
-	// Stale means that the client has already acknowledged the sequence number. Nothing is executed.
+	// Stale means that the client has already acknowledged the sequence number. Nothing is
+	// executed.
 	Stale
 	// AnswerGone means that the request was decided earlier and its response has been discarded.
 	AnswerGone
@@ -38,9 +40,11 @@ const (
 	WindowExceeded
 	// OutOfOrder means that the request is not the next one of an ordered client.
 	OutOfOrder
-	// AnswersFull means that the quota for stored responses is exhausted. The attempt had no effect.
+	// AnswersFull means that the quota for stored responses is exhausted. The attempt had no
+	// effect.
 	AnswersFull
-	// AnswerTooLarge means that the response exceeds the whole quota. The request never takes effect.
+	// AnswerTooLarge means that the response exceeds the whole quota. The request never takes
+	// effect.
 	AnswerTooLarge
 	// Cancelled means that the client cancelled the request before it was executed.
 	Cancelled
@@ -62,7 +66,8 @@ type Decision struct {
 	Index, Term uint64
 	// Expected is the sequence number that the client must send next if Code is OutOfOrder.
 	Expected uint64
-	// RetryAfter is the cluster time in milliseconds until a client can expire, with ClientsFull.
+	// RetryAfter is set if Code is ClientsFull. It is the cluster time in milliseconds until the
+	// next client can expire.
 	RetryAfter uint64
 	// Limit is the limit that was exceeded, if any.
 	Limit uint64
@@ -78,7 +83,7 @@ type Stamp struct {
 	Index, Term uint64 // position of the log entry
 }
 
-// Limits are the settings that decisions depend on.
+// Limits holds the settings that the registry's decisions depend on.
 type Limits struct {
 	// MaxClients is the maximum number of registered clients.
 	MaxClients uint64

@@ -10,7 +10,7 @@ type Due struct {
 // NextDue returns the client or tombstone with the earliest deadline, which may be in the future.
 func (r *Registry) NextDue(lim Limits) (Due, bool) {
 	c, okClient := r.due.Min()
-	t, okTomb := r.tombsByAge.Min()
+	t, okTomb := r.tombstonesByAge.Min()
 	client := Due{c.time, KindClient, c.id}
 	tomb := Due{t.time + lim.TombstoneSpan, KindTombstone, t.id}
 	switch {
@@ -22,7 +22,7 @@ func (r *Registry) NextDue(lim Limits) (Due, bool) {
 	return Due{}, false
 }
 
-// before tells whether a is removed before b.
+// before reports whether a is removed before b.
 func (a Due) before(b Due) bool {
 	switch {
 	case a.Deadline != b.Deadline:
@@ -37,7 +37,7 @@ func (a Due) before(b Due) bool {
 func (r *Registry) RemoveDue(d Due, now uint64) {
 	if d.Kind == KindClient {
 		if c, ok := r.clients.Get(d.ID); ok {
-			r.bury(c, ReasonIdle, now)
+			r.replaceWithTombstone(c, ReasonIdle, now)
 		}
 		return
 	}
@@ -46,8 +46,8 @@ func (r *Registry) RemoveDue(d Due, now uint64) {
 
 // DropExcess evicts up to budget tombstones above the limit, oldest first, and returns the count.
 func (r *Registry) DropExcess(lim Limits, budget uint64) (dropped uint64) {
-	for dropped < budget && uint64(r.tombs.Len()) > lim.MaxTombstones {
-		oldest, _ := r.tombsByAge.Min()
+	for dropped < budget && uint64(r.tombstones.Len()) > lim.MaxTombstones {
+		oldest, _ := r.tombstonesByAge.Min()
 		r.dropTombstone(oldest.id)
 		dropped++
 	}
@@ -55,25 +55,25 @@ func (r *Registry) DropExcess(lim Limits, budget uint64) (dropped uint64) {
 }
 
 // Excess reports whether the number of tombstones exceeds the limit.
-func (r *Registry) Excess(lim Limits) bool { return uint64(r.tombs.Len()) > lim.MaxTombstones }
+func (r *Registry) Excess(lim Limits) bool { return uint64(r.tombstones.Len()) > lim.MaxTombstones }
 
-// bury removes a client and puts a tombstone in its place.
-func (r *Registry) bury(c *Client, why Reason, now uint64) {
-	t := &Tombstone{ID: c.ID, Verifier: c.Verifier, First: c.First, Reason: why, Since: now}
+// replaceWithTombstone removes a client and adds a tombstone for it.
+func (r *Registry) replaceWithTombstone(c *Client, reason Reason, now uint64) {
+	t := &Tombstone{ID: c.ID, Verifier: c.Verifier, First: c.First, Reason: reason, Since: now}
 	for _, a := range r.open(c).stored(Range{c.First, MaxSequence}) {
 		if a.outcome == Applied {
-			t.mark(a.seq)
+			t.markApplied(a.seq)
 		}
-		if why == ReasonRestored {
-			t.answers = append(t.answers, *a)
+		if reason == ReasonRestored {
+			t.responses = append(t.responses, *a)
 		}
 	}
 	r.remove(c)
-	r.tombs.Set(t.ID, t)
-	r.tombsByAge.Add(timed{t.Since, t.ID})
+	r.tombstones.Set(t.ID, t)
+	r.tombstonesByAge.Add(timedID{t.Since, t.ID})
 }
 
-func (t *Tombstone) mark(seq uint64) {
+func (t *Tombstone) markApplied(seq uint64) {
 	i := seq - t.First
 	for uint64(len(t.Applied)) <= i/8 {
 		t.Applied = append(t.Applied, 0)
@@ -81,22 +81,22 @@ func (t *Tombstone) mark(seq uint64) {
 	t.Applied[i/8] |= 1 << (i % 8)
 }
 
-// remove takes a client and its answers out; its verifier stays.
+// remove deletes a client and its stored responses. It leaves the client's verifier in the index.
 func (r *Registry) remove(c *Client) {
 	for _, a := range r.open(c).stored(Range{0, MaxSequence}) {
-		r.answers.Delete(answerKey{a.client, a.seq})
-		r.answerBytes -= a.size()
+		r.responses.Delete(responseKey{a.client, a.seq})
+		r.responseBytes -= a.size()
 	}
 	r.clients.Delete(c.ID)
-	r.due.Remove(timed{c.deadline(), c.ID})
+	r.due.Remove(timedID{c.deadline(), c.ID})
 }
 
 func (r *Registry) dropTombstone(id uint64) {
-	t, ok := r.tombs.Delete(id)
+	t, ok := r.tombstones.Delete(id)
 	if !ok {
 		return
 	}
-	r.tombsByAge.Remove(timed{t.Since, id})
+	r.tombstonesByAge.Remove(timedID{t.Since, id})
 	r.verifiers.Remove(verifierRef{verifier: t.Verifier})
 }
 
@@ -104,12 +104,12 @@ func (r *Registry) dropTombstone(id uint64) {
 // responses. Existing tombstones also get ReasonRestored, because the predecessor may have
 // continued from an entry before their expiry. New clients get IDs above lastID.
 func (r *Registry) Restore(now, lastID uint64) {
-	r.tombs.Copy().Scan(func(t *Tombstone) bool {
+	r.tombstones.Copy().Scan(func(t *Tombstone) bool {
 		ended := *t
 		ended.Reason = ReasonRestored
-		r.tombs.Set(t.ID, &ended)
+		r.tombstones.Set(t.ID, &ended)
 		return true
 	})
-	r.clients.Copy().Scan(func(c *Client) bool { r.bury(c, ReasonRestored, now); return true })
+	r.clients.Copy().Scan(func(c *Client) bool { r.replaceWithTombstone(c, ReasonRestored, now); return true })
 	r.lastID = lastID
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// FuzzLoad: no record makes Load panic, and one that is accepted is written with the same bytes again and leaves a
-// registry in which everything fits.
+// FuzzLoad checks that Load never panics, that an accepted record re-encodes to the same bytes, and
+// that the registry's invariants still hold.
 func FuzzLoad(f *testing.F) {
 	f.Add(byte(KindClient), sampleClient().Append(nil))
-	f.Add(byte(KindAnswer), sampleAnswer().Append(nil))
+	f.Add(byte(KindAnswer), sampleResponse().Append(nil))
 	f.Add(byte(KindTombstone), sampleTombstone().Append(nil))
 	other := sampleClient()
 	other.ID, other.Verifier, other.Ordered = 77, verifierOf("c"), false
 	f.Add(byte(KindClient), other.Append(nil))
 	f.Fuzz(func(t *testing.T, kind byte, record []byte) {
-		r := loaded(t)
+		r := registryWithClient(t)
 		if r.Load(kind, record) != nil {
 			return
 		}
@@ -27,7 +27,7 @@ func FuzzLoad(f *testing.F) {
 			found = found || k == kind && string(rec.Append(nil)) == string(record)
 			return true
 		})
-		require.True(t, found, "a record that was loaded isn't written as it was")
+		require.True(t, found, "a loaded record must re-encode to the same bytes")
 		checkInvariants(t, r)
 		require.Equal(t, r.Digest(), reload(t, r).Digest())
 	})

@@ -10,7 +10,7 @@ import (
 func TestG1RequestTakesEffectOnce(t *testing.T) {
 	r, lim := New(), testLimits()
 	id := mustRegister(t, r, Stamp{0, 1, 1}, lim, "a")
-	cmd := &fakeCommand{fingerprint: fingerprintOf("x"), answer: []byte("1")}
+	cmd := &fakeCommand{fingerprint: fingerprintOf("x"), response: []byte("1")}
 	for i := range uint64(5) {
 		d := request(r, Stamp{i, 2 + i, 1}, lim, id, verifierOf("a"), 1, Progress{First: 1}, cmd)
 		require.Equal(t, Decision{Code: Done, Outcome: Applied, Replayed: i > 0, Bytes: []byte("1"), Index: 2, Term: 1}, d)
@@ -19,11 +19,12 @@ func TestG1RequestTakesEffectOnce(t *testing.T) {
 	require.Equal(t, 1, cmd.kept)
 }
 
-// TestG1RequestsOfOneEntry sends one request twice within a log entry, as a client does that retries at once.
-func TestG1RequestsOfOneEntry(t *testing.T) {
+// TestG1DuplicateInSameEntryRunsOnce sends a request twice within one log entry, as happens when a
+// client retries immediately.
+func TestG1DuplicateInSameEntryRunsOnce(t *testing.T) {
 	r, lim := New(), testLimits()
 	id := mustRegister(t, r, Stamp{0, 1, 1}, lim, "a")
-	cmd := &fakeCommand{fingerprint: fingerprintOf("x"), answer: []byte("1")}
+	cmd := &fakeCommand{fingerprint: fingerprintOf("x"), response: []byte("1")}
 	s, _ := r.Open(id, verifierOf("a"))
 	at := Stamp{0, 2, 1}
 	require.False(t, s.Request(at, lim, 1, Progress{First: 1}, cmd).Replayed)
@@ -34,12 +35,12 @@ func TestG1RequestsOfOneEntry(t *testing.T) {
 	checkInvariants(t, r)
 }
 
-func TestG3AnswerStaysUntilAcknowledged(t *testing.T) {
+func TestG3ResponseIsStoredUntilAcknowledged(t *testing.T) {
 	r, lim := New(), testLimits()
 	id, v := mustRegister(t, r, Stamp{0, 1, 1}, lim, "a"), verifierOf("a")
-	first := request(r, Stamp{0, 2, 1}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{answer: []byte("first")})
+	first := request(r, Stamp{0, 2, 1}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{response: []byte("first")})
 	for seq := uint64(2); seq <= lim.Window; seq++ {
-		request(r, Stamp{0, seq + 1, 2}, lim, id, v, seq, Progress{First: 1}, &fakeCommand{answer: []byte("later")})
+		request(r, Stamp{0, seq + 1, 2}, lim, id, v, seq, Progress{First: 1}, &fakeCommand{response: []byte("later")})
 	}
 	first.Replayed = true
 	require.Equal(t, first, request(r, Stamp{90, 99, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}))
@@ -47,7 +48,7 @@ func TestG3AnswerStaysUntilAcknowledged(t *testing.T) {
 	require.Equal(t, Stale, request(r, Stamp{92, 101, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}).Code)
 }
 
-func TestG8UnknownClientIsNeverANewOne(t *testing.T) {
+func TestG8UnknownClientIsNotRegisteredImplicitly(t *testing.T) {
 	r, lim := New(), testLimits()
 	before := r.Digest()
 	for _, id := range []uint64{0, 1, 2, math.MaxUint64} {
@@ -60,7 +61,7 @@ func TestG8UnknownClientIsNeverANewOne(t *testing.T) {
 	require.Zero(t, r.Clients()+r.Tombstones()+r.Answers())
 }
 
-func TestG9NobodyIsEvicted(t *testing.T) {
+func TestG9FullRegistryDoesNotEvictClients(t *testing.T) {
 	r, lim := New(), testLimits()
 	for _, name := range []string{"a", "b", "c", "d"} {
 		mustRegister(t, r, Stamp{0, 1, 1}, lim, name)
@@ -71,9 +72,9 @@ func TestG9NobodyIsEvicted(t *testing.T) {
 	require.Equal(t, before, r.Digest())
 }
 
-// TestReceivedRangesVisitEachAnswerOnce: what a client names as received must not cost more than its answers do,
-// however often and in whatever order it names them.
-func TestReceivedRangesVisitEachAnswerOnce(t *testing.T) {
+// Each stored response must be visited at most once, even if a client acknowledges overlapping or
+// unsorted ranges.
+func TestAcknowledgedRangesAreSortedAndDisjoint(t *testing.T) {
 	for _, test := range []struct{ in, want []Range }{
 		{nil, nil},
 		{[]Range{{1, 3}, {5, 5}}, []Range{{1, 3}, {5, 5}}},
@@ -86,6 +87,6 @@ func TestReceivedRangesVisitEachAnswerOnce(t *testing.T) {
 	} {
 		given := append([]Range(nil), test.in...)
 		require.Equal(t, test.want, disjoint(test.in))
-		require.Equal(t, given, test.in, "the argument belongs to the log entry")
+		require.Equal(t, given, test.in, "disjoint must not modify its argument")
 	}
 }

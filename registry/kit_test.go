@@ -10,16 +10,16 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// testLimits are small enough to be reached by hand.
+// testLimits returns limits that are small enough for hand-written tests to reach.
 func testLimits() Limits {
 	return Limits{MaxClients: 4, Window: 8, DefaultTTL: 100, MinTTL: 10, MaxTTL: 1000,
 		ClientAnswerBytes: 4096, TotalAnswerBytes: 16384, TombstoneSpan: 500, MaxTombstones: 4}
 }
 
-// verifierOf gives each text a verifier of its own.
+// verifierOf returns a distinct verifier for each text.
 func verifierOf(text string) Verifier { return sha256.Sum256([]byte(text)) }
 
-// fingerprintOf gives each text a fingerprint of its own.
+// fingerprintOf returns a distinct fingerprint for each text.
 func fingerprintOf(text string) (f Fingerprint) {
 	sum := sha256.Sum256([]byte(text))
 	f[0] = 1
@@ -27,11 +27,11 @@ func fingerprintOf(text string) (f Fingerprint) {
 	return f
 }
 
-// fakeCommand answers what it was told and counts what the registry does with it.
+// fakeCommand returns a preset response and counts the calls of Evaluate, Keep and Discard.
 type fakeCommand struct {
 	fingerprint              Fingerprint
 	fails                    bool
-	answer                   []byte
+	response                 []byte
 	evaluated, kept, dropped int
 }
 
@@ -40,20 +40,20 @@ func (c *fakeCommand) Fingerprint() Fingerprint { return c.fingerprint }
 func (c *fakeCommand) Evaluate() (Outcome, []byte) {
 	c.evaluated++
 	if c.fails {
-		return NotApplied, c.answer
+		return NotApplied, c.response
 	}
-	return Applied, c.answer
+	return Applied, c.response
 }
 
 func (c *fakeCommand) Keep()    { c.kept++ }
 func (c *fakeCommand) Discard() { c.dropped++ }
 
-// checkSettled fails when a tentative evaluation was neither kept nor discarded, or both.
+// checkSettled fails the test unless each evaluation was either kept or discarded, exactly once.
 func (c *fakeCommand) checkSettled(t require.TestingT) {
 	require.Equal(t, c.evaluated, c.kept+c.dropped, "an evaluation must be kept or discarded, once")
 }
 
-// request sends one request, as an entry with it alone would.
+// request applies one request as if it were the only one in a log entry.
 func request(r *Registry, at Stamp, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd Command) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
@@ -63,7 +63,7 @@ func request(r *Registry, at Stamp, lim Limits, id uint64, v Verifier, seq uint6
 	return s.Request(at, lim, seq, p, cmd)
 }
 
-// cancel cancels one sequence.
+// cancel cancels the request with the given sequence number.
 func cancel(r *Registry, at Stamp, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
@@ -73,7 +73,7 @@ func cancel(r *Registry, at Stamp, id uint64, v Verifier, seq uint64, p Progress
 	return s.Cancel(at, seq, p, f)
 }
 
-// touch keeps a client alive.
+// touch applies a keep-alive.
 func touch(r *Registry, at Stamp, id uint64, v Verifier, p Progress) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
@@ -83,7 +83,8 @@ func touch(r *Registry, at Stamp, id uint64, v Verifier, p Progress) Decision {
 	return s.Touch(at, p)
 }
 
-// removeDue removes at most budget items, as an entry does, and calls f for each one before it goes.
+// removeDue removes at most budget expired items, as a log entry does. It calls f before removing
+// each one.
 func removeDue(r *Registry, lim Limits, now, budget uint64, f func(Due)) {
 	for ; budget > 0; budget-- {
 		d, ok := r.NextDue(lim)
@@ -96,7 +97,7 @@ func removeDue(r *Registry, lim Limits, now, budget uint64, f func(Due)) {
 	r.DropExcess(lim, budget)
 }
 
-// reload makes a registry from the records of another, as a restored snapshot does.
+// reload builds a new registry from the snapshot records of r.
 func reload(t require.TestingT, r *Registry) *Registry {
 	back := New()
 	back.SetLastID(r.LastID())
@@ -107,7 +108,8 @@ func reload(t require.TestingT, r *Registry) *Registry {
 	return back
 }
 
-// checkInvariants recounts everything that is derived from the records.
+// checkInvariants recomputes all derived indexes and totals from the records and compares them with
+// the registry's.
 func checkInvariants(t require.TestingT, r *Registry) {
 	var sum, total uint64
 	r.Records(func(kind byte, rec cow.Record) bool {
@@ -121,40 +123,41 @@ func checkInvariants(t require.TestingT, r *Registry) {
 		verifiers++
 		return true
 	})
-	require.Equal(t, total, r.AnswerBytes(), "bytes of all answers")
-	r.tombs.Scan(func(d *Tombstone) bool {
+	require.Equal(t, total, r.AnswerBytes(), "total bytes of stored responses")
+	r.tombstones.Scan(func(d *Tombstone) bool {
 		checkTombstone(t, r, d)
 		verifiers++
 		return true
 	})
 	require.Equal(t, r.clients.Len(), r.due.Len(), "clients by deadline")
-	require.Equal(t, r.tombs.Len(), r.tombsByAge.Len(), "tombstones by age")
+	require.Equal(t, r.tombstones.Len(), r.tombstonesByAge.Len(), "tombstones by age")
 	require.Equal(t, verifiers, r.verifiers.Len(), "verifiers of clients and tombstones")
 }
 
-// checkClient recounts one client and returns the bytes of its answers.
+// checkClient checks one client's derived fields and returns the total size of its stored
+// responses.
 func checkClient(t require.TestingT, r *Registry, c *Client) (size uint64) {
 	var count uint64
 	next := c.First
-	r.answers.Scan(func(a *answer) bool {
+	r.responses.Scan(func(a *storedResponse) bool {
 		if a.client != c.ID {
 			return true
 		}
-		require.GreaterOrEqual(t, a.seq, c.First, "an answer below the first outstanding sequence")
-		require.Less(t, a.seq-c.First, c.Window, "an answer beyond the window")
+		require.GreaterOrEqual(t, a.seq, c.First, "a response below the first outstanding sequence")
+		require.Less(t, a.seq-c.First, c.Window, "a response beyond the window")
 		if a.seq == next {
 			next++
 		}
 		count, size = count+1, size+a.size()
 		return true
 	})
-	require.Equal(t, count, c.Answers(), "answers of client %d", c.ID)
+	require.Equal(t, count, c.Answers(), "responses of client %d", c.ID)
 	require.Equal(t, size, c.AnswerBytes(), "bytes of client %d", c.ID)
 	if c.Ordered {
 		require.Equal(t, next, c.next, "next sequence of ordered client %d", c.ID)
 	}
-	_, ok := r.due.Get(timed{c.LastActive + c.TTL, c.ID})
-	require.True(t, ok, "client %d isn't among those that expire", c.ID)
+	_, ok := r.due.Get(timedID{c.LastActive + c.TTL, c.ID})
+	require.True(t, ok, "client %d is missing from the expiry index", c.ID)
 	ref, ok := r.verifiers.Get(verifierRef{verifier: c.Verifier})
 	require.True(t, ok && ref.id == c.ID, "verifier of client %d", c.ID)
 	return size
@@ -162,15 +165,15 @@ func checkClient(t require.TestingT, r *Registry, c *Client) (size uint64) {
 
 func checkTombstone(t require.TestingT, r *Registry, d *Tombstone) {
 	_, alive := r.clients.Get(d.ID)
-	require.False(t, alive, "client %d stands beside its tombstone", d.ID)
-	_, ok := r.tombsByAge.Get(timed{d.Since, d.ID})
-	require.True(t, ok, "tombstone %d isn't among those that go", d.ID)
+	require.False(t, alive, "client %d is registered but also has a tombstone", d.ID)
+	_, ok := r.tombstonesByAge.Get(timedID{d.Since, d.ID})
+	require.True(t, ok, "tombstone %d is missing from the expiry index", d.ID)
 	ref, ok := r.verifiers.Get(verifierRef{verifier: d.Verifier})
 	require.True(t, ok && ref.id == d.ID, "verifier of tombstone %d", d.ID)
 	require.False(t, bytes.HasSuffix(d.Applied, []byte{0}), "zeros at the end of tombstone %d", d.ID)
 }
 
-// mustRegister registers a client under the verifier of a text and returns its id.
+// mustRegister registers a client with the verifier for text and returns its ID.
 func mustRegister(t testing.TB, r *Registry, at Stamp, lim Limits, text string) uint64 {
 	t.Helper()
 	d := r.Register(at, lim, Registration{Verifier: verifierOf(text)})

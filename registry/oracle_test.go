@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// oracle is a second registry that forgets nothing: a plain list of all clients that ever were, each with everything
-// that was ever decided for it. It has no index, no account and no copy; each question is answered by looking through
-// all of it. It follows the rules of the registry as they are written, one after the other.
+// oracle is a reference implementation of the registry that keeps its full history: a plain list of
+// all clients, each with all of its decisions. It has no indexes, counters or copies, and scans the
+// list for every query. It applies the registry's documented rules literally and in order.
 type oracle struct {
-	clients []*oracleClient // client id minus one
+	clients []*oracleClient // indexed by client ID minus 1
 }
 
 type oracleClient struct {
@@ -17,45 +17,46 @@ type oracleClient struct {
 	reg           Registration
 	ttl, window   uint64
 	active, first uint64
-	life          life
-	since         uint64 // when it was buried
-	why           Reason
-	decided       map[uint64]*oracleAnswer
+	life          lifecycle
+	since         uint64 // when the tombstone was created
+	reason        Reason
+	decided       map[uint64]*oracleResponse
 }
 
-// life is where a client is in its life.
-type life int
+// lifecycle is the stage of a client's life cycle.
+type lifecycle int
 
 const (
-	alive     life = iota
-	buried         // a tombstone stands
-	forgotten      // neither client nor tombstone
+	alive      lifecycle = iota
+	tombstoned           // only a tombstone remains
+	purged               // neither client nor tombstone remains
 )
 
-// oracleAnswer is what was decided for a sequence. It is never removed.
-type oracleAnswer struct {
+// oracleResponse is the decision for one sequence number. It is never removed.
+type oracleResponse struct {
 	first       Decision
 	fingerprint Fingerprint
-	received    bool // the client named it as received
+	received    bool // the client selectively acknowledged it
 }
 
-// held is what the answer to a sequence counts.
-func (a *oracleAnswer) held() uint64 {
+// size returns the quota usage of the response.
+func (a *oracleResponse) size() uint64 {
 	n := uint64(128)
 	switch {
 	case a.first.Code == Done && !a.received:
 		n += uint64(len(a.first.Bytes))
 	case a.first.Code == AnswerTooLarge:
-		n += 2 // the limit as a number; test limits have two bytes
+		n += 2 // the encoded limit, which takes 2 bytes in these tests
 	}
 	return n
 }
 
-// bytes is what the client's answers count: those from the first outstanding sequence on.
+// bytes returns the number and quota usage of the client's responses at or above its first
+// outstanding sequence number.
 func (c *oracleClient) bytes() (count, sum uint64) {
 	for seq, a := range c.decided {
 		if c.life == alive && seq >= c.first {
-			count, sum = count+1, sum+a.held()
+			count, sum = count+1, sum+a.size()
 		}
 	}
 	return count, sum
@@ -69,7 +70,7 @@ func (o *oracle) bytes() (sum uint64) {
 	return sum
 }
 
-func (o *oracle) count(where life) (n uint64) {
+func (o *oracle) count(where lifecycle) (n uint64) {
 	for _, c := range o.clients {
 		if c.life == where {
 			n++
@@ -87,7 +88,7 @@ func (o *oracle) find(id uint64) *oracleClient {
 
 func (o *oracle) register(at Stamp, lim Limits, reg Registration) Decision {
 	for _, c := range o.clients {
-		if c.life == forgotten || c.reg.Verifier != reg.Verifier {
+		if c.life == purged || c.reg.Verifier != reg.Verifier {
 			continue
 		}
 		same := c.reg.Name == reg.Name && c.reg.Ordered == reg.Ordered && (reg.TTL == 0 || reg.TTL == c.ttl)
@@ -108,7 +109,7 @@ func (o *oracle) register(at Stamp, lim Limits, reg Registration) Decision {
 		ttl = lim.DefaultTTL
 	}
 	c := &oracleClient{id: uint64(len(o.clients)) + 1, reg: reg, ttl: ttl, window: lim.Window, active: at.Time, first: 1,
-		decided: map[uint64]*oracleAnswer{}}
+		decided: map[uint64]*oracleResponse{}}
 	o.clients = append(o.clients, c)
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term, Client: &Client{ID: c.id}}
 }
@@ -126,18 +127,19 @@ func (o *oracle) nextExpiry(now uint64) uint64 {
 	return next - now
 }
 
-// meet is what comes before the rules about sequences: rules 0 to 2.
-func (o *oracle) meet(at Stamp, id uint64, v Verifier, seq uint64, p Progress) (*oracleClient, Decision) {
+// openClient applies rules 0 to 2: it validates the request, authenticates the client and records
+// its progress. It returns nil and a decision if the request is rejected.
+func (o *oracle) openClient(at Stamp, id uint64, v Verifier, seq uint64, p Progress) (*oracleClient, Decision) {
 	if seq == 0 || p.First == 0 || p.First > seq || seq >= 1<<63 {
 		return nil, Decision{Code: Invalid, Outcome: Refused}
 	}
 	c := o.find(id)
 	switch {
-	case c == nil || c.life == forgotten:
+	case c == nil || c.life == purged:
 		return nil, Decision{Code: UnknownClient, Outcome: Unknown}
 	case c.reg.Verifier != v:
 		return nil, Decision{Code: WrongSecret, Outcome: Refused}
-	case c.life == buried:
+	case c.life == tombstoned:
 		return nil, Decision{Code: Expired, Outcome: c.verdict(seq)}
 	}
 	c.progress(at, p)
@@ -166,13 +168,14 @@ func (c *oracleClient) progress(at Stamp, p Progress) {
 	}
 }
 
-// settled applies rules 3 to 5.
+// settled applies rules 3 to 5: it handles requests that are stale, already decided or beyond the
+// window.
 func (c *oracleClient) settled(seq uint64, f Fingerprint) (Decision, bool) {
 	if seq < c.first {
 		return Decision{Code: Stale, Outcome: Unknown}, true
 	}
 	if a := c.decided[seq]; a != nil {
-		return a.again(f), true
+		return a.replay(f), true
 	}
 	if seq >= c.first+c.window {
 		return Decision{Code: WindowExceeded, Outcome: Refused, Limit: c.window}, true
@@ -180,8 +183,8 @@ func (c *oracleClient) settled(seq uint64, f Fingerprint) (Decision, bool) {
 	return Decision{}, false
 }
 
-// again is the answer to a later copy.
-func (a *oracleAnswer) again(f Fingerprint) Decision {
+// replay returns the decision for a retry with fingerprint f.
+func (a *oracleResponse) replay(f Fingerprint) Decision {
 	if a.fingerprint != f {
 		return Decision{Code: Reused, Outcome: Unknown}
 	}
@@ -202,7 +205,7 @@ func (c *oracleClient) next() uint64 {
 }
 
 func (o *oracle) request(at Stamp, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd *fakeCommand) Decision {
-	c, d := o.meet(at, id, v, seq, p)
+	c, d := o.openClient(at, id, v, seq, p)
 	if c == nil {
 		return d
 	}
@@ -212,18 +215,18 @@ func (o *oracle) request(at Stamp, lim Limits, id uint64, v Verifier, seq uint64
 	if c.reg.Ordered && seq != c.next() {
 		return Decision{Code: OutOfOrder, Outcome: Refused, Expected: c.next()}
 	}
-	a := &oracleAnswer{fingerprint: cmd.fingerprint, first: Decision{Code: Done, Outcome: Applied, Bytes: cmd.answer, Index: at.Index, Term: at.Term}}
+	a := &oracleResponse{fingerprint: cmd.fingerprint, first: Decision{Code: Done, Outcome: Applied, Bytes: cmd.response, Index: at.Index, Term: at.Term}}
 	if cmd.fails {
 		a.first.Outcome = NotApplied
 	}
-	if most := min(lim.ClientAnswerBytes, lim.TotalAnswerBytes); a.held() > most {
+	if most := min(lim.ClientAnswerBytes, lim.TotalAnswerBytes); a.size() > most {
 		a.first.Code, a.first.Outcome, a.first.Bytes, a.first.Limit = AnswerTooLarge, NotApplied, nil, most
 	}
 	_, own := c.bytes()
-	if seq != c.first && own+a.held() > lim.ClientAnswerBytes {
+	if seq != c.first && own+a.size() > lim.ClientAnswerBytes {
 		return Decision{Code: AnswersFull, Outcome: Refused, Limit: lim.ClientAnswerBytes}
 	}
-	if small := seq == c.first && len(a.first.Bytes) <= 1024; !small && o.bytes()+a.held() > lim.TotalAnswerBytes {
+	if small := seq == c.first && len(a.first.Bytes) <= 1024; !small && o.bytes()+a.size() > lim.TotalAnswerBytes {
 		return Decision{Code: AnswersFull, Outcome: Refused, Limit: lim.TotalAnswerBytes}
 	}
 	c.decided[seq] = a
@@ -231,25 +234,25 @@ func (o *oracle) request(at Stamp, lim Limits, id uint64, v Verifier, seq uint64
 }
 
 func (o *oracle) cancel(at Stamp, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
-	c, d := o.meet(at, id, v, seq, p)
+	c, d := o.openClient(at, id, v, seq, p)
 	if c == nil {
 		return d
 	}
 	if d, ok := c.settled(seq, f); ok {
 		return d
 	}
-	c.decided[seq] = &oracleAnswer{fingerprint: f, first: Decision{Code: Cancelled, Outcome: NotApplied, Index: at.Index, Term: at.Term}}
+	c.decided[seq] = &oracleResponse{fingerprint: f, first: Decision{Code: Cancelled, Outcome: NotApplied, Index: at.Index, Term: at.Term}}
 	return c.decided[seq].first
 }
 
 func (o *oracle) touch(at Stamp, id uint64, v Verifier, p Progress) Decision {
 	c := o.find(id)
 	switch {
-	case c == nil || c.life == forgotten:
+	case c == nil || c.life == purged:
 		return Decision{Code: UnknownClient, Outcome: Unknown}
 	case c.reg.Verifier != v:
 		return Decision{Code: WrongSecret, Outcome: Refused}
-	case c.life == buried:
+	case c.life == tombstoned:
 		return Decision{Code: Expired, Outcome: Unknown}
 	case p.First == 0 || p.First >= 1<<63:
 		return Decision{Code: Invalid, Outcome: Refused}
@@ -259,7 +262,7 @@ func (o *oracle) touch(at Stamp, id uint64, v Verifier, p Progress) Decision {
 }
 
 func (o *oracle) close(at Stamp, id uint64, v Verifier, first uint64, unresolved bool) Decision {
-	c, d := o.meet(at, id, v, first, Progress{First: first})
+	c, d := o.openClient(at, id, v, first, Progress{First: first})
 	if c == nil {
 		if d.Code == Expired {
 			d.Outcome = NotApplied
@@ -267,55 +270,56 @@ func (o *oracle) close(at Stamp, id uint64, v Verifier, first uint64, unresolved
 		return d
 	}
 	if n, _ := c.bytes(); n > 0 || unresolved {
-		c.life, c.why, c.since = buried, ReasonClosed, at.Time
+		c.life, c.reason, c.since = tombstoned, ReasonClosed, at.Time
 	} else {
-		c.life = forgotten
+		c.life = purged
 	}
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term}
 }
 
-// tick removes what is due, the lowest (deadline, kind, id) first, then the oldest tombstones above the limit.
+// tick removes expired items in (deadline, kind, ID) order, and then the oldest tombstones above
+// the limit.
 func (o *oracle) tick(lim Limits, now, budget uint64) {
 	for ; budget > 0; budget-- {
 		var least *oracleClient
 		for _, c := range o.clients {
-			if c.life != forgotten && (least == nil || slices.Compare(c.due(lim), least.due(lim)) < 0) {
+			if c.life != purged && (least == nil || slices.Compare(c.due(lim), least.due(lim)) < 0) {
 				least = c
 			}
 		}
 		if least == nil || least.due(lim)[0] > now {
 			break
 		}
-		if least.life == buried {
-			least.life = forgotten
+		if least.life == tombstoned {
+			least.life = purged
 		} else {
-			least.life, least.why, least.since = buried, ReasonIdle, now
+			least.life, least.reason, least.since = tombstoned, ReasonIdle, now
 		}
 	}
-	for ; budget > 0 && o.count(buried) > lim.MaxTombstones; budget-- {
+	for ; budget > 0 && o.count(tombstoned) > lim.MaxTombstones; budget-- {
 		var oldest *oracleClient
 		for _, c := range o.clients {
-			if c.life == buried && (oldest == nil || c.since < oldest.since) {
+			if c.life == tombstoned && (oldest == nil || c.since < oldest.since) {
 				oldest = c
 			}
 		}
-		oldest.life = forgotten
+		oldest.life = purged
 	}
 }
 
-// due is what decides when the client or its tombstone goes.
+// due returns the (deadline, kind, ID) expiry key of the client or its tombstone.
 func (c *oracleClient) due(lim Limits) []uint64 {
-	if c.life == buried {
+	if c.life == tombstoned {
 		return []uint64{c.since + lim.TombstoneSpan, KindTombstone, c.id}
 	}
 	return []uint64{c.active + c.ttl, KindClient, c.id}
 }
 
-// equal tells whether two decisions say the same. Where a decision carries no position of its own, the entry's is
-// filled in later.
+// equal reports whether two decisions are equivalent. It compares log positions only for decisions
+// that carry their own; the state machine fills in the others later.
 func (d Decision) equal(other Decision) bool {
-	answers := d.Code == Done || d.Code == AnswerGone || d.Code == Cancelled || d.Code == AnswerTooLarge
-	if answers && (d.Index != other.Index || d.Term != other.Term) {
+	hasPosition := d.Code == Done || d.Code == AnswerGone || d.Code == Cancelled || d.Code == AnswerTooLarge
+	if hasPosition && (d.Index != other.Index || d.Term != other.Term) {
 		return false
 	}
 	if (d.Client == nil) != (other.Client == nil) || d.Client != nil && d.Client.ID != other.Client.ID {

@@ -30,7 +30,7 @@ const (
 	KindAnswer    = 16
 )
 
-// Verifier is the SHA-256 of a client's secret.
+// Verifier is the SHA-256 hash of a client's secret.
 type Verifier [32]byte
 
 // Fingerprint distinguishes requests that use the same sequence number. It is a scheme byte
@@ -56,9 +56,11 @@ type Client struct {
 	// Ordered reports whether requests are executed in sequence order. Fixed at registration.
 	Ordered bool
 
-	// next is the lowest sequence from First on without a stored answer; kept for ordered clients only.
+	// next is the lowest sequence number, starting at First, that has no stored response. It is
+	// maintained only for ordered clients.
 	next uint64
-	// answers and answerBytes account for the stored answers. They are derived from the answers.
+	// These fields hold the number and quota usage of the client's stored responses. They are not
+	// encoded, but recomputed when a snapshot is loaded.
 	answers, answerBytes uint64
 }
 
@@ -68,7 +70,7 @@ func (c *Client) Answers() uint64 { return c.answers }
 // AnswerBytes returns the quota usage of the client's stored responses.
 func (c *Client) AnswerBytes() uint64 { return c.answerBytes }
 
-// deadline is the cluster time at which the client expires unless it is heard of.
+// deadline returns the cluster time at which the client expires if it stays idle.
 func (c *Client) deadline() uint64 { return c.LastActive + c.TTL }
 
 // Append appends the canonical encoding of the client.
@@ -96,56 +98,57 @@ func decodeClient(r *canon.Reader) *Client {
 	return c
 }
 
-// answerKey orders the answers of all clients by client and sequence.
-type answerKey struct{ client, seq uint64 }
+// responseKey identifies a stored response. Keys are ordered by client and sequence number.
+type responseKey struct{ client, seq uint64 }
 
-func (a answerKey) less(b answerKey) bool {
+func (a responseKey) less(b responseKey) bool {
 	return a.client < b.client || a.client == b.client && a.seq < b.seq
 }
 
-// answerKind tells how an answer came about.
-type answerKind uint8
+// responseKind describes how a stored response was produced.
+type responseKind uint8
 
 const (
-	executed  answerKind = 1 // the command ran, with or without an effect
-	cancelled answerKind = 2 // the client cancelled it before it ran
-	tooLarge  answerKind = 3 // its answer alone is above the cap
+	executed  responseKind = 1 // the command ran, whether or not it had an effect
+	cancelled responseKind = 2 // the client cancelled the request before it ran
+	tooLarge  responseKind = 3 // the response exceeded the whole quota
 )
 
-// answer is what is kept of a request.
-type answer struct {
+// storedResponse is the record of a decided request, kept to deduplicate retries.
+type storedResponse struct {
 	client, seq uint64
 	fingerprint Fingerprint
-	kind        answerKind
+	kind        responseKind
 	outcome     Outcome
 	index, term uint64
-	// bytes is the answer of the command, or the limit that was passed of one that is too large.
+	// bytes is the command's encoded response. If kind is tooLarge, it is the encoded limit that
+	// was exceeded.
 	bytes []byte
-	// gone tells that the client had the bytes and that they were dropped.
-	gone bool
+	// dropped reports that bytes was discarded because the client acknowledged the response.
+	dropped bool
 }
 
-func (a *answer) size() uint64 { return AnswerOverhead + uint64(len(a.bytes)) }
+func (a *storedResponse) size() uint64 { return AnswerOverhead + uint64(len(a.bytes)) }
 
-// Append appends the canonical encoding of the answer.
-func (a *answer) Append(b []byte) []byte {
+// Append appends the canonical encoding of the stored response.
+func (a *storedResponse) Append(b []byte) []byte {
 	b = canon.AppendUint(b, a.client)
 	b = canon.AppendUint(b, a.seq)
 	b = append(b, a.fingerprint[:]...)
 	b = append(b, byte(a.kind), byte(a.outcome))
 	b = canon.AppendUint(b, a.index)
 	b = canon.AppendUint(b, a.term)
-	b = canon.AppendBool(b, a.gone)
+	b = canon.AppendBool(b, a.dropped)
 	return canon.AppendBytes(b, a.bytes)
 }
 
-func decodeAnswer(r *canon.Reader) *answer {
-	a := &answer{client: r.Uint(), seq: r.Uint()}
+func decodeResponse(r *canon.Reader) *storedResponse {
+	a := &storedResponse{client: r.Uint(), seq: r.Uint()}
 	copy(a.fingerprint[:], r.Fixed(len(a.fingerprint)))
-	a.kind, a.outcome = answerKind(r.Byte()), Outcome(r.Byte())
+	a.kind, a.outcome = responseKind(r.Byte()), Outcome(r.Byte())
 	a.index = r.Uint()
 	a.term = r.Uint()
-	a.gone = r.Bool()
+	a.dropped = r.Bool()
 	a.bytes = bytes.Clone(r.Bytes(uint64(r.Len())))
 	if r.Err() == nil && !a.valid() {
 		r.Fail(errors.New("stored response has an invalid kind or outcome"))
@@ -153,17 +156,17 @@ func decodeAnswer(r *canon.Reader) *answer {
 	return a
 }
 
-// valid tells whether kind, outcome and bytes go together.
-func (a *answer) valid() bool {
+// valid reports whether kind, outcome and bytes are consistent.
+func (a *storedResponse) valid() bool {
 	switch a.kind {
 	case executed:
-		return (a.outcome == Applied || a.outcome == NotApplied) && !(a.gone && len(a.bytes) > 0)
+		return (a.outcome == Applied || a.outcome == NotApplied) && !(a.dropped && len(a.bytes) > 0)
 	case cancelled:
-		return a.outcome == NotApplied && !a.gone && len(a.bytes) == 0
+		return a.outcome == NotApplied && !a.dropped && len(a.bytes) == 0
 	case tooLarge:
 		limit := canon.NewReader(a.bytes)
 		limit.Uint()
-		return a.outcome == NotApplied && !a.gone && limit.Done() == nil
+		return a.outcome == NotApplied && !a.dropped && limit.Done() == nil
 	}
 	return false
 }
@@ -172,12 +175,13 @@ func (a *answer) valid() bool {
 type Reason uint8
 
 const (
-	// ReasonIdle means that the client was idle for its time to live.
+	// ReasonIdle means that the client was idle for its whole TTL.
 	ReasonIdle Reason = 1
-	// ReasonClosed means that the client closed with unacknowledged responses or unresolved requests.
+	// ReasonClosed means that the client closed with unacknowledged responses or unresolved
+	// requests.
 	ReasonClosed Reason = 2
 	// ReasonRestored means that the client belonged to the cluster that this one was restored from.
-	// Its later requests to that cluster are unknown.
+	// Requests that it sent to that cluster after the restore point are unknown.
 	ReasonRestored Reason = 3
 )
 
@@ -193,8 +197,9 @@ type Tombstone struct {
 	// Since is the cluster time at which the tombstone was created.
 	Since uint64
 
-	// answers are those that were stored when the client's cluster was replaced by this one, in order of their sequences.
-	answers []answer
+	// responses holds the client's stored responses at the time of a restore, in sequence order. It
+	// is empty unless Reason is ReasonRestored.
+	responses []storedResponse
 }
 
 // Verdict returns the outcome of a request. It is Unknown below First, where only the client knows
@@ -221,8 +226,8 @@ func (t *Tombstone) Append(b []byte) []byte {
 	b = canon.AppendBytes(b, t.Applied)
 	b = append(b, byte(t.Reason))
 	b = canon.AppendUint(b, t.Since)
-	for i := range t.answers { // none in what the first release reads
-		b = t.answers[i].Append(b)
+	for i := range t.responses { // empty unless restored, so the first release can still decode it
+		b = t.responses[i].Append(b)
 	}
 	return b
 }
@@ -235,7 +240,7 @@ func decodeTombstone(r *canon.Reader) *Tombstone {
 	t.Reason = Reason(r.Byte())
 	t.Since = r.Uint()
 	for r.Len() > 0 {
-		t.answers = append(t.answers, *decodeAnswer(r))
+		t.responses = append(t.responses, *decodeResponse(r))
 	}
 	if t.Reason < ReasonIdle || t.Reason > ReasonRestored {
 		r.Fail(errors.New("tombstone has an unknown reason"))
@@ -244,7 +249,7 @@ func decodeTombstone(r *canon.Reader) *Tombstone {
 		r.Fail(errors.New("tombstone sequence number is out of range"))
 	}
 	last := t.First - 1
-	for _, a := range t.answers {
+	for _, a := range t.responses {
 		if a.client != t.ID || a.seq <= last || a.seq-t.First >= MaxWindow || t.Reason != ReasonRestored {
 			r.Fail(errors.New("tombstone contains a response that does not belong to it"))
 		}

@@ -3,9 +3,9 @@ package registry
 // Registration is a request to register a client.
 type Registration struct {
 	Verifier Verifier
-	// Name is a label of at most MaxNameBytes.
+	// Name is a label for operators, at most MaxNameBytes long.
 	Name string
-	// TTL is in milliseconds of cluster time; 0 for the default.
+	// TTL is the idle timeout in milliseconds of cluster time, or 0 for the default.
 	TTL     uint64
 	Ordered bool
 }
@@ -33,7 +33,7 @@ func (r *Registry) Register(at Stamp, lim Limits, reg Registration) Decision {
 		c.TTL = lim.DefaultTTL
 	}
 	r.clients.Set(c.ID, c)
-	r.due.Add(timed{c.deadline(), c.ID})
+	r.due.Add(timedID{c.deadline(), c.ID})
 	r.verifiers.Add(verifierRef{c.Verifier, c.ID})
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term, Client: c}
 }
@@ -61,8 +61,9 @@ func (r *Registry) untilNextExpiry(at Stamp) uint64 {
 }
 
 // Close unregisters a client whose first outstanding sequence number is first. It leaves a
-// tombstone if unresolved is set or responses are stored from first on. Otherwise it leaves no
-// record; a delayed request still cannot be executed, because client IDs are never reused.
+// tombstone if unresolved is set or the client has stored responses at or above first. Otherwise it
+// leaves no record. A delayed request still cannot be executed, because client IDs are never
+// reused.
 func (r *Registry) Close(at Stamp, id uint64, v Verifier, first uint64, unresolved bool) Decision {
 	if first == 0 || first > MaxSequence {
 		return refused(Invalid)
@@ -79,7 +80,7 @@ func (r *Registry) Close(at Stamp, id uint64, v Verifier, first uint64, unresolv
 	o.End()
 	c, _ := r.clients.Get(id)
 	if c.answers > 0 || unresolved {
-		r.bury(c, ReasonClosed, at.Time)
+		r.replaceWithTombstone(c, ReasonClosed, at.Time)
 	} else {
 		r.remove(c)
 		r.verifiers.Remove(verifierRef{verifier: c.Verifier})

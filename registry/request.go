@@ -9,7 +9,7 @@ import (
 
 // Command is the operation that a request executes.
 type Command interface {
-	// Fingerprint identifies the command together with the salt of its request.
+	// Fingerprint returns a hash of the command and its request's salt.
 	Fingerprint() Fingerprint
 	// Evaluate runs the command tentatively. It returns Applied or NotApplied, and the response.
 	Evaluate() (Outcome, []byte)
@@ -23,7 +23,7 @@ type Command interface {
 type Progress struct {
 	// First is the first outstanding sequence number. It acknowledges all lower ones.
 	First uint64
-	// Received selectively acknowledges responses from First on.
+	// Received selectively acknowledges responses at or above First.
 	Received []Range
 }
 
@@ -33,14 +33,14 @@ type Range struct{ Low, High uint64 }
 // OpenClient is a handle for applying one client's requests within one log entry. Call
 // [OpenClient.End] before any other use of the registry.
 type OpenClient struct {
-	r   *Registry
-	was *Client
-	now Client
+	r       *Registry
+	saved   *Client
+	current Client
 }
 
 // Session is an alias for OpenClient.
 //
-// Deprecated: use OpenClient. Elsewhere a session is a stream between a client and a node.
+// Deprecated: use OpenClient. Elsewhere, "session" means a stream between a client and a node.
 type Session = OpenClient
 
 // Open returns a handle for a client. If the client is not registered or the verifier is wrong, it
@@ -52,7 +52,7 @@ func (r *Registry) Open(id uint64, v Verifier) (*OpenClient, Decision) {
 		}
 		return r.open(c), Decision{}
 	}
-	t, ok := r.tombs.Get(id)
+	t, ok := r.tombstones.Get(id)
 	switch {
 	case !ok:
 		return nil, Decision{Code: UnknownClient, Outcome: Unknown}
@@ -62,7 +62,7 @@ func (r *Registry) Open(id uint64, v Verifier) (*OpenClient, Decision) {
 	return nil, Decision{Code: Expired, Outcome: Unknown}
 }
 
-func (r *Registry) open(c *Client) *OpenClient { return &OpenClient{r: r, was: c, now: *c} }
+func (r *Registry) open(c *Client) *OpenClient { return &OpenClient{r: r, saved: c, current: *c} }
 
 // Verdict completes the decision of a failed Open for one request. For an expired client it takes
 // the outcome from the tombstone.
@@ -70,9 +70,9 @@ func (r *Registry) Verdict(at Stamp, opened Decision, id, seq, first uint64) Dec
 	if d, bad := malformed(seq, first); bad {
 		return d
 	}
-	if t, ok := r.tombs.Get(id); ok && opened.Code == Expired {
+	if t, ok := r.tombstones.Get(id); ok && opened.Code == Expired {
 		opened.Outcome = t.Verdict(seq)
-		if t.Reason == ReasonRestored && seq < t.First { // which an unknown outcome alone doesn't say
+		if t.Reason == ReasonRestored && seq < t.First { // the client already acknowledged it
 			opened.Code = Stale
 		}
 	}
@@ -80,7 +80,8 @@ func (r *Registry) Verdict(at Stamp, opened Decision, id, seq, first uint64) Dec
 	return opened
 }
 
-// malformed tells whether a request is refused as Invalid before anything else is looked at.
+// malformed reports whether a request's sequence numbers are invalid, and returns the rejection to
+// use if so. This check precedes all others.
 func malformed(seq, first uint64) (Decision, bool) {
 	bad := seq == 0 || seq > MaxSequence || first == 0 || first > seq
 	return refused(Invalid), bad
@@ -95,12 +96,12 @@ func (o *OpenClient) Request(at Stamp, lim Limits, seq uint64, p Progress, cmd C
 	}
 	o.touch(at)
 	o.advance(p)
-	if d, decided := o.decided(at, seq, cmd.Fingerprint()); decided {
+	if d, decided := o.decideWithoutRunning(at, seq, cmd.Fingerprint()); decided {
 		return d
 	}
-	if o.now.Ordered && seq != o.now.next {
+	if o.current.Ordered && seq != o.current.next {
 		d := refused(OutOfOrder)
-		d.Expected = o.now.next
+		d.Expected = o.current.next
 		return d
 	}
 	return o.run(at, lim, seq, cmd)
@@ -114,43 +115,45 @@ func (o *OpenClient) Cancel(at Stamp, seq uint64, p Progress, f Fingerprint) Dec
 	}
 	o.touch(at)
 	o.advance(p)
-	if d, decided := o.decided(at, seq, f); decided {
+	if d, decided := o.decideWithoutRunning(at, seq, f); decided {
 		return d
 	}
-	a := &answer{client: o.now.ID, seq: seq, fingerprint: f, kind: cancelled, outcome: NotApplied, index: at.Index, term: at.Term}
+	a := &storedResponse{client: o.current.ID, seq: seq, fingerprint: f, kind: cancelled, outcome: NotApplied, index: at.Index, term: at.Term}
 	o.store(a)
-	return a.fresh()
+	return a.decision()
 }
 
-// decided applies the rules that need no evaluation: stale, answered before, beyond the window.
-func (o *OpenClient) decided(at Stamp, seq uint64, f Fingerprint) (Decision, bool) {
-	if seq < o.now.First {
+// decideWithoutRunning handles the requests that must not be evaluated: those already acknowledged,
+// those with a stored response, and those beyond the window. It reports whether one of these cases
+// applies.
+func (o *OpenClient) decideWithoutRunning(at Stamp, seq uint64, f Fingerprint) (Decision, bool) {
+	if seq < o.current.First {
 		return Decision{Code: Stale, Outcome: Unknown, Index: at.Index, Term: at.Term}, true
 	}
-	if a, ok := o.r.answers.Get(answerKey{o.now.ID, seq}); ok {
+	if a, ok := o.r.responses.Get(responseKey{o.current.ID, seq}); ok {
 		return a.replay(f), true
 	}
-	if seq-o.now.First >= o.now.Window {
+	if seq-o.current.First >= o.current.Window {
 		d := refused(WindowExceeded)
-		d.Limit = o.now.Window
+		d.Limit = o.current.Window
 		return d, true
 	}
 	return Decision{}, false
 }
 
-// run evaluates the command and stores its answer. All limits are checked here, after the duplicate check: a limit
-// that was lowered since must not turn an executed request into a refused one.
+// run evaluates the command and stores its response. Limits are checked here, after the duplicate
+// check, so that lowering a limit cannot cause the retry of an executed request to be rejected.
 func (o *OpenClient) run(at Stamp, lim Limits, seq uint64, cmd Command) Decision {
 	outcome, bytes := cmd.Evaluate()
-	a := &answer{client: o.now.ID, seq: seq, fingerprint: cmd.Fingerprint(), kind: executed, outcome: outcome,
+	a := &storedResponse{client: o.current.ID, seq: seq, fingerprint: cmd.Fingerprint(), kind: executed, outcome: outcome,
 		index: at.Index, term: at.Term, bytes: bytes}
-	if most := lim.MaxAnswer(); a.size() > most {
-		a.kind, a.outcome, a.bytes = tooLarge, NotApplied, canon.AppendUint(nil, most)
+	if limit := lim.MaxAnswer(); a.size() > limit {
+		a.kind, a.outcome, a.bytes = tooLarge, NotApplied, canon.AppendUint(nil, limit)
 	}
-	if full := o.full(lim, a); full != 0 {
+	if quota := o.exceededQuota(lim, a); quota != 0 {
 		cmd.Discard()
 		d := refused(AnswersFull)
-		d.Limit = full
+		d.Limit = quota
 		return d
 	}
 	if a.outcome == Applied {
@@ -159,17 +162,18 @@ func (o *OpenClient) run(at Stamp, lim Limits, seq uint64, cmd Command) Decision
 		cmd.Discard()
 	}
 	o.store(a)
-	return a.fresh()
+	return a.decision()
 }
 
-// full returns the cap that an answer would pass, 0 for none. The first outstanding sequence is exempt from the
-// client's own cap, and with a small answer from the cap on all: it is the one that lets the client move on.
-func (o *OpenClient) full(lim Limits, a *answer) uint64 {
-	first := a.seq == o.now.First
-	if o.now.answerBytes+a.size() > lim.ClientAnswerBytes && !first {
+// exceededQuota returns the quota that storing a would exceed, or 0 if it fits. The first
+// outstanding request is exempt from the per-client quota, and also from the total quota if its
+// response is small, because the client cannot make progress without it.
+func (o *OpenClient) exceededQuota(lim Limits, a *storedResponse) uint64 {
+	first := a.seq == o.current.First
+	if o.current.answerBytes+a.size() > lim.ClientAnswerBytes && !first {
 		return lim.ClientAnswerBytes
 	}
-	if o.r.answerBytes+a.size() > lim.TotalAnswerBytes && !(first && len(a.bytes) <= SmallAnswer) {
+	if o.r.responseBytes+a.size() > lim.TotalAnswerBytes && !(first && len(a.bytes) <= SmallAnswer) {
 		return lim.TotalAnswerBytes
 	}
 	return 0
@@ -187,26 +191,27 @@ func (o *OpenClient) Touch(at Stamp, p Progress) Decision {
 
 // End writes the updated client back to the registry.
 func (o *OpenClient) End() {
-	if o.now == *o.was {
+	if o.current == *o.saved {
 		return
 	}
-	c := o.now
+	c := o.current
 	o.r.clients.Set(c.ID, &c)
-	if d := o.was.deadline(); d != c.deadline() {
-		o.r.due.Remove(timed{d, c.ID})
-		o.r.due.Add(timed{c.deadline(), c.ID})
+	if d := o.saved.deadline(); d != c.deadline() {
+		o.r.due.Remove(timedID{d, c.ID})
+		o.r.due.Add(timedID{c.deadline(), c.ID})
 	}
-	o.was = &c
+	o.saved = &c
 }
 
-func (o *OpenClient) touch(at Stamp) { o.now.LastActive = at.Time }
+func (o *OpenClient) touch(at Stamp) { o.current.LastActive = at.Time }
 
-// advance raises the first outstanding sequence, drops the answers below it, and the bytes of those named as received.
+// advance applies a client's acknowledgements. It raises the first outstanding sequence number,
+// deletes the stored responses below it, and drops the bytes of selectively acknowledged responses.
 func (o *OpenClient) advance(p Progress) {
-	if p.First > o.now.First {
+	if p.First > o.current.First {
 		o.dropBelow(p.First)
-		o.now.First = p.First
-		o.now.next = max(o.now.next, p.First)
+		o.current.First = p.First
+		o.current.next = max(o.current.next, p.First)
 		o.findNext()
 	}
 	for _, g := range disjoint(p.Received) {
@@ -214,51 +219,52 @@ func (o *OpenClient) advance(p Progress) {
 	}
 }
 
-// disjoint returns the ranges in order and without overlap, so that no answer is visited twice whatever a client
-// names. What it is given doesn't change.
+// disjoint returns the ranges sorted and with overlaps removed, so that no stored response is
+// visited twice, whatever ranges a client sends. It does not modify its argument.
 func disjoint(ranges []Range) (out []Range) {
 	byLow := func(a, b Range) int { return cmp.Compare(a.Low, b.Low) }
 	if !slices.IsSortedFunc(ranges, byLow) {
 		ranges = slices.Clone(ranges)
 		slices.SortStableFunc(ranges, byLow)
 	}
-	var free uint64 // the lowest sequence that no range before has
+	var next uint64 // lowest sequence number after the ranges so far
 	for _, g := range ranges {
-		g.Low, g.High = max(g.Low, free), min(g.High, MaxSequence)
+		g.Low, g.High = max(g.Low, next), min(g.High, MaxSequence)
 		if g.Low <= g.High {
 			out = append(out, g)
-			free = g.High + 1
+			next = g.High + 1
 		}
 	}
 	return out
 }
 
 func (o *OpenClient) dropBelow(first uint64) {
-	for _, a := range o.stored(Range{o.now.First, first - 1}) {
-		o.r.answers.Delete(answerKey{a.client, a.seq})
+	for _, a := range o.stored(Range{o.current.First, first - 1}) {
+		o.r.responses.Delete(responseKey{a.client, a.seq})
 		o.account(-1, a.size())
 	}
 }
 
-// dropBytes keeps fingerprint and outcome of the answers in a range, so that the sequence still can't run again.
+// dropBytes drops the bytes of the stored responses in a range. It keeps their fingerprints and
+// outcomes, so that the requests still cannot run again.
 func (o *OpenClient) dropBytes(g Range) {
 	for _, a := range o.stored(g) {
-		if a.gone || a.kind != executed {
+		if a.dropped || a.kind != executed {
 			continue
 		}
-		had := *a
-		had.bytes, had.gone = nil, true
-		o.r.answers.Set(answerKey{a.client, a.seq}, &had)
+		stripped := *a
+		stripped.bytes, stripped.dropped = nil, true
+		o.r.responses.Set(responseKey{a.client, a.seq}, &stripped)
 		o.account(-1, a.size())
-		o.account(+1, had.size())
+		o.account(+1, stripped.size())
 	}
 }
 
-// stored returns the client's answers in a range. It walks the answers, of which there are at most a window, never
-// the range.
-func (o *OpenClient) stored(g Range) (found []*answer) {
-	o.r.answers.Ascend(answerKey{o.now.ID, g.Low}, func(a *answer) bool {
-		if a.client != o.now.ID || a.seq > g.High {
+// stored returns the client's stored responses in a range. It iterates over the responses, whose
+// number is bounded by the window, rather than over the range, which may be huge.
+func (o *OpenClient) stored(g Range) (found []*storedResponse) {
+	o.r.responses.Ascend(responseKey{o.current.ID, g.Low}, func(a *storedResponse) bool {
+		if a.client != o.current.ID || a.seq > g.High {
 			return false
 		}
 		found = append(found, a)
@@ -267,9 +273,9 @@ func (o *OpenClient) stored(g Range) (found []*answer) {
 	return found
 }
 
-func (o *OpenClient) store(a *answer) {
-	if was, replaced := o.r.answers.Set(answerKey{a.client, a.seq}, a); replaced {
-		o.account(-1, was.size())
+func (o *OpenClient) store(a *storedResponse) {
+	if old, replaced := o.r.responses.Set(responseKey{a.client, a.seq}, a); replaced {
+		o.account(-1, old.size())
 	}
 	o.account(+1, a.size())
 	o.findNext()
@@ -277,40 +283,41 @@ func (o *OpenClient) store(a *answer) {
 
 func (o *OpenClient) account(sign int, size uint64) {
 	if sign < 0 {
-		o.now.answers, o.now.answerBytes, o.r.answerBytes = o.now.answers-1, o.now.answerBytes-size, o.r.answerBytes-size
+		o.current.answers, o.current.answerBytes, o.r.responseBytes = o.current.answers-1, o.current.answerBytes-size, o.r.responseBytes-size
 		return
 	}
-	o.now.answers, o.now.answerBytes, o.r.answerBytes = o.now.answers+1, o.now.answerBytes+size, o.r.answerBytes+size
+	o.current.answers, o.current.answerBytes, o.r.responseBytes = o.current.answers+1, o.current.answerBytes+size, o.r.responseBytes+size
 }
 
-// findNext moves next past the sequences that have an answer. It never goes back, so it costs one step an answer.
+// findNext advances Client.next past the sequence numbers that have a stored response. It never
+// moves backward, so the amortized cost is one step per response.
 func (o *OpenClient) findNext() {
-	if !o.now.Ordered {
+	if !o.current.Ordered {
 		return
 	}
 	for {
-		if _, ok := o.r.answers.Get(answerKey{o.now.ID, o.now.next}); !ok {
+		if _, ok := o.r.responses.Get(responseKey{o.current.ID, o.current.next}); !ok {
 			return
 		}
-		o.now.next++
+		o.current.next++
 	}
 }
 
-// replay is the decision on a later copy of a request whose answer is stored.
-func (a *answer) replay(f Fingerprint) Decision {
+// replay returns the decision for a retry with fingerprint f of a request whose response is stored.
+func (a *storedResponse) replay(f Fingerprint) Decision {
 	if f != a.fingerprint {
 		return Decision{Code: Reused, Outcome: Unknown, Index: a.index, Term: a.term}
 	}
-	d := a.fresh()
+	d := a.decision()
 	d.Replayed = true
 	return d
 }
 
-// fresh is the decision that an answer stands for.
-func (a *answer) fresh() Decision {
+// decision converts the stored response to a Decision.
+func (a *storedResponse) decision() Decision {
 	d := Decision{Outcome: a.outcome, Bytes: a.bytes, Index: a.index, Term: a.term}
 	switch {
-	case a.gone:
+	case a.dropped:
 		d.Code = AnswerGone
 	case a.kind == cancelled:
 		d.Code = Cancelled

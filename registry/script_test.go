@@ -19,8 +19,8 @@ var codeNames = map[Code]string{Done: "done", Invalid: "invalid", WrongSecret: "
 
 var outcomeNames = map[Outcome]string{Applied: "applied", NotApplied: "not-applied", Refused: "refused", Unknown: "unknown"}
 
-// TestScripts runs the scripts in testdata; testdata/README.md explains their language. With -rewrite it writes what
-// the registry does into them.
+// TestScripts runs the scripts in testdata/scripts; testdata/README.md describes their syntax. With
+// -rewrite, it updates the expected output in the scripts.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		s := &script{r: New(), lim: testLimits(), term: 1}
@@ -28,7 +28,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// TestScriptsCiteGuarantees holds every script to saying which guarantee or rule it shows.
+// TestScriptsCiteGuarantees checks that every script starts by citing the guarantee that it tests.
 func TestScriptsCiteGuarantees(t *testing.T) {
 	files, err := filepath.Glob("testdata/scripts/*.txt")
 	require.NoError(t, err)
@@ -41,12 +41,12 @@ func TestScriptsCiteGuarantees(t *testing.T) {
 	}
 }
 
-// script is a registry with the clock and the log position of one script.
+// script is the state of one script: a registry, a clock and a log position.
 type script struct {
 	r    *Registry
 	lim  Limits
 	time uint64
-	// index is that of the last entry; each command is an entry of its own.
+	// index and term identify the last log entry. Each script command is a separate entry.
 	index, term uint64
 }
 
@@ -79,7 +79,7 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 		return s.decision(s.r.Register(at, s.lim, Registration{a.verifier, a.name, a.ttl, a.ordered}), 0)
 	case "request":
 		a := s.args(t, td)
-		cmd := &fakeCommand{fingerprint: fingerprintOf(a.cmd), fails: a.fails, answer: []byte(a.answer)}
+		cmd := &fakeCommand{fingerprint: fingerprintOf(a.cmd), fails: a.fails, response: []byte(a.answer)}
 		d := request(s.r, at, s.lim, a.client, a.verifier, a.seq, a.progress, cmd)
 		cmd.checkSettled(t)
 		return s.decision(d, cmd.kept)
@@ -104,7 +104,8 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	return ""
 }
 
-// arguments are those of all commands; a request names the client, s, F and the verifier.
+// arguments holds the arguments of any script command. A request specifies the client, its verifier
+// (v), the sequence number (s) and the first outstanding sequence number (F).
 type arguments struct {
 	client, seq, ttl           uint64
 	progress                   Progress
@@ -122,8 +123,8 @@ func (s *script) args(t *testing.T, td *datadriven.TestData) (a arguments) {
 		case "client":
 			a.client = number(t, value)
 			if c, ok := s.r.Client(a.client); ok && a.verifier == verifierOf("") {
-				a.verifier = c.Verifier // the right one unless the script gives another
-			} else if d, ok := s.r.tombs.Get(a.client); ok && a.verifier == verifierOf("") {
+				a.verifier = c.Verifier // default to the correct verifier
+			} else if d, ok := s.r.tombstones.Get(a.client); ok && a.verifier == verifierOf("") {
 				a.verifier = d.Verifier
 			}
 		case "v":
@@ -194,7 +195,7 @@ func (s *script) limits(t *testing.T, td *datadriven.TestData) string {
 	return "ok\n"
 }
 
-// tick lets time pass and removes what is due, as an entry without requests does.
+// tick advances time and removes expired items, as a log entry without requests does.
 func (s *script) tick(t *testing.T, td *datadriven.TestData) string {
 	budget := uint64(1000)
 	for _, arg := range td.CmdArgs {
@@ -226,7 +227,8 @@ func (s *script) tick(t *testing.T, td *datadriven.TestData) string {
 	return out
 }
 
-// decision prints what matters of a decision: code, outcome, whether it is a replay, where it was made, and the rest.
+// decision formats a decision as script output: its code, outcome, replay flag, log position and
+// other non-zero fields.
 func (s *script) decision(d Decision, ran int) string {
 	out := codeNames[d.Code] + " " + outcomeNames[d.Outcome]
 	if d.Replayed {
@@ -257,7 +259,7 @@ func (s *script) decision(d Decision, ran int) string {
 	return out + "\n"
 }
 
-// state prints everything in the registry.
+// state formats the full contents of the registry.
 func (s *script) state() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "time=%d last-id=%d answers=%d bytes=%d\n", s.time, s.r.LastID(), s.r.Answers(), s.r.AnswerBytes())
@@ -268,11 +270,11 @@ func (s *script) state() string {
 		}
 		fmt.Fprintln(&b)
 		for _, a := range s.r.open(c).stored(Range{0, MaxSequence}) {
-			fmt.Fprintf(&b, "  %d: %s", a.seq, s.decision(a.fresh(), 0))
+			fmt.Fprintf(&b, "  %d: %s", a.seq, s.decision(a.decision(), 0))
 		}
 		return true
 	})
-	s.r.tombs.Scan(func(d *Tombstone) bool {
+	s.r.tombstones.Scan(func(d *Tombstone) bool {
 		var applied []uint64
 		for i := range uint64(len(d.Applied)) * 8 {
 			if d.Verdict(d.First+i) == Applied {

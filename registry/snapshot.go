@@ -9,13 +9,13 @@ import (
 
 // Records calls f for every record, in the order that Load expects, until f returns false.
 func (r *Registry) Records(f func(kind byte, rec cow.Record) bool) {
-	on := true
-	r.clients.Scan(func(c *Client) bool { on = f(KindClient, c); return on })
-	if on {
-		r.answers.Scan(func(a *answer) bool { on = f(KindAnswer, a); return on })
+	more := true
+	r.clients.Scan(func(c *Client) bool { more = f(KindClient, c); return more })
+	if more {
+		r.responses.Scan(func(a *storedResponse) bool { more = f(KindAnswer, a); return more })
 	}
-	if on {
-		r.tombs.Scan(func(t *Tombstone) bool { on = f(KindTombstone, t); return on })
+	if more {
+		r.tombstones.Scan(func(t *Tombstone) bool { more = f(KindTombstone, t); return more })
 	}
 }
 
@@ -31,7 +31,7 @@ func (r *Registry) Load(kind byte, record []byte) error {
 		c := decodeClient(in)
 		load = func() error { return r.loadClient(c) }
 	case KindAnswer:
-		a := decodeAnswer(in)
+		a := decodeResponse(in)
 		load = func() error { return r.loadAnswer(a) }
 	case KindTombstone:
 		t := decodeTombstone(in)
@@ -52,22 +52,22 @@ func (r *Registry) loadClient(c *Client) error {
 	if !r.clients.Push(c.ID, c) {
 		return fmt.Errorf("client %d is duplicated or out of order", c.ID)
 	}
-	r.due.Add(timed{c.deadline(), c.ID})
+	r.due.Add(timedID{c.deadline(), c.ID})
 	return r.loadVerifier(c.Verifier, c.ID)
 }
 
-// valid tells whether the numbers of a client are within their ranges and its deadline can be computed.
+// valid reports whether the client's fields are in range and its deadline does not overflow.
 func (c *Client) valid() bool {
 	return c.First >= 1 && c.First <= MaxSequence && c.Window >= 1 && c.Window <= MaxWindow &&
 		c.TTL >= 1 && c.deadline() >= c.TTL
 }
 
-func (r *Registry) loadAnswer(a *answer) error {
+func (r *Registry) loadAnswer(a *storedResponse) error {
 	c, ok := r.clients.Get(a.client)
 	if !ok || a.seq < c.First || a.seq-c.First >= c.Window || a.seq > MaxSequence {
 		return fmt.Errorf("response (client %d, sequence %d) has no client or is outside its window", a.client, a.seq)
 	}
-	if !r.answers.Push(answerKey{a.client, a.seq}, a) {
+	if !r.responses.Push(responseKey{a.client, a.seq}, a) {
 		return fmt.Errorf("response (client %d, sequence %d) is duplicated or out of order", a.client, a.seq)
 	}
 	o := r.open(c)
@@ -82,10 +82,10 @@ func (r *Registry) loadTombstone(t *Tombstone) error {
 	if alive || t.ID == 0 || t.ID > r.lastID {
 		return fmt.Errorf("tombstone %d belongs to a registered client or exceeds the last issued ID %d", t.ID, r.lastID)
 	}
-	if !r.tombs.Push(t.ID, t) {
+	if !r.tombstones.Push(t.ID, t) {
 		return fmt.Errorf("tombstone %d is duplicated or out of order", t.ID)
 	}
-	r.tombsByAge.Add(timed{t.Since, t.ID})
+	r.tombstonesByAge.Add(timedID{t.Since, t.ID})
 	return r.loadVerifier(t.Verifier, t.ID)
 }
 

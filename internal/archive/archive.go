@@ -1,8 +1,8 @@
 // Package archive stores a node's finished inbox records in a Pebble database.
 //
-// The archive holds only committed records, and the state's [inbox.Extent] decides which of them
-// are live. Rows are therefore written ahead of the state and deleted behind it, and need no
-// transaction with the Raft log. See docs/internals/archive.md.
+// The archive holds only committed records, and the state's [inbox.Extent] determines which of them
+// are live. Rows can therefore be written before the state refers to them and deleted after it no
+// longer does, without a transaction that includes the Raft log. See docs/internals/archive.md.
 package archive
 
 import (
@@ -20,11 +20,11 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Names within the parent directory.
+// File and directory names within the parent directory.
 const (
 	databaseDir = "archive"
 	serialFile  = "archive.serial"
-	stagingDir  = "archive.staging" // tables that wait to be ingested
+	stagingDir  = "archive.staging" // SSTables awaiting ingestion
 )
 
 // ErrClosed is returned by a store that was closed.
@@ -32,14 +32,14 @@ var ErrClosed = errors.New("the message archive is closed")
 
 // Options configures a store. All fields are optional.
 type Options struct {
-	// Owner is the ID of the node's data directory. Another member's archive is rejected, because it
-	// may lack records that had expired when that member archived or received them.
+	// Owner is the ID of the node's data directory. Another member's archive is rejected, because
+	// it may lack records that had expired when that member archived or received them.
 	Owner [16]byte
 	// Failed receives the first storage error or stall. The store is unusable afterwards.
 	Failed func(error)
 	// StallTimeout is how long one read, write or sync may take; 0 for no limit.
 	StallTimeout time.Duration
-	// ChunkBytes is the size at which a request of a transfer is full.
+	// ChunkBytes is the target size of one transfer request.
 	ChunkBytes   int
 	MaxOpenFiles int
 	Log          *slog.Logger
@@ -52,18 +52,18 @@ type Store struct {
 	options Options
 	fs      vfs.FS
 
-	// open is held for reading by every operation, and for writing by Close.
+	// open is read-locked by every operation and write-locked by Close.
 	open   sync.RWMutex
 	closed bool
 	db     atomic.Pointer[database] // nil until the first write
 
-	writing  sync.Mutex // serializes changes, each of which may read what it replaces
+	writing  sync.Mutex // serializes writes, which may read the data that they replace
 	metadata atomic.Pointer[metadata]
 	stripped markers // guarded by writing
 
-	lookups     lookupCache
-	temperature temperature
-	diskBytes   atomic.Uint64
+	lookups   lookupCache
+	latency   lookupLatency
+	diskBytes atomic.Uint64
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -98,8 +98,9 @@ func Open(parent string, o Options) (*Store, error) {
 
 func (s *Store) path(name string) string { return s.fs.PathJoin(s.parent, name) }
 
-// openExisting first opens the database read-only. Pebble takes a corrupt end of its manifest for
-// an interrupted write, and a writable open would delete the tables that the lost part refers to.
+// openExisting opens an existing database, validating it in read-only mode first. Pebble treats a
+// corrupt manifest tail as an interrupted write, and a writable open would delete the tables that
+// the lost tail refers to.
 func (s *Store) openExisting(serial uint64) error {
 	if _, err := s.fs.Stat(s.path(databaseDir)); errors.Is(err, fs.ErrNotExist) {
 		return corrupt("its directory is missing")
@@ -130,8 +131,9 @@ func (s *Store) openExisting(serial uint64) error {
 	return s.fs.RemoveAll(s.path(stagingDir))
 }
 
-// database returns the database for a write. Without a serial file no state can refer to existing
-// rows, so what an interrupted creation left is removed.
+// database returns the database for a write, creating it if necessary. It first removes any files
+// left by an interrupted creation. That is safe because no state can refer to rows until the serial
+// file exists.
 func (s *Store) database() (*database, error) {
 	if db := s.db.Load(); db != nil {
 		return db, nil
@@ -151,10 +153,10 @@ func (s *Store) database() (*database, error) {
 	return db, s.syncParent()
 }
 
-// State identifies a state of the inbox, as far as the archive is concerned.
+// State describes the parts of a replicated state that the archive needs to know.
 type State struct {
 	Cluster [16]byte
-	// Index is that of the last applied log entry.
+	// Index is the index of the last applied log entry.
 	Index  uint64
 	Extent inbox.Extent
 }
@@ -179,12 +181,12 @@ func (s *Store) Check(state State) error {
 	return nil
 }
 
-// Maintain sizes the cache for the number of live records, lets go of obsolete files and updates
+// Maintain sizes the cache for the number of live records, releases obsolete files and updates
 // DiskBytes. Call it about once per second.
 func (s *Store) Maintain(records uint64) {
 	_ = s.read(func(db *pebble.DB) error { // a failure is reported through Options.Failed
 		s.lookups.invalidate()
-		s.temperature.update()
+		s.latency.update()
 		s.db.Load().sizeCache(records)
 		s.diskBytes.Store(db.Metrics().DiskSpaceUsage())
 		return nil
@@ -194,8 +196,9 @@ func (s *Store) Maintain(records uint64) {
 // DiskBytes returns the size of the archive's files.
 func (s *Store) DiskBytes() uint64 { return s.diskBytes.Load() }
 
-// Close waits for running operations and closes the database. A store that has failed may be stuck
-// in Pebble, so it is left for the process exit; its failure was reported before.
+// Close waits for running operations and closes the database. If the store has failed, Close
+// returns nil without closing it, because Pebble may be blocked. The failure was already reported,
+// and process exit releases the files.
 func (s *Store) Close() error {
 	if s.Err() != nil {
 		return nil
@@ -228,7 +231,8 @@ func (s *Store) read(f func(*pebble.DB) error) error {
 	return nil
 }
 
-// write calls f as the only writer, with the database and a copy of the metadata.
+// write calls f while holding the write lock. The writer passed to f has the database and a copy of
+// the metadata.
 func (s *Store) write(f func(*writer) error) error {
 	s.open.RLock()
 	defer s.open.RUnlock()

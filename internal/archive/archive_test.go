@@ -53,7 +53,8 @@ func TestCleanupRemovesResultsAndThenRows(t *testing.T) {
 	require.Equal(t, inbox.Processed, f.status("c", messageName(3)))
 }
 
-// A dropped consumer has no retention, so its remaining records would expire at once.
+// A consumer must not be deleted while it has archived records. Without its retention settings,
+// they would expire immediately.
 func TestFullyArchivedConsumerKeepsItsRetention(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, newFS(t), fsm.Change{Setting: fsm.InboxRetention, Value: 1000})
@@ -68,7 +69,7 @@ func TestFullyArchivedConsumerKeepsItsRetention(t *testing.T) {
 	require.Zero(t, f.state.Inbox().Stats().Consumers)
 }
 
-// The leader's clock stands still, and each result has nearly 1 MiB.
+// The leader's cluster time does not advance, and each result is almost 1 MiB.
 func TestLargeResultsAreArchivedWhileTimeIsFrozen(t *testing.T) {
 	t.Parallel()
 	const messages = 40
@@ -94,12 +95,12 @@ func TestLargeResultsAreArchivedWhileTimeIsFrozen(t *testing.T) {
 	require.Zero(t, f.state.Inbox().Stats().Bytes)
 }
 
-func TestManyConsumers(t *testing.T) {
+func TestArchiveHandlesManyConsumers(t *testing.T) {
 	t.Parallel()
 	manyConsumers(t, 500)
 }
 
-func TestAsManyConsumersAsTheDefaultAllows(t *testing.T) {
+func TestArchiveHandlesDefaultMaximumOfConsumers(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	manyConsumers(t, 100_000)
@@ -140,7 +141,7 @@ func manyConsumers(t *testing.T, n int) {
 	require.Equal(t, inbox.Duplicate, follower.status("consumer-77", "second"))
 }
 
-func TestCleanupTakesSeveralSteps(t *testing.T) {
+func TestCleanupRemovesMoreThanOneBatch(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	const messages = 2*BatchRecords + 30_000

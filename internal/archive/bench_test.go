@@ -16,7 +16,8 @@ import (
 
 var retained = flag.Int("retained", 1_000_000, "records that BenchmarkSteadyState retains")
 
-// BenchmarkSteadyState finishes one message and expires one per operation, with and without archiving.
+// BenchmarkSteadyState finishes one message and expires one per operation, with and without
+// archiving.
 func BenchmarkSteadyState(b *testing.B) {
 	for _, name := range []string{"memory", "archive"} {
 		b.Run(name, func(b *testing.B) {

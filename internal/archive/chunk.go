@@ -14,11 +14,11 @@ type chunk struct {
 	// The snapshot that the transfer is for.
 	cluster      [16]byte
 	index, bound uint64
-	// wanted repeats the follower's last response, which the records continue from.
+	// wanted echoes the follower's last response. The records continue from that position.
 	wanted  progress
-	last    bool // no more records are in wanted's time range
+	last    bool // no more records remain in wanted's time range
 	count   int
-	records []byte // each with its length
+	records []byte // length-prefixed records
 }
 
 // fill reads the next records that the follower wants.

@@ -15,8 +15,9 @@ import (
 
 const (
 	endOfTime = math.MaxUint64
-	// Excising a range frees its space at once, but syncs the manifest. It is used for every range of
-	// a step that has few, and otherwise only for large ones. The rest get range tombstones.
+	// Excising a range frees its space immediately, but fsyncs the manifest. A cleanup step with at
+	// most fewRanges ranges excises all of them. Otherwise it excises only those with at least
+	// largeRangeRows rows, and writes range tombstones for the rest.
 	fewRanges      = 32
 	largeRangeRows = 4096
 )
@@ -30,13 +31,13 @@ func (s *Store) Clean(ctx context.Context, oldest State) error {
 	})
 }
 
-// obsolete selects rows in [rowsFrom, rowsBefore) and results in [rowsBefore, resultsBefore). It
-// takes whole milliseconds, because messages with the same hash and time share an index entry.
+// obsolete selects rows in [rowsFrom, rowsBefore) and results in [rowsBefore, resultsBefore). The
+// bounds are whole milliseconds, because messages with the same hash and time share an index entry.
 type obsolete struct{ rowsFrom, rowsBefore, resultsBefore uint64 }
 
-// sweep visits every queue that has rows, including those of dropped consumers. It works in steps of
-// bounded size, between which other writes can run.
-func (s *Store) sweep(ctx context.Context, describe func(*writer), selection func(inbox.Queue) obsolete) error {
+// sweep deletes the selected rows and results from every queue that has rows, including queues of
+// deleted consumers. It works in steps of bounded size, so that other writes can run in between.
+func (s *Store) sweep(ctx context.Context, updateMetadata func(*writer), selection func(inbox.Queue) obsolete) error {
 	for from := []byte{rowTag}; from != nil && s.db.Load() != nil; {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -49,7 +50,7 @@ func (s *Store) sweep(ctx context.Context, describe func(*writer), selection fun
 				return err
 			}
 			next <- resume
-			describe(w)
+			updateMetadata(w)
 			return step.apply()
 		})
 		if err != nil {
@@ -79,7 +80,8 @@ type rowRange struct {
 
 func (s *sweepStep) full() bool { return s.visited >= BatchRecords || s.bytes >= BatchBytes }
 
-// collect returns the key at which the next step resumes, or nil at the end.
+// collect gathers the work for one step, starting at key from. It returns the key at which the next
+// step resumes, or nil at the end.
 func (s *sweepStep) collect(from []byte) (resume []byte, err error) {
 	if s.rows, err = s.db.NewIter(within(rowTag)); err != nil {
 		return nil, err
@@ -141,8 +143,8 @@ func (s *sweepStep) strip(q inbox.Queue) error {
 	return nil
 }
 
-// visit calls f for a queue's rows in [from, before), or up to the first new millisecond once the
-// step is full. It returns the time before which it has visited all.
+// visit calls f for a queue's rows in [from, before). Once the step is full, it stops at the next
+// millisecond boundary. It returns the time before which all rows were visited.
 func (s *sweepStep) visit(q inbox.Queue, from, before uint64, f func(rowKey) error) (uint64, error) {
 	if from >= before {
 		return before, nil
@@ -164,8 +166,8 @@ func (s *sweepStep) visit(q inbox.Queue, from, before uint64, f func(rowKey) err
 	return before, s.rows.Error()
 }
 
-// apply deletes index entries before their rows. After a crash in between, the next sweep finds the
-// rows again; it could not find the entries.
+// apply deletes index entries before their rows. If the node crashes in between, the next sweep
+// finds the rows again. With the opposite order, it could not find the leftover index entries.
 func (s *sweepStep) apply() error {
 	if len(s.ranges)+len(s.markers) == 0 {
 		return nil

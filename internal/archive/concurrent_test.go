@@ -15,7 +15,8 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Lookups share an iterator, which must never hide a batch that their state has marked as archived.
+// Lookups reuse a cached iterator. A stale iterator must never hide a batch that the reader's state
+// has marked as archived.
 func TestConcurrentLookupsSeeEveryBatch(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, newFS(t))
@@ -43,7 +44,7 @@ func TestConcurrentLookupsSeeEveryBatch(t *testing.T) {
 	readers.Wait()
 }
 
-func TestConcurrentPrefetchSavesTheReads(t *testing.T) {
+func TestPrefetchAvoidsLaterDiskReads(t *testing.T) {
 	t.Parallel()
 	const messages = 2000
 	fs, inject := injectable(newFS(t))

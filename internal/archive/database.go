@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// The cache must hold the Bloom filters and block indexes of the index, or every new message
-	// costs disk reads.
+	// The cache must hold the Bloom filters and block indexes of the message index. Otherwise every
+	// new message causes disk reads.
 	cacheBytesPer10Records = 25
 	minCacheBytes          = 64 << 20
 	maxCacheBytes          = min(64<<30, math.MaxInt/2)
@@ -33,7 +33,7 @@ const (
 	openNew
 )
 
-// database is Pebble with a resizable cache.
+// database is a Pebble database with a resizable cache.
 type database struct {
 	*pebble.DB
 	options *pebble.Options
@@ -59,12 +59,13 @@ func (db *database) close() error {
 	return db.Close()
 }
 
-// sizeCache reserves the part of the cache that is not needed, because Pebble cannot resize it.
+// sizeCache sets the effective cache size for the given number of records. Pebble cannot resize a
+// cache, so sizeCache reserves the part that is not needed.
 func (db *database) sizeCache(records uint64) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	least := max(minCacheBytes, uint64(runtime.GOMAXPROCS(0))*minCacheBytesPerCPU)
-	size := min(max(least, records/10*cacheBytesPer10Records>>20<<20), maxCacheBytes)
+	minSize := max(minCacheBytes, uint64(runtime.GOMAXPROCS(0))*minCacheBytesPerCPU)
+	size := min(max(minSize, records/10*cacheBytesPer10Records>>20<<20), maxCacheBytes)
 	if size != db.cacheBytes {
 		db.unreserve()
 		db.cacheBytes, db.unreserve = size, db.options.Cache.Reserve(int(maxCacheBytes-size))
@@ -95,8 +96,8 @@ func (s *Store) pebbleOptions(mode openMode) *pebble.Options {
 	return o
 }
 
-// backgroundError also delays its caller. Pebble retries at once and forever, which would occupy
-// the CPUs until the process exits.
+// backgroundError fails the store and then sleeps. Pebble retries immediately and indefinitely, so
+// without the delay it would keep the CPUs busy until the process exits.
 func (s *Store) backgroundError(err error) {
 	_ = s.fail(err)
 	time.Sleep(backgroundRetryDelay)
@@ -113,7 +114,8 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 	l.store.options.Log.Warn("message archive: " + fmt.Sprintf(format, args...))
 }
 
-// Fatalf must not return: Pebble calls it when it does not know what is on disk.
+// Fatalf fails the store and blocks forever. It must not return, because Pebble calls it when the
+// state on disk is unknown.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
 	_ = l.store.fail(fmt.Errorf(format, args...))
 	select {}

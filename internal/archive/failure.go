@@ -28,7 +28,8 @@ func classify(err error) error {
 	return fmt.Errorf("the message archive failed (%w); check the disk and its free space, then restart the node", err)
 }
 
-// classifyOpen is stricter, because Pebble does not mark all the corruption that it finds at startup.
+// classifyOpen is like classify for errors at startup. It treats unrecognized errors as corruption,
+// because Pebble does not mark all corruption that it finds while opening.
 func classifyOpen(err error) error {
 	if _, stalled := errors.AsType[*stallError](err); stalled || isSystemError(err) || errors.Is(err, inbox.ErrArchiveCorrupt) {
 		return err

@@ -67,7 +67,8 @@ func filesIn(t *testing.T, fs vfs.FS, part string) (paths []string) {
 	return paths
 }
 
-// closedArchive has 200 messages. Older is a copy of its files from when it had 100.
+// closedArchive returns a fixture whose closed archive holds 200 messages, and a copy of its files
+// from when it held 100.
 func closedArchive(t *testing.T) (f *fixture, older vfs.FS) {
 	f = newFixture(t, newFS(t))
 	f.fill(0, 100)
@@ -121,7 +122,8 @@ func TestStartupRejectsTheArchiveOfAnotherNodeOrALaterSnapshot(t *testing.T) {
 	require.ErrorContains(t, err, "belongs to another data directory")
 }
 
-// requireNeverNew redelivers the messages before n, and reports whether all were found.
+// requireNeverNew redelivers the first n messages and fails the test if any is treated as new. It
+// returns false if the archive reports corruption.
 func (f *fixture) requireNeverNew(n int) (intact bool) {
 	for i := range n {
 		a, err := f.redeliver("c", messageName(i))
@@ -164,7 +166,8 @@ func TestCorruptFilesNeverMakeAMessageLookNew(t *testing.T) {
 	require.Greater(t, noticed, 20)
 }
 
-// injectable returns a file system whose operations go through a function while one is set.
+// injectable wraps a file system for fault injection. While the returned pointer is set, every
+// operation first calls that function and fails with its error.
 func injectable(inner vfs.FS) (vfs.FS, *atomic.Pointer[func(errorfs.Op) error]) {
 	var inject atomic.Pointer[func(errorfs.Op) error]
 	return errorfs.Wrap(inner, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -175,7 +178,7 @@ func injectable(inner vfs.FS) (vfs.FS, *atomic.Pointer[func(errorfs.Op) error]) 
 	})), &inject
 }
 
-func TestReadErrorIsNeverAMiss(t *testing.T) {
+func TestReadErrorIsNotTreatedAsMissingRecord(t *testing.T) {
 	t.Parallel()
 	fs, inject := injectable(newFS(t))
 	f := newFixture(t, fs)
@@ -207,7 +210,7 @@ func TestStalledDiskFailsTheStore(t *testing.T) {
 	inject.Store(new(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileSync {
 			<-resume
-			select {} // like the node, the test leaves a failed store to the process exit
+			select {} // a failed store is never closed, as in a real node
 		}
 		return nil
 	}))
@@ -215,7 +218,8 @@ func TestStalledDiskFailsTheStore(t *testing.T) {
 	require.NotErrorIs(t, <-failed, inbox.ErrArchiveCorrupt)
 }
 
-// The disk fills up at each write in turn. The state keeps the batch, and a restart archives it.
+// The test injects ENOSPC at each write in turn. The batch must stay in memory and be archived
+// after a restart.
 func TestFullDiskLosesNothing(t *testing.T) {
 	t.Parallel()
 	for allowed := int64(0); ; allowed++ {
@@ -247,11 +251,11 @@ func TestFullDiskLosesNothing(t *testing.T) {
 	}
 }
 
-func TestPowerCutAtEveryWrite(t *testing.T) {
+func TestArchiveSurvivesPowerLossAtEveryWrite(t *testing.T) {
 	t.Parallel()
 	type cut struct {
 		disk  vfs.FS
-		state *fsm.State // the newest that a snapshot could hold
+		state *fsm.State // the newest state that a snapshot could hold
 	}
 	var mu sync.Mutex
 	var cuts []cut
@@ -286,7 +290,7 @@ func TestPowerCutAtEveryWrite(t *testing.T) {
 	}
 }
 
-func TestScrubFindsWhatChecksumsCannot(t *testing.T) {
+func TestScrubDetectsCorruptionWithValidChecksums(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(w *writer, r *inbox.Record) error{
 		"missing index entry": func(w *writer, r *inbox.Record) error {

@@ -30,7 +30,7 @@ const (
 	sinceBytes          = 8
 )
 
-// comparer ends the Bloom filter prefix of an index key after its hash.
+// comparer makes the Bloom filter prefix of an index key end after the hash.
 var comparer = func() *pebble.Comparer {
 	c := *pebble.DefaultComparer
 	c.Name = "kvonce.archive.1"
@@ -59,7 +59,8 @@ func appendConsumer(b []byte, tag byte, c inbox.ConsumerKey) []byte {
 
 type messageHash [hashBytes]byte
 
-// hashOf uses SHA-256 because callers choose the keys, and could pile them up under a weak hash.
+// hashOf returns the index hash of a message key. It uses SHA-256 because callers choose the keys
+// and could force collisions with a weak hash.
 func hashOf[T string | []byte](message T) messageHash {
 	sum := sha256.Sum256([]byte(message))
 	return messageHash(sum[:hashBytes])
@@ -73,7 +74,7 @@ func appendIndexKey(b []byte, q inbox.Queue, hash messageHash, since uint64) []b
 	return binary.AppendUvarint(append(appendIndexPrefix(b, q.ConsumerKey, hash), byte(q.State)), since)
 }
 
-// parseIndexSuffix reads what follows the hash.
+// parseIndexSuffix parses the part of an index key after the hash.
 func parseIndexSuffix(suffix []byte) (state inbox.State, since uint64, err error) {
 	if len(suffix) > 1 {
 		if since, n := binary.Uvarint(suffix[1:]); n == len(suffix)-1 {

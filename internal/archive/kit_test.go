@@ -81,7 +81,8 @@ func newFixture(t testing.TB, fs vfs.FS, changes ...fsm.Change) *fixture {
 	return f
 }
 
-// reopen returns the error with which a node would refuse to start.
+// reopen reopens and checks the archive, as a starting node does. It returns the error that would
+// prevent startup.
 func (f *fixture) reopen() error {
 	if f.store != nil {
 		require.NoError(f.t, f.store.Close())
@@ -101,7 +102,7 @@ func (f *fixture) applyEntry(e *fsm.Entry) []fsm.Result {
 	return results
 }
 
-// after applies an entry that is some milliseconds later than the last.
+// after applies an entry whose time is ms milliseconds after the previous entry's.
 func (f *fixture) after(ms uint64, items ...fsm.Item) []fsm.Result {
 	return f.applyEntry(&fsm.Entry{Time: f.state.Time() + ms, Items: items})
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// markers holds, for each consumer that drops results early, the time before which its rows have
-// none. They are stored so that the first cleanup after a restart need not read all those rows.
+// markers maps each consumer whose results expire before its records to the time before which its
+// rows no longer contain results. Markers are persisted so that the first cleanup after a restart
+// does not have to reread those rows.
 type markers map[inbox.ConsumerKey]uint64
 
 func readMarkers(db *pebble.DB) (m markers, err error) {
@@ -35,7 +36,7 @@ func readMarkers(db *pebble.DB) (m markers, err error) {
 	return m, nil
 }
 
-// writeMarkers adds changed markers to the next ingestion. The value 0 deletes one.
+// writeMarkers adds changed markers to the next ingestion. A value of 0 deletes the marker.
 func (w *writer) writeMarkers(changed markers) error {
 	if len(changed) == 0 {
 		return nil

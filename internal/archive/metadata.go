@@ -14,13 +14,13 @@ import (
 
 const metadataVersion = 1
 
-// metadata is stored atomically with every write. It lets a node notice an archive that is outdated
-// or not its own, which would otherwise just lack some records.
+// metadata is stored atomically with every write. It lets a node detect an archive that is outdated
+// or belongs to another node. Such an archive would otherwise silently lack records.
 type metadata struct {
 	// serial counts the writes. It is copied to a file outside the database after each one.
 	serial         uint64
 	cluster, owner [16]byte
-	// bound is the highest bound that a batch or a transfer has completed.
+	// bound is the highest extent bound reached by a completed batch or transfer.
 	bound uint64
 	// cleaned is the index of the newest state whose obsolete rows may have been deleted.
 	cleaned  uint64
@@ -59,7 +59,7 @@ func readMetadata(db *pebble.DB) (*metadata, error) {
 
 func appendChecksum(b []byte) []byte { return binary.BigEndian.AppendUint64(b, xxhash.Sum64(b)) }
 
-// cutChecksum returns what precedes a valid checksum.
+// cutChecksum removes the trailing checksum from b and reports whether it is valid.
 func cutChecksum(b []byte) (content []byte, valid bool) {
 	end := len(b) - 8
 	if end < 0 || binary.BigEndian.Uint64(b[end:]) != xxhash.Sum64(b[:end]) {

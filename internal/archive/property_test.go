@@ -17,9 +17,9 @@ import (
 
 // Nodes archive, clean up, lose power, transfer, restore and recover at random. None of it may
 // change a response, a digest or a backup, compared with a state that keeps everything in memory.
-func TestArchivingIsInvisible(t *testing.T) { simulate(t, 0, 8) }
+func TestArchivingMatchesInMemoryState(t *testing.T) { simulate(t, 0, 8) }
 
-func TestArchivingIsInvisibleWithManySeeds(t *testing.T) {
+func TestArchivingMatchesInMemoryStateWithManySeeds(t *testing.T) {
 	slow.Test(t)
 	simulate(t, 8, 32)
 }
@@ -43,7 +43,7 @@ var (
 	messages  = []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14"}
 )
 
-// step is a log entry with what it does to the reference.
+// step is a log entry together with its results and the resulting in-memory reference state.
 type step struct {
 	entry   []byte
 	results []fsm.Result
@@ -64,8 +64,8 @@ type simulatedNode struct {
 	store     *Store
 	state     *fsm.State
 	snapshots [][]byte   // the two newest
-	pinned    *fsm.State // as by a backup
-	// A batch is captured, then written, then marked in slices.
+	pinned    *fsm.State // state held by a simulated backup
+	// A batch is first captured, then written, and then marked as archived in parts.
 	batch   []*inbox.Record
 	written bool
 }
@@ -283,7 +283,7 @@ func (s *simulation) transfer(n *simulatedNode) {
 	}
 }
 
-// replaceCluster continues with another history from one node's state, by a recovery or a restore.
+// replaceCluster starts a new cluster from one node's state, by either recovery or restore.
 func (s *simulation) replaceCluster(n *simulatedNode) {
 	if !n.state.Born() || s.random.IntN(6) > 0 {
 		return
@@ -304,7 +304,7 @@ func (s *simulation) replaceCluster(n *simulatedNode) {
 	}
 	s.open(first)
 	s.snapshot(first)
-	for i := range s.nodes[1:] { // the log does not reach back, so they join by a snapshot
+	for i := range s.nodes[1:] { // the new log lacks older entries, so they need a snapshot
 		s.nodes[i+1] = s.newNode()
 		for s.nodes[i+1].state.Index() == 0 {
 			s.transfer(s.nodes[i+1])

@@ -12,7 +12,7 @@ import (
 
 // Find implements [inbox.Archive].
 func (s *Store) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err error) {
-	defer s.temperature.observe(time.Now())
+	defer s.latency.observe(time.Now())
 	var orphaned, searched bool
 	err = s.read(func(db *pebble.DB) error {
 		l, err := s.lookups.get(db)
@@ -28,7 +28,7 @@ func (s *Store) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err error
 		return nil, err
 	case !searched:
 		return nil, corrupt("it does not exist")
-	case orphaned: // also seen by a state that cleanup has passed, so the caller decides whether to stop
+	case orphaned: // also happens to a state older than the last cleanup, so the store does not fail
 		return nil, corrupt("message %q of consumer %q is in the index but has no row", k.Message, k.Name)
 	}
 	return r, nil
@@ -75,7 +75,8 @@ func getRow(db *pebble.DB, q inbox.Queue, p inbox.Place) (*inbox.Record, error) 
 	return r, errors.Join(err, closer.Close())
 }
 
-// hasRowWithHash reports whether another message explains an index entry.
+// hasRowWithHash reports whether the queue has a row at time since whose message key has the given
+// hash. It distinguishes a hash collision from an orphaned index entry.
 func hasRowWithHash(db *pebble.DB, q inbox.Queue, since uint64, hash messageHash) (found bool, err error) {
 	err = eachRow(db, rowsAt(q, since), rowsAt(q, since+1), func(key rowKey, _ *pebble.Iterator) (bool, error) {
 		found = hashOf(key.message()) == hash
@@ -174,6 +175,6 @@ func (c *lookupCache) invalidate() {
 	c.generation++
 	c.mu.Unlock()
 	if l != nil {
-		_ = l.index.Close() // it is kept only without an error
+		_ = l.index.Close() // only error-free iterators are cached
 	}
 }

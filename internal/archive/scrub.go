@@ -34,8 +34,9 @@ type scrub struct {
 	visited int
 }
 
-// run compares sums of index keys, which needs only sequential reads. The sums can also differ
-// because messages share an entry, so a mismatch is confirmed by looking up each record.
+// run verifies one queue. It compares the expected and actual sums of index key hashes, which needs
+// only sequential reads. The sums can also differ when messages share an index entry, so it
+// confirms a mismatch by looking up each record.
 func (s *scrub) run() error {
 	// The index does not show which entries of the first millisecond are live.
 	firstTime, _ := s.live.Obsolete(s.queue)
@@ -77,7 +78,8 @@ func (s *scrub) lookUp(r *inbox.Record) error {
 	return err
 }
 
-// indexSum adds up the hashes of the queue's index keys from a cluster time up to the bound.
+// indexSum returns the sum of the hashes of the queue's index keys between cluster time from and
+// the extent's bound.
 func (s *scrub) indexSum(from uint64) (sum uint64, err error) {
 	prefix := appendConsumer(nil, indexTag, s.queue.ConsumerKey)
 	add := func(key []byte) error {
@@ -99,7 +101,8 @@ func (s *scrub) indexSum(from uint64) (sum uint64, err error) {
 	return sum, err
 }
 
-// visitIndex calls f for up to scrubStep keys with a prefix, and returns the next one, or nil.
+// visitIndex calls f for up to scrubStep index keys that have the given prefix. It returns the key
+// at which to resume, or nil at the end.
 func visitIndex(db *pebble.DB, prefix, from []byte, f func(key []byte) error) (next []byte, err error) {
 	it, err := db.NewIter(within(indexTag))
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// A restored or recovered cluster gets its archive before its data directory is complete.
+// This file creates the archive of a restored or recovered cluster. The archive is written before
+// the new data directory is complete.
 
 // Importer fills a new archive from a backup, in bounded memory.
 type Importer struct {
@@ -21,7 +22,7 @@ type Importer struct {
 // NewImporter returns an importer for an empty store.
 func NewImporter(s *Store) *Importer { return &Importer{store: s} }
 
-// Add stores a record, possibly with a later call.
+// Add buffers a record. It is written once the batch is full, or by Finish.
 func (m *Importer) Add(r *inbox.Record) error {
 	m.batch, m.bytes = append(m.batch, r), m.bytes+r.Size()
 	if len(m.batch) < BatchRecords && m.bytes < BatchBytes {
@@ -57,9 +58,9 @@ func (s *Store) assign(first State) error {
 	})
 }
 
-// CloneFor creates the archive of a recovered cluster in another parent directory, with hard links
-// where possible. It drops the rows from the state's bound on: a transfer may have left some from
-// history that the new cluster does not have.
+// CloneFor creates the archive of a recovered cluster in another parent directory, using hard links
+// where possible. It drops the rows at or after the state's bound, because a transfer may have left
+// rows from history that the new cluster does not have.
 func (s *Store) CloneFor(parent string, owner [16]byte, first State) error {
 	if first.Extent.Bound() == 0 {
 		return nil

@@ -10,19 +10,22 @@ import (
 	"github.com/kvonce/kvonce/internal/faultpoint"
 )
 
-// A snapshot only refers to archived records, so a leader first sends those that the follower
-// lacks. Each response tells it what to send next; the first request carries no records.
+// A snapshot only refers to archived records, so the leader first sends the records that the
+// follower lacks. Each response tells the leader what to send next. The first request carries no
+// records.
 
 // defaultChunkBytes leaves room for one more record within the size limit of a gRPC message.
 const defaultChunkBytes = 8 << 20
 
-// ErrBadTransfer rejects a malformed or misdirected request or response. Nothing was stored.
+// ErrBadTransfer reports a transfer request or response that is malformed or meant for another
+// cluster. Nothing was stored.
 var ErrBadTransfer = errors.New("invalid transfer of archived messages")
 
-// progress is how far a follower has received archived records. It is stored with them, so a
-// transfer resumes after a restart and under another leader.
+// progress tracks which archived records a follower has received. It is stored with the records, so
+// a transfer can resume after a restart or a leader change.
 type progress struct {
-	// index is the oldest snapshot that the records are complete for. An older one needs more.
+	// index is the log index of the oldest snapshot that this progress is valid for. An older
+	// snapshot may need records that were not sent.
 	index uint64
 	// All records before cluster time from are stored. Those in [from, to) arrive in queue order.
 	from, to uint64
@@ -30,7 +33,8 @@ type progress struct {
 	next     inbox.Place
 }
 
-// plan returns what a node with its own state still needs for a snapshot.
+// plan returns the records that a node in state own still needs for the snapshot with the given
+// index and bound.
 func (p progress) plan(own State, index, bound uint64) progress {
 	if index < p.index {
 		p = progress{}
@@ -47,15 +51,15 @@ func (p progress) plan(own State, index, bound uint64) progress {
 
 func (p progress) complete() bool { return p.from >= p.to }
 
-// Covers reports whether the archive of a node with its own state holds all that a snapshot needs.
+// Covers reports whether the archive of a node in state own holds all records that snapshot needs.
 func (s *Store) Covers(own, snapshot State) bool {
 	m := s.metadata.Load()
 	return !m.belongsToAnother(snapshot.Cluster) && m.transfer.plan(own, snapshot.Index, snapshot.Extent.Bound()).complete()
 }
 
-// Send transfers the records that a follower needs for a snapshot. Call passes a request to the
-// follower's [Store.Receive], and is told how many records it holds. The snapshot's records must be
-// protected from cleanup.
+// Send transfers the records that a follower needs for a snapshot. The function call must deliver
+// each request to the follower's [Store.Receive] and return the response; its records argument is
+// the number of records in the request. The snapshot's records must be protected from cleanup.
 func (s *Store) Send(snapshot State, call func(request []byte, records int) ([]byte, error)) error {
 	c := chunk{cluster: snapshot.Cluster, index: snapshot.Index, bound: snapshot.Extent.Bound()}
 	for {
@@ -76,8 +80,8 @@ func (s *Store) Send(snapshot State, call func(request []byte, records int) ([]b
 	}
 }
 
-// Receive stores the records in a request from [Store.Send], and returns the response and the number
-// of records. Calls must not overlap.
+// Receive stores the records in a request from [Store.Send], and returns the response and the
+// number of records. Calls must not overlap.
 func (s *Store) Receive(own State, request []byte) (response []byte, stored int, err error) {
 	c, records, err := decodeChunk(request)
 	m := s.metadata.Load()

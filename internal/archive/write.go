@@ -17,15 +17,16 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// The default size of one write, counted as in [inbox.Record.Size].
+// Default limits on the size of one write. Bytes are counted as in [inbox.Record.Size].
 const (
 	BatchRecords = 100_000
 	BatchBytes   = 64 << 20
 )
 
 const (
-	// busyQueueBytes is the size from which a queue's new rows get their own table. It overlaps no
-	// other table, so it is never rewritten. Smaller ones share a table, to limit the number of files.
+	// busyQueueBytes is the size at which a queue's new rows get their own SSTable. Such a table
+	// overlaps no other, so it is never rewritten. Smaller queues share a table, to limit the
+	// number of files.
 	busyQueueBytes = 1 << 20
 	// maxSublevels is the compaction backlog at which writes wait. Pebble does not limit ingestion,
 	// and each sublevel slows down every lookup.
@@ -33,8 +34,8 @@ const (
 	backlogPoll  = 10 * time.Millisecond
 )
 
-// Add durably stores a batch, which holds all the finished records of a cluster from some state's
-// bound up to a new one.
+// Add durably stores a batch. The batch must hold all of the cluster's finished records between the
+// previous extent bound and the new one.
 func (s *Store) Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error {
 	return s.write(func(w *writer) error {
 		if w.belongsToAnother(cluster) {
@@ -86,8 +87,9 @@ func inRowOrder(a, b *inbox.Record) int {
 	return strings.Compare(a.Message, b.Message)
 }
 
-// withoutStoredResults leaves out records whose result is gone if they already have a row. That row
-// may hold the result, which an older state still needs; only cleanup may remove it.
+// withoutStoredResults filters out records whose result has expired and that already have a row.
+// The existing row may still hold the result, which an older state needs, so only cleanup may
+// remove it.
 func (w *writer) withoutStoredResults(sorted []*inbox.Record) ([]*inbox.Record, error) {
 	it, err := w.db.NewIter(within(rowTag))
 	if err != nil {
@@ -129,7 +131,8 @@ func (w *writer) writeRows(sorted []*inbox.Record) error {
 	return nil
 }
 
-// tableLength returns the number of records in the next table: one busy queue, or adjacent quiet ones.
+// tableLength returns how many records go into the next SSTable: those of either one large queue or
+// several adjacent small queues.
 func tableLength(sorted []*inbox.Record) int {
 	for start := 0; start < len(sorted); {
 		end, size := start, uint64(0)

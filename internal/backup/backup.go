@@ -29,22 +29,23 @@ import (
 const (
 	magic  = "kvonce backup "
 	format = 1
-	// maxHeader bounds the first line, in bytes.
-	maxHeader = 64 << 10
+	// maxHeaderBytes is the maximum length of the header line.
+	maxHeaderBytes = 64 << 10
 )
 
 // Header describes a backup's origin. Readers ignore unknown fields.
 type Header struct {
 	ClusterName string `json:"cluster_name"`
-	// Cluster is the incarnation of the cluster, in hexadecimal digits.
+	// Cluster is the cluster's ID (incarnation) in hexadecimal.
 	Cluster string `json:"cluster"`
-	// Node took the backup, with this version, at a time of its own clock.
+	// Node and Version identify the node that took the backup. Time is when it did so, according to
+	// that node's clock.
 	Node    string    `json:"node"`
 	Version string    `json:"version"`
 	Time    time.Time `json:"time"`
-	// Index is that of the last log entry that the backup contains.
+	// Index is the index of the last log entry in the backup.
 	Index uint64 `json:"index"`
-	// FeatureLevel is what a version must know to restore it.
+	// FeatureLevel is the feature level that a version must support to restore the backup.
 	FeatureLevel uint64 `json:"feature_level"`
 }
 
@@ -68,7 +69,8 @@ func Write(w io.Writer, s *fsm.State, node, version string, now time.Time) error
 	if _, err := fmt.Fprintf(w, "%s %016x\n", line, xxhash.Sum64String(line)); err != nil {
 		return err
 	}
-	// One goroutine, and the fastest level: whoever takes a backup has other work too.
+	// Use one goroutine and the fastest compression level, because the node is also serving
+	// requests.
 	z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20))
 	if err != nil {
 		return err
@@ -79,9 +81,9 @@ func Write(w io.Writer, s *fsm.State, node, version string, now time.Time) error
 	return z.Close()
 }
 
-// open reads the header, and returns what follows it.
+// open reads the header and returns a decoder for the compressed snapshot that follows.
 func open(r io.Reader) (h Header, content *zstd.Decoder, err error) {
-	in := bufio.NewReaderSize(r, maxHeader)
+	in := bufio.NewReaderSize(r, maxHeaderBytes)
 	if h, err = readHeader(in); err != nil {
 		return h, nil, err
 	}
@@ -111,7 +113,8 @@ func readHeader(in *bufio.Reader) (h Header, err error) {
 	return parseHeader(strings.TrimSuffix(string(text), "\n"))
 }
 
-// parseHeader looks at the format first: what else is in the line depends on it.
+// parseHeader parses the header line. It checks the format version first, because the layout of the
+// rest of the line depends on it.
 func parseHeader(text string) (h Header, err error) {
 	number, _, _ := strings.Cut(strings.TrimPrefix(text, magic), " ")
 	if n, err := strconv.ParseUint(number, 10, 32); err == nil && n > format {
@@ -152,14 +155,14 @@ func Import(r io.Reader, archive func(*inbox.Record) error) (*fsm.State, Header,
 // Inspect verifies a backup and counts its contents without loading them into memory.
 func Inspect(r io.Reader) (*fsm.Contents, Header, error) { return read(r, fsm.ReadContents) }
 
-func read[T any](r io.Reader, from func(io.Reader) (*T, error)) (*T, Header, error) {
+func read[T any](r io.Reader, decode func(io.Reader) (*T, error)) (*T, Header, error) {
 	source := &trackingReader{Reader: r}
 	h, content, err := open(source)
 	if err != nil {
 		return nil, h, err
 	}
 	defer content.Close()
-	got, err := from(content)
+	got, err := decode(content)
 	switch {
 	case err == nil:
 		return got, h, nil

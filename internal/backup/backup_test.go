@@ -15,11 +15,11 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// state returns one with a few keys.
-func state(t testing.TB) *fsm.State {
+// sampleState returns a state with a few keys.
+func sampleState(t testing.TB) *fsm.State {
 	s := fsm.New()
 	settings := fsm.DefaultSettings()
-	settings[fsm.InboxRecords], settings[fsm.InboxBytes] = 10_000_000, 4<<30 // as in the recorded backup
+	settings[fsm.InboxRecords], settings[fsm.InboxBytes] = 10_000_000, 4<<30 // as in the golden file
 	e := &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Settings: settings}}}}
 	for _, key := range []string{"a", "b", "c"} {
 		c := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte(key), Value: []byte("value")}}
@@ -30,15 +30,15 @@ func state(t testing.TB) *fsm.State {
 	return s
 }
 
-func written(t testing.TB, s *fsm.State) []byte {
+func backupOf(t testing.TB, s *fsm.State) []byte {
 	var b bytes.Buffer
 	require.NoError(t, Write(&b, s, "n1", "v1", time.Unix(1_800_000_000, 0)))
 	return b.Bytes()
 }
 
-func TestBackupIsReadAsItWasWritten(t *testing.T) {
-	s := state(t)
-	file := written(t, s)
+func TestBackupRoundTrips(t *testing.T) {
+	s := sampleState(t)
+	file := backupOf(t, s)
 	got, h, err := Read(bytes.NewReader(file))
 	require.NoError(t, err)
 	require.Equal(t, s.Digest(), got.Digest())
@@ -50,27 +50,29 @@ func TestBackupIsReadAsItWasWritten(t *testing.T) {
 
 var update = flag.Bool("update", false, "write the golden file anew; a format that was released must not change")
 
-// What a version has written, later ones read. The compressed bytes may differ.
-func TestFormatStays(t *testing.T) {
+// Backups written by earlier versions must remain readable. The compressed bytes may differ between
+// versions.
+func TestGoldenBackupIsReadable(t *testing.T) {
 	const name = "testdata/backup.v1"
 	if *update {
 		require.NoError(t, os.MkdirAll("testdata", 0o755))
-		require.NoError(t, os.WriteFile(name, written(t, state(t)), 0o644))
+		require.NoError(t, os.WriteFile(name, backupOf(t, sampleState(t)), 0o644))
 	}
 	file, err := os.ReadFile(name)
 	require.NoError(t, err)
 	s, h, err := Read(bytes.NewReader(file))
 	require.NoError(t, err)
-	require.Equal(t, state(t).Digest(), s.Digest())
+	require.Equal(t, sampleState(t).Digest(), s.Digest())
 	line, _, _ := strings.Cut(string(file), "\n")
-	now, _, _ := strings.Cut(string(written(t, state(t))), "\n")
+	now, _, _ := strings.Cut(string(backupOf(t, sampleState(t))), "\n")
 	require.Equal(t, line, now)
 	require.Equal(t, "shop", h.ClusterName)
 }
 
-// FuzzRead looks for a file that makes a reader panic, or that is taken for whole by one alone.
+// FuzzRead checks that no input makes Read or Inspect panic, and that Inspect accepts every file
+// that Read accepts.
 func FuzzRead(f *testing.F) {
-	file := written(f, state(f))
+	file := backupOf(f, sampleState(f))
 	f.Add(file)
 	f.Add(file[:len(file)/2])
 	f.Add([]byte("kvonce backup 1 \n"))
@@ -84,15 +86,16 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestDamagedBackupIsRefused(t *testing.T) {
-	file := written(t, state(t))
+func TestCorruptBackupIsRejected(t *testing.T) {
+	file := backupOf(t, sampleState(t))
 	whole, _, err := Inspect(bytes.NewReader(file))
 	require.NoError(t, err)
 	unnoticed := 0
 	for i := range file {
-		damaged := bytes.Clone(file)
-		damaged[i] ^= 1
-		if got, _, err := Inspect(bytes.NewReader(damaged)); err == nil { // a bit that says nothing, such as a larger window
+		corrupt := bytes.Clone(file)
+		corrupt[i] ^= 1
+		// A harmless bit, such as the zstd window size.
+		if got, _, err := Inspect(bytes.NewReader(corrupt)); err == nil {
 			require.Equal(t, whole, got)
 			unnoticed++
 		} else {
@@ -110,46 +113,46 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 	}
 }
 
-func requireInvalid(t *testing.T, err error, says string) {
+func requireInvalid(t *testing.T, err error, wantMessage string) {
 	t.Helper()
 	var bad *InvalidError
 	require.ErrorAs(t, err, &bad)
-	require.ErrorContains(t, err, says)
+	require.ErrorContains(t, err, wantMessage)
 }
 
-func TestOtherFilesAreNamed(t *testing.T) {
+func TestReadExplainsWhyFileIsNotAValidBackup(t *testing.T) {
 	var snapshot bytes.Buffer
-	require.NoError(t, state(t).WriteSnapshot(&snapshot))
-	for content, says := range map[string]string{
-		"":                                     "empty",
-		"kvonce":                               "not a kvonce backup",
-		snapshot.String():                      "not a kvonce backup",
-		"kvonce backup 2 anything \n":          "newer version",
-		"kvonce backup 1 {} 0123\n":            "header is corrupt",
-		"kvonce backup 1\n":                    "header is corrupt",
-		magic + strings.Repeat("x", maxHeader): "header is corrupt",
+	require.NoError(t, sampleState(t).WriteSnapshot(&snapshot))
+	for content, wantMessage := range map[string]string{
+		"":                            "empty",
+		"kvonce":                      "not a kvonce backup",
+		snapshot.String():             "not a kvonce backup",
+		"kvonce backup 2 anything \n": "newer version",
+		"kvonce backup 1 {} 0123\n":   "header is corrupt",
+		"kvonce backup 1\n":           "header is corrupt",
+		magic + strings.Repeat("x", maxHeaderBytes): "header is corrupt",
 	} {
 		_, _, err := Read(strings.NewReader(content))
-		require.ErrorContains(t, err, says, "%.40q", content)
+		require.ErrorContains(t, err, wantMessage, "%.40q", content)
 	}
 }
 
-// A disk that fails says nothing about the file.
-func TestUnreadableIsNotDamaged(t *testing.T) {
-	file, broken := written(t, state(t)), errors.New("input/output error")
+// An I/O error is returned as is, because it does not mean that the file is corrupt.
+func TestIOErrorIsNotReportedAsCorruption(t *testing.T) {
+	file, broken := backupOf(t, sampleState(t)), errors.New("input/output error")
 	for _, n := range []int{0, 20, len(file) - 5} {
-		_, _, err := Read(iotest.DataErrReader(&failing{bytes.NewReader(file[:n]), broken}))
+		_, _, err := Read(iotest.DataErrReader(&failingReader{bytes.NewReader(file[:n]), broken}))
 		require.ErrorIs(t, err, broken)
 	}
 }
 
-// failing ends with an error of its own.
-type failing struct {
+// failingReader returns err instead of io.EOF.
+type failingReader struct {
 	*bytes.Reader
 	err error
 }
 
-func (f *failing) Read(b []byte) (int, error) {
+func (f *failingReader) Read(b []byte) (int, error) {
 	n, err := f.Reader.Read(b)
 	if err != nil {
 		err = f.err

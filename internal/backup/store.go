@@ -25,8 +25,9 @@ type Store struct {
 
 const (
 	suffix = ".backup"
-	// stamp is the time in a name, in UTC: the order of names is that of time.
-	stamp = "20060102T150405Z"
+	// timeLayout is the format of the UTC timestamp in a file name. It makes names sort
+	// chronologically.
+	timeLayout = "20060102T150405Z"
 )
 
 func (s *Store) prefix() string { return fmt.Sprintf("kvonce-%x-", s.Cluster[:4]) }
@@ -38,7 +39,7 @@ func (s *Store) list(match func(name string) bool) ([]string, error) {
 		return nil, nil
 	}
 	var names []string
-	for _, e := range entries { // in the order of their names
+	for _, e := range entries { // os.ReadDir sorts by name
 		if match(e.Name()) {
 			names = append(names, e.Name())
 		}
@@ -59,11 +60,11 @@ func (s *Store) unfinished(name string) bool {
 
 func (s *Store) timeOf(name string) (time.Time, bool) {
 	text, ours := strings.CutPrefix(name, s.prefix())
-	t, err := time.Parse(stamp+suffix, text)
+	t, err := time.Parse(timeLayout+suffix, text)
 	return t, ours && err == nil
 }
 
-// rank is 0 for a backup that is dated later than now, and 1 for the others.
+// rank returns 0 for a backup dated after now, and 1 otherwise.
 func (s *Store) rank(name string, now time.Time) int {
 	if t, _ := s.timeOf(name); t.After(now) {
 		return 0
@@ -82,9 +83,9 @@ func (s *Store) Newest(now time.Time) (time.Time, error) {
 	return time.Time{}, err
 }
 
-// Add stores what write writes as a backup, and then removes the oldest above Keep. It first frees
-// the space of unfinished and surplus backups, in case the disk is full; a file that cannot be
-// removed is reported but does not prevent the backup.
+// Add stores the output of write as a new backup, and then removes the oldest backups in excess of
+// Keep. In case the disk is full, it first removes unfinished and excess backups. A file that
+// cannot be removed is reported as an error but does not prevent the backup.
 func (s *Store) Add(now time.Time, write func(io.Writer) error) error {
 	if err := durable.MkdirAll(s.Dir); err != nil {
 		return err
@@ -95,7 +96,7 @@ func (s *Store) Add(now time.Time, write func(io.Writer) error) error {
 }
 
 func (s *Store) save(now time.Time, write func(io.Writer) error) error {
-	f, err := durable.Create(filepath.Join(s.Dir, s.prefix()+now.UTC().Format(stamp)+suffix))
+	f, err := durable.Create(filepath.Join(s.Dir, s.prefix()+now.UTC().Format(timeLayout)+suffix))
 	if err != nil {
 		return err
 	}
@@ -108,8 +109,8 @@ func (s *Store) save(now time.Time, write func(io.Writer) error) error {
 	return s.prune(now)
 }
 
-// prune removes the oldest backups. What a wrong clock has dated later than now goes first:
-// it would take the place of all that are made until then.
+// prune removes the oldest backups in excess of Keep. Backups that a wrong clock dated in the
+// future are removed first. Otherwise they would displace every new backup until that date.
 func (s *Store) prune(now time.Time) error {
 	old, err := s.list(s.complete)
 	if err != nil {
@@ -119,8 +120,8 @@ func (s *Store) prune(now time.Time) error {
 	return s.remove(old, s.Keep)
 }
 
-// Trim removes the oldest backups above Keep. It neither counts nor removes those dated after now:
-// if this clock is behind they are the newest, and no new backup is there to replace them.
+// Trim removes the oldest backups in excess of Keep. It ignores backups dated after now: if this
+// node's clock is behind, they are the newest ones, and Trim creates no backup to replace them.
 func (s *Store) Trim(now time.Time) error {
 	old, err := s.list(func(name string) bool { return s.complete(name) && s.rank(name, now) > 0 })
 	if err != nil {
@@ -129,7 +130,8 @@ func (s *Store) Trim(now time.Time) error {
 	return s.remove(old, s.Keep)
 }
 
-// remove removes all files but the last keep. Nodes that share the directory may race to do so.
+// remove deletes all but the last keep files in names. It ignores missing files, because nodes that
+// share the directory may delete them concurrently.
 func (s *Store) remove(names []string, keep int) error {
 	var errs []error
 	for _, name := range names[:max(0, len(names)-keep)] {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-func TestShelfKeepsTheNewest(t *testing.T) {
+func TestStoreKeepsNewestBackups(t *testing.T) {
 	s := &Store{Dir: filepath.Join(t.TempDir(), "backups"), Cluster: fsm.Incarnation{0xab}, Keep: 2}
 	names := func() (list []string) {
 		entries, err := os.ReadDir(s.Dir)
@@ -35,22 +35,23 @@ func TestShelfKeepsTheNewest(t *testing.T) {
 	require.Equal(t, two, names())
 	newest, err = s.Newest(at.Add(90 * time.Minute))
 	require.NoError(t, err)
-	require.Equal(t, at.Add(time.Hour).Truncate(time.Second).UTC(), newest, "one from the future doesn't count")
+	require.Equal(t, at.Add(time.Hour).Truncate(time.Second).UTC(), newest, "a future-dated backup is ignored")
 
-	// Another cluster, and whatever else is there, is left alone.
+	// Backups of other clusters and unrelated files are not removed.
 	other := &Store{Dir: s.Dir, Keep: 1}
 	require.NoError(t, other.Add(at, text))
 	require.NoError(t, os.WriteFile(filepath.Join(s.Dir, "kvonce-ab000000-notes.backup"), nil, 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(s.Dir, two[0]+".tmp"), nil, 0o600))
 	full := errors.New("no space left")
 	require.ErrorIs(t, s.Add(at.Add(3*time.Hour), func(io.Writer) error { return full }), full)
-	require.Len(t, names(), 4, "only the unfinished one is removed before the next one is there")
+	require.Len(t, names(), 4, "a failed backup removes only the unfinished file")
 	require.NoError(t, s.Add(at.Add(3*time.Hour), text))
 	require.Equal(t, []string{"kvonce-00000000-20260102T020405Z.backup", two[1], "kvonce-ab000000-20260102T050405Z.backup", "kvonce-ab000000-notes.backup"}, names())
 }
 
-// A clock that was wrong for a while has dated backups years ahead. Those that are made since stay all the same.
-func TestShelfKeepsWhatIsMadeAfterAWrongClock(t *testing.T) {
+// A wrong clock has dated some backups years ahead. Backups taken after the clock was corrected
+// must still be kept.
+func TestFutureDatedBackupsDoNotDisplaceNewBackups(t *testing.T) {
 	s := &Store{Dir: t.TempDir(), Keep: 2}
 	text := func(w io.Writer) error { _, err := io.WriteString(w, "x"); return err }
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -85,7 +86,7 @@ func TestLowerKeepFreesSpaceOnAFullDisk(t *testing.T) {
 		now  time.Time
 		left []string
 	}{
-		{now.AddDate(-1, 0, 0), before}, // a clock that is behind must not cost the newest backups
+		{now.AddDate(-1, 0, 0), before}, // a slow clock must not remove the newest backups
 		{now, before[2:]},
 	} {
 		require.ErrorIs(t, s.Add(step.now, func(io.Writer) error { return full }), full)

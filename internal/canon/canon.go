@@ -10,30 +10,31 @@ import (
 	"slices"
 )
 
-// Errors of a Reader. They are sticky: after the first one every read returns zero values.
+// Errors reported by a Reader. They are sticky: after the first error, every read returns a zero
+// value.
 var (
-	// ErrShort means that the input ended inside a value.
+	// ErrShort means that the input ended in the middle of a value.
 	ErrShort = errors.New("unexpected end of encoded data")
-	// ErrNotCanonical means that a value could have been written shorter.
+	// ErrNotCanonical means that a value is not in its one valid encoding, such as a padded varint.
 	ErrNotCanonical = errors.New("encoding is not canonical")
-	// ErrTooLong means that a byte string or count is above the limit its reader gave.
+	// ErrTooLong means that a length or count exceeds the limit given by the caller.
 	ErrTooLong = errors.New("encoded value exceeds its length limit")
-	// ErrTrailing means that bytes were left after the last value.
+	// ErrTrailing means that bytes remain after the last value.
 	ErrTrailing = errors.New("unexpected data after the last encoded value")
 )
 
 // AppendUint appends an unsigned integer.
 func AppendUint(b []byte, v uint64) []byte { return binary.AppendUvarint(b, v) }
 
-// AppendInt appends a signed integer in zigzag form.
+// AppendInt appends a signed integer in zigzag encoding.
 func AppendInt(b []byte, v int64) []byte { return binary.AppendVarint(b, v) }
 
-// AppendBytes appends a byte string with its length.
+// AppendBytes appends a length-prefixed byte string.
 func AppendBytes[T ~string | ~[]byte](b []byte, v T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
 }
 
-// AppendMade is AppendBytes for what body appends, without a buffer between them.
+// AppendMade is like AppendBytes for the bytes that body appends, but needs no intermediate buffer.
 func AppendMade(b []byte, body func([]byte) []byte) []byte {
 	at := len(b)
 	b = body(b)
@@ -41,7 +42,7 @@ func AppendMade(b []byte, body func([]byte) []byte) []byte {
 	return slices.Insert(b, at, AppendUint(length[:0], uint64(len(b)-at))...)
 }
 
-// AppendBool appends a truth value as one byte.
+// AppendBool appends a boolean as one byte.
 func AppendBool(b []byte, v bool) []byte {
 	if v {
 		return append(b, 1)
@@ -55,16 +56,17 @@ type Reader struct {
 	err  error
 }
 
-// NewReader reads from b, which must not change while anything that was read from it is in use.
+// NewReader returns a Reader for b. The caller must not modify b while byte strings read from it
+// are in use.
 func NewReader(b []byte) *Reader { return &Reader{rest: b} }
 
 // Err returns the first error.
 func (r *Reader) Err() error { return r.err }
 
-// Len returns how many bytes are left.
+// Len returns the number of unread bytes.
 func (r *Reader) Len() int { return len(r.rest) }
 
-// Done returns the first error, or ErrTrailing when bytes are left.
+// Done returns the first error, or ErrTrailing if unread bytes remain.
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.rest) > 0 {
 		r.err = ErrTrailing
@@ -72,7 +74,7 @@ func (r *Reader) Done() error {
 	return r.err
 }
 
-// Fail makes err the reader's error unless it has one.
+// Fail records err as the reader's error, unless an error was already recorded.
 func (r *Reader) Fail(err error) {
 	if r.err == nil {
 		r.err = err
@@ -92,7 +94,8 @@ func (r *Reader) Int() int64 {
 	return consume(r, v, n)
 }
 
-// consume takes an n byte varint off the input. A varint of several bytes is minimal when its last one isn't 0.
+// consume removes an n-byte varint from the input and returns its value v. It rejects a multi-byte
+// varint whose last byte is 0, which is not minimal.
 func consume[T any](r *Reader, v T, n int) T {
 	var zero T
 	switch {
@@ -119,12 +122,13 @@ func (r *Reader) Count(limit uint64) int {
 	return int(v)
 }
 
-// Bytes reads a byte string of at most limit bytes. An empty one is nil.
+// Bytes reads a length-prefixed byte string of at most limit bytes. It returns nil for an empty
+// string.
 func (r *Reader) Bytes(limit uint64) []byte {
 	return r.Fixed(r.Count(limit))
 }
 
-// Fixed reads n bytes that carry no length.
+// Fixed reads exactly n bytes, without a length prefix.
 func (r *Reader) Fixed(n int) []byte {
 	if r.err == nil && n > len(r.rest) {
 		r.Fail(ErrShort)
@@ -145,7 +149,7 @@ func (r *Reader) Byte() byte {
 	return 0
 }
 
-// Bool reads a truth value.
+// Bool reads a boolean.
 func (r *Reader) Bool() bool {
 	v := r.Byte()
 	if v > 1 {
@@ -154,25 +158,25 @@ func (r *Reader) Bool() bool {
 	return v == 1
 }
 
-// AppendList appends the length of a list, and its elements as one appends them.
-func AppendList[T any](b []byte, list []T, one func(*T, []byte) []byte) []byte {
+// AppendList appends the length of list, and then each element using appendElem.
+func AppendList[T any](b []byte, list []T, appendElem func(*T, []byte) []byte) []byte {
 	b = AppendUint(b, uint64(len(list)))
 	for i := range list {
-		b = one(&list[i], b)
+		b = appendElem(&list[i], b)
 	}
 	return b
 }
 
-// ReadList reads a list of at most limit elements, each with one. Its length is bounded by the bytes that are left before anything is
-// allocated. An empty one is nil.
-func ReadList[T any](r *Reader, limit int, one func(*Reader) T) []T {
+// ReadList reads a list of at most limit elements, calling readElem for each. It checks the length
+// against the remaining input before it allocates. It returns nil for an empty list.
+func ReadList[T any](r *Reader, limit int, readElem func(*Reader) T) []T {
 	n := r.Count(uint64(min(limit, r.Len())))
 	list := make([]T, 0, min(n, 256))
 	for range n {
 		if r.Err() != nil {
 			return nil
 		}
-		list = append(list, one(r))
+		list = append(list, readElem(r))
 	}
 	if len(list) == 0 {
 		return nil
@@ -180,20 +184,22 @@ func ReadList[T any](r *Reader, limit int, one func(*Reader) T) []T {
 	return list
 }
 
-// AppendLater is AppendList for a list that earlier versions don't know: an empty one has no bytes, as in theirs.
-func AppendLater[T any](b []byte, list []T, one func(*T, []byte) []byte) []byte {
+// AppendLater is like AppendList for a trailing list that was added in a later version. It appends
+// nothing for an empty list, which preserves the earlier encoding.
+func AppendLater[T any](b []byte, list []T, appendElem func(*T, []byte) []byte) []byte {
 	if len(list) == 0 {
 		return b
 	}
-	return AppendList(b, list, one)
+	return AppendList(b, list, appendElem)
 }
 
-// ReadLater reads what AppendLater has appended. No such list may follow an empty one.
-func ReadLater[T any](r *Reader, one func(*Reader) T) []T {
+// ReadLater reads a list written by AppendLater. Because an empty list is omitted, it must not be
+// followed by a non-empty one.
+func ReadLater[T any](r *Reader, readElem func(*Reader) T) []T {
 	if r.Len() == 0 {
 		return nil
 	}
-	list := ReadList(r, r.Len(), one)
+	list := ReadList(r, r.Len(), readElem)
 	if len(list) == 0 {
 		r.Fail(ErrNotCanonical)
 	}

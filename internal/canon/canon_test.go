@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestBytesNeverChange holds the encoding of every kind of value to the bytes of the first version: logs, snapshots,
-// digests and fingerprints are built from it.
-func TestBytesNeverChange(t *testing.T) {
+// TestEncodingIsStable pins the encoding of every kind of value to the bytes of the first release.
+// Logs, snapshots, digests and fingerprints depend on it.
+func TestEncodingIsStable(t *testing.T) {
 	for _, test := range []struct {
 		got  []byte
 		want string
@@ -35,7 +35,7 @@ func TestBytesNeverChange(t *testing.T) {
 	}
 }
 
-func TestReadsWhatWasAppended(t *testing.T) {
+func TestValuesRoundTrip(t *testing.T) {
 	b := AppendUint([]byte{7}, 300)
 	b = AppendInt(b, -300)
 	b = AppendBytes(b, "text")
@@ -55,7 +55,7 @@ func TestReadsWhatWasAppended(t *testing.T) {
 	require.NoError(t, r.Done())
 }
 
-func TestRefusesWhatIsNotCanonical(t *testing.T) {
+func TestReaderRejectsInvalidInput(t *testing.T) {
 	read := map[string]func(*Reader){
 		"uint":  func(r *Reader) { r.Uint() },
 		"int":   func(r *Reader) { r.Int() },
@@ -96,7 +96,8 @@ func TestRefusesWhatIsNotCanonical(t *testing.T) {
 	}
 }
 
-// TestErrorsAreSticky: after the first error nothing is read any more, so that a decoder may look once, at the end.
+// After the first error, a Reader reads nothing more, so a decoder needs to check for errors only
+// once, at the end.
 func TestErrorsAreSticky(t *testing.T) {
 	r := NewReader([]byte{0x80, 0x00, 5, 5, 5, 5})
 	require.Zero(t, r.Uint())
@@ -111,15 +112,16 @@ func TestErrorsAreSticky(t *testing.T) {
 	require.ErrorIs(t, r.Done(), ErrNotCanonical)
 }
 
-// TestByteStringsCannotGrowIntoTheInput: what was read has no room behind it.
-func TestByteStringsCannotGrowIntoTheInput(t *testing.T) {
+// A returned byte string has no spare capacity, so appending to it cannot overwrite the input.
+func TestAppendingToByteStringDoesNotModifyInput(t *testing.T) {
 	input := []byte{1, 'a', 'b'}
 	got := NewReader(input).Bytes(1)
 	_ = append(got, 'x')
 	require.Equal(t, []byte{1, 'a', 'b'}, input)
 }
 
-// FuzzReader reads values of any kinds from any bytes: what is read without an error appends to the same bytes.
+// FuzzReader reads arbitrary kinds of values from arbitrary input. Input that decodes without an
+// error must re-encode to the same bytes.
 func FuzzReader(f *testing.F) {
 	f.Add([]byte("uisbf"), AppendBool(AppendBytes(AppendInt(AppendUint(nil, 300), -300), "text"), true))
 	f.Add([]byte("uuu"), []byte{0x80, 0x00, 1})

@@ -7,14 +7,15 @@ import (
 	"unsafe"
 )
 
-// EachField calls check with changed samples. Each has another value in one field, be it unexported or that of an
-// embedded struct. The name is that of type and field, such as "Client.TTL".
+// EachField calls check once for each field of T, with a new sample in which only that field is
+// changed. It includes unexported fields and fields of embedded structs. The name passed to check
+// has the form "Client.TTL".
 func EachField[T any](t testing.TB, sample func() *T, check func(name string, changed *T)) {
 	t.Helper()
 	typ := reflect.TypeFor[T]()
 	for _, f := range reflect.VisibleFields(typ) {
 		if f.Anonymous {
-			continue // its own fields come too
+			continue // its promoted fields are visited separately
 		}
 		x := sample()
 		Change(t, x, f.Name)
@@ -22,7 +23,8 @@ func EachField[T any](t testing.TB, sample func() *T, check func(name string, ch
 	}
 }
 
-// Change gives a field of the struct that record points to another value. The test fails if it doesn't know how.
+// Change sets the named field of the struct that record points to to a different value. It fails
+// the test if the field's type is not supported.
 func Change(t testing.TB, record any, field string) {
 	t.Helper()
 	f := reflect.ValueOf(record).Elem().FieldByName(field)

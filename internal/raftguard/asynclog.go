@@ -11,8 +11,8 @@ import (
 )
 
 // Ahead lets a leader write its log in parallel with replication. Raft sends an entry only after
-// storing it, so for a leader's commands StoreLogs returns at once and a goroutine appends them in
-// batches. Raft then counts the leader's copy as durable too early. Three rules keep that safe:
+// storing it, so for a leader's commands StoreLogs returns immediately and a goroutine appends them
+// in batches. Raft then counts the leader's copy as durable too early. Three rules keep that safe:
 //
 //   - The commit index is capped at Stored, for the state machine (Wait) and peers (Transport).
 //   - A term is stored only after all entries of earlier terms (Terms), so in a later term this
@@ -20,17 +20,18 @@ import (
 //   - Other entries, such as membership changes, are written before StoreLogs returns.
 type Ahead struct {
 	raft.LogStore
-	leads atomic.Pointer[func() bool]
+	isLeader atomic.Pointer[func() bool]
 
 	mu      sync.Mutex
 	changed *sync.Cond
-	waiting []*raft.Log // not written yet, in order; those that are being written stay at the front
+	pending []*raft.Log // entries not yet on disk, in order, including those being written
 	writing bool
 	stored  uint64
 	failed  error
 }
 
-// NewAhead wraps a log store that watches its writes: one that fails must end the process.
+// NewAhead wraps a log store. The store must terminate the process when a write fails, as
+// WatchedLog does.
 func NewAhead(inner raft.LogStore) (*Ahead, error) {
 	last, err := inner.LastIndex()
 	a := &Ahead{LogStore: inner, stored: last}
@@ -38,17 +39,18 @@ func NewAhead(inner raft.LogStore) (*Ahead, error) {
 	return a, err
 }
 
-// SetLeads tells the store how to learn whether this node leads. Before, nothing is written ahead.
-func (a *Ahead) SetLeads(leads func() bool) { a.leads.Store(&leads) }
+// SetLeads sets the function that reports whether this node is the leader. Until it is called, all
+// writes are synchronous.
+func (a *Ahead) SetLeads(isLeader func() bool) { a.isLeader.Store(&isLeader) }
 
-// Stored returns the index up to which this node has its log on disk.
+// Stored returns the index of the last entry that is on this node's disk.
 func (a *Ahead) Stored() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.stored
 }
 
-// Wait returns when the entry at index is on disk, or with an error when it will never be.
+// Wait blocks until the entry at index is on disk. It returns an error if a write has failed.
 func (a *Ahead) Wait(index uint64) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -58,9 +60,10 @@ func (a *Ahead) Wait(index uint64) error {
 	return a.failed
 }
 
-// settle returns when nothing waits to be written, with the lock held.
-func (a *Ahead) settle() error {
-	for len(a.waiting) > 0 && a.failed == nil {
+// waitFlushed blocks until all pending entries are on disk or a write fails. The caller must hold
+// mu.
+func (a *Ahead) waitFlushed() error {
+	for len(a.pending) > 0 && a.failed == nil {
 		a.changed.Wait()
 	}
 	return a.failed
@@ -73,39 +76,39 @@ func (a *Ahead) StoreLog(l *raft.Log) error { return a.StoreLogs([]*raft.Log{l})
 func (a *Ahead) StoreLogs(logs []*raft.Log) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.mayWait(logs) {
-		return a.storeNow(logs)
+	if !a.canWriteAsync(logs) {
+		return a.storeSync(logs)
 	}
 	if a.failed != nil {
 		return a.failed
 	}
-	a.waiting = append(a.waiting, logs...)
+	a.pending = append(a.pending, logs...)
 	if !a.writing {
 		a.writing = true
-		go a.write()
+		go a.writePending()
 	}
 	return nil
 }
 
-func (a *Ahead) mayWait(logs []*raft.Log) bool {
-	leads := a.leads.Load()
-	return leads != nil && (*leads)() && !slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type != raft.LogCommand })
+func (a *Ahead) canWriteAsync(logs []*raft.Log) bool {
+	isLeader := a.isLeader.Load()
+	return isLeader != nil && (*isLeader)() && !slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type != raft.LogCommand })
 }
 
-// storeNow writes entries behind all that wait.
-func (a *Ahead) storeNow(logs []*raft.Log) error {
-	if err := a.settle(); err != nil || len(logs) == 0 {
+// storeSync waits for all pending entries and then writes logs synchronously.
+func (a *Ahead) storeSync(logs []*raft.Log) error {
+	if err := a.waitFlushed(); err != nil || len(logs) == 0 {
 		return err
 	}
 	a.mu.Unlock()
 	err := a.LogStore.StoreLogs(logs)
 	a.mu.Lock()
-	a.done(logs, err)
+	a.recordWrite(logs, err)
 	return err
 }
 
-// done notes the end of a write, with the lock held.
-func (a *Ahead) done(logs []*raft.Log, err error) {
+// recordWrite records the result of a write and wakes all waiters. The caller must hold mu.
+func (a *Ahead) recordWrite(logs []*raft.Log, err error) {
 	if err != nil {
 		a.failed = err
 	} else {
@@ -114,19 +117,19 @@ func (a *Ahead) done(logs []*raft.Log, err error) {
 	a.changed.Broadcast()
 }
 
-// write writes what waits until nothing does.
-func (a *Ahead) write() {
+// writePending writes batches of pending entries until none are left or a write fails.
+func (a *Ahead) writePending() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for len(a.waiting) > 0 && a.failed == nil {
-		logs := a.waiting
+	for len(a.pending) > 0 && a.failed == nil {
+		logs := a.pending
 		a.mu.Unlock()
 		err := a.LogStore.StoreLogs(logs)
 		a.mu.Lock()
 		if err == nil {
-			a.waiting = a.waiting[len(logs):] // what came meanwhile
+			a.pending = a.pending[len(logs):] // keep the entries added during the write
 		}
-		a.done(logs, err)
+		a.recordWrite(logs, err)
 	}
 	a.writing = false
 }
@@ -135,8 +138,8 @@ func (a *Ahead) write() {
 func (a *Ahead) LastIndex() (uint64, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if n := len(a.waiting); n > 0 {
-		return a.waiting[n-1].Index, nil
+	if n := len(a.pending); n > 0 {
+		return a.pending[n-1].Index, nil
 	}
 	return a.LogStore.LastIndex()
 }
@@ -146,8 +149,8 @@ func (a *Ahead) FirstIndex() (uint64, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	first, err := a.LogStore.FirstIndex()
-	if err == nil && first == 0 && len(a.waiting) > 0 {
-		first = a.waiting[0].Index
+	if err == nil && first == 0 && len(a.pending) > 0 {
+		first = a.pending[0].Index
 	}
 	return first, err
 }
@@ -155,8 +158,8 @@ func (a *Ahead) FirstIndex() (uint64, error) {
 // GetLog implements raft.LogStore.
 func (a *Ahead) GetLog(index uint64, out *raft.Log) error {
 	a.mu.Lock()
-	if len(a.waiting) > 0 && index >= a.waiting[0].Index && index-a.waiting[0].Index < uint64(len(a.waiting)) {
-		*out = *a.waiting[index-a.waiting[0].Index]
+	if len(a.pending) > 0 && index >= a.pending[0].Index && index-a.pending[0].Index < uint64(len(a.pending)) {
+		*out = *a.pending[index-a.pending[0].Index]
 		a.mu.Unlock()
 		return nil
 	}
@@ -164,11 +167,12 @@ func (a *Ahead) GetLog(index uint64, out *raft.Log) error {
 	return a.LogStore.GetLog(index, out)
 }
 
-// DeleteRange implements raft.LogStore. It waits for what it deletes alone: under load there is always something that waits, and a compaction
-// comes from beside raft's main loop.
+// DeleteRange implements raft.LogStore. It waits only for pending entries up to high. Waiting for
+// all of them could block forever: compaction runs concurrently with Raft's main loop, and under
+// load some entries are always pending.
 func (a *Ahead) DeleteRange(low, high uint64) error {
 	a.mu.Lock()
-	for len(a.waiting) > 0 && a.waiting[0].Index <= high && a.failed == nil {
+	for len(a.pending) > 0 && a.pending[0].Index <= high && a.failed == nil {
 		a.changed.Wait()
 	}
 	err := a.failed
@@ -176,21 +180,22 @@ func (a *Ahead) DeleteRange(low, high uint64) error {
 	return errors.Join(err, a.LogStore.DeleteRange(low, high))
 }
 
-// Terms returns a store of terms and votes that writes a term after all entries that wait.
-func (a *Ahead) Terms(inner raft.StableStore) raft.StableStore { return terms{inner, a} }
+// Terms wraps a stable store so that a term is written only after all pending log entries are on
+// disk.
+func (a *Ahead) Terms(inner raft.StableStore) raft.StableStore { return orderedTermStore{inner, a} }
 
-type terms struct {
+type orderedTermStore struct {
 	raft.StableStore
 	log *Ahead
 }
 
 // SetUint64 implements raft.StableStore.
-func (t terms) SetUint64(key []byte, v uint64) error {
+func (t orderedTermStore) SetUint64(key []byte, v uint64) error {
 	t.log.mu.Lock()
-	err := t.log.settle()
+	err := t.log.waitFlushed()
 	t.log.mu.Unlock()
 	if err != nil {
-		<-time.After(panicGrace) // as WatchedStable does
+		<-time.After(panicGrace) // let the process exit before Raft panics
 		return err
 	}
 	return t.StableStore.SetUint64(key, v)

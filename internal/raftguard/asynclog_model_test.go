@@ -9,28 +9,30 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// A model of Ahead: three nodes with a log of at most modelLog entries in at most modelTerms terms, of which each is known by its term alone.
-// All orders of elections, appends, writes, messages and crashes are tried.
+// Bounds of the model that checks Ahead: 3 nodes, at most modelTerms terms, and at most modelLog
+// log entries, each represented only by its term. The model explores all interleavings of
+// elections, appends, disk writes, RPCs and crashes.
 const (
 	modelNodes, modelTerms, modelLog = 3, 3, 4
 )
 
-// modelNode is a node: what it has in memory, and how much of that is on its disk.
+// modelNode is a node's in-memory state, plus the number of its log entries that are on disk.
 type modelNode struct {
-	term        uint8
-	leads       bool
-	log         [modelLog]uint8 // the term of each entry, 0 behind the last
-	stored      uint8
-	matches     [modelNodes]uint8 // of a leader: how much of its log the others have confirmed
-	termMatches uint8             // of a leader: its first entry, from which on it may commit
+	term      uint8
+	leads     bool
+	log       [modelLog]uint8 // the term of each entry; 0 past the end
+	stored    uint8
+	matches   [modelNodes]uint8 // leader only: entries acknowledged by each peer
+	termStart uint8             // leader only: index of its first entry of this term
 }
 
 type modelState struct {
 	nodes [modelNodes]modelNode
-	acked [modelLog]uint8 // what somebody was told of: answers, and commit indexes that were sent
+	acked [modelLog]uint8 // entries reported as committed to clients or peers
 }
 
-// modelRules are those of Ahead; without one of them something must go wrong.
+// modelRules selects which of Ahead's safety rules apply. Disabling either must produce a
+// violation.
 type modelRules struct{ commitStored, termsLast bool }
 
 func (n *modelNode) length() (l uint8) {
@@ -49,15 +51,16 @@ func (n *modelNode) add(entries ...uint8) bool {
 	return true
 }
 
-// enter puts a node into a later term.
-func (n *modelNode) enter(term uint8, r modelRules) {
-	n.term, n.leads, n.matches, n.termMatches = term, false, [modelNodes]uint8{}, 0
+// enterTerm moves a node to a later term.
+func (n *modelNode) enterTerm(term uint8, r modelRules) {
+	n.term, n.leads, n.matches, n.termStart = term, false, [modelNodes]uint8{}, 0
 	if r.termsLast {
 		n.stored = n.length()
 	}
 }
 
-// upToDate is the comparison of logs by which votes are given.
+// upToDate reports whether n's log is at least as up to date as the voter's, as Raft requires for a
+// vote.
 func (n *modelNode) upToDate(voter *modelNode) bool {
 	a, b := n.length(), voter.length()
 	var lastA, lastB uint8
@@ -70,33 +73,34 @@ func (n *modelNode) upToDate(voter *modelNode) bool {
 	return lastA > lastB || lastA == lastB && a >= b
 }
 
-// elect has a node stand, with the vote of one other.
+// elect makes node i the leader with the vote of one other node.
 func (s modelState) elect(i, voter int, r modelRules) (modelState, bool) {
 	n, v := &s.nodes[i], &s.nodes[voter]
 	term := max(n.term, v.term) + 1
 	if term > modelTerms || !n.upToDate(v) {
 		return s, false
 	}
-	n.enter(term, r)
-	v.enter(term, r)
-	if !n.add(term) { // the first entry of a leader isn't a command
+	n.enterTerm(term, r)
+	v.enterTerm(term, r)
+	if !n.add(term) { // a leader's first entry is a no-op, which is written synchronously
 		return s, false
 	}
-	n.leads, n.stored, n.termMatches = true, n.length(), n.length()
+	n.leads, n.stored, n.termStart = true, n.length(), n.length()
 	return s, true
 }
 
-// send brings a follower the log of the leader up to a length. It says an error when the follower confirms what its disk doesn't have.
+// send replicates the first length entries of the leader's log to a follower. It returns an error
+// if the follower acknowledges entries that are not on its disk.
 func (s modelState) send(from, to int, length uint8, r modelRules) (modelState, error) {
 	l, f := &s.nodes[from], &s.nodes[to]
 	if l.term > f.term {
-		f.enter(l.term, r)
+		f.enterTerm(l.term, r)
 	}
 	same := uint8(0)
 	for same < length && f.log[same] == l.log[same] {
 		same++
 	}
-	if same < length { // there is something to store, which goes behind all that waits
+	if same < length { // storing new entries also flushes all pending ones
 		clear(f.log[same:])
 		copy(f.log[:length], l.log[:length])
 		f.stored = length
@@ -108,16 +112,17 @@ func (s modelState) send(from, to int, length uint8, r modelRules) (modelState, 
 	return s, nil
 }
 
-// commit has a leader tell of what a majority has. It says an error when others were told something else before.
+// commit makes leader i report the entries that a quorum has as committed. It returns an error if
+// they differ from entries reported as committed earlier.
 func (s modelState) commit(i int, r modelRules) (modelState, error) {
 	n := &s.nodes[i]
 	agreed := uint8(0)
 	for j := range s.nodes {
 		if j != i {
-			agreed = max(agreed, min(n.matches[j], n.length())) // with the leader itself two of three
+			agreed = max(agreed, min(n.matches[j], n.length())) // one peer plus the leader is a quorum
 		}
 	}
-	if agreed < n.termMatches {
+	if agreed < n.termStart {
 		return s, nil
 	}
 	if r.commitStored {
@@ -132,15 +137,15 @@ func (s modelState) commit(i int, r modelRules) (modelState, error) {
 	return s, nil
 }
 
-// crash takes what isn't on the disk.
+// crash discards the state of node i that is not on disk.
 func (s modelState) crash(i int) modelState {
 	n := &s.nodes[i]
 	clear(n.log[n.stored:])
-	n.leads, n.matches, n.termMatches = false, [modelNodes]uint8{}, 0
+	n.leads, n.matches, n.termStart = false, [modelNodes]uint8{}, 0
 	return s
 }
 
-// next calls visit with all states that can follow.
+// next calls visit for every successor state.
 func (s modelState) next(r modelRules, visit func(modelState, error)) {
 	for i := range s.nodes {
 		n := &s.nodes[i]
@@ -172,13 +177,13 @@ func (s modelState) next(r modelRules, visit func(modelState, error)) {
 	}
 }
 
-// explore returns how many states there are, or the first error.
-func explore(r modelRules) (states int, wrong error) {
+// explore visits all reachable states and returns their number. It stops at the first violation.
+func explore(r modelRules) (states int, violation error) {
 	seen := map[modelState]bool{{}: true}
-	for queue := []modelState{{}}; len(queue) > 0 && wrong == nil; queue = queue[1:] {
+	for queue := []modelState{{}}; len(queue) > 0 && violation == nil; queue = queue[1:] {
 		queue[0].next(r, func(s modelState, err error) {
 			if err != nil {
-				wrong = err
+				violation = err
 			}
 			if !seen[s] {
 				seen[s] = true
@@ -186,10 +191,10 @@ func explore(r modelRules) (states int, wrong error) {
 			}
 		})
 	}
-	return len(seen), wrong
+	return len(seen), violation
 }
 
-func TestModelOfWritingAhead(t *testing.T) {
+func TestAheadIsSafeInAllInterleavings(t *testing.T) {
 	slow.Test(t)
 	states, err := explore(modelRules{commitStored: true, termsLast: true})
 	require.NoError(t, err)
@@ -197,5 +202,5 @@ func TestModelOfWritingAhead(t *testing.T) {
 	_, err = explore(modelRules{termsLast: true})
 	require.ErrorContains(t, err, "was of term", "without waiting for the leader's own disk")
 	_, err = explore(modelRules{commitStored: true})
-	require.ErrorContains(t, err, "on its disk", "with a term stored before the entries of the one before it")
+	require.ErrorContains(t, err, "on its disk", "with a term stored before the entries of the previous term")
 }

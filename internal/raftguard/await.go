@@ -8,12 +8,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrAbandoned says that nobody waits for a future any more: what became of it is unknown.
+// ErrAbandoned means that the caller stopped waiting for a future, so the outcome of the operation
+// is unknown.
 var ErrAbandoned = errors.New("stopped waiting for Raft")
 
-// Await waits for a future until ctx ends (#498: some futures never resolve when raft shuts down). The goroutine that
-// waits for such a future stays until the process ends. Unless the error is ErrAbandoned the future has resolved, and
-// its other methods may be called, those of a raft.ApplyFuture for example; after ErrAbandoned they must not be.
+// Await waits until a future resolves or ctx is done. Some futures never resolve when Raft shuts
+// down (#498); the goroutine that waits for such a future leaks until the process exits.
+//
+// If the error is ErrAbandoned, the caller must not call the future's other methods, such as those
+// of raft.ApplyFuture. Otherwise the future has resolved and they are safe to call.
 func Await(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()

@@ -16,7 +16,7 @@ type promise chan error
 
 func (p promise) Error() error { return <-p }
 
-// TestAwait runs in a bubble, where a wait without an end is found at once.
+// TestAwait runs in a synctest bubble, which detects a deadlock immediately.
 func TestAwait(t *testing.T) { synctest.Test(t, testAwait) }
 
 func testAwait(t *testing.T) {
@@ -36,19 +36,20 @@ func testAwait(t *testing.T) {
 	close(never)
 }
 
-// TestApplyAfterShutdown is #498: with BatchApplyCh some calls made after Shutdown are queued where nobody reads. A
-// bare wait for their futures never ends; every guarded one does, and says that the outcome is unknown (G4).
-func TestApplyAfterShutdown(t *testing.T) {
+// Reproduces #498: with BatchApplyCh, some calls made after Shutdown go into a queue that is never
+// read. Waiting directly on their futures blocks forever. Await returns and reports that the
+// outcome is unknown (G4).
+func TestAwaitDoesNotHangAfterShutdown(t *testing.T) {
 	n := newNode("a", inmem("a")[0])
 	n.config = testConfig("a", 50*time.Millisecond)
 	n.config.BatchApplyCh = true
 	n.bootstrap(t, voters("a"))
 	r := n.start(t)
-	require.Eventually(t, func() bool { return r.State() == raft.Leader }, patience, moment)
+	require.Eventually(t, func() bool { return r.State() == raft.Leader }, testTimeout, pollInterval)
 	f := r.Apply([]byte("x"), time.Second)
-	require.NoError(t, Await(within(t, patience), f))
+	require.NoError(t, Await(within(t, testTimeout), f))
 	require.Equal(t, 1, f.Response())
-	require.NoError(t, Await(within(t, patience), r.Shutdown()))
+	require.NoError(t, Await(within(t, testTimeout), r.Shutdown()))
 
 	bare := make(chan struct{}, 64)
 	abandoned := 0
@@ -64,6 +65,6 @@ func TestApplyAfterShutdown(t *testing.T) {
 		}
 	}
 	<-ctx.Done()
-	require.Less(t, len(bare), cap(bare), "the fault shows: some bare waits are still there")
+	require.Less(t, len(bare), cap(bare), "fault reproduced: some unguarded waits are still blocked")
 	require.Positive(t, abandoned)
 }

@@ -8,52 +8,54 @@ import (
 	"io"
 )
 
-// The file format of bbolt, version 2 (go.etcd.io/bbolt, internal/common). Numbers are in the byte order of the machine.
+// Constants of the bbolt file format, version 2 (see go.etcd.io/bbolt/internal/common). Integers
+// use the machine's native byte order.
 const (
-	pageHeader  = 16 // id 8, flags 2, count 2, overflow 4
+	pageHeader  = 16 // bytes: id 8, flags 2, count 2, overflow 4
 	pageElement = 16
 	pageBranch  = 0x01
 	pageLeaf    = 0x02
 	pageMeta    = 0x04
 	leafBucket  = 0x01
-	bucketSize  = 16 // root 8, sequence 8
+	bucketSize  = 16 // bytes: root 8, sequence 8
 	metaSize    = 64
 	metaMagic   = 0xED0CDAED
 	metaVersion = 2
-	// deepest is more levels than a tree of 2^48 bytes has.
-	deepest = 32
-	// Bounds of the size of a page, which is that of the operating system where the file was made.
-	smallestPage, largestPage = 1 << 10, 1 << 16
+	// maxTreeDepth exceeds the depth of any valid tree, even one of 2^48 bytes.
+	maxTreeDepth = 32
+	// Limits for the page size. A file uses the page size of the operating system that created it.
+	minPageSize, maxPageSize = 1 << 10, 1 << 16
 )
 
 var native = binary.NativeEndian
 
-// pageError says what is wrong with a file.
+// pageError describes corruption in a bbolt file.
 type pageError struct{ text string }
 
 func (e *pageError) Error() string { return e.text }
 
-func wrongPage(id uint64, format string, args ...any) error {
+func pageErrorf(id uint64, format string, args ...any) error {
 	return &pageError{fmt.Sprintf("page %d: ", id) + fmt.Sprintf(format, args...)}
 }
 
-// boltPages reads the pages of a bbolt file, and trusts none.
+// boltPages reads and validates the pages of a bbolt file, which may be corrupt.
 type boltPages struct {
 	file io.ReaderAt
-	size uint64 // of a page
-	high uint64 // pages from here on were never used
+	size uint64 // page size in bytes
+	high uint64 // high-water mark: pages with this ID or higher were never used
 	seen map[uint64]bool
 }
 
-// openPages reads both meta pages and returns the root page of the newer one. A transaction writes one of the two, within
-// one sector, so a crash leaves both readable: one that can't be read was damaged, and the other one is older.
+// openPages reads both meta pages and returns the root page ID from the newer one. A transaction
+// writes one meta page, within a single sector, so both stay valid after a crash. An invalid meta
+// page is therefore corruption, and falling back to the other one could lose the last transaction.
 func openPages(file io.ReaderAt, fileSize int64) (p *boltPages, root uint64, err error) {
 	first, err := readMeta(file, 0)
 	if err != nil {
 		return nil, 0, err
 	}
 	size := uint64(native.Uint32(first[8:]))
-	if size < smallestPage || size > largestPage || size&(size-1) != 0 {
+	if size < minPageSize || size > maxPageSize || size&(size-1) != 0 {
 		return nil, 0, &pageError{fmt.Sprintf("invalid page size %d", size)}
 	}
 	second, err := readMeta(file, size)
@@ -71,7 +73,7 @@ func openPages(file io.ReaderAt, fileSize int64) (p *boltPages, root uint64, err
 	return p, native.Uint64(newest[16:]), nil
 }
 
-// readMeta reads the meta page at an offset and checks it.
+// readMeta reads and validates the meta page at offset.
 func readMeta(file io.ReaderAt, offset uint64) ([]byte, error) {
 	b := make([]byte, pageHeader+metaSize)
 	if _, err := file.ReadAt(b, int64(offset)); err == io.EOF {
@@ -81,7 +83,7 @@ func readMeta(file io.ReaderAt, offset uint64) ([]byte, error) {
 	}
 	meta := b[pageHeader:]
 	h := fnv.New64a()
-	_, _ = h.Write(meta[:metaSize-8]) // a hash takes everything
+	_, _ = h.Write(meta[:metaSize-8]) // writing to a hash never fails
 	ok := native.Uint16(b[8:])&pageMeta != 0 && native.Uint32(meta) == metaMagic && native.Uint32(meta[4:]) == metaVersion &&
 		native.Uint64(meta[metaSize-8:]) == h.Sum64()
 	if !ok {
@@ -90,39 +92,40 @@ func readMeta(file io.ReaderAt, offset uint64) ([]byte, error) {
 	return meta, nil
 }
 
-// visit is told of one element of a leaf.
-type visit func(key, value []byte, isBucket bool) error
+// visitFunc is called for each element of a leaf page.
+type visitFunc func(key, value []byte, isBucket bool) error
 
-// walk visits the elements below a page in order.
-func (p *boltPages) walk(id uint64, each visit) error {
-	return p.walkFrom(id, 0, &order{}, each)
+// walk visits the elements of the tree rooted at page id, in key order.
+func (p *boltPages) walk(id uint64, each visitFunc) error {
+	return p.walkFrom(id, 0, &keyOrder{}, each)
 }
 
-// order is what the keys of a tree must keep to: each is above the last one, and the first one below an element of a branch
-// isn't below that element's key, by which it is found.
-type order struct{ last, least []byte }
+// keyOrder checks that the keys of a tree are sorted. Each key must be greater than the previous
+// one. The first key under a branch element must not be less than that element's key, or lookups
+// would miss it.
+type keyOrder struct{ last, lowerBound []byte }
 
-// put takes the next key, if it is in order.
-func (o *order) put(key []byte) bool {
-	if len(key) == 0 || bytes.Compare(key, o.last) <= 0 || bytes.Compare(key, o.least) < 0 {
+// put records the next leaf key and reports whether it is in order.
+func (o *keyOrder) put(key []byte) bool {
+	if len(key) == 0 || bytes.Compare(key, o.last) <= 0 || bytes.Compare(key, o.lowerBound) < 0 {
 		return false
 	}
-	o.last, o.least = key, nil
+	o.last, o.lowerBound = key, nil
 	return true
 }
 
-// descend takes the key of an element of a branch, if it is in order.
-func (o *order) descend(first bool, key []byte) bool {
-	if !first && bytes.Compare(key, o.last) <= 0 || bytes.Compare(key, o.least) < 0 {
+// descend records the key of a branch element and reports whether it is in order.
+func (o *keyOrder) descend(first bool, key []byte) bool {
+	if !first && bytes.Compare(key, o.last) <= 0 || bytes.Compare(key, o.lowerBound) < 0 {
 		return false
 	}
-	o.least = key
+	o.lowerBound = key
 	return true
 }
 
-func (p *boltPages) walkFrom(id uint64, depth int, keys *order, each visit) error {
-	if depth > deepest {
-		return wrongPage(id, "the tree is too deep")
+func (p *boltPages) walkFrom(id uint64, depth int, keys *keyOrder, each visitFunc) error {
+	if depth > maxTreeDepth {
+		return pageErrorf(id, "the tree is too deep")
 	}
 	b, err := p.read(id)
 	if err != nil {
@@ -134,13 +137,13 @@ func (p *boltPages) walkFrom(id uint64, depth int, keys *order, each visit) erro
 	case pageLeaf:
 		return walkLeaf(id, b, keys, each)
 	}
-	return wrongPage(id, "unexpected page type %#x", native.Uint16(b[8:]))
+	return pageErrorf(id, "unexpected page type %#x", native.Uint16(b[8:]))
 }
 
-// read returns a page with its overflow.
+// read returns a page together with its overflow pages.
 func (p *boltPages) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.high {
-		return nil, wrongPage(id, "out of range: the file has %d pages", p.high)
+		return nil, pageErrorf(id, "out of range: the file has %d pages", p.high)
 	}
 	head := make([]byte, pageHeader)
 	if _, err := p.file.ReadAt(head, int64(id*p.size)); err != nil {
@@ -148,11 +151,11 @@ func (p *boltPages) read(id uint64) ([]byte, error) {
 	}
 	pages := uint64(native.Uint32(head[12:])) + 1
 	if native.Uint64(head) != id || pages > p.high-id {
-		return nil, wrongPage(id, "invalid header (page %d, length %d pages)", native.Uint64(head), pages)
+		return nil, pageErrorf(id, "invalid header (page %d, length %d pages)", native.Uint64(head), pages)
 	}
 	for i := id; i < id+pages; i++ {
 		if p.seen[i] {
-			return nil, wrongPage(i, "referenced twice")
+			return nil, pageErrorf(i, "referenced twice")
 		}
 		p.seen[i] = true
 	}
@@ -161,12 +164,12 @@ func (p *boltPages) read(id uint64) ([]byte, error) {
 	return b, err
 }
 
-func (p *boltPages) walkBranch(id uint64, b []byte, depth int, keys *order, each visit) error {
+func (p *boltPages) walkBranch(id uint64, b []byte, depth int, keys *keyOrder, each visitFunc) error {
 	for i := range int(native.Uint16(b[10:])) {
 		at := pageHeader + i*pageElement
-		key, ok := span(b, at, 0, 4)
+		key, ok := elementKey(b, at, 0, 4)
 		if !ok || !keys.descend(i == 0, key) {
-			return wrongPage(id, "element %d has an invalid position", i)
+			return pageErrorf(id, "element %d has an invalid position", i)
 		}
 		if err := p.walkFrom(native.Uint64(b[at+8:]), depth+1, keys, each); err != nil {
 			return err
@@ -175,18 +178,18 @@ func (p *boltPages) walkBranch(id uint64, b []byte, depth int, keys *order, each
 	return nil
 }
 
-func walkLeaf(id uint64, b []byte, keys *order, each visit) error {
+func walkLeaf(id uint64, b []byte, keys *keyOrder, each visitFunc) error {
 	for i := range int(native.Uint16(b[10:])) {
 		at := pageHeader + i*pageElement
-		key, ok := span(b, at, 4, 8)
+		key, ok := elementKey(b, at, 4, 8)
 		if !ok || !keys.put(key) {
-			return wrongPage(id, "element %d has an invalid position", i)
+			return pageErrorf(id, "element %d has an invalid position", i)
 		}
 		rest := b[at+int(native.Uint32(b[at+4:]))+len(key):]
 		size := native.Uint32(b[at+12:])
 		flags := native.Uint32(b[at:])
 		if uint64(size) > uint64(len(rest)) || flags&^leafBucket != 0 {
-			return wrongPage(id, "element %d has an invalid position", i)
+			return pageErrorf(id, "element %d has an invalid position", i)
 		}
 		if err := each(key, rest[:size], flags&leafBucket != 0); err != nil {
 			return err
@@ -195,21 +198,23 @@ func walkLeaf(id uint64, b []byte, keys *order, each visit) error {
 	return nil
 }
 
-// span returns the key of the element at an offset of a page; position and size are where in the element these are.
-func span(b []byte, at, position, size int) ([]byte, bool) {
+// elementKey returns the key of the element at offset at in page b. posField and sizeField are the
+// offsets, within the element, of the fields that hold the key's position and size.
+func elementKey(b []byte, at, posField, sizeField int) ([]byte, bool) {
 	if at+pageElement > len(b) {
 		return nil, false
 	}
-	from := uint64(at) + uint64(native.Uint32(b[at+position:]))
-	to := from + uint64(native.Uint32(b[at+size:]))
+	from := uint64(at) + uint64(native.Uint32(b[at+posField:]))
+	to := from + uint64(native.Uint32(b[at+sizeField:]))
 	if from < uint64(at+pageElement) || to > uint64(len(b)) {
 		return nil, false
 	}
 	return b[from:to], true
 }
 
-// walkBucket visits the elements of a bucket: of its own pages, or of a page within its value if it is small.
-func (p *boltPages) walkBucket(value []byte, each visit) error {
+// walkBucket visits the elements of a bucket. A large bucket has its own pages; a small one is
+// stored inline in value.
+func (p *boltPages) walkBucket(value []byte, each visitFunc) error {
 	if len(value) < bucketSize {
 		return &pageError{"truncated bucket"}
 	}
@@ -220,5 +225,5 @@ func (p *boltPages) walkBucket(value []byte, each visit) error {
 	if len(inline) < pageHeader || native.Uint16(inline[8:]) != pageLeaf {
 		return &pageError{"bucket has no valid page"}
 	}
-	return walkLeaf(0, inline, &order{}, each)
+	return walkLeaf(0, inline, &keyOrder{}, each)
 }

@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// The buckets that raft-boltdb makes, and the keys that raft and the guards have in the second one.
+// Names of the buckets that raft-boltdb creates. confKeys lists the keys that Raft and this package
+// store in bucketConf.
 const (
 	bucketLogs = "logs"
 	bucketConf = "conf"
@@ -16,9 +17,10 @@ const (
 
 var confKeys = []string{keyTerm, keyVote, keyVoteTerm, keyVoteCandidate}
 
-// VerifyBolt reads the pages of a store that must exist, before OpenBolt does: bbolt takes pages for what they say they
-// are, and a damaged file makes it panic in goroutines of its own, fill the memory, or go back by one transaction
-// without a word. The error is a *DamagedError when the file isn't what was written. Nobody may write the file meanwhile.
+// VerifyBolt validates the pages of an existing bbolt file, and returns a *DamagedError if the file
+// is missing or corrupt. Call it before OpenBolt. bbolt trusts page contents, so a corrupt file can
+// make it panic in its own goroutines, exhaust memory, or silently roll back one transaction. The
+// file must not be written during the call.
 func VerifyBolt(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -26,24 +28,24 @@ func VerifyBolt(path string) error {
 	} else if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // it was only read
+	defer func() { _ = f.Close() }() // the file is read-only
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
 	p, root, err := openPages(f, info.Size())
 	if err == nil {
-		err = p.walk(root, p.bucket)
+		err = p.walk(root, p.verifyBucket)
 	}
-	var wrong *pageError
-	if errors.As(err, &wrong) {
-		return &DamagedError{path, wrong.Error()}
+	var pageErr *pageError
+	if errors.As(err, &pageErr) {
+		return &DamagedError{path, pageErr.Error()}
 	}
 	return err
 }
 
-// bucket walks one of the buckets that a store has.
-func (p *boltPages) bucket(name, value []byte, isBucket bool) error {
+// verifyBucket checks that a top-level bucket and all of its keys are ones that the store uses.
+func (p *boltPages) verifyBucket(name, value []byte, isBucket bool) error {
 	known := map[string]func(key []byte) bool{
 		bucketLogs: func(k []byte) bool { return len(k) == 8 },
 		bucketConf: func(k []byte) bool { return slices.Contains(confKeys, string(k)) },

@@ -8,16 +8,17 @@ import (
 
 // campaign is a request to start an election.
 type campaign struct {
-	ctx   context.Context
-	still func() bool
-	done  chan bool
+	ctx         context.Context
+	stillNeeded func() bool
+	done        chan bool
 }
 
-// Stand starts an election at once and reports whether it did. It skips pre-vote, and peers vote
-// even if they know a leader, so the caller must be sure that the leader is gone. A new one may be
-// elected meanwhile, so still is checked after all earlier RPCs reach raft. ctx bounds the wait.
-func (t *Transport) Stand(ctx context.Context, still func() bool) bool {
-	s := campaign{ctx, still, make(chan bool, 1)}
+// Stand starts an election immediately and reports whether it did. It skips pre-vote, and peers
+// vote even if they know a leader, so the caller must be sure that the leader is gone. A new leader
+// may be elected in the meantime, so stillNeeded is checked after all earlier RPCs have reached
+// Raft. ctx bounds the wait.
+func (t *Transport) Stand(ctx context.Context, stillNeeded func() bool) bool {
+	s := campaign{ctx, stillNeeded, make(chan bool, 1)}
 	select {
 	case t.campaigns <- s:
 		return <-s.done
@@ -27,9 +28,10 @@ func (t *Transport) Stand(ctx context.Context, still func() bool) bool {
 	return false
 }
 
-// campaign injects a TimeoutNow RPC. Raft silently drops one that has no protocol version.
+// campaign sends the local Raft node a TimeoutNow RPC, which starts an election. The RPC needs a
+// protocol version, or Raft silently drops it.
 func (t *Transport) campaign(s campaign) {
-	if !s.still() {
+	if !s.stillNeeded() {
 		s.done <- false
 		return
 	}

@@ -12,31 +12,33 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// DamagedError says that what was read from disk isn't what was written.
+// DamagedError reports that data read from disk is corrupt.
 type DamagedError struct {
-	// What was read, such as "log entry 17".
+	// What identifies the corrupt data, such as "log entry 17".
 	What string
-	// Why it can't be right.
+	// Why describes the corruption, such as "checksum mismatch".
 	Why string
 }
 
 func (e *DamagedError) Error() string { return fmt.Sprintf("%s is corrupt: %s", e.What, e.Why) }
 
-// Checksums are xxHash64, behind the content, after a byte that tells how they are made.
+// A checksum is appended to the content as one byte that identifies the scheme, followed by an
+// xxHash64 sum.
 const (
 	sumScheme = 1
 	sumSize   = 1 + 8
 )
 
-// CheckedLog gives each log entry a checksum. The log store has none of its own: a bit that flips on one node's disk would
-// be applied there, and sent to nodes that lag, until a majority has it.
+// CheckedLog adds a checksum to each log entry, because the log store has none. Without it, an
+// entry with a flipped bit on one node's disk would be applied there and replicated to lagging
+// nodes, and could spread to a majority.
 type CheckedLog struct {
 	raft.LogStore
 	fatal func(error)
 }
 
-// NewCheckedLog wraps the innermost log store. Fatal gets a *DamagedError when an entry that is read isn't what was
-// stored, before raft hears of it: raft would panic.
+// NewCheckedLog wraps the innermost log store. When GetLog reads a corrupt entry, it calls fatal
+// with a *DamagedError before returning the error to Raft, which would panic.
 func NewCheckedLog(inner raft.LogStore, fatal func(error)) *CheckedLog {
 	return &CheckedLog{LogStore: inner, fatal: fatal}
 }
@@ -47,7 +49,8 @@ func (c *CheckedLog) IsMonotonic() bool { return isMonotonic(c.LogStore) }
 // StoreLog implements raft.LogStore.
 func (c *CheckedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. The checksum goes behind the extensions of the stored copy.
+// StoreLogs implements raft.LogStore. It stores a copy of each entry with the checksum appended to
+// Extensions.
 func (c *CheckedLog) StoreLogs(logs []*raft.Log) error {
 	sealed := make([]*raft.Log, len(logs))
 	for i, l := range logs {
@@ -75,7 +78,7 @@ func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed):
 		return err
 	case err != nil:
-		return &DamagedError{what, err.Error()} // its bytes don't make an entry
+		return &DamagedError{what, err.Error()} // the entry cannot be decoded
 	}
 	extensions, sum, ok := cutSum(out.Extensions)
 	out.Extensions = extensions
@@ -90,8 +93,9 @@ func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// Verify reads the whole log and returns the term of its last entry, 0 when it is empty. The error is a *DamagedError when
-// an entry is missing or isn't what was stored. A node that starts calls it before anything is applied.
+// Verify reads the whole log and returns the term of the last entry, or 0 if the log is empty. It
+// returns a *DamagedError if an entry is missing or corrupt. A node calls it at startup, before
+// applying any entry.
 func (c *CheckedLog) Verify() (lastTerm uint64, err error) {
 	first, err := c.FirstIndex()
 	if err != nil || first == 0 {
@@ -120,7 +124,7 @@ func sumOfLog(l *raft.Log) uint64 {
 	head = binary.BigEndian.AppendUint64(head, l.Term)
 	head = append(head, byte(l.Type))
 	head = binary.BigEndian.AppendUint64(head, uint64(len(l.Data)))
-	_, _ = h.Write(head) // a hash takes everything
+	_, _ = h.Write(head) // writing to a hash never fails
 	_, _ = h.Write(l.Data)
 	_, _ = h.Write(l.Extensions)
 	return h.Sum64()
@@ -130,7 +134,8 @@ func appendSum(b []byte, sum uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, sumScheme), sum)
 }
 
-// cutSum takes the checksum off; what is empty without it is nil, as it was stored.
+// cutSum splits b into its content and its checksum. Empty content is returned as nil, to match the
+// value originally stored.
 func cutSum(b []byte) (rest []byte, sum uint64, ok bool) {
 	at := len(b) - sumSize
 	if at < 0 || b[at] != sumScheme {
@@ -142,7 +147,8 @@ func cutSum(b []byte) (rest []byte, sum uint64, ok bool) {
 	return rest, binary.BigEndian.Uint64(b[at+1:]), true
 }
 
-// CheckedStable gives terms and votes a checksum. A node that reads a wrong one may vote twice.
+// CheckedStable adds a checksum to stored terms and votes. A node that reads a corrupt term or vote
+// could vote twice in one term.
 type CheckedStable struct{ raft.StableStore }
 
 // NewCheckedStable wraps the innermost stable store.
@@ -153,10 +159,10 @@ func (c *CheckedStable) Set(key, v []byte) error {
 	return c.StableStore.Set(key, appendSum(append([]byte(nil), v...), sumOfValue(key, v)))
 }
 
-// Get implements raft.StableStore. The error is a *DamagedError when the value isn't what was stored.
+// Get implements raft.StableStore. It returns a *DamagedError if the value is corrupt.
 func (c *CheckedStable) Get(key []byte) ([]byte, error) {
 	v, err := c.StableStore.Get(key)
-	if err != nil || len(v) == 0 { // an in-memory store gives nothing for a missing key
+	if err != nil || len(v) == 0 { // the in-memory store returns an empty value for a missing key
 		return v, err
 	}
 	rest, sum, ok := cutSum(v)
@@ -185,15 +191,15 @@ func (c *CheckedStable) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-// Verify requires that term and vote can be read, and that the term isn't older than the last entry of the log or the
-// vote: a node that has lost its term has lost its votes too.
+// Verify checks that the term and the vote are readable, and that the term is at least that of the
+// vote and of the last log entry. A node that has lost its term has lost its votes too.
 func (c *CheckedStable) Verify(lastTerm uint64) error {
-	term, err := found(c.GetUint64([]byte(keyTerm)))
+	term, err := zeroIfNotFound(c.GetUint64([]byte(keyTerm)))
 	if err != nil {
 		return err
 	}
 	votes := NewVoteStore(c)
-	voted, err := found(votes.GetUint64([]byte(keyVoteTerm)))
+	voted, err := zeroIfNotFound(votes.GetUint64([]byte(keyVoteTerm)))
 	if err != nil {
 		return err
 	}
@@ -203,8 +209,8 @@ func (c *CheckedStable) Verify(lastTerm uint64) error {
 	return nil
 }
 
-// found takes a missing number for 0.
-func found(v uint64, err error) (uint64, error) {
+// zeroIfNotFound converts a "not found" error into the value 0.
+func zeroIfNotFound(v uint64, err error) (uint64, error) {
 	if err != nil && err.Error() == "not found" {
 		return 0, nil
 	}
@@ -214,7 +220,7 @@ func found(v uint64, err error) (uint64, error) {
 func sumOfValue(key, v []byte) uint64 {
 	var h xxhash.Digest
 	h.Reset()
-	_, _ = h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(key)))) // a hash takes everything
+	_, _ = h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(key)))) // writing to a hash never fails
 	_, _ = h.Write(key)
 	_, _ = h.Write(v)
 	return h.Sum64()

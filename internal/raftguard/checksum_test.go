@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// stored writes a log, a term and a vote, and returns the file.
-func stored(t testing.TB, entries int) string {
+// writeBoltFile creates a bbolt store with a log, a term and a vote, and returns its path.
+func writeBoltFile(t testing.TB, entries int) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "raft.db")
 	bolt, err := OpenBolt(path)
@@ -34,8 +34,8 @@ func stored(t testing.TB, entries int) string {
 	return path
 }
 
-// pages reads the pages of a file that were ever used; behind them is room for more.
-func pages(t testing.TB, path string) (b []byte) {
+// readUsedPages returns the contents of a bbolt file without the preallocated space at the end.
+func readUsedPages(t testing.TB, path string) (b []byte) {
 	t.Helper()
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
 	require.NoError(t, err)
@@ -49,8 +49,9 @@ func pages(t testing.TB, path string) (b []byte) {
 
 func content(index int) []byte { return fmt.Appendf(nil, "content of entry %d", index) }
 
-// opened opens a file the way a node does, and tells what is in it.
-func opened(path string) (term, voted uint64, entries int, err error) {
+// readBoltFile opens and verifies a store as a node does at startup, and returns a summary of its
+// contents.
+func readBoltFile(path string) (term, voted uint64, entries int, err error) {
 	if err := VerifyBolt(path); err != nil {
 		return 0, 0, 0, err
 	}
@@ -75,7 +76,7 @@ func opened(path string) (term, voted uint64, entries int, err error) {
 			return 0, 0, 0, err
 		}
 		if string(l.Data) != string(content(i)) || l.Extensions != nil {
-			return 0, 0, 0, fmt.Errorf("entry %d was half read: %q", i, l.Data)
+			return 0, 0, 0, fmt.Errorf("entry %d has unexpected content: %q", i, l.Data)
 		}
 		entries++
 	}
@@ -87,53 +88,53 @@ func opened(path string) (term, voted uint64, entries int, err error) {
 	return term, voted, entries, err
 }
 
-func TestCheckedStoreGivesBackWhatWasStored(t *testing.T) {
-	term, voted, entries, err := opened(stored(t, 50))
+func TestCheckedStoresRoundTrip(t *testing.T) {
+	term, voted, entries, err := readBoltFile(writeBoltFile(t, 50))
 	require.NoError(t, err)
 	require.Equal(t, []uint64{5, 4, 50}, []uint64{term, voted, uint64(entries)})
 	s := NewCheckedStable(raft.NewInmemStore())
 	_, err = s.GetUint64([]byte(keyTerm))
-	require.NoError(t, missingIsFine(err))
+	require.NoError(t, ignoreNotFound(err))
 }
 
-// missingIsFine takes a missing key for no error.
-func missingIsFine(err error) error {
+// ignoreNotFound returns nil if err reports a missing key.
+func ignoreNotFound(err error) error {
 	if err != nil && err.Error() == "not found" {
 		return nil
 	}
 	return err
 }
 
-// TestG6BitFlipsAreNoticed flips bits all over the file. Each time the node either finds everything as it was, because the
-// bit is in a page that isn't used, or refuses; it never reads something else, and never panics.
-func TestG6BitFlipsAreNoticed(t *testing.T) {
+// Flips random bits throughout the file. Each flip must either be harmless, because it hit an
+// unused page, or be reported as corruption. The store must never return wrong data or panic.
+func TestG6BoltBitFlipsAreDetected(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	whole := pages(t, stored(t, 300))
+	whole := readUsedPages(t, writeBoltFile(t, 300))
 	dir := t.TempDir()
 	random := rand.New(rand.NewPCG(1, 2))
-	refused := 0
+	detected := 0
 	for i := range 1000 {
-		path := filepath.Join(dir, fmt.Sprint(i)) // bbolt keeps a file locked that made it panic
+		path := filepath.Join(dir, fmt.Sprint(i)) // bbolt keeps a file locked after a panic
 		b := append([]byte(nil), whole...)
 		at, bit := random.IntN(len(b)), random.IntN(8)
 		b[at] ^= 1 << bit
 		require.NoError(t, os.WriteFile(path, b, 0o600))
-		term, voted, entries, err := opened(path)
+		term, voted, entries, err := readBoltFile(path)
 		require.NoError(t, os.Remove(path))
 		if err != nil {
-			refused++
+			detected++
 			require.ErrorAs(t, err, new(*DamagedError), "byte %d bit %d: %v", at, bit, err)
 			continue
 		}
 		require.Equal(t, []uint64{5, 4, 300}, []uint64{term, voted, uint64(entries)}, "byte %d bit %d", at, bit)
 	}
-	t.Logf("%d of 1000 flips hit something", refused)
-	require.Greater(t, refused, 100)
+	t.Logf("%d of 1000 flips were detected", detected)
+	require.Greater(t, detected, 100)
 }
 
-func TestG2TruncatedAndZeroedFilesAreNoticed(t *testing.T) {
-	whole := pages(t, stored(t, 300))
+func TestG2TruncatedAndZeroedFilesAreDetected(t *testing.T) {
+	whole := readUsedPages(t, writeBoltFile(t, 300))
 	dir := t.TempDir()
 	damage := map[string]func([]byte) []byte{
 		"empty":        func([]byte) []byte { return nil },
@@ -146,27 +147,27 @@ func TestG2TruncatedAndZeroedFilesAreNoticed(t *testing.T) {
 	for page := 2; page < len(whole)/4096; page++ {
 		damage[fmt.Sprint("page ", page)] = func(b []byte) []byte { clear(b[page*4096 : (page+1)*4096]); return b }
 	}
-	refused := 0
+	detected := 0
 	for name, f := range damage {
 		path := filepath.Join(dir, name)
 		require.NoError(t, os.WriteFile(path, f(append([]byte(nil), whole...)), 0o600))
-		term, voted, entries, err := opened(path)
+		term, voted, entries, err := readBoltFile(path)
 		if err != nil {
-			refused++
+			detected++
 			require.ErrorAs(t, err, new(*DamagedError), name)
 			continue
 		}
 		require.Equal(t, []uint64{5, 4, 300}, []uint64{term, voted, uint64(entries)}, name)
 	}
-	require.Greater(t, refused, 8)
+	require.Greater(t, detected, 8)
 	require.ErrorContains(t, VerifyBolt(filepath.Join(dir, "nothing")), "missing")
 }
 
-// TestDamagedEntryIsFatalFirst: what is damaged while the node runs ends it before raft panics.
-func TestDamagedEntryIsFatalFirst(t *testing.T) {
+// An entry that becomes corrupt while the node runs must stop the node before Raft panics.
+func TestCorruptEntryCallsFatalBeforeRaftPanics(t *testing.T) {
 	disk := raft.NewInmemStore()
-	told := make(chan error, 1)
-	logs := NewCheckedLog(disk, func(err error) { told <- err })
+	fatal := make(chan error, 1)
+	logs := NewCheckedLog(disk, func(err error) { fatal <- err })
 	require.NoError(t, logs.StoreLog(&raft.Log{Index: 1, Term: 1, Data: []byte("content")}))
 	var l raft.Log
 	require.NoError(t, logs.GetLog(1, &l))
@@ -175,12 +176,12 @@ func TestDamagedEntryIsFatalFirst(t *testing.T) {
 	l.Data = []byte("c0ntent")
 	require.NoError(t, disk.StoreLog(&l))
 	go func() { _ = logs.GetLog(1, new(raft.Log)) }()
-	require.ErrorAs(t, <-told, new(*DamagedError))
+	require.ErrorAs(t, <-fatal, new(*DamagedError))
 }
 
-// TestFlippedBitSpreads shows the fault: without checksums the store gives out what it never got.
-func TestFlippedBitSpreads(t *testing.T) {
-	halves(t, func(t *testing.T, guarded bool) {
+// Without checksums, the store returns a corrupt entry and no error.
+func TestFlippedBitIsDetectedOnlyWithChecksums(t *testing.T) {
+	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		disk := raft.NewInmemStore()
 		var logs raft.LogStore = disk
 		if guarded {
@@ -201,7 +202,7 @@ func TestFlippedBitSpreads(t *testing.T) {
 	})
 }
 
-func TestLostTermIsNoticed(t *testing.T) {
+func TestVerifyDetectsLostTerm(t *testing.T) {
 	s := NewCheckedStable(raft.NewInmemStore())
 	require.ErrorAs(t, s.Verify(3), new(*DamagedError), "the log has entries of term 3")
 	require.NoError(t, s.SetUint64([]byte(keyTerm), 3))
@@ -212,7 +213,7 @@ func TestLostTermIsNoticed(t *testing.T) {
 	require.ErrorAs(t, s.Verify(3), new(*DamagedError), "a vote of term 4")
 }
 
-func TestLogWithAHoleIsNoticed(t *testing.T) {
+func TestVerifyDetectsGapInLog(t *testing.T) {
 	logs := NewCheckedLog(raft.NewInmemStore(), nil)
 	require.NoError(t, logs.StoreLogs([]*raft.Log{{Index: 1, Term: 1}, {Index: 3, Term: 1}}))
 	_, err := logs.Verify()

@@ -7,21 +7,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxAppendEntries is how many entries raft reads for one message to a follower; the transport bounds their bytes.
+// maxAppendEntries is the maximum number of entries in one AppendEntries RPC. Transport also limits
+// their total size.
 const maxAppendEntries = 64
 
-// errUnbuffered says that raft would stand still at every change of leadership until somebody reads its channel.
+// errUnbuffered rejects an unbuffered NotifyCh, on which Raft would block at every leadership
+// change until the channel is read.
 var errUnbuffered = errors.New("raft configuration: NotifyCh is unbuffered; use the channel of a Notify")
 
-// Config returns a copy of base with what the guards rely on, and refuses what raft wouldn't run with.
+// Config returns a copy of base with the settings that this package relies on. It returns an error
+// if the configuration is invalid.
 func Config(base *raft.Config) (*raft.Config, error) {
 	c := *base
-	c.BatchApplyCh = true      // entries are grouped; without pipelining that is where the throughput comes from
-	c.ShutdownOnRemove = false // a removed node decides itself how to end
-	c.NoLegacyTelemetry = true // one name for each metric
-	c.PreVoteDisabled = false  // a node that comes back must not depose a leader
+	c.BatchApplyCh = true      // throughput depends on batching, since pipelining is off
+	c.ShutdownOnRemove = false // a removed node handles its own shutdown
+	c.NoLegacyTelemetry = true // do not duplicate metrics under legacy names
+	c.PreVoteDisabled = false  // a rejoining node must not depose the leader
 	c.MaxAppendEntries = maxAppendEntries
-	c.NoSnapshotRestoreOnStart = true // the node restores the newest itself; raft would fall back on an older one
+	c.NoSnapshotRestoreOnStart = true // the caller restores it; Raft may fall back to an older one
 	if c.NotifyCh != nil && cap(c.NotifyCh) == 0 {
 		return nil, errUnbuffered
 	}

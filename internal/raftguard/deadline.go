@@ -7,11 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// slowestLink is the rate in bytes per second for which messages between nodes get time. Heartbeats alone need half of it.
-const slowestLink = 16 << 10
+// minLinkBytesPerSecond is the lowest link speed that RPC deadlines allow for. Heartbeats use half
+// of this bandwidth.
+const minLinkBytesPerSecond = 16 << 10
 
-// Paced extends each RPC's deadline in proportion to its size. Raft uses one fixed timeout, and too
-// short a one for snapshots. The connection, not this deadline, detects a dead peer.
+// Paced extends each RPC's deadline in proportion to its size. Raft uses one fixed timeout for RPCs
+// of any size, and its timeout for snapshots is too short. Dead peers are detected by the
+// connection, not by this deadline.
 type Paced struct{ raft.StreamLayer }
 
 // Dial implements raft.StreamLayer.
@@ -23,22 +25,24 @@ func (p Paced) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn
 	return &deadlineConn{Conn: c}, nil
 }
 
-// deadlineConn is used by one goroutine at a time, as raft does without pipelining.
+// deadlineConn extends its deadline on each write. It is not safe for concurrent use; with
+// pipelining off, Raft uses a connection from one goroutine at a time.
 type deadlineConn struct {
 	net.Conn
-	until time.Time // the deadline, zero for none
+	deadline time.Time // zero means no deadline
 }
 
-// SetDeadline implements net.Conn. Raft sets it before each message.
+// SetDeadline implements net.Conn. Raft calls it before each RPC.
 func (c *deadlineConn) SetDeadline(t time.Time) error {
-	c.until = t
+	c.deadline = t
 	return c.Conn.SetDeadline(t)
 }
 
-// Write implements net.Conn. What is written puts the deadline off, that of the answer too: the network may hold all of it still.
+// Write implements net.Conn. It extends the deadline in proportion to len(b). That includes the
+// deadline for reading the response, because the written bytes may still be in network buffers.
 func (c *deadlineConn) Write(b []byte) (int, error) {
-	if !c.until.IsZero() {
-		if err := c.SetDeadline(c.until.Add(time.Duration(len(b)) * time.Second / slowestLink)); err != nil {
+	if !c.deadline.IsZero() {
+		if err := c.SetDeadline(c.deadline.Add(time.Duration(len(b)) * time.Second / minLinkBytesPerSecond)); err != nil {
 			return 0, err
 		}
 	}

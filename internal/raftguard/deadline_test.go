@@ -13,28 +13,29 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// dialling is a stream layer whose connections end at a test.
-type dialling struct {
+// fixedConnLayer is a stream layer whose Dial returns a connection supplied by the test.
+type fixedConnLayer struct {
 	raft.StreamLayer
-	end net.Conn
+	conn net.Conn
 }
 
-func (d dialling) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) { return d.end, nil }
+func (d fixedConnLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) { return d.conn, nil }
 
-// deliver gives a message the time that raft gives it, and sends it to somebody who takes a piece each second.
-func deliver(t *testing.T, guarded bool, size, piece int) error {
+// sendToSlowReader writes size bytes with a fixed deadline, as Raft does, to a peer that reads
+// bytesPerSecond.
+func sendToSlowReader(t *testing.T, guarded bool, size, bytesPerSecond int) error {
 	near, far := net.Pipe()
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	defer near.Close()
 	reader.Go(func() {
-		for b := make([]byte, piece); ; <-time.After(time.Second) {
+		for b := make([]byte, bytesPerSecond); ; <-time.After(time.Second) {
 			if _, err := far.Read(b); err != nil {
 				return
 			}
 		}
 	})
-	var layer raft.StreamLayer = dialling{end: near}
+	var layer raft.StreamLayer = fixedConnLayer{conn: near}
 	if guarded {
 		layer = Paced{layer}
 	}
@@ -45,52 +46,52 @@ func deliver(t *testing.T, guarded bool, size, piece int) error {
 	return err
 }
 
-// TestLargestEntryOnASlowLink: one entry takes longer than raft gives a message. Without the guard its follower never gets it, nor
-// anything behind it.
-func TestLargestEntryOnASlowLink(t *testing.T) {
-	halves(t, func(t *testing.T, guarded bool) {
+// Sending one large entry takes longer than Raft's RPC timeout. Without the guard, the follower
+// never receives that entry or any later one.
+func TestLargeEntryIsDeliveredOverSlowLink(t *testing.T) {
+	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		synctest.Test(t, func(t *testing.T) {
-			err := deliver(t, guarded, 2<<20, 20<<10)
+			err := sendToSlowReader(t, guarded, 2<<20, 20<<10)
 			if guarded {
 				require.NoError(t, err)
-				require.ErrorIs(t, deliver(t, true, 2<<20, 1<<10), os.ErrDeadlineExceeded, "somebody who hardly reads")
+				require.ErrorIs(t, sendToSlowReader(t, true, 2<<20, 1<<10), os.ErrDeadlineExceeded, "a peer below the minimum link speed")
 				return
 			}
-			require.ErrorIs(t, err, os.ErrDeadlineExceeded, "the fault shows")
+			require.ErrorIs(t, err, os.ErrDeadlineExceeded, "fault reproduced")
 		})
 	})
 }
 
-// narrow is a transport over which no message comes in time that has too many bytes.
-type narrow struct {
+// sizeLimitedTransport is a transport on which RPCs larger than maxBytes time out.
+type sizeLimitedTransport struct {
 	*raft.InmemTransport
-	widest atomic.Int64
+	maxBytes atomic.Int64
 }
 
-func (n *narrow) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (n *sizeLimitedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	size := 0
 	for _, l := range req.Entries {
 		size += len(l.Data)
 	}
-	if int64(size) > n.widest.Load() {
+	if int64(size) > n.maxBytes.Load() {
 		return os.ErrDeadlineExceeded
 	}
 	return n.InmemTransport.AppendEntries(id, target, req, resp)
 }
 
-// AppendEntriesPipeline implements raft.Transport: there is none.
-func (n *narrow) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+// AppendEntriesPipeline implements raft.Transport. Pipelining is not supported.
+func (n *sizeLimitedTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// TestManyLargeEntries: a follower has missed more than can be sent in one go. Without the guard it is sent all of that in one
-// message, again and again, and never catches up.
-func TestManyLargeEntries(t *testing.T) {
-	halvesInMemory(t, func(t *testing.T, guarded bool) {
+// A follower has missed more data than one RPC can deliver in time. Without the guard, Raft keeps
+// resending all of it in a single RPC, and the follower never catches up.
+func TestFollowerCatchesUpOnManyLargeEntries(t *testing.T) {
+	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		trs := inmem("a", "b")
 		b := newPeer(t, "b", trs[1])
-		inner := &narrow{InmemTransport: trs[0]}
-		inner.widest.Store(maxMessageBytes)
+		inner := &sizeLimitedTransport{InmemTransport: trs[0]}
+		inner.maxBytes.Store(maxMessageBytes)
 		n := newNode("a", inner)
 		if guarded {
 			n.transport = NewTransport(inner, "a")
@@ -98,18 +99,18 @@ func TestManyLargeEntries(t *testing.T) {
 		n.bootstrap(t, voters("a", "b"))
 		r := n.start(t)
 		elect(t, r, b, "a", "a")
-		inner.widest.Store(0)
+		inner.maxBytes.Store(0)
 		var all []raft.Future
 		for range 8 {
 			all = append(all, r.Apply(make([]byte, maxMessageBytes/2), time.Minute))
 		}
 		require.ErrorIs(t, Await(within(t, time.Second), all[0]), ErrAbandoned)
-		inner.widest.Store(maxMessageBytes)
+		inner.maxBytes.Store(maxMessageBytes)
 		err := Await(within(t, 10*time.Minute), all[len(all)-1])
 		if guarded {
-			require.NoError(t, err, "what is left out is sent next")
+			require.NoError(t, err, "the remaining entries are sent in later RPCs")
 			return
 		}
-		require.ErrorIs(t, err, ErrAbandoned, "the fault shows")
+		require.ErrorIs(t, err, ErrAbandoned, "fault reproduced")
 	})
 }

@@ -21,10 +21,11 @@
 //     log, because a vote's term and candidate are written separately.
 //   - CheckedLog, CheckedStable, VerifyBolt: the stores have no checksums, so a flipped bit is
 //     applied and replicated to lagging nodes, or a vote is lost.
-//   - WAL: raft-wal mistakes corruption at the tail for a torn write and drops acknowledged entries.
-//   - WatchedLog (#503, #614): a leader with a hung disk keeps leading and stalls the cluster. After
-//     a failed write the disk's state is unknown, so the process must exit. Compaction in a single
-//     transaction blocks appends, so it runs in chunks.
+//   - WAL: raft-wal mistakes corruption at the tail for a torn write and drops acknowledged
+//     entries.
+//   - WatchedLog (#503, #614): a leader with a hung disk keeps leading and stalls the cluster.
+//     After a failed write the disk's state is unknown, so the process must exit. Compaction in a
+//     single transaction blocks appends, so it runs in chunks.
 //   - WatchedStable: raft panics if it cannot store its term, hiding that the disk failed.
 //   - SnapshotGuard (#697): a follower with a conflicting log installs the same snapshot thousands
 //     of times per second, or replicates uncommitted entries.

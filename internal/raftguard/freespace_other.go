@@ -4,5 +4,5 @@ package raftguard
 
 import "math"
 
-// freeSpace isn't known here.
+// freeSpace reports unlimited space, because free space cannot be measured on this platform.
 func freeSpace(string) (uint64, error) { return math.MaxUint64, nil }

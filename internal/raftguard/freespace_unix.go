@@ -4,7 +4,8 @@ package raftguard
 
 import "syscall"
 
-// freeSpace returns how many bytes this process may still write to the file system of a folder.
+// freeSpace returns the number of bytes available to this process on the file system that contains
+// dir.
 func freeSpace(dir string) (uint64, error) {
 	var s syscall.Statfs_t
 	err := syscall.Statfs(dir, &s)

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrTermPassed says that a newer term was seen than the one for which leadership was to be proved.
+// ErrTermPassed means that a newer term was seen while confirming leadership for an older one.
 var ErrTermPassed = errors.New("leadership lost to a newer term")
 
 // acks records, for the latest term, the send time of the last RPC that each peer acknowledged.
@@ -19,28 +19,28 @@ type acks struct {
 	mu      sync.Mutex
 	term    uint64
 	sent    map[raft.ServerID]time.Time
-	changed chan struct{} // closed at the next change
+	changed chan struct{} // closed and replaced on every response
 }
 
 func newAcks(self raft.ServerID) *acks {
 	return &acks{self: self, sent: map[raft.ServerID]time.Time{}, changed: make(chan struct{})}
 }
 
-// accepted takes down the answer to a message of term that was sent at sent.
-func (a *acks) accepted(id raft.ServerID, term, answered uint64, sent time.Time) {
+// recordResponse records a peer's response to an RPC that was sent in the given term at time sent.
+func (a *acks) recordResponse(id raft.ServerID, term, responseTerm uint64, sent time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if newest := max(term, answered); newest > a.term {
+	if newest := max(term, responseTerm); newest > a.term {
 		a.term, a.sent = newest, map[raft.ServerID]time.Time{}
 	}
-	if term == a.term && answered == term && sent.After(a.sent[id]) {
+	if term == a.term && responseTerm == term && sent.After(a.sent[id]) {
 		a.sent[id] = sent
 	}
 	close(a.changed)
 	a.changed = make(chan struct{})
 }
 
-// LastAck returns when the newest message was sent that a peer accepted in the newest term.
+// LastAck returns the send time of the most recent RPC that a peer acknowledged in the latest term.
 func (a *acks) LastAck(id raft.ServerID) (time.Time, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,45 +48,52 @@ func (a *acks) LastAck(id raft.ServerID) (time.Time, bool) {
 	return at, ok
 }
 
-// confirmed tells whether this node led in term at some moment after since: a majority of the voters, itself counted
-// if it is one, has accepted a message of that term that was sent after since. It is false once a newer term was
-// seen. Since comes from time.Now, so that clocks that are set don't matter. The caller holds the lock.
+// confirmed reports whether this node was the leader of term at some point after since. That is the
+// case if a quorum of voters has acknowledged an RPC of that term sent after since; this node
+// counts if it is a voter. It returns false once a newer term has been seen.
+//
+// since must come from time.Now, so that wall clock changes have no effect. The caller must hold
+// mu.
 func (a *acks) confirmed(term uint64, since time.Time, c raft.Configuration) bool {
 	if a.term > term {
 		return false
 	}
-	voters, yes := 0, 0
+	voters, acked := 0, 0
 	for _, s := range c.Servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
 		if s.ID == a.self || a.term == term && a.acceptedAfter(s.ID, since) {
-			yes++
+			acked++
 		}
 	}
-	return yes > voters/2
+	return acked > voters/2
 }
 
-// acceptedAfter is strict: of two things at one instant of a coarse clock nobody knows which came first.
+// acceptedAfter reports whether a peer acknowledged an RPC sent strictly after since. With a coarse
+// clock, equal timestamps do not show which event came first.
 func (a *acks) acceptedAfter(id raft.ServerID, since time.Time) bool {
 	at, ok := a.sent[id]
 	return ok && at.After(since)
 }
 
-// WaitConfirmed waits for a proof that this node led in term at some moment after since, which comes from time.Now: a
-// majority of the voters has accepted a message that was sent later. It fails with ErrTermPassed once a newer term was
-// seen, and with the cause of ctx when ctx ends. The caller makes raft send the messages, by VerifyLeader, whose own
-// verdict proves nothing. The configuration is asked for anew after every answer of a peer.
+// WaitConfirmed blocks until a quorum of voters has acknowledged an RPC sent after since, which
+// proves that this node was the leader of term at some point after that time. since must come from
+// time.Now. It returns ErrTermPassed once a newer term has been seen, or the cause of ctx if ctx is
+// done.
+//
+// The caller triggers the RPCs by calling VerifyLeader, whose own result cannot be trusted.
+// configuration is called again after every response from a peer.
 func (a *acks) WaitConfirmed(ctx context.Context, term uint64, since time.Time, configuration func() raft.Configuration) error {
 	for {
 		voters := configuration()
 		a.mu.Lock()
 		next, newest := a.changed, a.term
-		yes := a.confirmed(term, since, voters)
+		confirmed := a.confirmed(term, since, voters)
 		a.mu.Unlock()
 		switch {
-		case yes:
+		case confirmed:
 			return nil
 		case newest > term:
 			return ErrTermPassed

@@ -11,38 +11,38 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// scripted answers messages as a test says.
+// scripted is a transport whose AppendEntries responses come from a test function.
 type scripted struct {
 	*raft.InmemTransport
-	answer func(id raft.ServerID, req *raft.AppendEntriesRequest) (uint64, error)
+	respond func(id raft.ServerID, req *raft.AppendEntriesRequest) (uint64, error)
 }
 
 func (s *scripted) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	term, err := s.answer(id, req)
+	term, err := s.respond(id, req)
 	resp.Term = term
 	return err
 }
 
 func accept(_ raft.ServerID, req *raft.AppendEntriesRequest) (uint64, error) { return req.Term, nil }
 
-func newScripted(self raft.ServerID, answer func(raft.ServerID, *raft.AppendEntriesRequest) (uint64, error)) *Transport {
-	return NewTransport(&scripted{inmem(self)[0], answer}, self)
+func newScripted(self raft.ServerID, respond func(raft.ServerID, *raft.AppendEntriesRequest) (uint64, error)) *Transport {
+	return NewTransport(&scripted{inmem(self)[0], respond}, self)
 }
 
 func send(tr *Transport, id raft.ServerID, term uint64) {
 	_ = tr.AppendEntries(id, raft.ServerAddress(id), &raft.AppendEntriesRequest{Term: term}, &raft.AppendEntriesResponse{})
 }
 
-// Confirmed tells whether WaitConfirmed would return at once.
+// Confirmed reports whether WaitConfirmed would succeed immediately.
 func (a *acks) Confirmed(term uint64, since time.Time, c raft.Configuration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.confirmed(term, since, c)
 }
 
-// TestVerifyLeaderCountsNonVoters: raft's own proof of leadership succeeds by the answer of a non-voter, while the
-// only other voter is gone and may be the leader of a new term by now (G5).
-func TestVerifyLeaderCountsNonVoters(t *testing.T) {
+// Raft's VerifyLeader succeeds on the response of a non-voter, although the only other voter is
+// unreachable and could be the leader of a new term. WaitConfirmed must not succeed (G5).
+func TestLeadershipCheckIgnoresNonVoters(t *testing.T) {
 	trs := inmem("a", "b", "n")
 	b, _ := newPeer(t, "b", trs[1]), newPeer(t, "n", trs[2])
 	tr := NewTransport(trs[0], "a")
@@ -54,17 +54,18 @@ func TestVerifyLeaderCountsNonVoters(t *testing.T) {
 	elect(t, r, b, "a", "a")
 	read := func(d time.Duration) error {
 		since := time.Now()
-		require.NoError(t, Await(within(t, patience), r.VerifyLeader()))
+		require.NoError(t, Await(within(t, testTimeout), r.VerifyLeader()))
 		return tr.WaitConfirmed(within(t, d), r.CurrentTerm(), since, func() raft.Configuration { return c })
 	}
-	require.NoError(t, read(patience))
-	b.set(silent)
-	require.ErrorIs(t, read(100*time.Millisecond), context.DeadlineExceeded, "bare raft says yes, the guard doesn't")
+	require.NoError(t, read(testTimeout))
+	b.set(neverRespond)
+	require.ErrorIs(t, read(100*time.Millisecond), context.DeadlineExceeded, "VerifyLeader succeeds, but WaitConfirmed must not")
 }
 
-// TestProofNeedsMessagesSentAfterTheRead: VerifyLeader takes any answer that comes after the read, the guard only
-// those to messages that were sent after it. The answer to an old message may have waited in a paused process (G5).
-func TestProofNeedsMessagesSentAfterTheRead(t *testing.T) {
+// VerifyLeader counts any response that arrives after a read begins, but the guard counts only
+// responses to RPCs sent after it. A response to an older RPC may have been queued while the
+// process was paused (G5).
+func TestLeadershipCheckRequiresRPCsSentAfterTheRead(t *testing.T) {
 	sent, release := make(chan struct{}, 1), make(chan struct{})
 	tr := newScripted("a", func(_ raft.ServerID, req *raft.AppendEntriesRequest) (uint64, error) {
 		sent <- struct{}{}
@@ -79,13 +80,13 @@ func TestProofNeedsMessagesSentAfterTheRead(t *testing.T) {
 	since := time.Now()
 	close(release)
 	<-done
-	require.True(t, tr.Confirmed(3, before, c), "for a read that came before the message it is a proof")
+	require.True(t, tr.Confirmed(3, before, c), "the RPC confirms a read that began before it was sent")
 	require.False(t, tr.Confirmed(3, since, c))
 	send(tr, "b", 3)
 	require.True(t, tr.Confirmed(3, since, c))
 }
 
-func TestConfirmed(t *testing.T) {
+func TestLeadershipCheckRequiresQuorumOfVoters(t *testing.T) {
 	five := voters("a", "b", "c", "d", "e")
 	observers := voters("a", "b", "c", "d", "e")
 	for _, i := range []int{3, 4} {
@@ -96,18 +97,18 @@ func TestConfirmed(t *testing.T) {
 		from          []raft.ServerID
 		want          bool
 	}{
-		"alone":                      {voters("a"), nil, true},
-		"one of two":                 {voters("a", "b"), nil, false},
-		"two of two":                 {voters("a", "b"), []raft.ServerID{"b"}, true},
-		"two of five":                {five, []raft.ServerID{"b"}, false},
-		"three of five":              {five, []raft.ServerID{"b", "e"}, true},
-		"the same one twice":         {five, []raft.ServerID{"b", "b"}, false},
-		"non-voters don't count":     {observers, []raft.ServerID{"d", "e"}, false},
-		"a voter beside them does":   {observers, []raft.ServerID{"d", "e", "c"}, true},
-		"not a voter itself":         {voters("b", "c"), []raft.ServerID{"b"}, false},
-		"not itself, but the others": {voters("b", "c"), []raft.ServerID{"b", "c"}, true},
-		"strangers don't count":      {voters("a", "b"), []raft.ServerID{"z"}, false},
-		"nobody votes":               {raft.Configuration{}, nil, false},
+		"single voter":             {voters("a"), nil, true},
+		"one of two":               {voters("a", "b"), nil, false},
+		"two of two":               {voters("a", "b"), []raft.ServerID{"b"}, true},
+		"two of five":              {five, []raft.ServerID{"b"}, false},
+		"three of five":            {five, []raft.ServerID{"b", "e"}, true},
+		"the same voter twice":     {five, []raft.ServerID{"b", "b"}, false},
+		"non-voters don't count":   {observers, []raft.ServerID{"d", "e"}, false},
+		"non-voters and one voter": {observers, []raft.ServerID{"d", "e", "c"}, true},
+		"leader is not a voter":    {voters("b", "c"), []raft.ServerID{"b"}, false},
+		"leader is not a voter, all voters respond": {voters("b", "c"), []raft.ServerID{"b", "c"}, true},
+		"non-members don't count":                   {voters("a", "b"), []raft.ServerID{"z"}, false},
+		"no voters":                                 {raft.Configuration{}, nil, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tr, since := newScripted("a", accept), time.Now().Add(-time.Nanosecond)
@@ -119,35 +120,35 @@ func TestConfirmed(t *testing.T) {
 	}
 }
 
-func TestProofIsForOneTerm(t *testing.T) {
-	var answered uint64
+func TestLeadershipCheckIsValidForOneTermOnly(t *testing.T) {
+	var responseTerm uint64
 	var failure error
-	tr := newScripted("a", func(raft.ServerID, *raft.AppendEntriesRequest) (uint64, error) { return answered, failure })
+	tr := newScripted("a", func(raft.ServerID, *raft.AppendEntriesRequest) (uint64, error) { return responseTerm, failure })
 	c, since := voters("a", "b"), time.Now().Add(-time.Nanosecond)
-	answered = 4
+	responseTerm = 4
 	send(tr, "b", 4)
 	require.True(t, tr.Confirmed(4, since, c))
 	require.False(t, tr.Confirmed(5, since, c), "not for a newer term")
-	answered = 5
+	responseTerm = 5
 	send(tr, "b", 5)
 	require.False(t, tr.Confirmed(4, since, c), "nor for an older one")
-	require.False(t, tr.Confirmed(4, since, voters("a")), "even alone")
+	require.False(t, tr.Confirmed(4, since, voters("a")), "even as the only voter")
 	send(tr, "b", 4)
 	require.True(t, tr.Confirmed(5, since, c), "a late message of an older term changes nothing")
 
 	failure = errors.New("unreachable")
 	since = time.Now()
 	send(tr, "b", 5)
-	require.False(t, tr.Confirmed(5, since, c), "no answer is no proof")
-	failure, answered = nil, 7
+	require.False(t, tr.Confirmed(5, since, c), "a failed RPC confirms nothing")
+	failure, responseTerm = nil, 7
 	send(tr, "b", 5)
-	require.False(t, tr.Confirmed(5, since, c), "an answer of a newer term is a refusal")
+	require.False(t, tr.Confirmed(5, since, c), "a response with a newer term is a rejection")
 	_, ok := tr.LastAck("b")
 	require.False(t, ok)
 }
 
-// TestProofIsStrict: nobody knows which of two things came first that happened at one tick of the clock.
-func TestProofIsStrict(t *testing.T) {
+// Two events with the same timestamp could have happened in either order.
+func TestLeadershipCheckIgnoresRPCWithSameTimestamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr, since := newScripted("a", accept), time.Now()
 		send(tr, "b", 3)
@@ -160,17 +161,17 @@ func TestProofIsStrict(t *testing.T) {
 
 func TestWaitConfirmed(t *testing.T) {
 	tr, c := newScripted("a", accept), voters("a", "b")
-	asked := make(chan struct{}, 16)
+	called := make(chan struct{}, 16)
 	wait := func(ctx context.Context, term uint64) <-chan error {
 		result := make(chan error, 1)
 		since := time.Now().Add(-time.Nanosecond)
 		go func() {
 			result <- tr.WaitConfirmed(ctx, term, since, func() raft.Configuration {
-				asked <- struct{}{}
+				called <- struct{}{}
 				return c
 			})
 		}()
-		<-asked
+		<-called
 		return result
 	}
 	proved := wait(context.Background(), 3)

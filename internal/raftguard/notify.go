@@ -5,26 +5,30 @@ import (
 	"sync"
 )
 
-// notifyBuffer is how many changes of leadership wait for the drain.
+// notifyBuffer is the number of leadership changes that the channel can buffer.
 const notifyBuffer = 16
 
-// Notify always drains raft's leadership channel: raft stands still while nobody reads it.
+// Notify continuously drains Raft's leadership channel, because Raft blocks when the channel is not
+// read.
 type Notify struct{ ch chan bool }
 
-// NewNotify makes a Notify for one raft.Config.
+// NewNotify returns a Notify for use with a single raft.Config.
 func NewNotify() *Notify { return &Notify{make(chan bool, notifyBuffer)} }
 
-// Chan is what raft.Config.NotifyCh should be.
+// Chan returns the channel to assign to raft.Config.NotifyCh.
 func (n *Notify) Chan() chan bool { return n.ch }
 
-// Run calls changed, one call at a time, until ctx ends. Changes that come during a call are folded: a leadership
-// that was lost and gained again meanwhile is told as lost, then gained; one that was gained and lost again isn't told.
-// It returns when the last call has. Nobody drains then: raft has room for a few more changes, and should stop too.
+// Run calls changed for leadership changes, one call at a time, until ctx is done. Changes that
+// arrive during a call are coalesced: losing and regaining leadership is reported as a loss
+// followed by a gain, while gaining and losing it again is not reported.
+//
+// Run returns after the last call has returned. The channel is then no longer drained and buffers
+// only a few more changes, so Raft should be shut down too.
 func (n *Notify) Run(ctx context.Context, changed func(leader bool)) {
 	latest := &latestChange{wake: make(chan struct{}, 1)}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { latest.tell(ctx, changed) })
+	wg.Go(func() { latest.deliver(ctx, changed) })
 	for {
 		select {
 		case leader := <-n.ch:
@@ -35,18 +39,18 @@ func (n *Notify) Run(ctx context.Context, changed func(leader bool)) {
 	}
 }
 
-// latestChange folds changes for a slow callback.
+// latestChange coalesces leadership changes while the callback is busy.
 type latestChange struct {
-	mu     sync.Mutex
-	leader bool
-	lost   bool // leadership was lost since the last call
-	fresh  bool
-	wake   chan struct{}
+	mu      sync.Mutex
+	leader  bool
+	lost    bool // leadership was lost since the last call
+	pending bool
+	wake    chan struct{}
 }
 
 func (l *latestChange) put(leader bool) {
 	l.mu.Lock()
-	l.leader, l.fresh = leader, true
+	l.leader, l.pending = leader, true
 	l.lost = l.lost || !leader
 	l.mu.Unlock()
 	select {
@@ -55,15 +59,15 @@ func (l *latestChange) put(leader bool) {
 	}
 }
 
-func (l *latestChange) take() (leader, lost, fresh bool) {
+func (l *latestChange) take() (leader, lost, pending bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	leader, lost, fresh = l.leader, l.lost, l.fresh
-	l.lost, l.fresh = false, false
-	return leader, lost, fresh
+	leader, lost, pending = l.leader, l.lost, l.pending
+	l.lost, l.pending = false, false
+	return leader, lost, pending
 }
 
-func (l *latestChange) tell(ctx context.Context, changed func(bool)) {
+func (l *latestChange) deliver(ctx context.Context, changed func(bool)) {
 	leading := false
 	for {
 		select {
@@ -71,8 +75,8 @@ func (l *latestChange) tell(ctx context.Context, changed func(bool)) {
 		case <-ctx.Done():
 			return
 		}
-		leader, lost, fresh := l.take()
-		if !fresh {
+		leader, lost, pending := l.take()
+		if !pending {
 			continue
 		}
 		if leading && lost || leading && leader {

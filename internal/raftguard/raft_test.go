@@ -17,30 +17,32 @@ import (
 )
 
 const (
-	patience = 30 * time.Second      // for what must happen
-	moment   = 10 * time.Millisecond // between two looks
+	testTimeout  = 30 * time.Second // maximum wait for an expected event
+	pollInterval = 10 * time.Millisecond
 )
 
-// longTimers is a time-out that never fires in a test; elections start by TimeoutNow.
+// longTimers is a timeout that never fires during a test. Tests start elections with TimeoutNow.
 const longTimers = time.Minute
 
-// halves runs a test without and with the guard.
-func halves(t *testing.T, test func(t *testing.T, guarded bool)) {
+// withAndWithoutGuard runs a test twice: on plain Raft to reproduce a fault, and with the guard
+// that prevents it.
+func withAndWithoutGuard(t *testing.T, test func(t *testing.T, guarded bool)) {
 	t.Run("bare", func(t *testing.T) { test(t, false) })
 	t.Run("guarded", func(t *testing.T) { test(t, true) })
 }
 
-// halvesInMemory is halves in synctest bubbles, for tests without a network: no timer is late however busy the machine is.
-func halvesInMemory(t *testing.T, test func(t *testing.T, guarded bool)) {
-	halves(t, func(t *testing.T, guarded bool) {
+// withAndWithoutGuardSynctest is like withAndWithoutGuard but runs in synctest bubbles, so timers
+// are exact even on a busy machine. The test must not use the network.
+func withAndWithoutGuardSynctest(t *testing.T, test func(t *testing.T, guarded bool)) {
+	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		synctest.Test(t, func(t *testing.T) {
-			t.Cleanup(func() { <-time.After(2 * longTimers) }) // last of all: who waits for a dead node gives up
+			t.Cleanup(func() { <-time.After(2 * longTimers) }) // runs last; lets RPCs to dead nodes time out
 			test(t, guarded)
 		})
 	})
 }
 
-// list is a state machine that keeps the data of every command. Its snapshot is the list.
+// list is a state machine that appends each command's data to a list. Its snapshot is that list.
 type list struct {
 	mu    sync.Mutex
 	items []string
@@ -93,7 +95,7 @@ func testConfig(id raft.ServerID, timers time.Duration) *raft.Config {
 	return c
 }
 
-// voters is a configuration in which the address of each node is its id.
+// voters returns a configuration in which each node's address equals its ID.
 func voters(ids ...raft.ServerID) (c raft.Configuration) {
 	for _, id := range ids {
 		c.Servers = append(c.Servers, raft.Server{ID: id, Address: raft.ServerAddress(id)})
@@ -105,7 +107,8 @@ func header(id raft.ServerID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id), Addr: []byte(id)}
 }
 
-// fill stores the entries from..to of a term as commands; entry 1 is the configuration.
+// fill stores entries from..to with the given term. Entry 1 holds the configuration; the others are
+// commands.
 func fill(t *testing.T, logs raft.LogStore, c raft.Configuration, term, from, to uint64, data string) {
 	t.Helper()
 	for i := from; i <= to; i++ {
@@ -117,7 +120,7 @@ func fill(t *testing.T, logs raft.LogStore, c raft.Configuration, term, from, to
 	}
 }
 
-// node is one real raft node; what isn't set is in memory.
+// node holds the parts of a real Raft node. newNode defaults to in-memory stores.
 type node struct {
 	config    *raft.Config
 	machine   *list
@@ -145,20 +148,21 @@ func (n *node) start(t *testing.T) *raft.Raft {
 	return r
 }
 
-// stop waits a little for the end of a node: in the bare halves it may never come.
+// stop shuts down a node and waits at most 1 s, because an unguarded node may never finish shutting
+// down.
 func stop(r *raft.Raft) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = Await(ctx, r.Shutdown())
 }
 
-// peer stands for another node. It grants every vote and accepts every entry, or does what handle says.
+// peer is a fake remote node. It grants every vote and accepts every entry, unless handle is set.
 type peer struct {
 	Inner
 	id raft.ServerID
 
 	mu     sync.Mutex
-	handle func(raft.RPC) // nil for agree
+	handle func(raft.RPC) // nil means acceptAll
 }
 
 func newPeer(t *testing.T, id raft.ServerID, inner Inner) *peer {
@@ -168,7 +172,7 @@ func newPeer(t *testing.T, id raft.ServerID, inner Inner) *peer {
 		for {
 			select {
 			case rpc := <-inner.Consumer():
-				p.answer(rpc)
+				p.serve(rpc)
 			case <-done:
 				return
 			}
@@ -184,20 +188,20 @@ func (p *peer) set(handle func(raft.RPC)) {
 	p.handle = handle
 }
 
-func (p *peer) answer(rpc raft.RPC) {
+func (p *peer) serve(rpc raft.RPC) {
 	p.mu.Lock()
 	handle := p.handle
 	p.mu.Unlock()
 	if handle == nil {
-		handle = agree
+		handle = acceptAll
 	}
 	handle(rpc)
 }
 
-// silent never answers.
-func silent(raft.RPC) {}
+// neverRespond is an RPC handler that simulates an unresponsive node.
+func neverRespond(raft.RPC) {}
 
-func agree(rpc raft.RPC) {
+func acceptAll(rpc raft.RPC) {
 	h := raft.RPCHeader{ProtocolVersion: 3}
 	switch c := rpc.Command.(type) {
 	case *raft.RequestVoteRequest:
@@ -212,7 +216,8 @@ func agree(rpc raft.RPC) {
 	}
 }
 
-// inmem makes transports in memory that reach each other. Who gets no answer waits for as long as a test may take.
+// inmem returns in-memory transports that are connected to each other. Their RPC timeout is
+// longTimers.
 func inmem(ids ...raft.ServerID) []*raft.InmemTransport {
 	var all []*raft.InmemTransport
 	for _, id := range ids {
@@ -227,16 +232,17 @@ func inmem(ids ...raft.ServerID) []*raft.InmemTransport {
 	return all
 }
 
-// elect lets a peer tell a node to stand for election, and waits until it has committed an entry as the leader.
+// elect makes peer p send TimeoutNow to a node, and waits until that node is the leader and has
+// committed an entry.
 func elect(t *testing.T, r *raft.Raft, p *peer, id raft.ServerID, at raft.ServerAddress) {
 	t.Helper()
 	last := r.LastIndex()
 	req := &raft.TimeoutNowRequest{RPCHeader: header(p.id)}
 	require.NoError(t, p.TimeoutNow(id, at, req, &raft.TimeoutNowResponse{}))
-	require.Eventually(t, func() bool { return r.State() == raft.Leader && r.CommitIndex() > last }, patience, moment)
+	require.Eventually(t, func() bool { return r.State() == raft.Leader && r.CommitIndex() > last }, testTimeout, pollInterval)
 }
 
-// within is a context that ends soon enough for what shouldn't happen.
+// within returns a context that times out after d.
 func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	t.Cleanup(cancel)

@@ -6,8 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SetApplied tells the transport how to learn what raft has applied, so that messages which come late can't take it back. It
-// must be called as soon as raft has started, before other nodes can send anything.
+// SetApplied sets the function that returns Raft's applied index, which the transport uses to keep
+// delayed RPCs from rolling back the state. It must be called right after Raft starts, before other
+// nodes can send RPCs.
 func (t *Transport) SetApplied(index func() uint64) { t.applied.Store(&index) }
 
 func (t *Transport) lastApplied() uint64 {
@@ -17,19 +18,21 @@ func (t *Transport) lastApplied() uint64 {
 	return 0
 }
 
-// Consumer hands messages to raft, without what this node has applied already.
+// Consumer returns the channel on which Raft receives RPCs. Entries and snapshots that this node
+// has already applied are filtered out.
 func (t *Transport) Consumer() <-chan raft.RPC {
 	t.once.Do(func() { go t.forward() })
 	return t.consumer
 }
 
-// Close implements raft.WithClose. It ends the goroutine that Consumer started.
+// Close implements raft.WithClose. It stops the goroutine that Consumer started.
 func (t *Transport) Close() error {
-	t.end.Do(func() { close(t.closed) })
+	t.closeOnce.Do(func() { close(t.closed) })
 	return t.Inner.Close()
 }
 
-// forward runs until Close: the inner transport never closes its channel.
+// forward passes incoming RPCs to Raft until Close is called. The inner transport never closes its
+// channel.
 func (t *Transport) forward() {
 	for {
 		select {
@@ -46,51 +49,56 @@ func (t *Transport) forward() {
 func (t *Transport) receive(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		t.confirmed(raft.ServerID(req.ID), req.LeaderCommitIndex) // a leader calls committed what it has stored
-		rpc.Command = t.news(req)
+		// A leader only reports commits that are on its disk.
+		t.onConfirmed(raft.ServerID(req.ID), req.LeaderCommitIndex)
+		rpc.Command = t.trimApplied(req)
 	case *raft.InstallSnapshotRequest:
-		if t.late(req) {
-			go drop(rpc, req.Term) // other messages don't wait for the rest of it
+		if t.isStaleSnapshot(req) {
+			go discardSnapshot(rpc, req.Term) // do not block other RPCs while draining it
 			return
 		}
 		if t.filter != nil {
 			rpc.Reader = t.filter(rpc.Reader)
 		}
 	}
-	t.hand(rpc)
+	t.deliver(rpc)
 }
 
-func (t *Transport) hand(rpc raft.RPC) {
+func (t *Transport) deliver(rpc raft.RPC) {
 	select {
 	case t.consumer <- rpc:
 	case <-t.closed:
-		rpc.Respond(nil, raft.ErrTransportShutdown) // the channel has room for the one answer
+		rpc.Respond(nil, raft.ErrTransportShutdown) // never blocks: the response channel is buffered
 	}
 }
 
-// news leaves out of a message what is applied, and the comparison with the entry before it when that one is applied. Raft
-// would look both up in the log, where they may be compacted away, or contradict the snapshot that was installed over them;
-// it would refuse the message, and every later one. Whoever leads has the entries that were applied here.
-func (t *Transport) news(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+// trimApplied removes already applied entries from a request, and disables the consistency check on
+// the previous entry if that entry is applied too. Raft would look these entries up in its log,
+// where they may have been compacted or may conflict with a snapshot installed over them. It would
+// then reject this request and every later one. Skipping them is safe because every leader has all
+// entries that this node has applied.
+func (t *Transport) trimApplied(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	applied := t.lastApplied()
 	if applied < req.PrevLogEntry {
 		return req
 	}
-	rest := *req // an in-memory transport shares the request with its sender
-	rest.PrevLogEntry, rest.PrevLogTerm = 0, 0
-	rest.Entries = req.Entries[min(applied-req.PrevLogEntry, uint64(len(req.Entries))):]
-	return &rest
+	trimmed := *req // copy: the in-memory transport shares req with the sender
+	trimmed.PrevLogEntry, trimmed.PrevLogTerm = 0, 0
+	trimmed.Entries = req.Entries[min(applied-req.PrevLogEntry, uint64(len(req.Entries))):]
+	return &trimmed
 }
 
-// late tells whether all that a snapshot holds is applied. Raft would install it all the same, and take the state back. It
-// first gets a heartbeat in place of the snapshot: its answer says whether it follows this leader, and comes when it has done
-// with every message before.
-func (t *Transport) late(req *raft.InstallSnapshotRequest) bool {
-	answer := make(chan raft.RPCResponse, 1)
-	beat := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}
-	t.hand(raft.RPC{Command: beat, RespChan: answer})
+// isStaleSnapshot reports whether this node has already applied everything in a snapshot. Raft
+// would install the snapshot anyway and roll back the state.
+//
+// It first sends Raft a heartbeat with the snapshot's term. The response shows whether Raft accepts
+// the sender as leader, and arrives only after Raft has processed all earlier RPCs.
+func (t *Transport) isStaleSnapshot(req *raft.InstallSnapshotRequest) bool {
+	response := make(chan raft.RPCResponse, 1)
+	heartbeat := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}
+	t.deliver(raft.RPC{Command: heartbeat, RespChan: response})
 	select {
-	case a := <-answer:
+	case a := <-response:
 		r, ok := a.Response.(*raft.AppendEntriesResponse)
 		return ok && r.Success && req.LastLogIndex <= t.lastApplied()
 	case <-t.closed:
@@ -98,9 +106,10 @@ func (t *Transport) late(req *raft.InstallSnapshotRequest) bool {
 	}
 }
 
-// drop reads a snapshot to its end and answers as if it had been installed: the leader goes on behind it, and would send it
-// again after anything else.
-func drop(rpc raft.RPC, term uint64) {
-	_, _ = io.Copy(io.Discard, rpc.Reader) // a connection that breaks takes the answer with it
+// discardSnapshot drains a snapshot and responds as if it had been installed, so that the leader
+// continues with the entries after it. Any other response would make the leader resend the
+// snapshot.
+func discardSnapshot(rpc raft.RPC, term uint64) {
+	_, _ = io.Copy(io.Discard, rpc.Reader) // if the connection breaks, the response is lost too
 	rpc.Respond(&raft.InstallSnapshotResponse{Term: term, Success: true}, nil)
 }

@@ -8,28 +8,29 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// replaced is a transport with connections to a process that has been replaced since.
-type replaced struct {
+// staleConnTransport simulates pooled connections to a peer that has restarted: the first
+// staleConns requests fail.
+type staleConnTransport struct {
 	*raft.InmemTransport
-	ended, asked int
+	staleConns, attempts int
 }
 
-func (r *replaced) RequestVote(_ raft.ServerID, _ raft.ServerAddress, _ *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if r.asked++; r.asked <= r.ended {
+func (r *staleConnTransport) RequestVote(_ raft.ServerID, _ raft.ServerAddress, _ *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	if r.attempts++; r.attempts <= r.staleConns {
 		return io.EOF
 	}
 	resp.Granted = true
 	return nil
 }
 
-func TestVoteIsAskedForPastEndedConnections(t *testing.T) {
+func TestVoteRequestIsRetriedOnStaleConnections(t *testing.T) {
 	_, inner := raft.NewInmemTransport("n1")
-	for ended, granted := range map[int]bool{0: true, 3: true, 99: false} {
-		r := &replaced{InmemTransport: inner, ended: ended}
+	for staleConns, granted := range map[int]bool{0: true, 3: true, 99: false} {
+		r := &staleConnTransport{InmemTransport: inner, staleConns: staleConns}
 		var resp raft.RequestVoteResponse
 		err := NewTransport(r, "n1").RequestVote("n2", "n2", &raft.RequestVoteRequest{}, &resp)
 		require.Equal(t, granted, resp.Granted)
 		require.Equal(t, granted, err == nil)
-		require.LessOrEqual(t, r.asked, maxKept)
+		require.LessOrEqual(t, r.attempts, maxVoteAttempts)
 	}
 }

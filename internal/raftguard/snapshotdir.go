@@ -16,20 +16,21 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// Names in the folder of a snapshot. The checksum is of the description; raft has one of the state.
+// File and directory names in the snapshot store. snapshotSum holds the checksum of the metadata;
+// Raft has its own checksum for the state.
 const (
-	snapshotsFolder     = "snapshots"
-	snapshotDescription = "meta.json"
-	snapshotState       = "state.bin"
-	snapshotSum         = "meta.sum"
-	unfinished          = ".tmp"
+	snapshotsDir     = "snapshots"
+	snapshotMetadata = "meta.json"
+	snapshotState    = "state.bin"
+	snapshotSum      = "meta.sum"
+	unfinishedSuffix = ".tmp"
 )
 
-// PrepareSnapshotDir removes what crashes have left of unfinished snapshots, and takes the folders that raft makes
-// readable by everybody back to their owner. Dir is what raft.NewFileSnapshotStore is given next; the snapshots are in
-// a folder below it.
+// PrepareSnapshotDir removes unfinished snapshots left by a crash, and restricts the snapshot
+// directories, which Raft creates world-readable, to their owner. dir is the directory that the
+// caller then passes to raft.NewFileSnapshotStore; the snapshots are in a subdirectory.
 func PrepareSnapshotDir(dir string) error {
-	snapshots := filepath.Join(dir, snapshotsFolder)
+	snapshots := filepath.Join(dir, snapshotsDir)
 	if err := os.MkdirAll(snapshots, 0o700); err != nil {
 		return err
 	}
@@ -42,7 +43,7 @@ func PrepareSnapshotDir(dir string) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(snapshots, e.Name())
-		if strings.HasSuffix(e.Name(), unfinished) {
+		if strings.HasSuffix(e.Name(), unfinishedSuffix) {
 			err = os.RemoveAll(path)
 		} else if e.IsDir() {
 			err = os.Chmod(path, 0o700)
@@ -54,54 +55,57 @@ func PrepareSnapshotDir(dir string) error {
 	return nil
 }
 
-// VerifySnapshots reads the descriptions of all snapshots, before raft does. Raft's store leaves out of its list, without a
-// word, every folder whose description is missing, isn't JSON or names an unknown version, and orders the others by what they
-// say of themselves: a node would go on from an older snapshot, though the log between the two is gone.
+// VerifySnapshots validates the metadata of all snapshots, and must run before Raft reads them.
+// Raft's store silently skips a snapshot whose metadata is missing, is not JSON or has an unknown
+// version, and sorts the rest by unverified metadata. A node could then start from an older
+// snapshot even though the log entries after it are gone.
 //
-// The name of a folder tells how far its snapshot goes. What can't be read is removed when a newer snapshot or the log has all of
-// it, as after a crash while raft removed an old one; otherwise the error is a *DamagedError.
+// The index of a corrupt snapshot is taken from its directory name. The snapshot is removed if a
+// newer snapshot or the log covers that index, as happens after a crash while Raft was removing an
+// old snapshot. Otherwise VerifySnapshots returns a *DamagedError.
 func VerifySnapshots(dir string, logs raft.LogStore) error {
-	entries, err := os.ReadDir(filepath.Join(dir, snapshotsFolder))
+	entries, err := os.ReadDir(filepath.Join(dir, snapshotsDir))
 	if err != nil {
 		return err
 	}
 	var readable uint64
-	damaged := map[*DamagedError]uint64{}
+	corrupt := map[*DamagedError]uint64{}
 	for _, e := range entries {
-		at, ok := placeOf(e.Name())
+		at, ok := parseSnapshotName(e.Name())
 		if !ok || !e.IsDir() {
 			continue
 		}
-		var wrong *DamagedError
-		switch err := verifySnapshot(filepath.Join(dir, snapshotsFolder, e.Name()), at); {
+		var corruptErr *DamagedError
+		switch err := verifySnapshot(filepath.Join(dir, snapshotsDir, e.Name()), at); {
 		case err == nil:
 			readable = max(readable, at.index)
-		case errors.As(err, &wrong):
-			damaged[wrong] = at.index
+		case errors.As(err, &corruptErr):
+			corrupt[corruptErr] = at.index
 		default:
 			return err
 		}
 	}
-	for wrong, index := range damaged {
-		if known, err := reaches(logs, readable, index); err != nil || !known {
-			return errors.Join(err, wrong)
+	for corruptErr, index := range corrupt {
+		if covered, err := covers(logs, readable, index); err != nil || !covered {
+			return errors.Join(err, corruptErr)
 		}
-		if err := os.RemoveAll(wrong.What); err != nil {
+		if err := os.RemoveAll(corruptErr.What); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// placeOf reads the name that raft gives to a snapshot: term, index and time.
-func placeOf(name string) (at position, ok bool) {
+// parseSnapshotName parses a snapshot directory name, which Raft formats as term-index-timestamp.
+func parseSnapshotName(name string) (at position, ok bool) {
 	var ms uint64
 	n, _ := fmt.Sscanf(name, "%d-%d-%d", &at.term, &at.index, &ms)
 	return at, n == 3 && name == fmt.Sprintf("%d-%d-%d", at.term, at.index, ms)
 }
 
-// reaches tells whether a snapshot up to one index, with the log behind it, has everything up to another.
-func reaches(logs raft.LogStore, snapshot, index uint64) (bool, error) {
+// covers reports whether a snapshot at index snapshot, together with the log after it, contains all
+// entries up to index.
+func covers(logs raft.LogStore, snapshot, index uint64) (bool, error) {
 	first, err := logs.FirstIndex()
 	if err != nil {
 		return false, err
@@ -110,47 +114,47 @@ func reaches(logs raft.LogStore, snapshot, index uint64) (bool, error) {
 	return index <= snapshot || first > 0 && first <= snapshot+1 && last >= index, err
 }
 
-// verifySnapshot reads the description in a folder.
-func verifySnapshot(folder string, at position) error {
-	text, err := os.ReadFile(filepath.Join(folder, snapshotDescription))
+// verifySnapshot validates the metadata of the snapshot in dir.
+func verifySnapshot(dir string, at position) error {
+	text, err := os.ReadFile(filepath.Join(dir, snapshotMetadata))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &DamagedError{folder, "missing snapshot metadata"}
+		return &DamagedError{dir, "missing snapshot metadata"}
 	} else if err != nil {
 		return err
 	}
-	sum, err := os.ReadFile(filepath.Join(folder, snapshotSum))
+	sum, err := os.ReadFile(filepath.Join(dir, snapshotSum))
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // of a version that made none, or the process ended before it was made
+	case errors.Is(err, fs.ErrNotExist): // written by an older version, or interrupted by a crash
 	case err != nil:
 		return err
-	case string(sum) != string(sumOfDescription(text)):
-		return &DamagedError{folder, "snapshot metadata checksum mismatch"}
+	case string(sum) != string(sumOfMetadata(text)):
+		return &DamagedError{dir, "snapshot metadata checksum mismatch"}
 	}
 	var meta raft.SnapshotMeta
 	if err := json.Unmarshal(text, &meta); err != nil {
-		return &DamagedError{folder, "cannot parse snapshot metadata: " + err.Error()}
+		return &DamagedError{dir, "cannot parse snapshot metadata: " + err.Error()}
 	}
-	if meta.ID != filepath.Base(folder) || at != (position{meta.Index, meta.Term}) || meta.Version != raft.SnapshotVersionMax || len(meta.Configuration.Servers) == 0 {
-		return &DamagedError{folder, "metadata does not match the snapshot"}
+	if meta.ID != filepath.Base(dir) || at != (position{meta.Index, meta.Term}) || meta.Version != raft.SnapshotVersionMax || len(meta.Configuration.Servers) == 0 {
+		return &DamagedError{dir, "metadata does not match the snapshot"}
 	}
 	return nil
 }
 
-func sumOfDescription(text []byte) []byte {
+func sumOfMetadata(text []byte) []byte {
 	return appendSum(nil, xxhash.Sum64(text))
 }
 
-// CheckedSnapshots gives the description of each snapshot a checksum, which VerifySnapshots compares: the members of the cluster
-// stand in it.
+// CheckedSnapshots adds a checksum to each snapshot's metadata, which includes the cluster
+// membership. VerifySnapshots verifies the checksum.
 type CheckedSnapshots struct {
 	raft.SnapshotStore
 	dir  string
 	free func(dir string) (bytes uint64, err error)
 }
 
-// NewCheckedSnapshots wraps the store that raft.NewFileSnapshotStore made for dir.
+// NewCheckedSnapshots wraps the store that raft.NewFileSnapshotStore returned for dir.
 func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots {
-	return &CheckedSnapshots{inner, filepath.Join(dir, snapshotsFolder), freeSpace}
+	return &CheckedSnapshots{inner, filepath.Join(dir, snapshotsDir), freeSpace}
 }
 
 // Create implements raft.SnapshotStore.
@@ -162,21 +166,24 @@ func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, me
 	return &checkedSink{SnapshotSink: sink, store: c}, nil
 }
 
-// removeUnfinished removes what raft's store leaves of a snapshot when the disk is full.
+// removeUnfinished removes the partial snapshots that Raft's store leaves behind when the disk is
+// full.
 func (c *CheckedSnapshots) removeUnfinished(pattern string) error {
-	folders, err := filepath.Glob(filepath.Join(c.dir, pattern+unfinished))
-	for _, f := range folders {
+	dirs, err := filepath.Glob(filepath.Join(c.dir, pattern+unfinishedSuffix))
+	for _, f := range dirs {
 		err = errors.Join(err, os.RemoveAll(f))
 	}
 	return err
 }
 
-// syncEvery is how many bytes of a snapshot are written before they are synced. All at once, in the end, would keep the syncs of the log waiting.
+// syncEvery is the number of snapshot bytes written between fsyncs. A single large fsync at the end
+// would delay the log's fsyncs.
 const syncEvery = 4 << 20
 
-// spareSpace is what a snapshot leaves free for the log: two files of it. The node ends when it can't write its log. Small snapshots may take
-// the last bytes, since the log shrinks by them.
-const spareSpace = 2 * segmentSize
+// logReserveBytes is the disk space that a snapshot must leave free for the log, because the node
+// exits if it cannot write its log. Small snapshots are exempt, since they allow the log to be
+// compacted.
+const logReserveBytes = 2 * segmentSize
 
 type checkedSink struct {
 	raft.SnapshotSink
@@ -193,13 +200,13 @@ func (s *checkedSink) Write(b []byte) (int, error) {
 		return n, err
 	}
 	s.unsynced = 0
-	if free, err := s.store.free(s.store.dir); err != nil || free < spareSpace {
-		return n, errors.Join(err, fmt.Errorf("the snapshot would fill the disk: %d MiB free, %d MiB reserved for the log", free>>20, spareSpace>>20))
+	if free, err := s.store.free(s.store.dir); err != nil || free < logReserveBytes {
+		return n, errors.Join(err, fmt.Errorf("the snapshot would fill the disk: %d MiB free, %d MiB reserved for the log", free>>20, logReserveBytes>>20))
 	}
-	return n, syncFile(filepath.Join(s.store.dir, s.ID()+unfinished, snapshotState))
+	return n, syncFile(filepath.Join(s.store.dir, s.ID()+unfinishedSuffix, snapshotState))
 }
 
-// syncFile syncs what any descriptor has written to a file.
+// syncFile fsyncs the named file, including data written through other file descriptors.
 func syncFile(name string) error {
 	f, err := os.Open(name)
 	if err != nil {
@@ -208,7 +215,7 @@ func syncFile(name string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// Close implements io.Closer. Raft closes a sink twice.
+// Close implements io.Closer. It is idempotent because Raft closes a sink twice.
 func (s *checkedSink) Close() error {
 	s.closed.Do(func() { s.err = s.close() })
 	return s.err
@@ -219,15 +226,16 @@ func (s *checkedSink) Cancel() error {
 	return errors.Join(s.SnapshotSink.Cancel(), s.store.removeUnfinished(s.ID()))
 }
 
-// close adds the checksum when raft has written the description, which it does last.
+// close closes the inner sink, which writes the metadata as its last step, and then writes the
+// metadata's checksum.
 func (s *checkedSink) close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
 	}
-	folder := filepath.Join(s.store.dir, s.ID())
-	text, err := os.ReadFile(filepath.Join(folder, snapshotDescription))
+	dir := filepath.Join(s.store.dir, s.ID())
+	text, err := os.ReadFile(filepath.Join(dir, snapshotMetadata))
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(folder, snapshotSum), sumOfDescription(text))
+	return durable.WriteFile(filepath.Join(dir, snapshotSum), sumOfMetadata(text))
 }

@@ -13,16 +13,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestPrepareSnapshotDir: bare raft leaves the folders of unfinished snapshots where they are, readable by everybody.
+// Without the guard, Raft leaves the directories of unfinished snapshots on disk, and all snapshot
+// directories are world-readable.
 func TestPrepareSnapshotDir(t *testing.T) {
 	dir := t.TempDir()
-	require.NoError(t, PrepareSnapshotDir(dir), "a new folder")
+	require.NoError(t, PrepareSnapshotDir(dir), "a new directory")
 	require.NoError(t, os.Chmod(filepath.Join(dir, "snapshots"), 0o755))
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
 	require.NoError(t, err)
 	persist(t, store, 10, 1)
-	_ = sink(t, store, 20, 1) // the process dies here
-	require.Equal(t, []fs.FileMode{0o755, 0o755}, modes(t, dir), "the fault shows")
+	_ = sink(t, store, 20, 1) // simulate a crash during a snapshot
+	require.Equal(t, []fs.FileMode{0o755, 0o755}, modes(t, dir), "fault reproduced")
 
 	require.NoError(t, PrepareSnapshotDir(dir))
 	require.Equal(t, []fs.FileMode{0o700}, modes(t, dir))
@@ -35,7 +36,7 @@ func TestPrepareSnapshotDir(t *testing.T) {
 	require.Equal(t, uint64(10), list[0].Index)
 }
 
-// modes returns the permissions of the folders of snapshots.
+// modes returns the permissions of the snapshot directories.
 func modes(t *testing.T, dir string) (all []fs.FileMode) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Join(dir, "snapshots"))
@@ -48,27 +49,27 @@ func modes(t *testing.T, dir string) (all []fs.FileMode) {
 	return all
 }
 
-// newest is the place of the second of the snapshots that twoSnapshots makes.
+// newest is the position of the second snapshot that twoSnapshots creates.
 var newest = position{20, 2}
 
-// twoSnapshots makes a store with an older and a newer snapshot, and returns the folder of the newer one.
-func twoSnapshots(t *testing.T, summed bool) (dir, folder string, store raft.SnapshotStore) {
+// twoSnapshots creates a store with two snapshots. newestDir is the directory of the newer one.
+func twoSnapshots(t *testing.T, checksummed bool) (dir, newestDir string, store raft.SnapshotStore) {
 	t.Helper()
 	dir = t.TempDir()
 	require.NoError(t, PrepareSnapshotDir(dir))
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
 	require.NoError(t, err)
-	if summed {
+	if checksummed {
 		store = NewCheckedSnapshots(store, dir)
 	}
 	persist(t, store, 10, 1)
 	persist(t, store, newest.index, newest.term)
 	list, err := store.List()
 	require.NoError(t, err)
-	return dir, filepath.Join(dir, snapshotsFolder, list[0].ID), store
+	return dir, filepath.Join(dir, snapshotsDir, list[0].ID), store
 }
 
-// logFrom is a log with the entries first..last.
+// logFrom returns a log with the entries first..last.
 func logFrom(t *testing.T, first, last uint64) raft.LogStore {
 	t.Helper()
 	s := raft.NewInmemStore()
@@ -76,29 +77,30 @@ func logFrom(t *testing.T, first, last uint64) raft.LogStore {
 	return s
 }
 
-// TestDamagedDescription: raft takes the older snapshot and says nothing, or believes what the newer one says of itself (G2).
-func TestDamagedDescription(t *testing.T) {
+// Without the guard, Raft silently falls back to the older snapshot, or trusts the newer one's
+// corrupt metadata (G2).
+func TestCorruptSnapshotMetadataIsDetected(t *testing.T) {
 	replace := func(from, to string) func(string) string {
 		return func(text string) string { return strings.Replace(text, from, to, 1) }
 	}
 	for name, c := range map[string]struct {
-		damage func(string) string
-		passes bool // raft takes the newer snapshot all the same
-		summed bool // only the checksum tells
+		damage        func(string) string
+		raftAccepts   bool // Raft still uses the newer snapshot
+		needsChecksum bool // only the checksum detects the corruption
 	}{
-		"no JSON":            {damage: replace("{", "[")},
-		"empty":              {damage: func(string) string { return "" }},
-		"cut off":            {damage: func(text string) string { return text[:len(text)/2] }},
-		"unknown version":    {damage: replace(`"Version":1`, `"Version":9`)},
-		"an earlier term":    {damage: replace(`"Term":2`, `"Term":0`)},
-		"a later index":      {damage: replace(`"Index":20`, `"Index":90`), passes: true},
-		"no members":         {damage: replace(`"Configuration"`, `"Conbiguration"`), passes: true},
-		"another member":     {damage: replace(`"ID":"f"`, `"ID":"g"`), passes: true, summed: true},
-		"a voter that isn't": {damage: replace(`"Suffrage":0`, `"Suffrage":1`), passes: true, summed: true},
+		"no JSON":                        {damage: replace("{", "[")},
+		"empty":                          {damage: func(string) string { return "" }},
+		"truncated":                      {damage: func(text string) string { return text[:len(text)/2] }},
+		"unknown version":                {damage: replace(`"Version":1`, `"Version":9`)},
+		"an earlier term":                {damage: replace(`"Term":2`, `"Term":0`)},
+		"a later index":                  {damage: replace(`"Index":20`, `"Index":90`), raftAccepts: true},
+		"no members":                     {damage: replace(`"Configuration"`, `"Conbiguration"`), raftAccepts: true},
+		"another member":                 {damage: replace(`"ID":"f"`, `"ID":"g"`), raftAccepts: true, needsChecksum: true},
+		"a voter changed to a non-voter": {damage: replace(`"Suffrage":0`, `"Suffrage":1`), raftAccepts: true, needsChecksum: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir, folder, store := twoSnapshots(t, c.summed)
-			path := filepath.Join(folder, snapshotDescription)
+			dir, newestDir, store := twoSnapshots(t, c.needsChecksum)
+			path := filepath.Join(newestDir, snapshotMetadata)
 			text, err := os.ReadFile(path)
 			require.NoError(t, err)
 			changed := c.damage(string(text))
@@ -106,19 +108,19 @@ func TestDamagedDescription(t *testing.T) {
 			require.NoError(t, os.WriteFile(path, []byte(changed), 0o600))
 
 			list, err := store.List()
-			require.NoError(t, err, "the fault shows")
-			require.Equal(t, c.passes, list[0].Index != 10, "the fault shows")
+			require.NoError(t, err, "fault reproduced")
+			require.Equal(t, c.raftAccepts, list[0].Index != 10, "fault reproduced")
 
 			compacted := logFrom(t, 21, 25)
 			var damaged *DamagedError
 			require.ErrorAs(t, VerifySnapshots(dir, compacted), &damaged)
 			require.ErrorAs(t, VerifySnapshots(dir, raft.NewInmemStore()), &damaged)
-			require.Equal(t, folder, damaged.What)
+			require.Equal(t, newestDir, damaged.What)
 			require.ErrorAs(t, VerifySnapshots(dir, logFrom(t, 11, 19)), &damaged, "one entry is missing")
-			require.DirExists(t, folder)
+			require.DirExists(t, newestDir)
 
 			require.NoError(t, VerifySnapshots(dir, logFrom(t, 11, 20)), "the log has everything")
-			require.NoDirExists(t, folder)
+			require.NoDirExists(t, newestDir)
 			list, err = store.List()
 			require.NoError(t, err)
 			require.Len(t, list, 1)
@@ -126,36 +128,38 @@ func TestDamagedDescription(t *testing.T) {
 	}
 }
 
-// TestMissingDescription: raft was removing an old snapshot when the process ended, or the newest one has lost it.
-func TestMissingDescription(t *testing.T) {
-	dir, folder, store := twoSnapshots(t, true)
+// An old snapshot without metadata is left by a crash during its removal, and is deleted. For the
+// newest snapshot, missing metadata is corruption.
+func TestMissingMetadataIsAnErrorOnlyForNewestSnapshot(t *testing.T) {
+	dir, newestDir, store := twoSnapshots(t, true)
 	require.NoError(t, VerifySnapshots(dir, raft.NewInmemStore()))
 	list, err := store.List()
 	require.NoError(t, err)
-	older := filepath.Join(dir, snapshotsFolder, list[1].ID)
-	require.NoError(t, os.Remove(filepath.Join(older, snapshotDescription)))
+	older := filepath.Join(dir, snapshotsDir, list[1].ID)
+	require.NoError(t, os.Remove(filepath.Join(older, snapshotMetadata)))
 	require.NoError(t, VerifySnapshots(dir, raft.NewInmemStore()))
 	require.NoDirExists(t, older)
 
-	require.NoError(t, os.Remove(filepath.Join(folder, snapshotDescription)))
+	require.NoError(t, os.Remove(filepath.Join(newestDir, snapshotMetadata)))
 	var damaged *DamagedError
 	require.ErrorAs(t, VerifySnapshots(dir, raft.NewInmemStore()), &damaged)
 }
 
-// TestSnapshotLostWhileRunning: a leader would send the older snapshot for ever, since its log doesn't follow it.
-func TestSnapshotLostWhileRunning(t *testing.T) {
-	halves(t, func(t *testing.T, guarded bool) {
-		_, folder, store := twoSnapshots(t, true)
+// Without the guard, a leader would send the older snapshot forever, because its log does not
+// continue from that snapshot.
+func TestListFailsWhenNewestSnapshotDisappears(t *testing.T) {
+	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
+		_, newestDir, store := twoSnapshots(t, true)
 		if guarded {
 			guard, err := NewSnapshotGuard(raft.NewInmemStore(), store)
 			require.NoError(t, err)
 			store = guard.Snapshots()
 		}
-		require.NoError(t, os.Remove(filepath.Join(folder, snapshotDescription)))
+		require.NoError(t, os.Remove(filepath.Join(newestDir, snapshotMetadata)))
 		list, err := store.List()
 		if !guarded {
 			require.NoError(t, err)
-			require.Equal(t, uint64(10), list[0].Index, "the fault shows")
+			require.Equal(t, uint64(10), list[0].Index, "fault reproduced")
 			return
 		}
 		var damaged *DamagedError
@@ -163,45 +167,47 @@ func TestSnapshotLostWhileRunning(t *testing.T) {
 	})
 }
 
-// crammed is a store on a full disk: raft's own leaves the folder of a snapshot where it is, when its buffer can't be written.
-type crammed struct{ raft.SnapshotStore }
+// fullDiskStore simulates Raft's snapshot store on a full disk, where a failed flush leaves the
+// snapshot's directory behind.
+type fullDiskStore struct{ raft.SnapshotStore }
 
-type crammedSink struct{ raft.SnapshotSink }
+type fullDiskSink struct{ raft.SnapshotSink }
 
-var errCrammed = errors.New("no space left on device")
+var errDiskFull = errors.New("no space left on device")
 
-func (c crammed) Create(v raft.SnapshotVersion, index, term uint64, m raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (c fullDiskStore) Create(v raft.SnapshotVersion, index, term uint64, m raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := c.SnapshotStore.Create(v, index, term, m, at, t)
 	if index == 1 {
-		return nil, errors.Join(err, errCrammed)
+		return nil, errors.Join(err, errDiskFull)
 	}
-	return crammedSink{sink}, err
+	return fullDiskSink{sink}, err
 }
 
-func (crammedSink) Cancel() error { return errCrammed }
+func (fullDiskSink) Cancel() error { return errDiskFull }
 
-func TestNothingStaysOfASnapshotThatDoesntFit(t *testing.T) {
+func TestPartialSnapshotIsRemovedWhenDiskIsFull(t *testing.T) {
 	dir := t.TempDir()
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
 	require.NoError(t, err)
-	checked := NewCheckedSnapshots(crammed{store}, dir)
+	checked := NewCheckedSnapshots(fullDiskStore{store}, dir)
 	_, addresses := raft.NewInmemTransport("")
 	_, err = checked.Create(raft.SnapshotVersionMax, 1, 1, raft.Configuration{}, 1, addresses)
-	require.ErrorIs(t, err, errCrammed)
+	require.ErrorIs(t, err, errDiskFull)
 	require.Empty(t, modes(t, dir))
 	s := sink(t, checked, 20, 1)
 	require.Len(t, modes(t, dir), 1)
-	require.ErrorIs(t, s.Cancel(), errCrammed)
+	require.ErrorIs(t, s.Cancel(), errDiskFull)
 	require.Empty(t, modes(t, dir))
 }
 
-// What would take the room of the log is given up, but a small one may take the last bytes.
-func TestSnapshotLeavesRoomForTheLog(t *testing.T) {
+// A large snapshot fails rather than use the space reserved for the log. A small snapshot may use
+// it.
+func TestSnapshotLeavesDiskSpaceForTheLog(t *testing.T) {
 	dir := t.TempDir()
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
 	require.NoError(t, err)
 	checked := NewCheckedSnapshots(store, dir)
-	free := uint64(spareSpace)
+	free := uint64(logReserveBytes)
 	checked.free = func(string) (uint64, error) { return free, nil }
 	s := sink(t, checked, 20, 1)
 	piece := make([]byte, syncEvery)

@@ -9,32 +9,37 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// placeholder is the type of the entry that stands for a snapshot's last one. Raft reads only its index and term; a
-// type that it doesn't know makes it stop, should it ever try to apply the entry.
+// placeholder is the type of the synthetic entry that GetLog returns for a snapshot's last index.
+// Raft reads only its index and term. The type is unknown to Raft, so Raft panics if it ever tries
+// to apply the entry.
 const placeholder raft.LogType = math.MaxUint8
 
-// position is a place in the log.
+// position identifies a log entry.
 type position struct{ index, term uint64 }
 
-// SnapshotGuard keeps log and snapshots of a follower in one piece (#697).
+// SnapshotGuard keeps a follower's log consistent with its snapshots (#697).
 //
-// A snapshot at (K, term) proves the prefix of the log up to K. When the log has no entry (K, term), what it has up
-// to K isn't that prefix, and must go; entries above K stay for raft, which still remembers its last index: the next
-// append cuts them off. GetLog(K) is then answered from memory, so that the leader's next entries find what they
-// follow. This is done when the snapshot is complete, and again when the node starts, because a crash may come
-// between. It must sit outside any cache of the log, so that the cache forgets what is deleted.
+// A snapshot at (K, term) covers the committed log up to K. If the local log has no entry (K,
+// term), its entries up to K may conflict with the committed log, so the guard deletes them. It
+// keeps the entries above K because Raft caches its last index; the next append truncates them.
+// GetLog(K) then returns a placeholder, so that the leader's next append passes the consistency
+// check.
 //
-// Snapshots that this node takes itself come by as well: their log has the entry, or has compacted it already, and
-// there is nothing to delete.
+// The guard does this when a snapshot completes, and again at startup in case a crash interrupted
+// it. It must wrap any log cache, so that deleted entries are also evicted from the cache.
+//
+// Snapshots that this node takes itself pass through the guard too. They delete nothing, because
+// the log either has the entry or has already compacted it.
 type SnapshotGuard struct {
 	raft.LogStore
 	snapshots raft.SnapshotStore
 
 	mu     sync.Mutex
-	newest position // of the newest snapshot
+	newest position // position of the newest snapshot
 }
 
-// NewSnapshotGuard wraps a log and a snapshot store, and mends what a crash has left.
+// NewSnapshotGuard wraps a log store and a snapshot store, and repairs any inconsistency between
+// them that a crash left.
 func NewSnapshotGuard(logs raft.LogStore, snapshots raft.SnapshotStore) (*SnapshotGuard, error) {
 	g := &SnapshotGuard{LogStore: logs, snapshots: snapshots}
 	list, err := snapshots.List()
@@ -42,7 +47,7 @@ func NewSnapshotGuard(logs raft.LogStore, snapshots raft.SnapshotStore) (*Snapsh
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
 	if len(list) > 0 {
-		if err := g.complete(position{list[0].Index, list[0].Term}); err != nil {
+		if err := g.reconcile(position{list[0].Index, list[0].Term}); err != nil {
 			return nil, err
 		}
 	}
@@ -55,8 +60,9 @@ func (g *SnapshotGuard) Logs() raft.LogStore { return guardedLogs{g} }
 // Snapshots returns the guarded snapshot store.
 func (g *SnapshotGuard) Snapshots() raft.SnapshotStore { return guardedSnapshots{g.snapshots, g} }
 
-// complete is called when there is a snapshot at p, on disk.
-func (g *SnapshotGuard) complete(p position) error {
+// reconcile deletes the log up to p unless it matches the snapshot at p. The snapshot must already
+// be on disk.
+func (g *SnapshotGuard) reconcile(p position) error {
 	if !g.advance(p) {
 		return nil
 	}
@@ -71,8 +77,8 @@ func (g *SnapshotGuard) complete(p position) error {
 	return g.discard(p.index)
 }
 
-// advance makes p the newest snapshot, unless a newer one is there: one that this node takes may be complete after
-// one that it was sent.
+// advance records p as the newest snapshot, or returns false if a newer one exists. That happens
+// when a local snapshot completes after one received from the leader.
 func (g *SnapshotGuard) advance(p position) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -83,8 +89,8 @@ func (g *SnapshotGuard) advance(p position) bool {
 	return true
 }
 
-// reached returns the index of the newest snapshot.
-func (g *SnapshotGuard) reached() uint64 {
+// newestIndex returns the index of the newest snapshot.
+func (g *SnapshotGuard) newestIndex() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.newest.index
@@ -105,16 +111,18 @@ func (g *SnapshotGuard) discard(index uint64) error {
 	return nil
 }
 
-// standsFor tells whether the newest snapshot answers for an entry that the log hasn't got. Never for the first
-// entry: raft looks it up to send it, not to compare it.
-func (g *SnapshotGuard) standsFor(index uint64) (position, bool) {
+// placeholderFor returns the newest snapshot's position and reports whether a placeholder may
+// replace the entry at index. Entry 1 never gets a placeholder, because Raft reads that entry to
+// send it, not to compare its term.
+func (g *SnapshotGuard) placeholderFor(index uint64) (position, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.newest, index > 1 && index == g.newest.index
 }
 
-// guardedLogs answers for the index of the newest snapshot with the snapshot's term. It hides whether the inner
-// store is monotonic: raft would throw away entries that the guard keeps.
+// guardedLogs returns a placeholder with the snapshot's term if the entry at the newest snapshot's
+// index is missing or has another term. It never reports the store as monotonic, because Raft would
+// then delete entries that the guard keeps.
 type guardedLogs struct{ *SnapshotGuard }
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -123,7 +131,7 @@ func (guardedLogs) IsMonotonic() bool { return false }
 // GetLog implements raft.LogStore.
 func (l guardedLogs) GetLog(index uint64, out *raft.Log) error {
 	err := l.LogStore.GetLog(index, out)
-	p, ok := l.standsFor(index)
+	p, ok := l.placeholderFor(index)
 	if ok && (errors.Is(err, raft.ErrLogNotFound) || err == nil && out.Term != p.term) {
 		*out = raft.Log{Index: p.index, Term: p.term, Type: placeholder}
 		return nil
@@ -131,16 +139,17 @@ func (l guardedLogs) GetLog(index uint64, out *raft.Log) error {
 	return err
 }
 
-// guardedSnapshots watches for snapshots that become complete.
+// guardedSnapshots notifies the guard when a snapshot completes.
 type guardedSnapshots struct {
 	raft.SnapshotStore
 	guard *SnapshotGuard
 }
 
-// List implements raft.SnapshotStore. Raft sends the first one to followers: in place of a newest one that can't be read any more it
-// would send the one before, again and again, for its log doesn't follow that.
+// List implements raft.SnapshotStore. It returns an error if the newest snapshot has become
+// unreadable. Raft sends the first listed snapshot to followers, and would otherwise send an older
+// one forever, because the log does not continue from it.
 func (s guardedSnapshots) List() ([]*raft.SnapshotMeta, error) {
-	newest := s.guard.reached() // before the list is made: a snapshot that becomes complete meanwhile may not be in it
+	newest := s.guard.newestIndex() // read first: List may miss a snapshot that completes later
 	list, err := s.SnapshotStore.List()
 	if err == nil && len(list) > 0 && list[0].Index < newest {
 		return nil, &DamagedError{fmt.Sprintf("the snapshot at %d", newest), "missing from the snapshot store"}
@@ -163,10 +172,10 @@ type guardedSink struct {
 	at    position
 }
 
-// Close implements io.Closer: the snapshot is complete.
+// Close implements io.Closer. It completes the snapshot and reconciles the log with it.
 func (s *guardedSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
 	}
-	return s.guard.complete(s.at)
+	return s.guard.reconcile(s.at)
 }

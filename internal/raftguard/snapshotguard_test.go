@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The snapshot of these tests: at (snapIndex, snapTerm), with the commands 2..snapIndex of the leader.
+// The snapshot in these tests is at (snapIndex, snapTerm) and contains the leader's commands
+// 2..snapIndex.
 const (
 	snapIndex = 30
 	snapTerm  = 3
@@ -24,7 +25,8 @@ func snapshotData() string {
 	return strings.TrimSpace(b.String())
 }
 
-// staleLog is the log of a node that was cut off: entries of a leader of term 2 that nobody committed.
+// staleLog returns the log of a node that was partitioned. It ends with uncommitted entries from
+// term 2.
 func staleLog(t *testing.T, last uint64) *raft.InmemStore {
 	t.Helper()
 	s := raft.NewInmemStore()
@@ -33,15 +35,15 @@ func staleLog(t *testing.T, last uint64) *raft.InmemStore {
 	return s
 }
 
-// follower is a node that a test leads.
+// follower is a real Raft node for which the test acts as the leader.
 type follower struct {
 	*node
 	r      *raft.Raft
 	leader *raft.InmemTransport
 }
 
-// follow starts a node on what is on disk.
-func follow(t *testing.T, guarded bool, logs raft.LogStore, snapshots raft.SnapshotStore) *follower {
+// startFollower starts a follower on the given stores.
+func startFollower(t *testing.T, guarded bool, logs raft.LogStore, snapshots raft.SnapshotStore) *follower {
 	t.Helper()
 	trs := inmem("l", "f")
 	n := newNode("f", trs[1])
@@ -60,11 +62,11 @@ func follow(t *testing.T, guarded bool, logs raft.LogStore, snapshots raft.Snaps
 
 func (f *follower) install(t *testing.T) {
 	t.Helper()
-	require.True(t, f.offer(t).Success)
+	require.True(t, f.sendSnapshot(t).Success)
 }
 
-// offer sends the snapshot.
-func (f *follower) offer(t *testing.T) (resp raft.InstallSnapshotResponse) {
+// sendSnapshot sends the test snapshot to the follower and returns its response.
+func (f *follower) sendSnapshot(t *testing.T) (resp raft.InstallSnapshotResponse) {
 	t.Helper()
 	data := snapshotData()
 	req := &raft.InstallSnapshotRequest{RPCHeader: header("l"), SnapshotVersion: 1, Term: snapTerm,
@@ -74,7 +76,8 @@ func (f *follower) offer(t *testing.T) (resp raft.InstallSnapshotResponse) {
 	return resp
 }
 
-// appendAfter sends the entry that follows (index, term), and tells whether it was accepted.
+// appendAfter sends the entry that follows (index, term), and reports whether the follower accepted
+// it.
 func (f *follower) appendAfter(t *testing.T, index, term uint64) bool {
 	t.Helper()
 	next := &raft.Log{Index: index + 1, Term: snapTerm, Type: raft.LogCommand, Data: fmt.Appendf(nil, "new%d", index+1)}
@@ -87,34 +90,36 @@ func (f *follower) appendAfter(t *testing.T, index, term uint64) bool {
 func (f *follower) requireState(t *testing.T, more ...string) {
 	t.Helper()
 	want := append(strings.Fields(snapshotData()), more...)
-	require.Eventually(t, func() bool { return len(f.machine.get()) >= len(want) }, patience, moment)
+	require.Eventually(t, func() bool { return len(f.machine.get()) >= len(want) }, testTimeout, pollInterval)
 	require.Equal(t, want, f.machine.get())
 }
 
-// shapes are the ways in which a stale log can end: before the snapshot, exactly there, and after it.
-var shapes = map[string]uint64{"before": snapIndex - 3, "at": snapIndex, "after": snapIndex + 8}
+// staleLogEnds lists the last indexes to test for a stale log: before, at and after the snapshot's
+// index.
+var staleLogEnds = map[string]uint64{"before": snapIndex - 3, "at": snapIndex, "after": snapIndex + 8}
 
-// TestSnapshotConflict is hashicorp/raft #697. Without the guard a follower whose stale log reaches to the snapshot
-// rejects what follows it, so that the leader sends the same snapshot again for ever; and one whose log ends earlier
-// keeps entries that were never committed, and gives them to others when it leads (G6).
-func TestSnapshotConflict(t *testing.T) {
-	for name, last := range shapes {
+// Reproduces hashicorp/raft #697. Without the guard, a follower whose stale log reaches the
+// snapshot's index rejects the next entries, so the leader resends the snapshot forever. A follower
+// whose log ends earlier keeps uncommitted entries, and replicates them if it becomes the leader
+// (G6).
+func TestInstalledSnapshotDiscardsConflictingLog(t *testing.T) {
+	for name, last := range staleLogEnds {
 		for _, cached := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s cached=%v", name, cached), func(t *testing.T) {
-				halvesInMemory(t, func(t *testing.T, guarded bool) {
+				withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 					var logs raft.LogStore = staleLog(t, last)
 					if cached {
 						logs = throughCache(t, logs)
 					}
-					f := follow(t, guarded, logs, raft.NewInmemSnapshotStore())
+					f := startFollower(t, guarded, logs, raft.NewInmemSnapshotStore())
 					f.install(t)
-					f.install(t) // the leader may have missed the first answer
+					f.install(t) // the first response may have been lost
 					var l raft.Log
 					stale := f.logs.GetLog(20, &l)
 					accepted := f.appendAfter(t, snapIndex, snapTerm)
 					if !guarded {
-						require.Equal(t, last < snapIndex, accepted, "the fault shows: a livelock")
-						require.NoError(t, stale, "the fault shows")
+						require.Equal(t, last < snapIndex, accepted, "fault reproduced: livelock")
+						require.NoError(t, stale, "fault reproduced")
 						require.Equal(t, "stale20", string(l.Data))
 						return
 					}
@@ -124,14 +129,15 @@ func TestSnapshotConflict(t *testing.T) {
 					f.requireState(t, "new31", "new32")
 					at, err := f.logs.LastIndex()
 					require.NoError(t, err)
-					require.Equal(t, uint64(snapIndex+2), at, "what was above the snapshot is cut off")
+					require.Equal(t, uint64(snapIndex+2), at, "stale entries after the snapshot are truncated")
 				})
 			})
 		}
 	}
 }
 
-// throughCache reads all of a log into a cache, as the last stores do.
+// throughCache wraps a log in a cache that holds all of its entries, as if they had just been
+// stored.
 func throughCache(t *testing.T, logs raft.LogStore) raft.LogStore {
 	t.Helper()
 	cache, err := raft.NewLogCache(64, logs)
@@ -146,17 +152,17 @@ func throughCache(t *testing.T, logs raft.LogStore) raft.LogStore {
 	return cache
 }
 
-// TestCrashBetweenSnapshotAndLog: the snapshot is on disk and the process ends before the log was mended.
-func TestCrashBetweenSnapshotAndLog(t *testing.T) {
-	for name, last := range shapes {
+// The process crashes after storing a snapshot but before deleting the conflicting log entries.
+func TestConflictingLogIsDiscardedAfterCrash(t *testing.T) {
+	for name, last := range staleLogEnds {
 		t.Run(name, func(t *testing.T) {
-			halvesInMemory(t, func(t *testing.T, guarded bool) {
+			withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 				logs, snapshots := staleLog(t, last), raft.NewInmemSnapshotStore()
 				persist(t, snapshots, snapIndex, snapTerm)
-				f := follow(t, guarded, logs, snapshots)
+				f := startFollower(t, guarded, logs, snapshots)
 				accepted := f.appendAfter(t, snapIndex, snapTerm)
 				if !guarded {
-					require.Equal(t, last < snapIndex, accepted, "the fault shows")
+					require.Equal(t, last < snapIndex, accepted, "fault reproduced")
 					return
 				}
 				require.True(t, accepted)
@@ -165,7 +171,7 @@ func TestCrashBetweenSnapshotAndLog(t *testing.T) {
 				require.ErrorIs(t, f.logs.GetLog(20, &l), raft.ErrLogNotFound)
 
 				stop(f.r)
-				again := follow(t, true, logs, snapshots)
+				again := startFollower(t, true, logs, snapshots)
 				require.True(t, again.appendAfter(t, snapIndex+1, snapTerm), "and after one more restart")
 				again.requireState(t, "new31", "new32")
 			})
@@ -173,7 +179,7 @@ func TestCrashBetweenSnapshotAndLog(t *testing.T) {
 	}
 }
 
-// persist makes a snapshot and completes it.
+// persist writes a complete snapshot to s.
 func persist(t *testing.T, s raft.SnapshotStore, index, term uint64) {
 	t.Helper()
 	require.NoError(t, sink(t, s, index, term).Close())
@@ -195,8 +201,8 @@ func newGuard(t *testing.T, logs raft.LogStore) *SnapshotGuard {
 	return g
 }
 
-// TestOwnSnapshotDeletesNothing: the log of a node that takes a snapshot itself holds what the snapshot holds.
-func TestOwnSnapshotDeletesNothing(t *testing.T) {
+// A snapshot that a node takes itself always matches its log.
+func TestLocalSnapshotDeletesNoLogEntries(t *testing.T) {
 	logs := raft.NewInmemStore()
 	fill(t, logs, voters("l", "f"), snapTerm, 1, snapIndex+5, "good")
 	g := newGuard(t, logs)
@@ -216,8 +222,8 @@ func TestOwnSnapshotDeletesNothing(t *testing.T) {
 	require.ErrorIs(t, g.Logs().GetLog(snapIndex-1, &l), raft.ErrLogNotFound)
 }
 
-// TestOlderSnapshotThatIsLate: a snapshot of this node is complete after a newer one was installed.
-func TestOlderSnapshotThatIsLate(t *testing.T) {
+// A local snapshot completes after a newer one from the leader was installed.
+func TestOlderSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 	g := newGuard(t, staleLog(t, 40))
 	own := sink(t, g.Snapshots(), 5, 1)
 	persist(t, g.Snapshots(), snapIndex, snapTerm)
@@ -236,16 +242,16 @@ func TestCancelledSnapshotChangesNothing(t *testing.T) {
 	require.Equal(t, "stale30", string(l.Data))
 }
 
-// TestFirstEntryIsNeverMadeUp: raft sends the first entry without comparing one before it, so that an entry that only
-// stands for another would reach followers.
-func TestFirstEntryIsNeverMadeUp(t *testing.T) {
+// Raft sends entry 1 without checking a previous entry, so a placeholder at that index would reach
+// followers.
+func TestFirstEntryIsNeverAPlaceholder(t *testing.T) {
 	g := newGuard(t, raft.NewInmemStore())
 	persist(t, g.Snapshots(), 1, 1)
 	require.ErrorIs(t, g.Logs().GetLog(1, new(raft.Log)), raft.ErrLogNotFound)
 }
 
-// TestPlaceholderIsNeverSent: a leader compacts its log between its looks at two entries, and finds a placeholder for the second.
-// The follower that got it would stop, and stop again whenever it is started.
+// A leader compacts its log between reading two entries, and gets a placeholder for the second. A
+// follower that received it would crash, and crash again on every restart.
 func TestPlaceholderIsNeverSent(t *testing.T) {
 	logs := raft.NewInmemStore()
 	fill(t, logs, voters("l", "f"), snapTerm, 1, snapIndex, "good")
@@ -261,7 +267,7 @@ func TestPlaceholderIsNeverSent(t *testing.T) {
 	require.Zero(t, sent)
 }
 
-// unreadable is a log whose entries can't be read, and that must not be touched.
+// unreadable is a log whose reads fail. It fails the test if any entry is deleted.
 type unreadable struct {
 	*raft.InmemStore
 	t *testing.T
@@ -275,8 +281,8 @@ func (u unreadable) DeleteRange(low, high uint64) error {
 	return nil
 }
 
-// TestUnreadableEntryIsNotAMissingOne: a log that can't be read is kept, and the error reaches raft and the operator.
-func TestUnreadableEntryIsNotAMissingOne(t *testing.T) {
+// A read error must not cause entries to be deleted, and must reach Raft and the operator.
+func TestLogReadErrorIsNotTreatedAsMissingEntry(t *testing.T) {
 	logs, snapshots := staleLog(t, 40), raft.NewInmemSnapshotStore()
 	persist(t, snapshots, snapIndex, snapTerm)
 	_, err := NewSnapshotGuard(unreadable{logs, t}, snapshots)
@@ -288,13 +294,13 @@ func TestUnreadableEntryIsNotAMissingOne(t *testing.T) {
 	require.ErrorIs(t, g.Logs().GetLog(snapIndex, new(raft.Log)), errRead)
 }
 
-// monotonic is a store that can't have gaps.
+// monotonic is a store that reports that it does not allow gaps.
 type monotonic struct{ *raft.InmemStore }
 
 func (monotonic) IsMonotonic() bool { return true }
 
-// TestMonotonicIsHidden: raft throws the whole log of such a store away after a restore.
-func TestMonotonicIsHidden(t *testing.T) {
+// Raft deletes the whole log of a monotonic store after restoring a snapshot.
+func TestGuardedLogIsNotMonotonic(t *testing.T) {
 	m, ok := newGuard(t, monotonic{raft.NewInmemStore()}).Logs().(raft.MonotonicLogStore)
 	require.True(t, !ok || !m.IsMonotonic())
 }

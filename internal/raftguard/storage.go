@@ -16,20 +16,21 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// ErrInUse says that another process has a data folder open.
+// ErrInUse means that another process has the data directory open.
 var ErrInUse = errors.New("data directory in use by another process")
 
 const (
 	boltTimeout = time.Second
-	// boltMap is reserved as address space at open, so that a growing file needs no new map, which waits for readers:
-	// 1 GiB, or 64 MiB where addresses have 32 bits.
-	boltMap = 1 << (22 + bits.UintSize/8)
+	// boltMmapSize is the address space reserved when the store is opened: 1 GiB, or 64 MiB on
+	// 32-bit platforms. It avoids remapping as the file grows, which would wait for all readers.
+	boltMmapSize = 1 << (22 + bits.UintSize/8)
 )
 
-// OpenBolt opens the store of log and votes. The options keep a single append fast after a large truncation. The error
-// is ErrInUse when another process has it open still after a second.
+// OpenBolt opens the bbolt store for the log, terms and votes. Its options keep single appends fast
+// after a large truncation. It returns ErrInUse if another process holds the file for more than 1
+// s.
 func OpenBolt(path string) (s *raftboltdb.BoltStore, err error) {
-	defer func() { // of what VerifyBolt has let pass
+	defer func() { // bbolt panics on corruption that VerifyBolt missed
 		if r := recover(); r != nil {
 			err = &DamagedError{path, fmt.Sprint(r)}
 		}
@@ -38,7 +39,7 @@ func OpenBolt(path string) (s *raftboltdb.BoltStore, err error) {
 		return nil, inUseIfLocked(path, err)
 	}
 	s, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
-		Timeout: boltTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: boltMap}})
+		Timeout: boltTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: boltMmapSize}})
 	return s, inUseIfLocked(path, err)
 }
 
@@ -49,7 +50,7 @@ func inUseIfLocked(path string, err error) error {
 	return err
 }
 
-// Bounds returns the indexes of the first and the last entry of a log, 0 when there are none.
+// Bounds returns the indexes of the first and last log entries, or zeros if the log is empty.
 func Bounds(s raft.LogStore) (first, last uint64, err error) {
 	if first, err = s.FirstIndex(); err != nil {
 		return 0, 0, err
@@ -58,31 +59,31 @@ func Bounds(s raft.LogStore) (first, last uint64, err error) {
 	return first, last, err
 }
 
-// DropBoltLog puts a store with the same term and vote, and without a log, in the place of one that isn't open. A crash leaves the store as it was,
-// or done.
+// DropBoltLog atomically replaces the store at path with one that has the same term and vote but no
+// log entries. The store must not be open.
 func DropBoltLog(path string) error {
-	small := path + ".new"
-	if err := os.RemoveAll(small); err != nil { // what a crash left
+	tmp := path + ".new"
+	if err := os.RemoveAll(tmp); err != nil { // left over from a crash
 		return err
 	}
-	if err := copyVotes(small, path); err != nil {
+	if err := copyVotes(tmp, path); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(small, path), durable.SyncDir(filepath.Dir(path)))
+	return errors.Join(os.Rename(tmp, path), durable.SyncDir(filepath.Dir(path)))
 }
 
-// copyVotes makes a store with the terms and votes of another one.
+// copyVotes creates a store at to and copies the term and vote into it from the store at from.
 func copyVotes(to, from string) error {
-	old, err := bbolt.Open(from, 0o600, &bbolt.Options{Timeout: boltTimeout})
+	src, err := bbolt.Open(from, 0o600, &bbolt.Options{Timeout: boltTimeout})
 	if err != nil {
 		return err
 	}
-	made, err := bbolt.Open(to, 0o600, nil)
+	dst, err := bbolt.Open(to, 0o600, nil)
 	if err != nil {
-		return errors.Join(err, old.Close())
+		return errors.Join(err, src.Close())
 	}
-	err = old.View(func(have *bbolt.Tx) error {
-		return made.Update(func(tx *bbolt.Tx) error {
+	err = src.View(func(srcTx *bbolt.Tx) error {
+		return dst.Update(func(tx *bbolt.Tx) error {
 			_, err := tx.CreateBucket([]byte(bucketLogs))
 			if err != nil {
 				return err
@@ -91,8 +92,8 @@ func copyVotes(to, from string) error {
 			if err != nil {
 				return err
 			}
-			return have.Bucket([]byte(bucketConf)).ForEach(conf.Put)
+			return srcTx.Bucket([]byte(bucketConf)).ForEach(conf.Put)
 		})
 	})
-	return errors.Join(err, made.Close(), old.Close())
+	return errors.Join(err, dst.Close(), src.Close())
 }

@@ -11,49 +11,52 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Bounds of leadership transfers (#696).
+// Timing limits for leadership transfers (#696).
 const (
-	// TransferRest is how long no transfer is tried after one that failed. It is longer than the longest back-off
-	// of replication, in which raft leaves a transfer pending.
+	// TransferRest is the cooldown after a failed transfer. It exceeds Raft's maximum replication
+	// backoff, during which Raft leaves a transfer pending.
 	TransferRest = 15 * time.Second
-	// MaxTransportTimeout is the most that the timeout of raft's transport should be. A transfer that failed ends for
-	// raft only when its last message has been answered or timed out.
+	// MaxTransportTimeout is the upper limit for the Raft transport's timeout. Raft considers a
+	// failed transfer finished only after its last RPC has returned or timed out.
 	MaxTransportTimeout = 4 * time.Second
-	// stuckProbe and stuckLimit: this often the flag is looked for, and at the stuckLimit-th time in a row that it is
-	// found while no transfer runs it is stuck. Together they are longer than MaxTransportTimeout.
-	stuckProbe = 2 * time.Second
-	stuckLimit = 5
-	// stuckWait bounds one look.
-	stuckWait = time.Second
-	// noSuchIndex is where no configuration was ever stored.
+	// Raft's transfer-in-progress flag is probed every stuckProbeInterval. It is considered stuck
+	// if stuckLimit consecutive probes find it set while no transfer is running. The product of the
+	// two exceeds MaxTransportTimeout.
+	stuckProbeInterval = 2 * time.Second
+	stuckLimit         = 5
+	// stuckProbeTimeout bounds one probe.
+	stuckProbeTimeout = time.Second
+	// noSuchIndex is a log index that never holds a configuration.
 	noSuchIndex = math.MaxUint64
 )
 
-// ErrTransferRunning says that a transfer is running already.
+// ErrTransferRunning means that another transfer is in progress.
 var ErrTransferRunning = errors.New("a leadership transfer is already in progress")
 
-// TransferRestError says that a transfer failed a moment ago, and how long none is tried.
+// TransferRestError reports that a transfer failed recently, and how much of the cooldown remains.
 type TransferRestError struct{ Remaining time.Duration }
 
 func (e *TransferRestError) Error() string {
 	return fmt.Sprintf("the last leadership transfer failed; try again in %v", e.Remaining.Round(time.Second))
 }
 
-// StuckTransferError says that raft refuses writes because of a transfer that has ended.
+// StuckTransferError reports that Raft still rejects writes because of a transfer that has already
+// ended.
 type StuckTransferError struct{}
 
 func (*StuckTransferError) Error() string {
 	return "raft is stuck in an expired leadership transfer and rejects all writes"
 }
 
-// transferRaft is what a transfer needs of raft.
+// transferRaft is the subset of *raft.Raft that Transfer uses.
 type transferRaft interface {
 	LeadershipTransferToServer(id raft.ServerID, address raft.ServerAddress) raft.Future
 	DemoteVoter(id raft.ServerID, prevIndex uint64, timeout time.Duration) raft.IndexFuture
 	State() raft.RaftState
 }
 
-// Transfer hands leadership over, carefully: only to a node that answers, one at a time, and not soon after a failure.
+// Transfer performs leadership transfers safely: only to a responsive node, one at a time, and with
+// a cooldown after a failure.
 type Transfer struct {
 	raft  transferRaft
 	probe func(context.Context, raft.Server) error
@@ -64,18 +67,24 @@ type Transfer struct {
 	failed  time.Time
 }
 
-// NewTransfer makes a Transfer. Probe asks a node whether it is there, and should make sure that it has what is committed: what raft
-// sends first may take longer than MaxTransportTimeout (see Paced), and all writes are refused meanwhile. Fatal must end the process.
+// NewTransfer returns a Transfer. probe checks that the target responds, and should also check that
+// it has all committed entries: Raft first sends the missing entries, which may take longer than
+// MaxTransportTimeout (see Paced), and rejects all writes in the meantime. fatal must terminate the
+// process.
 func NewTransfer(r transferRaft, probe func(context.Context, raft.Server) error, fatal func(error)) *Transfer {
 	return &Transfer{raft: r, probe: probe, fatal: fatal}
 }
 
-// ErrTransferOpen says that the other node may have been told to stand for election, so that it may lead yet.
+// ErrTransferOpen means that the target may have been told to start an election, so it may still
+// become the leader.
 var ErrTransferOpen = errors.New("the transfer may still complete")
 
-// To hands leadership to a voter and returns when that has ended. Its errors are ErrTransferRunning, a
-// *TransferRestError, what the probe said, or what raft said, with ErrTransferOpen unless raft has tried nothing. A transfer that
-// ctx ends counts as failed; raft ends it after its election timeout.
+// To transfers leadership to a voter and blocks until the transfer ends. It returns
+// ErrTransferRunning, a *TransferRestError, the probe's error, or Raft's error. Raft's error is
+// combined with ErrTransferOpen unless Raft never started the transfer.
+//
+// If ctx is done first, the transfer counts as failed, and Raft aborts it after its election
+// timeout.
 func (t *Transfer) To(ctx context.Context, id raft.ServerID, address raft.ServerAddress) error {
 	if err := t.begin(); err != nil {
 		return err
@@ -85,7 +94,7 @@ func (t *Transfer) To(ctx context.Context, id raft.ServerID, address raft.Server
 		return fmt.Errorf("leadership transfer: node %s cannot take over: %w", id, err)
 	}
 	err := Await(ctx, t.raft.LeadershipTransferToServer(id, address))
-	t.end(err != nil && !errors.Is(err, raft.ErrNotLeader)) // a follower has tried nothing
+	t.end(err != nil && !errors.Is(err, raft.ErrNotLeader)) // a follower never starts a transfer
 	switch {
 	case err == nil:
 		return nil
@@ -101,8 +110,8 @@ func (t *Transfer) begin() error {
 	if t.running {
 		return ErrTransferRunning
 	}
-	if rest := TransferRest - time.Since(t.failed); rest > 0 && !t.failed.IsZero() {
-		return &TransferRestError{rest}
+	if remaining := TransferRest - time.Since(t.failed); remaining > 0 && !t.failed.IsZero() {
+		return &TransferRestError{remaining}
 	}
 	t.running = true
 	return nil
@@ -123,10 +132,11 @@ func (t *Transfer) idle() bool {
 	return !t.running
 }
 
-// Run watches for the flag that a failed transfer can leave behind, until ctx ends. No call of raft shows it, but
-// raft refuses changes because of a transfer while none runs.
+// Run watches for a stuck transfer until ctx is done, and calls fatal if it finds one. A failed
+// transfer can leave Raft's transfer-in-progress flag set. Raft does not expose the flag; the
+// symptom is that it rejects changes while no transfer is running.
 func (t *Transfer) Run(ctx context.Context) {
-	tick := time.NewTicker(stuckProbe)
+	tick := time.NewTicker(stuckProbeInterval)
 	defer tick.Stop()
 	stuck := 0
 	for {
@@ -145,15 +155,15 @@ func (t *Transfer) Run(ctx context.Context) {
 	}
 }
 
-// stuck looks once, by a change of configuration that can't succeed: raft looks at the flag first, and then finds that
-// the change was made for another configuration than the present one. Nothing is written, as it would be for a
-// barrier, so that an idle cluster stays idle.
+// stuck probes the flag once, by requesting a configuration change that cannot succeed. Raft checks
+// the flag first, and otherwise rejects the change because its previous index does not match.
+// Unlike a barrier, this writes nothing to the log, so an idle cluster stays idle.
 func (t *Transfer) stuck(ctx context.Context) bool {
 	if t.raft.State() != raft.Leader || !t.idle() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*stuckWait)
+	ctx, cancel := context.WithTimeout(ctx, 2*stuckProbeTimeout)
 	defer cancel()
-	err := Await(ctx, t.raft.DemoteVoter("", noSuchIndex, stuckWait))
+	err := Await(ctx, t.raft.DemoteVoter("", noSuchIndex, stuckProbeTimeout))
 	return errors.Is(err, raft.ErrLeadershipTransferInProgress) && t.idle()
 }

@@ -19,55 +19,58 @@ var errDead = errors.New("no answer")
 func reachable(context.Context, raft.Server) error   { return nil }
 func unreachable(context.Context, raft.Server) error { return errDead }
 
-// TestStuckTransfer is hashicorp/raft #696: two transfers to a dead node, and a loss of leadership, leave a later
-// leader that refuses all writes. With the guard there is no second transfer; and where raft is stuck already, the
-// watchdog finds it, without writing anything.
-func TestStuckTransfer(t *testing.T) {
+// Reproduces hashicorp/raft #696: after two transfers to a dead node and a loss of leadership, the
+// node rejects all writes when it becomes the leader again. The guard prevents the second transfer.
+// If Raft is already stuck, the watchdog detects that without writing to the log.
+func TestTransferToDeadNodeDoesNotBlockWrites(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	halves(t, func(t *testing.T, guarded bool) {
+	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		if guarded {
 			r, transfer := leaderAfterTransfers(t, guarded)
-			require.NoError(t, Await(within(t, patience), r.Barrier(time.Second)))
+			require.NoError(t, Await(within(t, testTimeout), r.Barrier(time.Second)))
 			before := r.LastIndex()
 			require.False(t, transfer.stuck(t.Context()))
-			require.Equal(t, before, r.LastIndex(), "to look for it writes nothing")
+			require.Equal(t, before, r.LastIndex(), "the probe writes nothing to the log")
 			return
 		}
-		for range 12 { // the fault is a race that raft loses four times in five
+		for range 12 { // the fault is a race that occurs in about 4 of 5 runs
 			r, transfer := leaderAfterTransfers(t, guarded)
-			if err := Await(within(t, patience), r.Apply([]byte("x"), time.Second)); err != nil {
+			if err := Await(within(t, testTimeout), r.Apply([]byte("x"), time.Second)); err != nil {
 				require.ErrorIs(t, err, raft.ErrLeadershipTransferInProgress)
-				require.Eventually(t, func() bool { return transfer.stuck(t.Context()) }, patience, moment)
+				require.Eventually(t, func() bool { return transfer.stuck(t.Context()) }, testTimeout, pollInterval)
 				return
 			}
 		}
-		require.Fail(t, "the fault doesn't show")
+		require.Fail(t, "the fault was not reproduced")
 	})
 }
 
-// leaderAfterTransfers hands leadership to a dead node twice, takes it away and gives it back.
+// leaderAfterTransfers returns a leader that attempted two transfers to a dead node, was deposed,
+// and was elected again.
 func leaderAfterTransfers(t *testing.T, guarded bool) (*raft.Raft, *Transfer) {
 	t.Helper()
 	r, b := leaderWithDeadPeer(t)
 	transfer := NewTransfer(r, reachable, func(error) {}) // the node died after the probe
-	hand := func() error { return Await(within(t, patience), r.LeadershipTransferToServer("d", "d")) }
+	tryTransfer := func() error { return Await(within(t, testTimeout), r.LeadershipTransferToServer("d", "d")) }
 	if guarded {
-		hand = func() error { return transfer.To(within(t, patience), "d", "d") }
+		tryTransfer = func() error { return transfer.To(within(t, testTimeout), "d", "d") }
 	}
-	require.ErrorContains(t, hand(), "timeout")
-	require.Error(t, hand())
+	require.ErrorContains(t, tryTransfer(), "timeout")
+	require.Error(t, tryTransfer())
 	depose(t, r, b)
 	require.NoError(t, b.TimeoutNow("a", "a", &raft.TimeoutNowRequest{RPCHeader: header("b")}, &raft.TimeoutNowResponse{}))
-	require.Eventually(t, func() bool { return r.State() == raft.Leader }, patience, moment)
+	require.Eventually(t, func() bool { return r.State() == raft.Leader }, testTimeout, pollInterval)
 	return r, transfer
 }
 
-// deadTimers is how long a transfer to a dead node takes. No time-out of raft can be longer than that, and a leader that loses
-// its lease meanwhile, because the machine stands still for a moment, takes that for the success of the transfer.
+// deadTimers is how long a transfer to a dead node takes. No Raft timeout can be longer, so it must
+// be generous: a leader that loses its lease because the test machine stalls would report the
+// transfer as successful.
 const deadTimers = 2 * time.Second
 
-// leaderWithDeadPeer makes a the leader of a, b and d, which lacks an entry and never answers.
+// leaderWithDeadPeer starts node "a" as the leader of "a", "b" and "d". Node "d" is missing an
+// entry and never responds.
 func leaderWithDeadPeer(t *testing.T) (*raft.Raft, *peer) {
 	t.Helper()
 	_, inner := raft.NewInmemTransportWithTimeout("a", time.Minute)
@@ -77,7 +80,7 @@ func leaderWithDeadPeer(t *testing.T) (*raft.Raft, *peer) {
 		tr.Connect("a", inner)
 	}
 	b, d := newPeer(t, "b", trs[0]), newPeer(t, "d", trs[1])
-	d.set(silent)
+	d.set(neverRespond)
 	n := newNode("a", inner)
 	n.config = testConfig("a", deadTimers)
 	n.config.HeartbeatTimeout, n.config.ElectionTimeout = longTimers, longTimers
@@ -86,32 +89,32 @@ func leaderWithDeadPeer(t *testing.T) (*raft.Raft, *peer) {
 	elect(t, r, b, "a", "a")
 	require.NoError(t, r.ReloadConfig(raft.ReloadableConfig{TrailingLogs: 10240, SnapshotInterval: longTimers,
 		SnapshotThreshold: 8192, HeartbeatTimeout: deadTimers, ElectionTimeout: deadTimers}))
-	require.NoError(t, Await(within(t, patience), r.Apply([]byte("x"), time.Second)))
+	require.NoError(t, Await(within(t, testTimeout), r.Apply([]byte("x"), time.Second)))
 	return r, b
 }
 
-// depose makes a step down by a message of a newer leader.
+// depose makes node "a" step down by sending it a heartbeat with a newer term.
 func depose(t *testing.T, r *raft.Raft, b *peer) {
 	t.Helper()
 	req := &raft.AppendEntriesRequest{RPCHeader: header("b"), Term: r.CurrentTerm() + 1}
 	require.NoError(t, b.AppendEntries("a", "a", req, &raft.AppendEntriesResponse{}))
-	require.Eventually(t, func() bool { return r.State() != raft.Leader }, patience, moment)
+	require.Eventually(t, func() bool { return r.State() != raft.Leader }, testTimeout, pollInterval)
 }
 
-// answered is a future with its answer.
-type answered struct{ err error }
+// resolvedFuture is a future that has already resolved with err.
+type resolvedFuture struct{ err error }
 
-func (a answered) Error() error { return a.err }
-func (answered) Index() uint64  { return 0 }
+func (a resolvedFuture) Error() error { return a.err }
+func (resolvedFuture) Index() uint64  { return 0 }
 
-// raftStub answers transfers and looks as a test says.
+// raftStub counts transfers and watchdog probes, and returns the results that the test sets.
 type raftStub struct {
 	mu        sync.Mutex
 	state     raft.RaftState
 	transfers int
-	looks     int
+	probes    int
 	transfer  raft.Future
-	look      error
+	probeErr  error
 }
 
 func (r *raftStub) LeadershipTransferToServer(raft.ServerID, raft.ServerAddress) raft.Future {
@@ -124,46 +127,46 @@ func (r *raftStub) LeadershipTransferToServer(raft.ServerID, raft.ServerAddress)
 func (r *raftStub) DemoteVoter(raft.ServerID, uint64, time.Duration) raft.IndexFuture {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.looks++
-	return answered{r.look}
+	r.probes++
+	return resolvedFuture{r.probeErr}
 }
 
 func (r *raftStub) State() raft.RaftState { return r.state }
 
-func TestTransferRests(t *testing.T) {
+func TestFailedTransferStartsCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &raftStub{transfer: answered{errors.New("leadership transfer timeout")}}
+		r := &raftStub{transfer: resolvedFuture{errors.New("leadership transfer timeout")}}
 		transfer := NewTransfer(r, reachable, nil)
 		ctx := context.Background()
 		err := transfer.To(ctx, "b", "b")
 		require.ErrorContains(t, err, "timeout")
-		require.ErrorIs(t, err, ErrTransferOpen, "b may have been told")
+		require.ErrorIs(t, err, ErrTransferOpen, "b may have received TimeoutNow")
 		<-time.After(5 * time.Second)
 		var rest *TransferRestError
 		require.ErrorAs(t, transfer.To(ctx, "c", "c"), &rest)
 		require.Equal(t, 10*time.Second, rest.Remaining)
-		require.Equal(t, 1, r.transfers, "raft wasn't asked")
+		require.Equal(t, 1, r.transfers, "Raft was not called again")
 		<-time.After(rest.Remaining)
-		r.transfer = answered{}
+		r.transfer = resolvedFuture{}
 		require.NoError(t, transfer.To(ctx, "c", "c"))
-		require.NoError(t, transfer.To(ctx, "c", "c"), "none after one that succeeded")
-		r.transfer = answered{raft.ErrNotLeader}
+		require.NoError(t, transfer.To(ctx, "c", "c"), "no cooldown after a successful transfer")
+		r.transfer = resolvedFuture{raft.ErrNotLeader}
 		require.ErrorIs(t, transfer.To(ctx, "c", "c"), raft.ErrNotLeader)
 		err = transfer.To(ctx, "c", "c")
-		require.ErrorIs(t, err, raft.ErrNotLeader, "nor after one that a follower refused")
+		require.ErrorIs(t, err, raft.ErrNotLeader, "no cooldown after a transfer attempted on a follower")
 		require.NotErrorIs(t, err, ErrTransferOpen)
 	})
 }
 
-func TestTransferProbesFirst(t *testing.T) {
-	r := &raftStub{transfer: answered{}}
+func TestTransferProbesTargetFirst(t *testing.T) {
+	r := &raftStub{transfer: resolvedFuture{}}
 	transfer := NewTransfer(r, unreachable, nil)
 	require.ErrorIs(t, transfer.To(context.Background(), "d", "d"), errDead)
 	require.ErrorIs(t, transfer.To(context.Background(), "d", "d"), errDead, "a probe that fails isn't a failed transfer")
 	require.Zero(t, r.transfers)
 }
 
-func TestOneTransferAtATime(t *testing.T) {
+func TestConcurrentTransferIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pending := make(promise)
 		r := &raftStub{transfer: pending}
@@ -179,24 +182,24 @@ func TestOneTransferAtATime(t *testing.T) {
 		defer cancel()
 		require.ErrorIs(t, transfer.To(ctx, "b", "b"), ErrAbandoned)
 		var rest *TransferRestError
-		require.ErrorAs(t, transfer.To(context.Background(), "b", "b"), &rest, "one that was given up may go on")
+		require.ErrorAs(t, transfer.To(context.Background(), "b", "b"), &rest, "an abandoned transfer may still be running")
 		pending <- nil
 	})
 }
 
-func TestWatchdog(t *testing.T) {
+func TestWatchdogDetectsStuckTransfer(t *testing.T) {
 	refused := raft.ErrLeadershipTransferInProgress
 	for name, c := range map[string]struct {
-		state   raft.RaftState
-		answers []error
-		fatal   bool
+		state        raft.RaftState
+		probeResults []error
+		fatal        bool
 	}{
-		"stuck":                  {raft.Leader, []error{refused, refused, refused, refused, refused}, true},
-		"not long enough":        {raft.Leader, []error{refused, refused, refused, refused}, false},
-		"not in a row":           {raft.Leader, []error{refused, refused, errDead, refused, refused, refused, refused}, false},
-		"healthy":                {raft.Leader, []error{errDead, errDead, errDead, errDead, errDead, errDead}, false},
-		"a follower can't tell":  {raft.Follower, []error{refused, refused, refused, refused, refused}, false},
-		"told once, not forever": {raft.Leader, []error{refused, refused, refused, refused, refused, refused, refused}, true},
+		"stuck":                     {raft.Leader, []error{refused, refused, refused, refused, refused}, true},
+		"not long enough":           {raft.Leader, []error{refused, refused, refused, refused}, false},
+		"not in a row":              {raft.Leader, []error{refused, refused, errDead, refused, refused, refused, refused}, false},
+		"healthy":                   {raft.Leader, []error{errDead, errDead, errDead, errDead, errDead, errDead}, false},
+		"a follower does not probe": {raft.Follower, []error{refused, refused, refused, refused, refused}, false},
+		"reported only once":        {raft.Leader, []error{refused, refused, refused, refused, refused, refused, refused}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -206,12 +209,12 @@ func TestWatchdog(t *testing.T) {
 				ctx, cancel := context.WithCancel(context.Background())
 				done := make(chan struct{})
 				go func() { transfer.Run(ctx); close(done) }()
-				<-time.After(stuckProbe / 2)
-				for _, answer := range c.answers {
+				<-time.After(stuckProbeInterval / 2)
+				for _, result := range c.probeResults {
 					r.mu.Lock()
-					r.look = answer
+					r.probeErr = result
 					r.mu.Unlock()
-					<-time.After(stuckProbe)
+					<-time.After(stuckProbeInterval)
 				}
 				cancel()
 				<-done
@@ -225,19 +228,19 @@ func TestWatchdog(t *testing.T) {
 	}
 }
 
-// TestWatchdogLeavesOwnTransfersAlone: while a transfer runs raft is right to refuse.
-func TestWatchdogLeavesOwnTransfersAlone(t *testing.T) {
+// Raft is expected to reject changes while a transfer is running.
+func TestWatchdogIgnoresRunningTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pending := make(promise)
-		r := &raftStub{state: raft.Leader, transfer: pending, look: raft.ErrLeadershipTransferInProgress}
+		r := &raftStub{state: raft.Leader, transfer: pending, probeErr: raft.ErrLeadershipTransferInProgress}
 		transfer := NewTransfer(r, reachable, func(err error) { t.Errorf("fatal: %v", err) })
 		ctx, cancel := context.WithCancel(context.Background())
 		running := make(chan struct{})
 		go func() { transfer.Run(ctx); close(running) }()
 		ended := make(chan error, 1)
 		go func() { ended <- transfer.To(context.Background(), "b", "b") }()
-		<-time.After(10 * stuckProbe)
-		require.Zero(t, r.looks)
+		<-time.After(10 * stuckProbeInterval)
+		require.Zero(t, r.probes)
 		pending <- nil
 		require.NoError(t, <-ended)
 		cancel()

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft's own keys for its term and a vote, and the one under which VoteStore keeps both.
+// Keys in the stable store. The first three are Raft's own; VoteStore stores a vote's term and
+// candidate together under keyVote.
 const (
 	keyTerm          = "CurrentTerm"
 	keyVoteTerm      = "LastVoteTerm"
@@ -16,19 +17,20 @@ const (
 	keyVote          = "kvonce.LastVote"
 )
 
-// VoteStore writes the term and the candidate of a vote as one value (#661). Raft writes the term first; VoteStore
-// holds it back until the candidate comes, so that a crash between the two leaves the vote before.
+// VoteStore writes the term and the candidate of a vote atomically, as one value (#661). Raft
+// writes the term first, so VoteStore buffers it until the candidate arrives. A crash between the
+// two calls leaves the previous vote intact.
 type VoteStore struct {
 	raft.StableStore
 
 	mu   sync.Mutex
-	term *uint64 // of the vote that is being written; nil between votes
+	term *uint64 // term of the vote being written; nil between votes
 }
 
-// errNoTerm says that a candidate was stored without its term, which raft never does.
+// errNoTerm means that a candidate was stored without a preceding term, which Raft never does.
 var errNoTerm = errors.New("vote without a term")
 
-// NewVoteStore wraps a store. Votes that were written without VoteStore are still read.
+// NewVoteStore wraps a stable store. Votes written without VoteStore remain readable.
 func NewVoteStore(inner raft.StableStore) *VoteStore { return &VoteStore{StableStore: inner} }
 
 // SetUint64 implements raft.StableStore.
@@ -57,7 +59,8 @@ func (s *VoteStore) Set(key, v []byte) error {
 	return s.StableStore.Set([]byte(keyVote), append(binary.BigEndian.AppendUint64(nil, *term), v...))
 }
 
-// GetUint64 implements raft.StableStore. A missing key is the inner store's "not found", whose text raft compares.
+// GetUint64 implements raft.StableStore. For a missing key it returns the inner store's "not found"
+// error unchanged, because Raft matches on that text.
 func (s *VoteStore) GetUint64(key []byte) (uint64, error) {
 	if string(key) == keyVoteTerm {
 		if v, ok, err := s.vote(); ok || err != nil {
@@ -77,8 +80,8 @@ func (s *VoteStore) Get(key []byte) ([]byte, error) {
 	return s.StableStore.Get(key)
 }
 
-// vote reads the one value; ok is false when there is none. Its value always has 8 bytes. Stores say "not found" by
-// that text alone, and raft compares it too.
+// vote reads the combined vote; ok is false if there is none. v always has at least 8 bytes. Stores
+// have no sentinel error for a missing key, so vote matches the text "not found", as Raft does.
 func (s *VoteStore) vote() (v []byte, ok bool, err error) {
 	none := make([]byte, 8)
 	v, err = s.StableStore.Get([]byte(keyVote))

@@ -17,7 +17,7 @@ var (
 	errPower      = errors.New("power cut")
 )
 
-// crashing loses power between the two writes of a vote.
+// crashing is a stable store that simulates a power failure between the two writes of a vote.
 type crashing struct {
 	raft.StableStore
 	on atomic.Bool
@@ -30,15 +30,16 @@ func (c *crashing) Set(key, v []byte) error {
 	return c.StableStore.Set(key, v)
 }
 
-// TestTornVote is hashicorp/raft #661: a vote is half written when the power goes. Without the guard the node, whose
-// log ends at (10, 5), then takes the vote it gave in an older term for one of the new term, and votes for a node
-// whose log ends at (1, 1): what was committed is lost (G2).
-func TestTornVote(t *testing.T) {
-	halvesInMemory(t, func(t *testing.T, guarded bool) {
+// Reproduces hashicorp/raft #661: the power fails between the two writes of a vote. Without the
+// guard, the node mistakes its vote from an older term for one in the new term. It then votes for a
+// node whose log ends at (1, 1) although its own ends at (10, 5), and committed entries are lost
+// (G2).
+func TestVoteIsAtomicAcrossPowerFailure(t *testing.T) {
+	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		logs := raft.NewInmemStore()
 		fill(t, logs, voters("a", "b", "v"), 5, 1, 10, "committed")
 		disk := &crashing{StableStore: raft.NewInmemStore()}
-		ask := func(from raft.ServerID, term, last, lastTerm uint64) bool {
+		requestVote := func(from raft.ServerID, term, last, lastTerm uint64) bool {
 			trs := inmem("v", from)
 			n := newNode("v", trs[0])
 			n.logs, n.stable = logs, disk
@@ -52,14 +53,14 @@ func TestTornVote(t *testing.T) {
 				LastLogIndex: last, LastLogTerm: lastTerm}, &resp))
 			return resp.Granted
 		}
-		require.True(t, ask("a", 6, 10, 5))
-		require.True(t, ask("a", 6, 10, 5), "the same vote again")
-		require.False(t, ask("b", 6, 10, 5), "one vote in a term")
+		require.True(t, requestVote("a", 6, 10, 5))
+		require.True(t, requestVote("a", 6, 10, 5), "the same vote again")
+		require.False(t, requestVote("b", 6, 10, 5), "one vote in a term")
 		disk.on.Store(true)
-		require.False(t, ask("b", 7, 10, 5))
+		require.False(t, requestVote("b", 7, 10, 5))
 		disk.on.Store(false)
-		require.Equal(t, !guarded, ask("a", 7, 1, 1), "without the guard the fault shows")
-		require.Equal(t, guarded, ask("b", 7, 10, 5))
+		require.Equal(t, !guarded, requestVote("a", 7, 1, 1), "the fault occurs only without the guard")
+		require.Equal(t, guarded, requestVote("b", 7, 10, 5))
 	})
 }
 
@@ -113,12 +114,12 @@ func requireVote(t *testing.T, s *VoteStore, term uint64, candidate string) {
 	require.Equal(t, candidate, string(got))
 }
 
-// failing is a store that can't be read.
+// failing is a stable store whose reads fail.
 type failing struct{ raft.StableStore }
 
 func (failing) Get([]byte) ([]byte, error) { return nil, errPower }
 
-func TestUnreadableVoteIsNotAMissingOne(t *testing.T) {
+func TestVoteReadErrorIsNotTreatedAsMissingVote(t *testing.T) {
 	s := NewVoteStore(failing{raft.NewInmemStore()})
 	_, err := s.GetUint64(voteTerm)
 	require.ErrorIs(t, err, errPower)
@@ -126,7 +127,7 @@ func TestUnreadableVoteIsNotAMissingOne(t *testing.T) {
 	require.ErrorIs(t, err, errPower)
 }
 
-func TestVoteStoreIsSafeForManyGoroutines(t *testing.T) {
+func TestVoteStoreIsSafeForConcurrentUse(t *testing.T) {
 	s := NewVoteStore(raft.NewInmemStore())
 	var wg sync.WaitGroup
 	for i := range 8 {

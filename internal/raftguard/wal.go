@@ -18,20 +18,26 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// segmentSize is how many bytes of log a file of it takes. The space is reserved when the file is made, and comes free when all
-// entries in it are deleted.
+// segmentSize is the size of a log segment file in bytes. The space is preallocated when the
+// segment is created, and freed once all of its entries are deleted.
 const segmentSize = 16 << 20
 
-// WAL is a log store that syncs once for each append, hashicorp/raft-wal v0.4.2, with five guards. It reads the end of its log as what a crash
-// has left of an append, so that damage there would drop entries that were acknowledged: a mark in a file of its own says how far the log
-// goes. The list of its files is a text with a checksum. What was deleted stays deleted, see GetLog. And a full file is no end, see sealFullSegment.
-// Nothing is appended to a torn or unsynced tail, see recoverTail.
+// WAL is a log store that performs one fsync per append. It wraps hashicorp/raft-wal v0.4.2 and
+// adds five guards:
+//
+//   - The library treats corruption at the tail as a torn write, which would drop acknowledged
+//     entries. A separate file therefore records the last index; see endMark.
+//   - The segment list is stored as JSON with a checksum.
+//   - Deleted entries cannot be read; see GetLog.
+//   - A full last segment does not block appends after a restart; see sealFullSegment.
+//   - Nothing is appended to a torn or unsynced tail; see recoverTail.
 type WAL struct {
 	*wal.WAL
 	end *endMark
 }
 
-// CreateWAL makes an empty log in a folder that doesn't exist. Until it returns, a crash may leave a part of it.
+// CreateWAL creates an empty log in dir, which must not exist. A crash during the call may leave a
+// partial log.
 func CreateWAL(dir string) (*WAL, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
@@ -45,22 +51,23 @@ func CreateWAL(dir string) (*WAL, error) {
 	return OpenWAL(dir)
 }
 
-// OpenWAL opens the log in a folder. The error is a *DamagedError when its files aren't what was written.
+// OpenWAL opens the log in dir. It returns a *DamagedError if any of its files is missing or
+// corrupt.
 func OpenWAL(dir string) (*WAL, error) {
 	end, err := openEndMark(dir)
 	if err != nil {
-		return nil, damagedIfMissing(err)
+		return nil, classifyOpenError(err)
 	}
-	if err := (segments{dir}).recoverTail(end.opened); err != nil {
-		return nil, errors.Join(damagedIfMissing(err), end.Close())
+	if err := (segments{dir}).recoverTail(end.indexAtOpen); err != nil {
+		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}
 	w, err := wal.Open(dir, wal.WithMetaStore(segments{dir}), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()))
 	if err != nil {
-		return nil, errors.Join(damagedIfMissing(err), end.Close())
+		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}
 	last, err := w.LastIndex()
-	if err == nil && last < end.opened {
-		err = &DamagedError{dir, fmt.Sprintf("the log ends at entry %d, but entry %d was stored", last, end.opened)}
+	if err == nil && last < end.indexAtOpen {
+		err = &DamagedError{dir, fmt.Sprintf("the log ends at entry %d, but entry %d was stored", last, end.indexAtOpen)}
 	}
 	if err != nil {
 		return nil, errors.Join(err, w.Close(), end.Close())
@@ -68,8 +75,9 @@ func OpenWAL(dir string) (*WAL, error) {
 	return &WAL{w, end}, nil
 }
 
-// damagedIfMissing tells damage from what may be better another time, such as a lack of file descriptors.
-func damagedIfMissing(err error) error {
+// classifyOpenError converts errors for missing or corrupt files into a *DamagedError. Errors that
+// may be transient, such as running out of file descriptors, are returned unchanged.
+func classifyOpenError(err error) error {
 	var path *fs.PathError
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && errors.As(err, &path):
@@ -83,12 +91,13 @@ func damagedIfMissing(err error) error {
 // StoreLog implements raft.LogStore.
 func (w *WAL) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. The entries must follow each other and what is stored.
+// StoreLogs implements raft.LogStore. The entries must be contiguous, with no gap after the last
+// stored entry.
 func (w *WAL) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) { // the library doesn't say why it has no next file
+	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) { // the library hides the cause
 		return fmt.Errorf("cannot create a log segment; check whether the disk is full: %w", err)
 	} else if err != nil {
 		return err
@@ -96,8 +105,12 @@ func (w *WAL) StoreLogs(logs []*raft.Log) error {
 	return w.end.set(logs[len(logs)-1].Index)
 }
 
-// GetLog implements raft.LogStore. What was deleted from the start of its newest file the library would still give out, what is damaged can make
-// its decoder panic, and it may close a file in which somebody reads while the start of the log is deleted: the entry may have gone by then.
+// GetLog implements raft.LogStore. It works around three faults in the library:
+//
+//   - It still returns entries that were deleted from the start of its newest segment.
+//   - Its decoder can panic on corrupt data.
+//   - It may close a segment during a read if the start of the log is being deleted. GetLog then
+//     retries, and may find that the entry is gone.
 func (w *WAL) GetLog(index uint64, l *raft.Log) (err error) {
 	if first, err := w.FirstIndex(); err != nil || index < first {
 		return cmp.Or(err, raft.ErrLogNotFound)
@@ -113,28 +126,28 @@ func (w *WAL) GetLog(index uint64, l *raft.Log) (err error) {
 	return w.GetLog(index, l)
 }
 
-// DeleteRange implements raft.LogStore, for the start or the end of the log.
+// DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log.
 func (w *WAL) DeleteRange(low, high uint64) error {
 	first, last, err := Bounds(w)
 	if err != nil {
 		return err
 	}
-	if high >= last { // the mark goes first, or a crash between the two would look like damage
-		left := uint64(0)
+	if high >= last { // lower the mark first, or a crash in between would look like corruption
+		newLast := uint64(0)
 		if low > first {
-			left = low - 1
+			newLast = low - 1
 		}
-		if err := w.end.lower(left); err != nil {
+		if err := w.end.lower(newLast); err != nil {
 			return err
 		}
 	}
 	return w.WAL.DeleteRange(low, high)
 }
 
-// Close closes the files. Nobody may use the store any more.
+// Close closes the log's files. The store must not be used afterwards.
 func (w *WAL) Close() error { return errors.Join(w.WAL.Close(), w.end.Close()) }
 
-// segments is the list of the files of a log, in a file.
+// segments stores the list of a log's segments in a file.
 type segments struct{ dir string }
 
 const segmentsFile = "segments"
@@ -163,7 +176,7 @@ func (s segments) CommitState(state types.PersistentState) error {
 	return durable.WriteFile(s.path(), appendSum(text, sumOfValue([]byte(segmentsFile), text)))
 }
 
-// errOnlyLog says that terms and votes are kept elsewhere.
+// errOnlyLog is returned by the stable store methods. Terms and votes are stored elsewhere.
 var errOnlyLog = errors.New("this store holds only log entries")
 
 // GetStable implements types.MetaStore.

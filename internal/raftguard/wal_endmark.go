@@ -12,18 +12,19 @@ import (
 
 const endFile = "end"
 
-// endMark keeps the index of the last entry that a log has stored. It is written after the entry and not synced: after a power cut it may be
-// behind, never ahead.
+// endMark is a file that records the index of the last stored log entry. It is written after the
+// entry and is not fsynced, so after a power failure it may be behind the log but never ahead of
+// it.
 type endMark struct {
-	file   *os.File
-	opened uint64 // the index that stood in it when it was opened
+	file        *os.File
+	indexAtOpen uint64 // the recorded index when the file was opened
 }
 
 func createEndMark(dir string) error {
-	return durable.WriteFile(filepath.Join(dir, endFile), markOf(0))
+	return durable.WriteFile(filepath.Join(dir, endFile), encodeMark(0))
 }
 
-func markOf(index uint64) []byte {
+func encodeMark(index uint64) []byte {
 	b := binary.BigEndian.AppendUint64(nil, index)
 	return appendSum(b, sumOfValue([]byte(endFile), b))
 }
@@ -44,13 +45,14 @@ func openEndMark(dir string) (*endMark, error) {
 	return &endMark{f, binary.BigEndian.Uint64(content)}, nil
 }
 
-// set is called when the entry at index is on disk.
+// set records index. The entry at index must already be on disk.
 func (m *endMark) set(index uint64) error {
-	_, err := m.file.WriteAt(markOf(index), 0)
+	_, err := m.file.WriteAt(encodeMark(index), 0)
 	return err
 }
 
-// lower is called before the entries after index are deleted, and returns when that is on disk.
+// lower records index and fsyncs the file. It must be called before the entries after index are
+// deleted.
 func (m *endMark) lower(index uint64) error {
 	if err := m.set(index); err != nil {
 		return err

@@ -33,7 +33,7 @@ const (
 //
 // A log that ends before mark is corrupt, not torn, and is left unchanged for the caller to report.
 func (s segments) recoverTail(mark uint64) (err error) {
-	if err := durable.SyncDir(s.dir); err != nil { // the segment list, and the tail's own name
+	if err := durable.SyncDir(s.dir); err != nil { // makes the segment list and the last segment's name durable
 		return err
 	}
 	state, err := s.Load("")
@@ -106,8 +106,8 @@ func scanSegment(r io.Reader) (intact scannedSegment, err error) {
 	}
 }
 
-// rewriteSegment writes a segment's own content back in place, which needs no second copy on disk
-// and changes nothing if it is interrupted, and zeroes what follows.
+// rewriteSegment writes a segment's content back in place and zeroes the rest of the file.
+// Rewriting in place needs no extra disk space, and an interruption leaves the content unchanged.
 func rewriteSegment(f *os.File, content []byte, size int64) error {
 	if _, err := f.WriteAt(content, 0); err != nil {
 		return err
@@ -115,7 +115,8 @@ func rewriteSegment(f *os.File, content []byte, size int64) error {
 	if err := f.Truncate(int64(len(content))); err != nil {
 		return err
 	}
-	// A node with a full disk should still start. Without the reservation, appends grow the file.
+	// Ignore errors so that a node with a full disk can still start. Without preallocation, appends
+	// grow the file.
 	_ = fileutil.Preallocate(f, size, true)
 	return f.Sync()
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// editTail changes the used bytes of a log's only segment, and returns the segment's name.
+// editTail applies edit to the used part of a log's only segment, and returns the segment's path.
 func editTail(t *testing.T, dir string, edit func([]byte) []byte) string {
 	t.Helper()
 	state, err := segments{dir}.Load("")
@@ -25,11 +25,12 @@ func editTail(t *testing.T, dir string, edit func([]byte) []byte) string {
 	return name
 }
 
-// Small little-endian integers are valid frame headers: 1 an entry, 2 an index, 3 a commit.
+// The torn data consists of small little-endian integers, which are also valid frame headers: 1 is
+// an entry, 2 an index and 3 a commit.
 func TestWALErasesATornAppend(t *testing.T) {
 	for name, gap := range map[string]int{"start of the append lost": 8, "left by an older version": 0} {
 		t.Run(name, func(t *testing.T) {
-			dir := storedWAL(t, 2)
+			dir := writeWAL(t, 2)
 			editTail(t, dir, func(b []byte) []byte {
 				b = append(b, make([]byte, gap)...)
 				for i := range 1000 {
@@ -41,7 +42,7 @@ func TestWALErasesATornAppend(t *testing.T) {
 			require.NoError(t, err)
 			appendTo(t, w, 3, 3)
 			require.NoError(t, w.Close())
-			_, last, err := openedWAL(dir)
+			_, last, err := readWAL(dir)
 			require.NoError(t, err)
 			require.EqualValues(t, 3, last)
 		})
@@ -54,7 +55,7 @@ func TestWALDoesNotEraseCorruptEntries(t *testing.T) {
 		"followed by an intact append": {15, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := storedWAL(t, 0)
+			dir := writeWAL(t, 0)
 			w, err := OpenWAL(dir)
 			require.NoError(t, err)
 			appendTo(t, w, 1, int(c.corrupt)-1)
@@ -67,7 +68,7 @@ func TestWALDoesNotEraseCorruptEntries(t *testing.T) {
 				before = bytes.Replace(b, []byte("victim"), []byte("Victim"), 1)
 				return before
 			})
-			_, _, err = openedWAL(dir)
+			_, _, err = readWAL(dir)
 			require.ErrorAs(t, err, new(*DamagedError))
 			after, err := os.ReadFile(file)
 			require.NoError(t, err)

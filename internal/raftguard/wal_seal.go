@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// sealFullSegment seals a full last segment and lists a new one. The library does so in the background,
-// after the append that fills a segment; if the process exits first, the library reopens the full
-// segment and rejects every append.
+// sealFullSegment seals a full last segment and adds a new one to the segment list. The library
+// does this in the background, after the append that fills a segment. If the process exits first,
+// the library reopens the full segment and rejects every append.
 func (s segments) sealFullSegment(state types.PersistentState, last, indexStart uint64) error {
 	tail := &state.Segments[len(state.Segments)-1]
 	tail.SealTime, tail.MaxIndex, tail.IndexStart = time.Now(), last, indexStart

@@ -11,16 +11,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A process may end after the append that fills a file, or in the middle of it, and before the next file is listed.
-func TestWALGoesOnBehindAFullFile(t *testing.T) {
+// The process may crash during or after the append that fills a segment, before the next segment is
+// added to the list.
+func TestWALAcceptsAppendsAfterCrashWithFullSegment(t *testing.T) {
 	for name, c := range map[string]struct {
-		entries uint64 // of which the last one fills the file
-		cut     int    // bytes at the end of the last append that didn't get to the disk
-		left    uint64
+		entries   uint64 // the last entry fills the segment
+		cut       int    // trailing bytes of the last append that were lost
+		surviving uint64
 	}{
-		"whole":                 {4, 0, 4},
-		"cut off":               {4, 12, 3},
-		"its only one, cut off": {1, 12, 0},
+		"intact":          {4, 0, 4},
+		"torn":            {4, 12, 3},
+		"only entry torn": {1, 12, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "wal")
@@ -37,18 +38,18 @@ func TestWALGoesOnBehindAFullFile(t *testing.T) {
 			require.NoError(t, w.Close())
 			require.NoError(t, segments{dir}.CommitState(list))
 			if c.cut > 0 {
-				cutOff(t, filepath.Join(dir, segment.FileName(list.Segments[0])), c.cut)
-				require.NoError(t, os.WriteFile(filepath.Join(dir, endFile), markOf(c.left), 0o600))
+				zeroTail(t, filepath.Join(dir, segment.FileName(list.Segments[0])), c.cut)
+				require.NoError(t, os.WriteFile(filepath.Join(dir, endFile), encodeMark(c.surviving), 0o600))
 			}
 
-			for next := c.left + 1; next <= c.left+2; next++ {
+			for next := c.surviving + 1; next <= c.surviving+2; next++ {
 				w, err = OpenWAL(dir)
 				require.NoError(t, err)
 				last, err := w.LastIndex()
 				require.NoError(t, err)
 				require.Equal(t, next-1, last)
 				require.NoError(t, w.StoreLog(&raft.Log{Index: next, Term: 2}))
-				for i := range c.left {
+				for i := range c.surviving {
 					var l raft.Log
 					require.NoError(t, w.GetLog(i+1, &l))
 					require.True(t, bytes.Equal(entry(i+1).Data, l.Data), "entry %d", i+1)
@@ -59,8 +60,8 @@ func TestWALGoesOnBehindAFullFile(t *testing.T) {
 	}
 }
 
-// cutOff puts zeros in the place of the last bytes that were written to a file.
-func cutOff(t *testing.T, name string, n int) {
+// zeroTail zeroes the last n written bytes of a file, to simulate a torn write.
+func zeroTail(t *testing.T, name string, n int) {
 	b, err := os.ReadFile(name)
 	require.NoError(t, err)
 	end := len(bytes.TrimRight(b, "\x00"))

@@ -17,8 +17,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// storedWAL writes a log of so many entries, ten at a time, and returns its folder.
-func storedWAL(t testing.TB, entries int) string {
+// writeWAL creates a log with the given number of entries, appended in batches of 10, and returns
+// its directory.
+func writeWAL(t testing.TB, entries int) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "wal")
 	w, err := CreateWAL(dir)
@@ -40,8 +41,8 @@ func appendTo(t testing.TB, w *WAL, from, to int) {
 	}
 }
 
-// openedWAL opens a log the way a node does, and tells which entries it has.
-func openedWAL(dir string) (first, last uint64, err error) {
+// readWAL opens and verifies a log as a node does at startup, and returns its first and last index.
+func readWAL(dir string) (first, last uint64, err error) {
 	w, err := OpenWAL(dir)
 	if err != nil {
 		return 0, 0, err
@@ -59,14 +60,15 @@ func openedWAL(dir string) (first, last uint64, err error) {
 			return 0, 0, err
 		}
 		if string(l.Data) != string(content(int(i))) {
-			return 0, 0, fmt.Errorf("entry %d was half read: %q", i, l.Data)
+			return 0, 0, fmt.Errorf("entry %d has unexpected content: %q", i, l.Data)
 		}
 	}
 	return first, last, nil
 }
 
-// used returns the bytes of a log's files, without the room behind them.
-func used(t testing.TB, dir string) map[string][]byte {
+// readUsedBytes returns the contents of each file in a log, without the preallocated space at the
+// end.
+func readUsedBytes(t testing.TB, dir string) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}
 	list, err := os.ReadDir(dir)
@@ -83,8 +85,8 @@ func used(t testing.TB, dir string) map[string][]byte {
 	return files
 }
 
-func TestWALDeletesBothEnds(t *testing.T) {
-	dir := storedWAL(t, 100)
+func TestWALDeletesPrefixAndSuffix(t *testing.T) {
+	dir := writeWAL(t, 100)
 	w, err := OpenWAL(dir)
 	require.NoError(t, err)
 	logs := NewWatchedLog(NewCheckedLog(w, nil), 1<<40, nil)
@@ -95,7 +97,7 @@ func TestWALDeletesBothEnds(t *testing.T) {
 	}
 	require.NoError(t, logs.GetLog(21, new(raft.Log)))
 	require.NoError(t, w.Close())
-	first, last, err := openedWAL(dir)
+	first, last, err := readWAL(dir)
 	require.NoError(t, err)
 	require.Equal(t, []uint64{21, 90}, []uint64{first, last})
 
@@ -104,20 +106,20 @@ func TestWALDeletesBothEnds(t *testing.T) {
 	appendTo(t, w, 91, 95)
 	require.NoError(t, NewWatchedLog(w, 1<<40, nil).DeleteRange(1, 95), "all")
 	require.NoError(t, w.Close())
-	first, last, err = openedWAL(dir)
+	first, last, err = readWAL(dir)
 	require.NoError(t, err)
 	require.Equal(t, []uint64{0, 0}, []uint64{first, last})
 
 	w, err = OpenWAL(dir)
 	require.NoError(t, err)
-	appendTo(t, w, 501, 510) // as behind a snapshot
+	appendTo(t, w, 501, 510) // as after installing a snapshot
 	require.NoError(t, w.Close())
-	first, last, err = openedWAL(dir)
+	first, last, err = readWAL(dir)
 	require.NoError(t, err)
 	require.Equal(t, []uint64{501, 510}, []uint64{first, last})
 }
 
-// hookedFiles run something once, before the next entry is read.
+// hookedFiles creates segments that call *before once, just before the next entry is read.
 type hookedFiles struct {
 	types.SegmentFiler
 	before *func()
@@ -140,8 +142,8 @@ func (h hookedFile) GetLog(index uint64) (*types.PooledBuffer, error) {
 	return h.SegmentWriter.GetLog(index)
 }
 
-// A leader reads for a node that lags, while it deletes the start of its log.
-func TestWALIsReadWhileItsStartIsDeleted(t *testing.T) {
+// A leader reads entries for a lagging follower while it compacts its log.
+func TestWALReadDuringCompactionReturnsNotFound(t *testing.T) {
 	dir, before := t.TempDir(), func() {}
 	require.NoError(t, segments{dir}.CommitState(types.PersistentState{}))
 	files := hookedFiles{segment.NewFiler(dir, walfs.New()), &before}
@@ -161,41 +163,42 @@ func TestWALIsReadWhileItsStartIsDeleted(t *testing.T) {
 	require.NoError(t, w.Close())
 }
 
-func TestWALTakesNoGaps(t *testing.T) {
-	w, err := OpenWAL(storedWAL(t, 10))
+func TestWALRejectsGaps(t *testing.T) {
+	w, err := OpenWAL(writeWAL(t, 10))
 	require.NoError(t, err)
 	require.Error(t, w.StoreLog(&raft.Log{Index: 12}))
 	require.NoError(t, w.StoreLogs(nil))
 	require.NoError(t, w.Close())
 }
 
-// What is written after the last sync may be lost in a power cut, the mark for the end of the log too. That isn't damage.
-func TestWALForgivesAPowerCut(t *testing.T) {
-	dir := storedWAL(t, 100)
+// A power failure may lose anything written after the last fsync, including the end mark. That is
+// not corruption.
+func TestWALToleratesStaleEndMark(t *testing.T) {
+	dir := writeWAL(t, 100)
 	require.NoError(t, createEndMark(dir))
-	_, last, err := openedWAL(dir)
+	_, last, err := readWAL(dir)
 	require.NoError(t, err)
 	require.Equal(t, uint64(100), last)
 }
 
-// Each time the node finds everything as it was, or refuses.
-func TestG6BitFlipsInTheWALAreNoticed(t *testing.T) {
+// Each flipped bit must either leave the entries unchanged or be reported as corruption.
+func TestG6WALBitFlipsAreDetected(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	dir := storedWAL(t, 300)
+	dir := writeWAL(t, 300)
 	random := rand.New(rand.NewPCG(1, 2))
-	refused := map[string]int{}
+	detected := map[string]int{}
 	const flips = 300
-	for name, whole := range used(t, dir) {
+	for name, whole := range readUsedBytes(t, dir) {
 		for range flips {
 			f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0)
 			require.NoError(t, err)
 			at, bit := random.IntN(len(whole)), random.IntN(8)
 			_, err = f.WriteAt([]byte{whole[at] ^ 1<<bit}, int64(at))
 			require.NoError(t, err)
-			first, last, err := openedWAL(dir)
+			first, last, err := readWAL(dir)
 			if err != nil {
-				refused[name]++
+				detected[name]++
 				require.ErrorAs(t, err, new(*DamagedError), "%s, byte %d bit %d: %v", name, at, bit, err)
 			} else {
 				require.Equal(t, []uint64{1, 300}, []uint64{first, last}, "%s, byte %d bit %d", name, at, bit)
@@ -205,22 +208,22 @@ func TestG6BitFlipsInTheWALAreNoticed(t *testing.T) {
 			require.NoError(t, f.Close())
 		}
 	}
-	t.Logf("of %d flips in each file refused: %v", flips, refused)
-	require.Len(t, refused, 3)
-	require.Equal(t, flips, refused[segmentsFile])
-	require.Equal(t, flips, refused[endFile])
+	t.Logf("flips detected out of %d per file: %v", flips, detected)
+	require.Len(t, detected, 3)
+	require.Equal(t, flips, detected[segmentsFile])
+	require.Equal(t, flips, detected[endFile])
 }
 
-func TestG2LostEndsOfTheWALAreNoticed(t *testing.T) {
-	for name := range used(t, storedWAL(t, 10)) {
+func TestG2MissingOrTruncatedWALFilesAreDetected(t *testing.T) {
+	for name := range readUsedBytes(t, writeWAL(t, 10)) {
 		for what, damage := range map[string]func(path string) error{
 			"missing":   os.Remove,
 			"empty":     func(path string) error { return os.Truncate(path, 0) },
 			"cut short": func(path string) error { return os.Truncate(path, 15) },
 		} {
-			dir := storedWAL(t, 300)
+			dir := writeWAL(t, 300)
 			require.NoError(t, damage(filepath.Join(dir, name)))
-			_, _, err := openedWAL(dir)
+			_, _, err := readWAL(dir)
 			require.ErrorAs(t, err, new(*DamagedError), "%s %s", name, what)
 		}
 	}

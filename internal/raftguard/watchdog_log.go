@@ -9,29 +9,32 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// deleteChunk is how many entries one transaction of a store without files of its own for parts of the log deletes. A compaction in one piece
-// would keep appends waiting.
+// deleteChunk is the maximum number of entries deleted in one transaction, for stores that are not
+// split into segment files. Compacting in a single transaction would block appends.
 const deleteChunk = 4096
 
-// DiskStallError says that one write has taken longer than Limit, and still hangs.
+// DiskStallError reports that a write has taken longer than Limit and is still blocked.
 type DiskStallError struct{ Limit time.Duration }
 
 func (e *DiskStallError) Error() string {
 	return fmt.Sprintf("disk stall: a write has taken more than %v", e.Limit)
 }
 
-// LogStoreError says that a write to the log failed. After a failed sync nothing is known about what is on disk.
+// LogStoreError reports that a write to the log failed. After a failed fsync, the state of the disk
+// is unknown.
 type LogStoreError struct{ Err error }
 
 func (e *LogStoreError) Error() string { return fmt.Sprintf("cannot write the Raft log: %v", e.Err) }
 
-// Unwrap returns what the store said.
+// Unwrap returns the store's error.
 func (e *LogStoreError) Unwrap() error { return e.Err }
 
-// WatchedLog times every write to a log store (#503, #614) and lets none fail unnoticed.
+// WatchedLog times every write to a log store, and treats a stalled or failed write as fatal (#503,
+// #614).
 type WatchedLog struct {
 	raft.LogStore
-	// Took is told how long each write took that didn't fail; nil for nobody. It is set before the first one.
+	// Took, if not nil, is called with the duration of each successful write. It must be set before
+	// the first write.
 	Took   func(time.Duration)
 	limit  time.Duration
 	fatal  func(error)
@@ -41,17 +44,18 @@ type WatchedLog struct {
 	last, writes, entries, bytes atomic.Int64
 }
 
-// LogStats counts what a WatchedLog has written since it was made.
+// LogStats counts the writes of a WatchedLog since it was created.
 type LogStats struct {
 	Writes  int64         // calls that stored entries
 	Entries int64         // entries stored
-	Bytes   int64         // of the data and extensions of those entries
-	Last    time.Duration // how long the newest write took
+	Bytes   int64         // total size of the entries' data and extensions
+	Last    time.Duration // duration of the most recent write
 }
 
-// NewWatchedLog wraps a log store. A write that takes longer than limit, and one that fails, is handed to fatal, once
-// and while it still hangs. Fatal must end the process: an error return would not do, because a late write may still
-// land. It is called from the goroutine that writes, or from a timer's.
+// NewWatchedLog wraps a log store. It calls fatal, at most once, when a write fails or has been
+// blocked for longer than limit. fatal runs on the writing goroutine or on a timer goroutine. It
+// must terminate the process: returning an error is not enough, because a stalled write may still
+// reach the disk.
 func NewWatchedLog(inner raft.LogStore, limit time.Duration, fatal func(error)) *WatchedLog {
 	return &WatchedLog{LogStore: inner, limit: limit, fatal: fatal}
 }
@@ -59,7 +63,7 @@ func NewWatchedLog(inner raft.LogStore, limit time.Duration, fatal func(error)) 
 // LastWrite returns how long the last write took.
 func (w *WatchedLog) LastWrite() time.Duration { return time.Duration(w.last.Load()) }
 
-// Stats returns the counters. They are read one after the other.
+// Stats returns the counters. They are not read atomically as a group.
 func (w *WatchedLog) Stats() LogStats {
 	return LogStats{Writes: w.writes.Load(), Entries: w.entries.Load(), Bytes: w.bytes.Load(), Last: w.LastWrite()}
 }
@@ -67,8 +71,8 @@ func (w *WatchedLog) Stats() LogStats {
 // StoreLog implements raft.LogStore.
 func (w *WatchedLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. After a failure nothing is written any more: a later write that succeeds would
-// hide what the failed one has lost.
+// StoreLogs implements raft.LogStore. After one failure it rejects all writes, because a later
+// successful write would hide the data that the failed one lost.
 func (w *WatchedLog) StoreLogs(logs []*raft.Log) error {
 	start := time.Now()
 	err := w.watch(func() error { return w.LogStore.StoreLogs(logs) })
@@ -93,7 +97,7 @@ func (w *WatchedLog) count(logs []*raft.Log) {
 	w.bytes.Add(int64(bytes))
 }
 
-// watch runs one write to the disk.
+// watch runs one disk write, and calls fatal if it stalls or fails.
 func (w *WatchedLog) watch(write func() error) error {
 	if failed := w.failed.Load(); failed != nil {
 		return failed
@@ -111,19 +115,23 @@ func (w *WatchedLog) watch(write func() error) error {
 
 func (w *WatchedLog) die(err error) { w.once.Do(func() { w.fatal(err) }) }
 
-// DeleteRange implements raft.LogStore, a piece at a time, so that appends come in between.
+// DeleteRange implements raft.LogStore. It deletes in chunks so that appends can run in between.
 //
-// Raft deletes for two reasons. A compaction, or the discarding of what differs from a snapshot, takes entries from
-// the start of the log: it goes upwards, and a crash leaves a log that starts later. A conflict takes the end of the
-// log: it goes backwards, and a crash leaves a log that ends earlier. The other way round a hole would be left, and
-// a node doesn't start when an entry between its snapshot and its last index is missing. A range that is the whole
-// log may be either; it goes upwards, because entries may be appended meanwhile. A conflict has few entries, which are one piece.
+// The order of the chunks matters: a crash must not leave a gap, because a node cannot start if an
+// entry between its snapshot and its last index is missing.
+//
+//   - Compaction, and discarding entries that conflict with a snapshot, remove a prefix. It is
+//     deleted in ascending order, so a crash leaves a log that starts later.
+//   - A conflict with the leader removes a suffix. It is deleted in descending order, so a crash
+//     leaves a log that ends earlier.
+//   - A range that covers the whole log may be either. It is deleted in ascending order, because
+//     entries may be appended concurrently. A conflict has few enough entries to fit in one chunk.
 func (w *WatchedLog) DeleteRange(low, high uint64) error {
 	first, last, err := Bounds(w)
 	if err != nil {
 		return err
 	}
-	// Raft names indexes that don't exist: a compaction of an empty log starts at 0.
+	// Raft may pass indexes outside the log. For example, compacting an empty log starts at 0.
 	low, end := max(low, first), min(high, last)
 	switch {
 	case first == 0 || low > end:
@@ -131,19 +139,20 @@ func (w *WatchedLog) DeleteRange(low, high uint64) error {
 	case isMonotonic(w.LogStore):
 		return w.delete(low, end)
 	case low > first:
-		return w.deleteBackwards(low, end)
+		return w.deleteDescending(low, end)
 	default:
-		return w.deleteUpwards(low, end)
+		return w.deleteAscending(low, end)
 	}
 }
 
-// isMonotonic tells whether a store drops whole files when the start of the log is deleted, as those do that take no gaps.
+// isMonotonic reports whether a store disallows gaps. Such a store deletes a prefix by dropping
+// whole files, so it needs no chunking.
 func isMonotonic(s raft.LogStore) bool {
 	m, ok := s.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
 }
 
-func (w *WatchedLog) deleteUpwards(low, high uint64) error {
+func (w *WatchedLog) deleteAscending(low, high uint64) error {
 	for ; high-low >= deleteChunk; low += deleteChunk {
 		if err := w.delete(low, low+deleteChunk-1); err != nil {
 			return err
@@ -152,7 +161,7 @@ func (w *WatchedLog) deleteUpwards(low, high uint64) error {
 	return w.delete(low, high)
 }
 
-func (w *WatchedLog) deleteBackwards(low, high uint64) error {
+func (w *WatchedLog) deleteDescending(low, high uint64) error {
 	for ; high-low >= deleteChunk; high -= deleteChunk {
 		if err := w.delete(high-deleteChunk+1, high); err != nil {
 			return err

@@ -12,13 +12,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// disk is a log store that hangs while gate is open, and fails with err.
+// disk is a log store whose writes block while gate is set, and fail with err if it is not nil.
 type disk struct {
 	raft.LogStore
-	gate   atomic.Pointer[chan struct{}]
-	takes  time.Duration // for each write
-	err    error
-	writes int
+	gate    atomic.Pointer[chan struct{}]
+	latency time.Duration // duration of each write
+	err     error
+	writes  int
 }
 
 func newDisk() *disk { return &disk{LogStore: raft.NewInmemStore()} }
@@ -40,7 +40,7 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 	if gate := d.gate.Load(); gate != nil {
 		<-*gate
 	}
-	time.Sleep(d.takes)
+	time.Sleep(d.latency)
 	d.writes++
 	if d.err != nil {
 		return d.err
@@ -50,10 +50,11 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 
 func (d *disk) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) }
 
-// TestDiskStall is #503 and #614: the disk of a leader hangs. Bare raft goes on sending heartbeats and stays leader,
-// so that the cluster stands still; the guard says so while the write still hangs.
-func TestDiskStall(t *testing.T) {
-	halvesInMemory(t, func(t *testing.T, guarded bool) {
+// Reproduces #503 and #614: the leader's disk hangs. Without the guard, Raft keeps sending
+// heartbeats and stays the leader, which stalls the cluster. The guard reports the stall while the
+// write is still blocked.
+func TestDiskStallIsFatal(t *testing.T) {
+	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		trs := inmem("a", "b")
 		b, d := newPeer(t, "b", trs[1]), newDisk()
 		n := newNode("a", trs[0])
@@ -66,7 +67,7 @@ func TestDiskStall(t *testing.T) {
 		n.bootstrap(t, voters("a", "b"))
 		r := n.start(t)
 		elect(t, r, b, "a", "a")
-		t.Cleanup(d.hang(t)) // let go before the node is stopped
+		t.Cleanup(d.hang(t)) // unblock the disk before the node stops
 		f := r.Apply([]byte("x"), 0)
 		if guarded {
 			select {
@@ -75,21 +76,21 @@ func TestDiskStall(t *testing.T) {
 				require.ErrorAs(t, err, &stall)
 				require.Equal(t, 50*time.Millisecond, stall.Limit)
 				require.NotNil(t, d.gate.Load(), "it still hangs")
-			case <-time.After(patience):
-				require.Fail(t, "nobody noticed")
+			case <-time.After(testTimeout):
+				require.Fail(t, "the stall was not reported")
 			}
 			return
 		}
 		require.ErrorIs(t, Await(within(t, 500*time.Millisecond), f), ErrAbandoned)
-		require.Equal(t, raft.Leader, r.State(), "the fault shows: five leases later")
+		require.Equal(t, raft.Leader, r.State(), "fault reproduced: still the leader after 5 lease timeouts")
 	})
 }
 
-func TestFastWritesAreNoStall(t *testing.T) {
+func TestWritesWithinLimitAreNotReportedAsStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		called := make(chan error, 1)
 		d := newDisk()
-		d.takes = 49 * time.Millisecond
+		d.latency = 49 * time.Millisecond
 		w := NewWatchedLog(d, 50*time.Millisecond, func(err error) { called <- err })
 		for i := range uint64(100) {
 			require.NoError(t, w.StoreLog(&raft.Log{Index: i + 1, Data: []byte("abc"), Extensions: []byte("d")}))
@@ -101,13 +102,13 @@ func TestFastWritesAreNoStall(t *testing.T) {
 		}
 		s := w.Stats()
 		require.Equal(t, LogStats{Writes: 100, Entries: 100, Bytes: 400, Last: s.Last}, s)
-		require.Equal(t, d.takes, s.Last)
+		require.Equal(t, d.latency, s.Last)
 		require.Equal(t, s.Last, w.LastWrite())
 	})
 }
 
-// TestFailedWriteIsFatal: after a failed sync nothing is known about the disk. Without the guard raft would try again
-// after a step down, and a later success would hide the loss (G2).
+// After a failed fsync, the state of the disk is unknown. Without the guard, Raft would step down
+// and write again, and a later success would hide the data loss (G2).
 func TestFailedWriteIsFatal(t *testing.T) {
 	d := newDisk()
 	var reasons []error
@@ -118,26 +119,27 @@ func TestFailedWriteIsFatal(t *testing.T) {
 	var failed *LogStoreError
 	require.ErrorAs(t, err, &failed)
 	require.ErrorIs(t, err, broken)
-	require.Equal(t, []error{err}, reasons, "fatal came before the return")
+	require.Equal(t, []error{err}, reasons, "fatal is called before StoreLogs returns")
 
 	d.err = nil
-	require.ErrorIs(t, w.StoreLog(&raft.Log{Index: 1}), broken, "nothing is written any more")
+	require.ErrorIs(t, w.StoreLog(&raft.Log{Index: 1}), broken, "later writes are rejected")
 	require.Equal(t, 1, d.writes)
 	require.Len(t, reasons, 1)
 	require.Zero(t, w.Stats().Entries)
 }
 
-// sparse is a log store that can have holes, like bolt, and loses power after some deletions.
+// sparse is a log store that allows gaps, like bbolt. It simulates a power failure after a set
+// number of deletions.
 type sparse struct {
 	raft.LogStore
-	has   map[uint64]bool
-	calls [][2]uint64
-	power int // deletions until the power goes; negative: never
-	grows bool
+	has         map[uint64]bool
+	calls       [][2]uint64
+	deletesLeft int // deletions before the power fails; negative means never
+	grows       bool
 }
 
-func newSparse(first, last uint64, power int) *sparse {
-	s := &sparse{has: map[uint64]bool{}, power: power}
+func newSparse(first, last uint64, deletesLeft int) *sparse {
+	s := &sparse{has: map[uint64]bool{}, deletesLeft: deletesLeft}
 	for i := first; i <= last; i++ {
 		s.has[i] = true
 	}
@@ -168,10 +170,10 @@ func (s *sparse) LastIndex() (uint64, error) {
 }
 
 func (s *sparse) DeleteRange(low, high uint64) error {
-	if s.power == 0 {
+	if s.deletesLeft == 0 {
 		return errPower
 	}
-	s.power--
+	s.deletesLeft--
 	s.calls = append(s.calls, [2]uint64{low, high})
 	last, _ := s.LastIndex() // never fails
 	for i := low; i <= high; i++ {
@@ -183,28 +185,29 @@ func (s *sparse) DeleteRange(low, high uint64) error {
 	return nil
 }
 
-// TestDeleteRangeInPieces: whenever the power goes, what is left of the log has no hole, and is its end after a
-// compaction and its start after a conflict. A bare store deletes all in one transaction, which keeps appends waiting.
-func TestDeleteRangeInPieces(t *testing.T) {
+// A power failure at any point must leave a log without gaps: a suffix after a compaction, and a
+// prefix after a conflict. An unguarded store deletes everything in one transaction, which blocks
+// appends.
+func TestChunkedDeleteRangeLeavesNoGapAfterCrash(t *testing.T) {
 	const first, last = 1000, 1000 + 3*deleteChunk + 10
 	for name, c := range map[string]struct {
 		low, high         uint64
 		keepsEnd, nothing bool
 	}{
-		"compaction":             {low: first, high: last - 5, keepsEnd: true},
-		"compaction from 0":      {low: 0, high: last - 5, keepsEnd: true},
-		"conflict":               {low: first + 5, high: last},
-		"conflict and beyond":    {low: first + 5, high: last + 1e9},
-		"everything":             {low: first, high: last},
-		"one entry":              {low: first, high: first, keepsEnd: true},
-		"exactly one piece":      {low: first, high: first + deleteChunk - 1, keepsEnd: true},
-		"two pieces by one":      {low: first, high: first + deleteChunk, keepsEnd: true},
-		"before the log":         {low: 0, high: first - 1, nothing: true},
-		"behind the log":         {low: last + 1, high: last + 9, nothing: true},
-		"nothing, upside down":   {low: first + 9, high: first + 8, nothing: true},
-		"the last entry":         {low: last, high: last},
-		"all but the first":      {low: first + 1, high: last},
-		"all but the last entry": {low: first, high: last - 1, keepsEnd: true},
+		"compaction":               {low: first, high: last - 5, keepsEnd: true},
+		"compaction from 0":        {low: 0, high: last - 5, keepsEnd: true},
+		"conflict":                 {low: first + 5, high: last},
+		"conflict and beyond":      {low: first + 5, high: last + 1e9},
+		"everything":               {low: first, high: last},
+		"one entry":                {low: first, high: first, keepsEnd: true},
+		"exactly one chunk":        {low: first, high: first + deleteChunk - 1, keepsEnd: true},
+		"one chunk plus one entry": {low: first, high: first + deleteChunk, keepsEnd: true},
+		"before the log":           {low: 0, high: first - 1, nothing: true},
+		"after the log":            {low: last + 1, high: last + 9, nothing: true},
+		"reversed range":           {low: first + 9, high: first + 8, nothing: true},
+		"the last entry":           {low: last, high: last},
+		"all but the first":        {low: first + 1, high: last},
+		"all but the last entry":   {low: first, high: last - 1, keepsEnd: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for power := range 6 {
@@ -232,8 +235,8 @@ func TestDeleteRangeInPieces(t *testing.T) {
 	}
 }
 
-// TestCompactionOfEverythingUnderLoad: no entry is to stay behind a snapshot, and others are appended between two pieces.
-func TestCompactionOfEverythingUnderLoad(t *testing.T) {
+// A compaction deletes the whole log while new entries are appended between chunks.
+func TestFullCompactionWithConcurrentAppendsLeavesNoGap(t *testing.T) {
 	const last = 3 * deleteChunk
 	s := newSparse(1, last, 1)
 	s.grows = true
@@ -242,8 +245,8 @@ func TestCompactionOfEverythingUnderLoad(t *testing.T) {
 	require.Equal(t, left[len(left)-1]-left[0]+1, uint64(len(left)), "no hole")
 }
 
-// TestDeleteRangeOfAnEmptyLog: after an installed snapshot raft compacts from 0 to an index in the millions.
-func TestDeleteRangeOfAnEmptyLog(t *testing.T) {
+// After installing a snapshot, Raft compacts from 0 up to an index that may be in the millions.
+func TestDeleteRangeOnEmptyLogDoesNothing(t *testing.T) {
 	s := newSparse(1, 0, -1)
 	require.NoError(t, NewWatchedLog(s, time.Minute, func(error) {}).DeleteRange(0, 50_000_000))
 	require.Empty(t, s.calls)

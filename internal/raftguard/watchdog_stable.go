@@ -7,13 +7,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// panicGrace is how long a failed write of a term or vote is kept from raft, which panics on it: time for the process
-// to end by itself, with a reason and an exit code.
+// panicGrace is how long a storage error is withheld from Raft, which would panic on it. The delay
+// lets the process exit first, with a clear message and exit code.
 const panicGrace = 5 * time.Second
 
-// StableStoreError says that a term or a vote couldn't be written.
+// StableStoreError reports that a term or vote could not be written.
 type StableStoreError struct {
-	Key string // raft's name for what was to be written
+	Key string // Raft's key for the value being written
 	Err error
 }
 
@@ -21,19 +21,20 @@ func (e *StableStoreError) Error() string {
 	return fmt.Sprintf("cannot write Raft %s: %v", e.Key, e.Err)
 }
 
-// Unwrap returns what the store said.
+// Unwrap returns the store's error.
 func (e *StableStoreError) Unwrap() error { return e.Err }
 
-// WatchedStable watches the writes of terms and votes as WatchedLog does those of entries. Raft panics when it can't
-// store its term; fatal is called first.
+// WatchedStable monitors writes of terms and votes, as WatchedLog does for log entries. Raft panics
+// if it cannot store its term, so WatchedStable calls fatal before returning the error.
 type WatchedStable struct {
 	raft.StableStore
 	limit time.Duration
 	fatal func(error)
 }
 
-// NewWatchedStable wraps a stable store. It belongs inside a VoteStore. Fatal gets a *StableStoreError or, while the
-// write still hangs after limit, a *DiskStallError.
+// NewWatchedStable wraps a stable store. The result should in turn be wrapped by a VoteStore. fatal
+// receives a *StableStoreError if a write fails, or a *DiskStallError if a write is still blocked
+// after limit.
 func NewWatchedStable(inner raft.StableStore, limit time.Duration, fatal func(error)) *WatchedStable {
 	return &WatchedStable{StableStore: inner, limit: limit, fatal: fatal}
 }

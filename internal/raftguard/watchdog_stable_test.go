@@ -9,23 +9,25 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// stableDisk is a stable store whose writes take a while and fail with err.
+// stableDisk is a stable store whose writes are delayed by latency, and fail with err if it is not
+// nil.
 type stableDisk struct {
 	raft.StableStore
-	takes time.Duration
-	err   error
+	latency time.Duration
+	err     error
 }
 
 func (s *stableDisk) SetUint64(key []byte, v uint64) error {
-	<-time.After(s.takes)
+	<-time.After(s.latency)
 	if s.err != nil {
 		return s.err
 	}
 	return s.StableStore.SetUint64(key, v)
 }
 
-// TestFailedTermIsFatalFirst: raft panics when it can't store its term. The process must know why before that.
-func TestFailedTermIsFatalFirst(t *testing.T) {
+// Raft panics if it cannot store its term, so the cause must be reported before Raft sees the
+// error.
+func TestFailedTermWriteCallsFatalBeforeRaftPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &stableDisk{StableStore: raft.NewInmemStore()}
 		var reasons []error
@@ -45,13 +47,13 @@ func TestFailedTermIsFatalFirst(t *testing.T) {
 		require.ErrorIs(t, err, errPower)
 		require.Equal(t, "CurrentTerm", failed.Key)
 		require.Equal(t, []error{err}, reasons)
-		require.Equal(t, panicGrace, time.Since(start), "raft is kept waiting for the process to end")
+		require.Equal(t, panicGrace, time.Since(start), "the error is delayed so that the process can exit")
 	})
 }
 
-func TestStalledTermIsFatal(t *testing.T) {
+func TestStalledTermWriteIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &stableDisk{StableStore: raft.NewInmemStore(), takes: time.Minute}
+		d := &stableDisk{StableStore: raft.NewInmemStore(), latency: time.Minute}
 		type report struct {
 			err   error
 			after time.Duration
@@ -60,6 +62,6 @@ func TestStalledTermIsFatal(t *testing.T) {
 		w := NewWatchedStable(d, 10*time.Second, func(err error) { reports <- report{err, time.Since(start)} })
 		require.NoError(t, w.SetUint64([]byte("CurrentTerm"), 4))
 		require.Len(t, reports, 1)
-		require.Equal(t, report{&DiskStallError{10 * time.Second}, 10 * time.Second}, <-reports, "while it hung")
+		require.Equal(t, report{&DiskStallError{10 * time.Second}, 10 * time.Second}, <-reports, "reported while the write was blocked")
 	})
 }

@@ -10,50 +10,55 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Nodes are found by their ids, wherever they are. The addresses in the configuration follow, so that each node still finds the others when
-// all have been stopped.
+// Nodes are identified by ID, so they can move to new addresses. The leader keeps the addresses in
+// the Raft configuration up to date, so that nodes can still find each other after a restart of the
+// whole cluster.
 
 const (
-	// movedCheck is how often a leader looks whether members are where the configuration says, movedTimeout bounds asking for one.
-	movedCheck   = time.Second
-	movedTimeout = time.Second
+	// addressCheckInterval is how often the leader checks for members whose address has changed.
+	// addressCheckTimeout bounds the check for one member.
+	addressCheckInterval = time.Second
+	addressCheckTimeout  = time.Second
 )
 
-// nowhere ends the address of a member whose own belongs to another one now. Raft wants each to have one, and no two the same.
-const nowhere = ".invalid:0"
+// unknownAddressSuffix marks the placeholder address of a member whose address was taken over by
+// another node. Raft requires every member to have a unique, non-empty address.
+const unknownAddressSuffix = ".invalid:0"
 
-// AddressOf returns the raft address of a member, empty when nobody knows it.
+// AddressOf returns a member's Raft address, or "" if it is unknown.
 func AddressOf(s raft.Server) string {
-	if strings.HasSuffix(string(s.Address), nowhere) {
+	if strings.HasSuffix(string(s.Address), unknownAddressSuffix) {
 		return ""
 	}
 	return string(s.Address)
 }
 
-// CorrectAddresses writes into the configuration where members are that have moved. Leaders do so again and again.
+// CorrectAddresses updates the Raft configuration with the new address of each member that has
+// moved. The leader calls it periodically.
 func (r *Replica) CorrectAddresses(ctx context.Context) {
 	for _, s := range r.Members().Servers {
-		asked, cancel := context.WithTimeout(ctx, movedTimeout)
-		address := r.config.Peers.NewAddress(asked, s)
+		checkCtx, cancel := context.WithTimeout(ctx, addressCheckTimeout)
+		address := r.config.Peers.NewAddress(checkCtx, s)
 		cancel()
 		if address == "" {
 			continue
 		}
-		err := r.changeAlone(ctx, func() error { return r.place(ctx, string(s.ID), address) })
+		err := r.withMembershipLock(ctx, func() error { return r.moveMember(ctx, string(s.ID), address) })
 		r.config.Log.Info("member address changed", "member", s.ID, "from", AddressOf(s), "to", address, "error", err)
 	}
 }
 
-// UpdateMember says where a member is from now on, after asking the node there who it is.
+// UpdateMember changes a member's address, after verifying the identity of the node at the new
+// address.
 func (r *Replica) UpdateMember(ctx context.Context, id, address string) error {
 	if err := checkMember(id, address); err != nil {
 		return err
 	}
-	return r.changeAlone(ctx, func() error {
+	return r.withMembershipLock(ctx, func() error {
 		if err := r.config.Peers.Verify(ctx, id, address); err != nil {
 			return err
 		}
-		return r.place(ctx, id, address)
+		return r.moveMember(ctx, id, address)
 	})
 }
 
@@ -64,8 +69,8 @@ func checkMember(id, address string) error {
 	return nil
 }
 
-// place gives a member an address at which it answers.
-func (r *Replica) place(ctx context.Context, id, address string) error {
+// moveMember assigns a verified address to an existing member.
+func (r *Replica) moveMember(ctx context.Context, id, address string) error {
 	s, ok := r.memberByID(id)
 	if !ok {
 		return fmt.Errorf("node %s is not a member; add it first", id)
@@ -73,32 +78,34 @@ func (r *Replica) place(ctx context.Context, id, address string) error {
 	if string(s.Address) == address {
 		return nil
 	}
-	if err := r.vacate(ctx, address); err != nil {
+	if err := r.releaseAddress(ctx, address); err != nil {
 		return err
 	}
 	return r.setAddress(ctx, id, address)
 }
 
-// vacate takes an address from the member that had it: another node answers there now.
-func (r *Replica) vacate(ctx context.Context, address string) error {
+// releaseAddress gives a placeholder address to the member that has address, if any, because
+// another node has taken that address over.
+func (r *Replica) releaseAddress(ctx context.Context, address string) error {
 	s, had := r.member(func(s raft.Server) bool { return string(s.Address) == address })
 	if !had {
 		return nil
 	}
-	return r.setAddress(ctx, string(s.ID), string(s.ID)+nowhere)
+	return r.setAddress(ctx, string(s.ID), string(s.ID)+unknownAddressSuffix)
 }
 
-// setAddress changes the address of a member and nothing else, for that is what raft makes of adding it again.
+// setAddress changes a member's address. For an existing member, AddNonvoter updates only the
+// address and does not demote a voter.
 func (r *Replica) setAddress(ctx context.Context, id, address string) error {
-	return r.change(ctx, r.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, memberTimeout))
+	return r.awaitMembershipChange(ctx, r.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, memberTimeout))
 }
 
-// changeAlone runs a change of the membership that begins with a look at it. Between the two there must be no other, or a member that was just
-// removed would be added again.
-func (r *Replica) changeAlone(ctx context.Context, f func() error) error {
-	if err := r.changing.Acquire(ctx, 1); err != nil {
+// withMembershipLock runs f, which reads and then changes the membership, with no other change
+// running concurrently. Otherwise f could re-add a member that was just removed.
+func (r *Replica) withMembershipLock(ctx context.Context, f func() error) error {
+	if err := r.membershipLock.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer r.changing.Release(1)
+	defer r.membershipLock.Release(1)
 	return f()
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSurelyAhead(t *testing.T) {
+func TestMinClockOffsetAllowsForRoundTripTime(t *testing.T) {
 	sent := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	received := sent.Add(100 * time.Millisecond)
 	for wall, want := range map[time.Duration]time.Duration{
@@ -15,6 +15,6 @@ func TestSurelyAhead(t *testing.T) {
 		time.Minute:  time.Minute - 100*time.Millisecond,
 		-time.Minute: -time.Minute,
 	} {
-		require.Equal(t, want, surelyAhead(sent.Add(wall), sent, received), "read at %v", wall)
+		require.Equal(t, want, minClockOffset(sent.Add(wall), sent, received), "read at %v", wall)
 	}
 }

@@ -8,14 +8,16 @@ import (
 
 const (
 	maintenanceInterval = time.Second
-	// cleanupBytesPerRecord converts the archiving threshold into the size of expired records that is
-	// worth a snapshot. Without one, a quiet node would keep them on disk for hours.
+	// cleanupBytesPerRecord, multiplied by the archiving threshold, is the size of expired records
+	// that triggers a snapshot. Without that snapshot, an idle node would keep them on disk for
+	// hours.
 	cleanupBytesPerRecord = 512
 
-	// The first scrub comes early, so that nodes which restart daily get one too.
+	// The first scrub runs early, so that nodes that restart daily are scrubbed too.
 	firstScrubAfter = time.Hour
 	scrubInterval   = 24 * time.Hour
-	// scrubAfterTransfer leaves the node time to catch up with the log first.
+	// scrubAfterTransfer delays the scrub after an archive transfer, so that the node can catch up
+	// with the log first.
 	scrubAfterTransfer = time.Minute
 	// scrubRestFactor limits a scrub to 10% of a CPU.
 	scrubRestFactor = 9
@@ -35,7 +37,7 @@ func (a *archiver) maintain(context.Context) {
 	a.store.Maintain(a.machine.View().Inbox().Extent().Len())
 }
 
-// cleanUp deletes the rows that no kept snapshot and no pinned state needs.
+// cleanUp deletes the archive rows that no retained snapshot or pinned state needs.
 func (a *archiver) cleanUp(ctx context.Context) {
 	if !a.pins.waiting() || a.store.DiskBytes() == 0 {
 		return
@@ -53,12 +55,14 @@ func (a *archiver) cleanUp(ctx context.Context) {
 	}
 }
 
-// wantsSnapshot reports whether a snapshot would let cleanup free much space.
+// wantsSnapshot reports whether a new snapshot would let cleanup free a significant amount of
+// space.
 func (a *archiver) wantsSnapshot() bool {
 	return a.pins.keptForSnapshots(a.machine.View()) >= a.threshold*cleanupBytesPerRecord
 }
 
-// scrubWhenDue finds corruption in rows that no request reads, while other nodes still have them.
+// scrubWhenDue verifies the archive periodically. This finds corruption in rarely read rows while
+// other nodes still have intact copies.
 func (a *archiver) scrubWhenDue(ctx context.Context) {
 	timer := time.NewTimer(firstScrubAfter)
 	defer timer.Stop()

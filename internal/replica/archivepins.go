@@ -12,11 +12,12 @@ import (
 	"github.com/kvonce/kvonce/internal/archive"
 )
 
-// maxCandidates bounds the memory of snapshot extents that wait for a long-held pin.
+// maxCandidates limits how many snapshot states are kept in memory while a long-held pin blocks
+// cleanup.
 const maxCandidates = 4
 
-// pins decides up to which state the archive may be cleaned. A row that is obsolete at one log index
-// is obsolete at all later ones, so a pin is just an index.
+// pins tracks which states still read the archive, and so how far cleanup may proceed. A row that
+// is obsolete at one log index is obsolete at all later ones, so a pin is just an index.
 type pins struct {
 	mu   sync.Mutex
 	held map[uint64]int
@@ -24,11 +25,12 @@ type pins struct {
 	horizon uint64
 	// candidates are the states of snapshots that no cleanup has used yet, oldest first.
 	candidates []archive.State
-	// expired is how much had expired from the archive at the two snapshots that are kept.
+	// expired holds the total expired archive bytes as of each of the two retained snapshots.
 	expired [2]uint64
 }
 
-// hold protects the archived records of the state at an index, unless it is too late for that.
+// hold pins the archived records of the state at index. It returns false if cleanup has already
+// passed that index.
 func (p *pins) hold(index uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -50,7 +52,7 @@ func (p *pins) release(index uint64) {
 	}
 }
 
-// snapshotted notes an immutable state that is in a snapshot on disk.
+// snapshotted records that an immutable state has been stored in a snapshot on disk.
 func (p *pins) snapshotted(s *fsm.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,7 +67,8 @@ func (p *pins) snapshotted(s *fsm.State) {
 	p.expired = [2]uint64{min(p.expired[1], expired), expired} // a restored state counts from 0
 }
 
-// advance returns the newest state that is not after any pin or the oldest snapshot, if it is new.
+// advance moves the horizon to the newest candidate that is not later than any pin or the oldest
+// snapshot, and returns that candidate. ok is false if there is none.
 func (p *pins) advance(oldestSnapshot uint64) (s archive.State, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +89,8 @@ func (p *pins) waiting() bool {
 	return len(p.candidates) > 0
 }
 
-// keptForSnapshots returns the size of the expired records that only the kept snapshots still need.
+// keptForSnapshots returns the size of the expired records that only the retained snapshots still
+// need.
 func (p *pins) keptForSnapshots(view *fsm.State) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	// sliceRecords is how many archived records leave memory between two batches of entries.
+	// sliceRecords is the maximum number of archived records evicted from memory per acquisition of
+	// the state lock, so that entries can be applied in between.
 	sliceRecords = 1000
-	// maxBacklogBytes is the size of the records awaiting archiving at which entries wait for it.
+	// maxBacklogBytes is the size of the archiving backlog at which applying entries blocks.
 	maxBacklogBytes = archive.BatchBytes * 3 / 2
 )
 
@@ -32,16 +33,16 @@ type archiver struct {
 	threshold uint64 // records
 	pins      pins
 
-	due        chan struct{} // holds a signal while there may be enough to archive
+	due        chan struct{} // signaled when there may be enough to archive
 	scrubDue   chan struct{}
 	receiver   archiveReceiver
 	unverified atomic.Bool // records were received since the last snapshot was installed
 	scrubbed   atomic.Pointer[time.Time]
-	// running is cancelled when nothing more will be archived.
+	// running is cancelled when archiving has stopped permanently.
 	running context.Context
 	stop    context.CancelFunc
-	// inherited is the backlog that an upgrade or a snapshot brought, which entries do not wait for.
-	// The machine's stateMu guards it.
+	// inherited is the size of the backlog that came from an upgrade or a snapshot. It does not
+	// count toward maxBacklogBytes. The machine's stateMu guards it.
 	inherited uint64
 }
 
@@ -70,7 +71,8 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// observe sees each state that is published.
+// observe is called with each published state, and wakes the archiver when there is enough to
+// archive.
 func (a *archiver) observe(s *fsm.State) {
 	records, bytes := s.Inbox().Unarchived()
 	if !s.Archives() || bytes < a.inherited {
@@ -85,7 +87,7 @@ func (a *archiver) observe(s *fsm.State) {
 // than the log, and warms the cache.
 func (a *archiver) prepare(logs []*raft.Log) {
 	for a.running.Err() == nil {
-		next := a.machine.change()
+		next := a.machine.nextPublish()
 		if !a.behind() {
 			break
 		}
@@ -128,11 +130,12 @@ func (a *archiver) archiveWhenDue(ctx context.Context) {
 	}
 }
 
-// archiveBacklog archives what one view has finished. That is one batch, except after an upgrade.
+// archiveBacklog archives the finished messages of the current view. They fit in one batch, except
+// after an upgrade.
 func (a *archiver) archiveBacklog(ctx context.Context) error {
-	view, restores := a.machine.lineage()
+	view, restores := a.machine.viewAndRestores()
 	if records, bytes := view.Inbox().Unarchived(); records < a.threshold && bytes < archive.BatchBytes {
-		return nil // the signal is from before the last batch
+		return nil // stale signal from before the last batch
 	}
 	cluster, rest := view.Incarnation(), view.Archivable()
 	total := len(rest)
@@ -154,8 +157,8 @@ func (a *archiver) archiveBacklog(ctx context.Context) error {
 	return nil
 }
 
-// markArchived raises the state's bound past a durable batch. It returns false if a snapshot has
-// replaced the state that the batch was taken from.
+// markArchived records in the state that a batch is durably archived. It returns false if a
+// snapshot has replaced the state that the batch was taken from.
 func (a *archiver) markArchived(batch []*inbox.Record, restores uint64) bool {
 	for len(batch) > 0 {
 		var slice []*inbox.Record
@@ -181,15 +184,15 @@ func (a *archiver) markSlice(slice []*inbox.Record, restores uint64, last bool) 
 	return true
 }
 
-// lineage returns the view, and the number of snapshots that had replaced the state before it.
-func (m *machine) lineage() (view *fsm.State, restores uint64) {
+// viewAndRestores atomically returns the current view and the number of snapshots restored so far.
+func (m *machine) viewAndRestores() (view *fsm.State, restores uint64) {
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
 	return m.View(), m.restores.Load()
 }
 
-// archiveFailed stops the node. From now on nothing is applied, published or snapshotted: Raft counts
-// an interrupted batch as applied, so the state may be incomplete.
+// archiveFailed stops the node. From now on nothing is applied, published or snapshotted: Raft
+// counts an interrupted batch as applied, so the state may be incomplete.
 func (m *machine) archiveFailed(err error) {
 	m.abandoned.Store(true)
 	m.archiver.stop()
@@ -198,9 +201,9 @@ func (m *machine) archiveFailed(err error) {
 	}
 }
 
-// ReadArchive calls read with a view whose archived messages it can read, however long it takes.
-// That is the given view, or the current one if the given one is too old. A failed read of the
-// archive stops the node.
+// ReadArchive calls read with a view whose archived messages stay readable until read returns. It
+// uses the given view, or the current view if cleanup has already passed the given one. A failed
+// archive read stops the node.
 func (r *Replica) ReadArchive(view *fsm.State, read func(*fsm.State) error) error {
 	a := r.machine.archiver
 	if a == nil {

@@ -20,7 +20,8 @@ import (
 	"github.com/kvonce/kvonce/internal/archive"
 )
 
-// archivingMachine is a machine with an archive and snapshots, which a test drives in place of Raft.
+// archivingMachine is a machine with an archive and snapshots, which a test drives in place of
+// Raft.
 type archivingMachine struct {
 	*machine
 	t      *testing.T
@@ -51,7 +52,7 @@ func newArchivingMachine(t *testing.T) *archivingMachine {
 	return m
 }
 
-// start starts from the newest snapshot, with a cold cache.
+// start starts or restarts the machine from the newest snapshot, with a cold cache.
 func (m *archivingMachine) start() {
 	if m.stores.Archive != nil {
 		require.NoError(m.t, m.stores.Archive.Close())
@@ -177,7 +178,7 @@ func TestCleanupWaitsForSnapshotsAndReaders(t *testing.T) {
 	require.Empty(t, m.fatals)
 }
 
-func TestMuchExpiredDataAsksForSnapshots(t *testing.T) {
+func TestExpiredArchiveDataTriggersSnapshots(t *testing.T) {
 	m := newArchivingMachine(t)
 	require.NoError(t, errors.Join(m.finishAndArchive(1), m.finishAndArchive(2)))
 	m.snapshot()
@@ -242,7 +243,7 @@ func TestBatchIsDiscardedWhenASnapshotReplacesTheState(t *testing.T) {
 	id := m.snapshot()
 	m.apply(processEntry(1, nil))
 	m.wait(1)
-	view, restores := m.lineage()
+	view, restores := m.viewAndRestores()
 	_, content, err := m.stores.Snapshots.Open(id)
 	require.NoError(t, err)
 	require.NoError(t, m.Restore(content))

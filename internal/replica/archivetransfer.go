@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// A request of a transfer gets chunkTimeout, plus the time it takes at slowestTransfer bytes/s.
+	// The timeout of a transfer request is chunkTimeout plus the time to send it at slowestTransfer
+	// bytes/s.
 	chunkTimeout    = time.Minute
 	slowestTransfer = 16 << 10
 	// After a snapshot, a follower is catching up until it is at most catchUpLag entries behind, or
@@ -34,7 +35,8 @@ var (
 	errNotReceived   = errors.New("the archived messages that the snapshot refers to have not been received")
 )
 
-// peekSnapshot returns what a snapshot needs from the archive, and a reader for the whole snapshot.
+// peekSnapshot reads the start of a snapshot. It returns the archive state that the snapshot
+// depends on, and a reader for the whole snapshot.
 func peekSnapshot(content io.Reader) (archive.State, io.Reader, error) {
 	var start bytes.Buffer
 	info, err := fsm.ReadExtent(io.TeeReader(content, &start))
@@ -46,8 +48,8 @@ type archiveSender struct {
 	raftguard.Inner
 	archiver *archiver
 	remotes  Remotes
-	// leads is nil until the replica has started.
-	leads atomic.Pointer[func(id raft.ServerID, term uint64) bool]
+	// leadsMember is Replica.leadsMember, or nil until the replica has started.
+	leadsMember atomic.Pointer[func(id raft.ServerID, term uint64) bool]
 
 	sending   atomic.Int64
 	installed atomic.Pointer[catchUp] // the last follower that installed a snapshot
@@ -101,7 +103,7 @@ func (t *archiveSender) send(id raft.ServerID, term uint64, snapshot archive.Sta
 	report := func(n uint64) { log.Info("sending archived messages", "sent", n, "at_most", snapshot.Extent.Len()) }
 	sent := progress.NewCounter(report)
 	err := a.store.Send(snapshot, func(request []byte, records int) ([]byte, error) {
-		if leads := t.leads.Load(); leads == nil || !(*leads)(id, term) {
+		if leadsMember := t.leadsMember.Load(); leadsMember == nil || !(*leadsMember)(id, term) {
 			return nil, errTransferEnded
 		}
 		if records > 0 && sent.Total() == 0 {
@@ -134,7 +136,8 @@ type archiveReceiver struct {
 	received *progress.Counter // since the last snapshot was installed
 }
 
-// ReceiveArchive stores archived messages from the leader, and returns the response for it.
+// ReceiveArchive stores archived messages sent by the leader, and returns the response to send
+// back.
 func (r *Replica) ReceiveArchive(request []byte) ([]byte, error) {
 	a := r.machine.archiver
 	if a == nil {
@@ -170,7 +173,7 @@ func (a *archiver) guardSnapshot(content io.Reader) io.Reader {
 	}))
 }
 
-// lazyReader gets its source at the first read.
+// lazyReader is a reader that obtains its source on the first Read.
 type lazyReader func() (io.Reader, error)
 
 // Read implements io.Reader.
@@ -182,7 +185,8 @@ func (source lazyReader) Read(b []byte) (int, error) {
 	return r.Read(b)
 }
 
-// restored notes that a snapshot has replaced the state, and has what came with it verified.
+// restored records that a snapshot has replaced the state, and schedules a scrub if archived
+// messages were received with it.
 func (a *archiver) restored(view *fsm.State) {
 	a.pins.snapshotted(view)
 	if a.unverified.Swap(false) {

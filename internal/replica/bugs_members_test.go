@@ -14,19 +14,21 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// These tests replay reports about members, leaders and cut links, see jepsen/BUGS.md, on a cluster in memory.
+// These tests reproduce bugs in membership, leadership and partition handling that were reported in
+// other systems (see jepsen/BUGS.md). They run on an in-memory cluster.
 
-// soon is a context that ends long after what is asked should have.
-func soon(t *testing.T) context.Context {
+// timeoutCtx returns a context whose timeout is far longer than any operation in these tests should
+// take.
+func timeoutCtx(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// cutOneWay loses what a sends to b; b reaches a.
+// cutOneWay drops RPCs from a to b. RPCs from b to a still arrive.
 func cutOneWay(a, b *Node) { a.Net.Disconnect(raft.ServerAddress(b.ID)) }
 
-// writesWithin requires that a write is acknowledged in time.
+// writesWithin requires that a write is acknowledged within d.
 func writesWithin(t *testing.T, c *Cluster, d time.Duration, what string) {
 	t.Helper()
 	began := time.Now()
@@ -34,7 +36,8 @@ func writesWithin(t *testing.T, c *Cluster, d time.Duration, what string) {
 	require.Less(t, time.Since(began), d, what)
 }
 
-// Removing a peer while others were cut off or dead lost acknowledged writes (nats-server #7545).
+// Removing a peer while others were partitioned or dead lost acknowledged writes (nats-server
+// #7545).
 func TestBugM5RemovalWithoutAMajorityIsRefused(t *testing.T) {
 	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -43,17 +46,18 @@ func TestBugM5RemovalWithoutAMajorityIsRefused(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 		c.Isolate(others[0])
 		c.Crash(others[1])
-		require.ErrorContains(t, l.RemoveMember(soon(t), others[2].ID), "4 voters would remain, with only 2 responding")
-		require.NoError(t, l.RemoveMember(soon(t), others[1].ID), "a dead one is another matter")
-		require.NoError(t, l.RemoveMember(soon(t), others[1].ID), "again")
-		require.ErrorContains(t, l.RemoveMember(soon(t), "n33"), "has never been a member")
+		require.ErrorContains(t, l.RemoveMember(timeoutCtx(t), others[2].ID), "4 voters would remain, with only 2 responding")
+		require.NoError(t, l.RemoveMember(timeoutCtx(t), others[1].ID), "removing the dead node is allowed")
+		require.NoError(t, l.RemoveMember(timeoutCtx(t), others[1].ID), "again")
+		require.ErrorContains(t, l.RemoveMember(timeoutCtx(t), "n33"), "has never been a member")
 		c.Crash(l)
 		c.Heal(others[0])
 		require.Equal(t, "v", string(c.Settled(transport.Caller{}, Get("k")).GetRead().Kvs[0].Value))
 	})
 }
 
-// A transfer to a node that was dead, or died meanwhile, hung (hashicorp/raft #581, #493, #487).
+// A leadership transfer hung if its target was dead or died during the transfer (hashicorp/raft
+// #581, #493, #487).
 func TestBugM11TransferToADeadNode(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -62,17 +66,17 @@ func TestBugM11TransferToADeadNode(t *testing.T) {
 		for i := range 3 {
 			c.Settled(transport.Caller{}, Put("behind", fmt.Sprint(i)))
 			began := time.Now()
-			require.Error(t, l.TransferTo(soon(t), dead.ID))
+			require.Error(t, l.TransferTo(timeoutCtx(t), dead.ID))
 			require.Less(t, time.Since(began), 5*time.Second)
 			writesWithin(t, c, 5*time.Second, "after the transfer")
 		}
-		require.Equal(t, l, c.Leader(), "and the leader goes on")
+		require.Equal(t, l, c.Leader(), "the leader is unchanged")
 		require.Empty(t, l.Fatal)
 	})
 }
 
-// Where one link was cut in one direction, heartbeats of an old leader kept an election from succeeding (openraft #2080,
-// #2083, hashicorp/raft #609, redpanda #30815).
+// When a link failed in one direction, an old leader's heartbeats prevented a successful election
+// (openraft #2080, #2083, hashicorp/raft #609, redpanda #30815).
 func TestBugM15OneWayCutStopsNobody(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		for i := range 6 {
@@ -96,7 +100,8 @@ func TestBugM15OneWayCutStopsNobody(t *testing.T) {
 	})
 }
 
-// In a ring in which each node reaches two others, all of them see a majority, and no two the same one.
+// In a ring where each node reaches only its two neighbors, every node sees a majority, but each
+// sees a different one.
 func TestBugM15MajoritiesRing(t *testing.T) {
 	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
@@ -115,7 +120,8 @@ func TestBugM15MajoritiesRing(t *testing.T) {
 	})
 }
 
-// A leader whose followers it couldn't reach stayed leader, and kept its clients (copycat #19, valkey #3916, CCF #7375).
+// A leader that could not reach its followers stayed the leader and kept its clients (copycat #19,
+// valkey #3916, CCF #7375).
 func TestBugN5LeaderWithoutAQuorumStepsDown(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -125,13 +131,13 @@ func TestBugN5LeaderWithoutAQuorumStepsDown(t *testing.T) {
 		began := time.Now()
 		require.Eventually(t, func() bool { return l.Leads() != nil }, time.Minute, time.Millisecond)
 		require.Less(t, time.Since(began), 2*time.Second)
-		require.Equal(t, kvoncev1.Outcome_REFUSED, l.Do(transport.Caller{}, Put("k", "v")).Outcome, "its clients go elsewhere")
+		require.Equal(t, kvoncev1.Outcome_REFUSED, l.Do(transport.Caller{}, Put("k", "v")).Outcome, "clients can retry on another node")
 		next := c.Leader(c.Others(l)...)
 		require.Equal(t, kvoncev1.Code_OK, next.Do(transport.Caller{}, Put("k", "v")).Code)
 	})
 }
 
-// Sessions were closed when the node they were connected to got a snapshot (camunda #3370).
+// Client sessions were closed when their node installed a snapshot (camunda #3370).
 func TestBugC12ClientOfANodeThatGetsASnapshot(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -144,16 +150,17 @@ func TestBugC12ClientOfANodeThatGetsASnapshot(t *testing.T) {
 		c.Heal(m)
 		c.Applied(m, l)
 		require.Positive(t, m.Stats().Restores)
-		require.NoError(t, l.TransferTo(soon(t), m.ID))
+		require.NoError(t, l.TransferTo(timeoutCtx(t), m.ID))
 		require.Equal(t, m, c.Leader())
 		out := m.Do(me.Caller, Increment(2, "k"))
 		require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
 		require.Equal(t, int64(2), out.GetCommand().Ops[0].Number)
-		aliveFor(t, c, me, 5*testTTL, func(int) {})
+		keepAliveFor(t, c, me, 5*testTTL, func(int) {})
 	})
 }
 
-// A node came back empty, and the leader believed that it had the snapshot already (atomix #1028).
+// A node restarted with no data, but the leader assumed that it still had the snapshot (atomix
+// #1028).
 func TestBugM18EmptyNodeIsSentASnapshot(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -162,7 +169,8 @@ func TestBugM18EmptyNodeIsSentASnapshot(t *testing.T) {
 			l.Do(transport.Caller{}, Put("k", fmt.Sprint(round)))
 			require.NoError(t, l.Snapshot(t.Context()))
 			c.Crash(m)
-			// Its term stays, which is what a replacement under another id amounts to: it votes for nobody twice.
+			// Keep the term so that the node cannot vote twice. Replacing it under a new ID would
+			// guarantee the same.
 			term, err := m.Disk.GetUint64([]byte("CurrentTerm"))
 			require.NoError(t, err)
 			c.Wipe(m)

@@ -13,13 +13,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// These tests replay reports about reads in other systems, see jepsen/BUGS.md, on a cluster in memory.
+// These tests reproduce read bugs that were reported in other systems (see jepsen/BUGS.md). They
+// run on an in-memory cluster.
 
-// Without an entry at the start of a term a new leader gave empty or old answers (redisraft #18, #19, #22).
+// A new leader that did not commit an entry at the start of its term returned empty or stale reads
+// (redisraft #18, #19, #22).
 func TestBugD3FirstReadAfterRestartOfAll(t *testing.T) {
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
-		c.SnapshotAll(l) // what they start from is older than what is acknowledged next
+		c.SnapshotAll(l) // nodes restart from a state older than the writes below
 		for i := range 10 {
 			c.Settled(transport.Caller{}, Put("k", fmt.Sprint(i)))
 			for _, m := range c.Nodes {
@@ -29,21 +31,21 @@ func TestBugD3FirstReadAfterRestartOfAll(t *testing.T) {
 				c.Start(m)
 			}
 			out := c.Settled(transport.Caller{}, Get("k"))
-			require.Len(t, out.GetRead().Kvs, 1, "never not found")
+			require.Len(t, out.GetRead().Kvs, 1, "the key must be found")
 			require.Equal(t, fmt.Sprint(i), string(out.GetRead().Kvs[0].Value))
 		}
 	})
 }
 
-// A loop of kills found a stale read after about a hundred rounds, between the election and the barrier (consul #2644,
-// #3154; adjoint-io/raft #41, dqlite #258).
+// Repeatedly killing the leader produced a stale read after about 100 rounds, between the election
+// and the barrier (consul #2644, #3154; adjoint-io/raft #41, dqlite #258).
 func TestBugD4ReadAfterEveryLeaderCrash(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		for i := range 200 {
 			l := c.Leader()
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", fmt.Sprint(i))).Code)
-			c.Crash(l) // before it has told anybody that the entry is committed
+			c.Crash(l) // before the followers learn that the entry is committed
 			out := c.Settled(transport.Caller{}, Get("k"))
 			require.Equal(t, fmt.Sprint(i), string(out.GetRead().Kvs[0].Value))
 			c.Start(l)
@@ -51,7 +53,8 @@ func TestBugD4ReadAfterEveryLeaderCrash(t *testing.T) {
 	})
 }
 
-// A node said that it was ready, and gave what it had replayed so far (ellanetworks/core #1350, formancehq/ledger #1471).
+// A node reported ready while still replaying its log, and served stale data (ellanetworks/core
+// #1350, formancehq/ledger #1471).
 func TestBugD7ReadyNodeReadsTheNewest(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
@@ -79,7 +82,8 @@ func TestBugD7ReadyNodeReadsTheNewest(t *testing.T) {
 	})
 }
 
-// Freshness was judged by the time of the append, which says nothing after a restart (rqlite #1672, #1048).
+// Staleness was measured from the time of the last append, which is meaningless after a restart
+// (rqlite #1672, #1048).
 func TestBugD9AgeIsUnknownAfterARestart(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
@@ -97,10 +101,11 @@ func TestBugD9AgeIsUnknownAfterARestart(t *testing.T) {
 		c.Isolate(m)
 		require.Equal(t, "old", string(m.Do(transport.Caller{}, serializable("k", 0)).GetRead().Kvs[0].Value))
 		out := m.Do(transport.Caller{}, serializable("k", time.Hour))
-		require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code, "no age is known, so none is young enough")
+		require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code, "an unknown age exceeds every limit")
 		c.Heal(m)
 		require.Eventually(t, func() bool { return m.Do(transport.Caller{}, Get("k")).Code == kvoncev1.Code_OK }, time.Minute, time.Millisecond)
-		// That may have waited for the log, and the age counts from its beginning; this one doesn't wait.
+		// Age counts from the start of a read, and the previous read may have waited for the log.
+		// Read again to refresh it.
 		require.Equal(t, kvoncev1.Code_OK, m.Do(transport.Caller{}, Get("k")).Code)
 		out = m.Do(transport.Caller{}, serializable("k", time.Second))
 		require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
@@ -108,8 +113,8 @@ func TestBugD9AgeIsUnknownAfterARestart(t *testing.T) {
 	})
 }
 
-// What a node replays is stale until it has caught up (etcd #3879, #14140): its local reads say at which entry they are,
-// its linearizable ones wait.
+// A node's state is stale until it has caught up (etcd #3879, #14140). Local reads must report the
+// index they reflect, and linearizable reads must wait.
 func TestBugD6LocalReadCarriesItsIndex(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

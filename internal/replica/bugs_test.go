@@ -18,10 +18,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// These tests replay reports about other systems, see jepsen/BUGS.md, on a cluster in memory.
+// These tests reproduce bugs that were reported in other systems (see jepsen/BUGS.md). They run on
+// an in-memory cluster.
 
-// Retry caches of Apache Ratis forgot answers by size under load, and were missed after a change of leader (RATIS-489,
-// RATIS-160, RATIS-872).
+// Apache Ratis evicted responses from its retry cache under load, and missed the cache after a
+// leader change (RATIS-489, RATIS-160, RATIS-872).
 func TestBugR10AnswersOfManyClientsAreKept(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		const clients = 500
@@ -42,7 +43,7 @@ func TestBugR10AnswersOfManyClientsAreKept(t *testing.T) {
 	})
 }
 
-// The reply store of TigerBeetle let an old reply take the place of a newer one (tigerbeetle #2444, #1515).
+// TigerBeetle's reply store let an old reply overwrite a newer one (tigerbeetle #2444, #1515).
 func TestBugR18AnswersAcrossAnInstalledSnapshot(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -55,14 +56,14 @@ func TestBugR18AnswersAcrossAnInstalledSnapshot(t *testing.T) {
 		c.Heal(lagging)
 		second := l.Do(me.Caller, Increment(2, "k"))
 		c.Applied(lagging, l)
-		require.Positive(t, lagging.Stats().Restores, "a snapshot came")
+		require.Positive(t, lagging.Stats().Restores, "a snapshot was installed")
 		SameAnswer(t, second, lagging.Do(me.Caller, Increment(2, "k")))
 		SameAnswer(t, first, lagging.Do(me.Caller, Increment(1, "k")))
 		require.Equal(t, int64(2), second.GetCommand().Ops[0].Number)
 	})
 }
 
-// A leader of ArcadeDB skipped its own entry once the proposal had timed out (arcadedb #4790).
+// An ArcadeDB leader skipped applying its own entry after the proposal timed out (arcadedb #4790).
 func TestBugR19TimedOutWriteIsTheSameOnAllNodes(t *testing.T) {
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		unknown := 0
@@ -70,7 +71,7 @@ func TestBugR19TimedOutWriteIsTheSameOnAllNodes(t *testing.T) {
 			l := c.Leader()
 			done := make(chan *kvoncev1.Response, 1)
 			go func() { done <- l.Do(transport.Caller{}, Put("k", fmt.Sprint(round))) }()
-			if round%3 > 0 { // the entry is on its way, on some disks, or on all; otherwise on one
+			if round%3 > 0 { // let the entry reach other nodes in 2 of 3 rounds
 				<-time.After(time.Duration(round) * 15 * time.Millisecond)
 			}
 			c.Isolate(l)
@@ -90,8 +91,9 @@ func TestBugR19TimedOutWriteIsTheSameOnAllNodes(t *testing.T) {
 	})
 }
 
-// An answer of "forward to the leader" was taken as a proof that nothing had run (openraft #2096). Nothing is forwarded
-// here: a follower refuses, and what it refused has run nowhere.
+// A "forward to the leader" response was mistaken for proof that the request had not executed
+// (openraft #2096). Here followers never forward: they reject the request, and a rejected request
+// has not executed anywhere.
 func TestBugR22FollowersForwardNothing(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -100,14 +102,15 @@ func TestBugR22FollowersForwardNothing(t *testing.T) {
 		for _, m := range c.Others(l) {
 			out := m.Do(me.Caller, Increment(1, "k"))
 			require.Equal(t, []any{kvoncev1.Code_NOT_LEADER, kvoncev1.Outcome_REFUSED}, []any{out.Code, out.Outcome})
-			require.Equal(t, l.ID, out.Leader.GetNodeId(), "it says where to go")
+			require.Equal(t, l.ID, out.Leader.GetNodeId(), "the response names the leader")
 		}
 		require.Empty(t, Value(t, l, "k"))
 		require.False(t, l.Do(me.Caller, Increment(1, "k")).Replayed)
 	})
 }
 
-// Publications round a change of leader were acknowledged twice, or not at all (nats-server #7302).
+// Messages published during a leader change were acknowledged twice or not at all (nats-server
+// #7302).
 func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, func(m *Node) { m.Slow = 20 * time.Millisecond }, func(t *testing.T, c *Cluster) {
@@ -136,9 +139,9 @@ func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
 				for seq := uint64(1); seq <= each; seq++ {
 					first := c.Settled(me.Caller, IncrementFrom(seq, seq, "k"))
 					<-time.After(50 * time.Millisecond)
-					again := c.Settled(me.Caller, IncrementFrom(seq, seq, "k")) // as if the answer had been lost
+					again := c.Settled(me.Caller, IncrementFrom(seq, seq, "k")) // retry, as after a lost response
 					if first.GetCommand().String() != again.GetCommand().String() {
-						t.Error("another answer")
+						t.Error("the retry got a different response")
 					}
 				}
 			})
@@ -151,8 +154,8 @@ func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
 	})
 }
 
-// A leader that hung in a sync was deposed, and then still revoked the leases that its successor had kept alive (etcd
-// #15247, #12528, #17425).
+// A leader that was stuck in an fsync was deposed, but still revoked leases that its successor had
+// kept alive (etcd #15247, #12528, #17425).
 func TestBugC1DeposedLeaderExpiresNobody(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		old := c.Leader()
@@ -163,16 +166,17 @@ func TestBugC1DeposedLeaderExpiresNobody(t *testing.T) {
 			require.Equal(t, kvoncev1.Code_OK, next.Do(me.Caller, Touch(1)).Code)
 			<-time.After(testTTL / 3)
 		}
-		old.Ahead.Store(int64(time.Hour)) // and its clock has run on
+		old.Ahead.Store(int64(time.Hour)) // its wall clock also jumps ahead
 		c.Heal(old)
 		c.Applied(old, next)
-		require.NoError(t, next.TransferTo(soon(t), old.ID), "it leads once more")
-		aliveFor(t, c, me, 5*testTTL, func(int) {})
+		require.NoError(t, next.TransferTo(timeoutCtx(t), old.ID), "the old leader takes over again")
+		keepAliveFor(t, c, me, 5*testTTL, func(int) {})
 		sameDigest(t, c, c.Leader())
 	})
 }
 
-// Sessions were expired in the Replay of a log before they had been registered in it (atomix #330).
+// During log replay, sessions were expired before their registration had been replayed (atomix
+// #330).
 func TestBugC6ReplayMakesTheSameTable(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -189,7 +193,7 @@ func TestBugC6ReplayMakesTheSameTable(t *testing.T) {
 	})
 }
 
-// The renewal of a lease was answered with success after the lease had been revoked (etcd #20616).
+// A lease renewal succeeded after the lease had been revoked (etcd #20616).
 func TestBugC7TouchOfAnExpiredClient(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -199,12 +203,12 @@ func TestBugC7TouchOfAnExpiredClient(t *testing.T) {
 		waitExpired(t, l, 0)
 		for range 2 {
 			require.Equal(t, kvoncev1.Code_CLIENT_EXPIRED, l.Do(me.Caller, Touch(1)).Code)
-			require.Zero(t, l.View().Registry().Clients(), "nor does it come back")
+			require.Zero(t, l.View().Registry().Clients(), "the client stays expired")
 		}
 	})
 }
 
-// A failing disk made a snapshot fail, and the log was truncated all the same (braft #462, lxd #7101).
+// A disk error made a snapshot fail, but the log was truncated anyway (braft #462, lxd #7101).
 func TestBugS8FailedSnapshotKeepsTheLog(t *testing.T) {
 	full := &fullStore{SnapshotStore: raft.NewInmemSnapshotStore()}
 	Replay(t, 1, func(m *Node) { m.Snapshots, m.Tuning.TrailingEntries = full, 0 }, func(t *testing.T, c *Cluster) {
@@ -218,7 +222,7 @@ func TestBugS8FailedSnapshotKeepsTheLog(t *testing.T) {
 		after, err := l.Disk.FirstIndex()
 		require.NoError(t, err)
 		require.Equal(t, first, after)
-		l.Snapshots = full.SnapshotStore // there is room again, but for what was half written
+		l.Snapshots = full.SnapshotStore // the disk has space again; the partial snapshot is gone
 		c.Restart(l)
 		require.Equal(t, "v", Value(t, c.Leader(), "49"))
 		require.Equal(t, 50, l.View().Keys())
@@ -227,7 +231,7 @@ func TestBugS8FailedSnapshotKeepsTheLog(t *testing.T) {
 
 var errFull = errors.New("no space left on device")
 
-// fullStore is a disk without room for snapshots.
+// fullStore is a snapshot store on a full disk.
 type fullStore struct{ raft.SnapshotStore }
 
 // Create implements raft.SnapshotStore.
@@ -239,10 +243,11 @@ type fullSink struct{}
 
 func (fullSink) Write([]byte) (int, error) { return 0, errFull }
 func (fullSink) ID() string                { return "full" }
-func (fullSink) Close() error              { return nil } // it doesn't remember
+func (fullSink) Close() error              { return nil } // does not report the earlier write error
 func (fullSink) Cancel() error             { return nil }
 
-// Restoring a snapshot merged it into what was there (weaviate #11993, jgroups-raft #301).
+// Restoring a snapshot merged it into the existing state instead of replacing it (weaviate #11993,
+// jgroups-raft #301).
 func TestBugS2RestoreReplacesTheState(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -267,7 +272,8 @@ func TestBugS2RestoreReplacesTheState(t *testing.T) {
 	})
 }
 
-// What came out of an installed snapshot was wrong, long after (the kind of etcd #20271).
+// The state restored from an installed snapshot was wrong, which was noticed only much later
+// (similar to etcd #20271).
 func TestBugS17StateAfterAnInstalledSnapshot(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, func(m *Node) { m.Tuning.SnapshotEntries, m.Tuning.TrailingEntries = 16, 0 }, func(t *testing.T, c *Cluster) {
@@ -279,7 +285,7 @@ func TestBugS17StateAfterAnInstalledSnapshot(t *testing.T) {
 			for i := range 3 * 16 {
 				require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint("k", i), "v")).Code)
 			}
-			<-time.After(time.Minute) // raft takes snapshots by itself
+			<-time.After(time.Minute) // long enough for an automatic snapshot
 			c.Heal(m)
 			c.Settled(transport.Caller{}, Put("after", "v"))
 			sameDigest(t, c, c.Leader())

@@ -8,32 +8,37 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// A node that starts restores its newest snapshot. The log behind it may not be committed as far as it goes, which only a leader can tell. Until
-// one does, the state is older than what the node had shown before it stopped.
+// At startup a node restores its newest snapshot. The log after the snapshot may end with
+// uncommitted entries, and only a leader knows the commit index. Until the node hears from a
+// leader, its state may therefore be older than the state it served before the restart.
 
-// recallCheck is how long a node that applies nothing waits before it looks again whether its log has been cut off.
-const recallCheck = 100 * time.Millisecond
+// replayPollInterval is how often a restarted node checks whether its log was truncated, while it
+// is applying no entries.
+const replayPollInterval = 100 * time.Millisecond
 
-// ErrNotRecalled refuses what would show less than before the start of the node.
+// ErrNotRecalled rejects a request that could see older data than the node served before its
+// restart.
 var ErrNotRecalled = errors.New("this node has restarted and needs a leader to learn the commit index; " +
 	"start the other nodes or use another endpoint")
 
-// Recall calls done when the state has all that it had when the node was last stopped and the node has arrived, or refuses after a while.
-// Done may be called later, and must not block.
+// Recall calls done with nil once the state is at least as new as it was before the restart and
+// Arrived is true. It calls done with ErrNotRecalled if that takes longer than readTimeout, and
+// with ErrNotReady if a joining node started with an empty log and has not caught up. done may be
+// called asynchronously and must not block.
 func (r *Replica) Recall(done func(error)) {
 	select {
-	case <-r.recalled:
+	case <-r.replayed:
 		done(nil)
 		return
 	default:
 	}
-	if r.logAtStart == 0 && !r.Arrived() { // nothing to wait for, it may not even be a member
+	if r.logAtStart == 0 && !r.Arrived() { // an empty node may not even be a member yet
 		done(ErrNotReady)
 		return
 	}
 	go func() {
 		select {
-		case <-r.recalled:
+		case <-r.replayed:
 			done(nil)
 		case <-time.After(readTimeout):
 			done(ErrNotRecalled)
@@ -41,10 +46,12 @@ func (r *Replica) Recall(done func(error)) {
 	}()
 }
 
-// Arrived is false while a node that joins goes through the past of its cluster, with data and rights of long ago. The leader puts its record behind that.
-func (r *Replica) Arrived() bool { return r.arrivedAt(r.View()) }
+// Arrived reports whether this node has finished joining the cluster. It is always true for a
+// founding member. A joining node first replays the cluster's history, so its data and permissions
+// are outdated until it applies its own node record, which the leader appends after that history.
+func (r *Replica) Arrived() bool { return r.hasJoined(r.View()) }
 
-func (r *Replica) arrivedAt(s *fsm.State) bool {
+func (r *Replica) hasJoined(s *fsm.State) bool {
 	if !r.config.Joins {
 		return true
 	}
@@ -52,24 +59,26 @@ func (r *Replica) arrivedAt(s *fsm.State) bool {
 	return recorded
 }
 
-// shows passes a state on, unless it is of that past.
-func (r *Replica) shows(s *fsm.State) {
-	if r.config.BeforePublish != nil && r.arrivedAt(s) {
+// beforePublish passes s to Config.BeforePublish, unless the node is still replaying history from
+// before it joined.
+func (r *Replica) beforePublish(s *fsm.State) {
+	if r.config.BeforePublish != nil && r.hasJoined(s) {
 		r.config.BeforePublish(s)
 	}
 }
 
-// watchRecall closes recalled when every command is applied that the log had at the start. Those that weren't committed may be gone.
-func (r *Replica) watchRecall(ctx context.Context) {
+// watchStartupReplay closes r.replayed once every command that was in the log at startup has been
+// applied or, if it was never committed, truncated.
+func (r *Replica) watchStartupReplay(ctx context.Context) {
 	for {
-		next := r.machine.change()
+		next := r.machine.nextPublish()
 		if r.reads.lastCommand(min(r.logAtStart, r.raft.LastIndex())) == 0 && r.Arrived() {
-			close(r.recalled)
+			close(r.replayed)
 			return
 		}
 		select {
 		case <-next:
-		case <-time.After(recallCheck):
+		case <-time.After(replayPollInterval):
 		case <-ctx.Done():
 			return
 		}

@@ -15,8 +15,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A node that is started again while the others are down doesn't say that there is nothing where it had shown a value.
-func TestLocalReadsAfterAStartAlone(t *testing.T) {
+// A node that restarts while the others are down must not report a key as missing after it has
+// served a value for it.
+func TestRestartedNodeRejectsLocalReadsUntilLeaderIsElected(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		local := Get("k")
 		local.GetRead().Consistency = kvoncev1.Consistency_SERIALIZABLE
@@ -40,7 +41,7 @@ func TestLocalReadsAfterAStartAlone(t *testing.T) {
 			})
 		}
 		waiting.Wait()
-		require.Less(t, m.Lookups.Load(), int64(1000), "all wait for one thing")
+		require.Less(t, m.Lookups.Load(), int64(1000), "waiting reads share one poll of the log")
 
 		c.Start(l)
 		c.Leader()
@@ -48,17 +49,18 @@ func TestLocalReadsAfterAStartAlone(t *testing.T) {
 	})
 }
 
-// What a node that joins applies at first is of long ago, and so are the rights in it: everybody might read what is secret by now.
-func TestNodeThatJoinsShowsNothingOfThePast(t *testing.T) {
+// A joining node first applies old entries, including old permissions. Serving that state could
+// expose data that has since been restricted.
+func TestJoiningNodeDoesNotServeHistoricalState(t *testing.T) {
 	joins := func(m *Node) {
 		if m.Joins = m.ID == "n3"; m.Joins {
 			m.Unheard.Store(true)
-			m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 10*time.Second, 10*time.Second // another one leads
+			m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 10*time.Second, 10*time.Second // never elected
 		}
 	}
 	Replay(t, 3, joins, func(t *testing.T, c *Cluster) {
 		l, m := c.Leader(), c.Nodes[2]
-		shows := func(want bool) {
+		requireServing := func(want bool) {
 			t.Helper()
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 			c.Applied(m, l)
@@ -69,33 +71,34 @@ func TestNodeThatJoinsShowsNothingOfThePast(t *testing.T) {
 			require.Equal(t, want, err == nil, err)
 			require.Equal(t, want, m.Service.Describe().Ready)
 		}
-		shows(false)
+		requireServing(false)
 		c.Restart(m)
-		shows(false)
+		requireServing(false)
 		m.Unheard.Store(false)
 		c.WaitRecords()
-		shows(true)
+		requireServing(true)
 	})
 }
 
-// received is a snapshot store that calls then when a snapshot is opened for the second time: the first is that of the start, the next one that
-// which the node was sent, and which isn't restored yet.
-type received struct {
+// openHookStore is a snapshot store that calls hook on the second Open. The first Open happens at
+// startup; the second is for a snapshot from the leader, just before it is restored.
+type openHookStore struct {
 	raft.SnapshotStore
 	opened atomic.Int64
-	then   func()
+	hook   func()
 }
 
 // Open implements raft.SnapshotStore.
-func (s *received) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s *openHookStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.opened.Add(1) == 2 {
-		s.then()
+		s.hook()
 	}
 	return s.SnapshotStore.Open(id)
 }
 
-// A node that was away gets a snapshot. While it restores that, its log is gone already, and its state is still the one from before.
-func TestLocalReadsWhileASnapshotIsRestored(t *testing.T) {
+// A node that was down receives a snapshot. While restoring it, the node has already discarded its
+// log but still has its old state.
+func TestLocalReadsAreRejectedDuringSnapshotRestore(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		local := serializable("k", 0)
 		l := c.Leader()
@@ -108,7 +111,7 @@ func TestLocalReadsWhileASnapshotIsRestored(t *testing.T) {
 		require.NoError(t, l.Replica.Snapshot(t.Context()))
 
 		during := make(chan *kvoncev1.Response, 1)
-		m.Snapshots = &received{SnapshotStore: m.Snapshots, then: func() { during <- m.Do(transport.Caller{}, local) }}
+		m.Snapshots = &openHookStore{SnapshotStore: m.Snapshots, hook: func() { during <- m.Do(transport.Caller{}, local) }}
 		c.Start(m)
 		out := <-during
 		require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code, "%v", out.GetRead())

@@ -13,42 +13,44 @@ import (
 )
 
 const (
-	// skewEvery is how often a node compares its wall clock with those of the voters.
-	skewEvery = 2 * time.Second
-	// skewTimeout bounds asking them.
+	// skewCheckInterval is how often a node compares its wall clock with the voters' clocks.
+	skewCheckInterval = 2 * time.Second
+	// skewTimeout bounds querying the voters' clocks.
 	skewTimeout = 500 * time.Millisecond
-	// skewPatience is for how many heartbeat timeouts without a leader a node whose clock is off leaves the election to
-	// others. After that a leader with a wrong clock is better than none: the others may be down, or lack entries.
-	skewPatience = 10
-	// resignTimeout bounds handing leadership over because of the clock.
+	// skewElectionDelay is the number of heartbeat timeouts without a leader that a node with a
+	// skewed clock waits before it runs for election. After that, a leader with a wrong clock is
+	// better than none: the other nodes may be down or missing entries.
+	skewElectionDelay = 10
+	// resignTimeout bounds a leadership transfer caused by clock skew.
 	resignTimeout = 3 * time.Second
 )
 
-// skew is what this node knows of its own wall clock.
+// skew holds the latest measurement of this node's wall clock skew.
 type skew struct {
-	ahead atomic.Int64 // of the leader's, in nanoseconds
-	alarm atomic.Bool  // it is off by more than the setting allows
+	ahead atomic.Int64 // nanoseconds ahead of the reference clock, normally the leader's
+	alarm atomic.Bool  // the skew exceeds max_clock_skew_ms
 }
 
-// clocks compares the wall clocks of the voters that answered.
+// clocks holds the wall clock offsets of the voters that responded.
 type clocks struct {
-	ahead  map[raft.ServerID]time.Duration // of this node's
-	voters int
-	skew   time.Duration // by how much two may differ
+	ahead   map[raft.ServerID]time.Duration // offset from this node's clock
+	voters  int
+	maxSkew time.Duration // allowed difference between two clocks
 }
 
-// agreeing counts the voters whose clocks agree with that of a voter, itself included.
+// agreeing returns the number of voters whose clocks are within maxSkew of the given voter's,
+// including that voter.
 func (c clocks) agreeing(id raft.ServerID) (n int) {
-	its, known := c.ahead[id]
+	offset, known := c.ahead[id]
 	for _, ahead := range c.ahead {
-		if known && (its-ahead).Abs() <= c.skew {
+		if known && (offset-ahead).Abs() <= c.maxSkew {
 			n++
 		}
 	}
 	return n
 }
 
-// compareClocks asks all voters for their clocks.
+// compareClocks queries the wall clocks of all voters.
 func (r *Replica) compareClocks(ctx context.Context) clocks {
 	ctx, cancel := context.WithTimeout(ctx, skewTimeout)
 	defer cancel()
@@ -58,42 +60,44 @@ func (r *Replica) compareClocks(ctx context.Context) clocks {
 		}
 		sent := r.config.Now()
 		wall, err := r.config.Remotes.Clock(ctx, string(s.ID))
-		return surelyAhead(wall, sent, r.config.Now()), err == nil
+		return minClockOffset(wall, sent, r.config.Now()), err == nil
 	})
 	return clocks{ahead, voters, time.Duration(r.View().Settings()[fsm.MaxClockSkew]) * time.Millisecond}
 }
 
-// surelyAhead returns by how much a clock that was read between two moments of this node's clock is ahead of it, at least;
-// negative when it is behind.
-func surelyAhead(wall, sent, received time.Time) time.Duration {
+// minClockOffset returns the smallest offset from the local clock that is consistent with a remote
+// clock reading wall, taken between the local times sent and received. It is negative if the remote
+// clock is behind.
+func minClockOffset(wall, sent, received time.Time) time.Duration {
 	return max(wall.Sub(received), min(wall.Sub(sent), 0))
 }
 
-// watchClock compares this node's clock with the leader's until ctx ends.
-func (r *Replica) watchClock(ctx context.Context) { every(ctx, skewEvery, r.checkClock) }
+// watchClock periodically compares this node's clock with the leader's until ctx is done.
+func (r *Replica) watchClock(ctx context.Context) { every(ctx, skewCheckInterval, r.checkClock) }
 
-// checkClock raises the alarm or takes it back. A leader whose clock is off hands over.
+// checkClock raises or clears the clock skew alarm. A leader whose clock is skewed transfers
+// leadership.
 func (r *Replica) checkClock(ctx context.Context) {
 	c := r.compareClocks(ctx)
 	_, leader := r.raft.LeaderWithID()
 	reference := r.reference(c, leader)
 	behind, known := c.ahead[reference]
 	if !known {
-		return // what was found before still holds
+		return // keep the previous result
 	}
-	off := behind.Abs() > c.skew
+	skewed := behind.Abs() > c.maxSkew
 	r.skew.ahead.Store(int64(-behind))
-	if was := r.skew.alarm.Swap(off); off && !was {
-		r.config.Log.Error("ALARM: clock skew exceeds max_clock_skew_ms", "ahead", -behind, "of", reference, "allowed", c.skew)
-	} else if was && !off {
+	if was := r.skew.alarm.Swap(skewed); skewed && !was {
+		r.config.Log.Error("ALARM: clock skew exceeds max_clock_skew_ms", "ahead", -behind, "of", reference, "allowed", c.maxSkew)
+	} else if was && !skewed {
 		r.config.Log.Info("clock skew is back within the limit", "ahead", -behind, "of", reference)
 	}
-	if off && leader == r.config.ID {
+	if skewed && leader == r.config.ID {
 		r.resign(ctx)
 	}
 }
 
-// resign hands leadership over because of the clock. When that fails the next comparison tries again.
+// resign transfers leadership because of clock skew. If that fails, the next check retries.
 func (r *Replica) resign(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
@@ -102,8 +106,9 @@ func (r *Replica) resign(ctx context.Context) {
 	}
 }
 
-// reference returns the voter whose clock this node's is measured by: the leader. The leader is measured by another one
-// when a majority agrees with that one and not with the leader.
+// reference returns the voter to compare this node's clock with, which is normally the leader. The
+// leader compares itself with another voter if a majority agrees with that voter and not with the
+// leader.
 func (r *Replica) reference(c clocks, leader raft.ServerID) raft.ServerID {
 	if leader != r.config.ID || c.agreeing(leader) > c.voters/2 {
 		return leader
@@ -114,30 +119,34 @@ func (r *Replica) reference(c clocks, leader raft.ServerID) raft.ServerID {
 	return leader
 }
 
-// mayStand tells whether this node may ask for votes. There is no alarm before raft has started.
-func (r *Replica) mayStand() bool {
-	return !r.skew.alarm.Load() || time.Since(r.raft.LastContact()) > skewPatience*r.config.Tuning.HeartbeatTimeout
+// mayCampaign reports whether this node may run for election. It is safe to call while r.raft is
+// nil, because the alarm is never set before Raft starts.
+func (r *Replica) mayCampaign() bool {
+	return !r.skew.alarm.Load() || time.Since(r.raft.LastContact()) > skewElectionDelay*r.config.Tuning.HeartbeatTimeout
 }
 
-// candidacy is a transport that asks for votes only when the node may stand for leader. (A longer heartbeat timeout would
-// keep a node from standing too, but also from voting: as long as it lasts the node takes the dead leader for alive.) A node
-// that is handed leadership asks for no pre-votes, so it isn't held back.
-type candidacy struct {
+// campaignGate is a transport that sends pre-vote requests only when the node may run for election.
+// A leadership transfer skips pre-vote and is therefore not blocked.
+//
+// A longer heartbeat timeout would also delay the node's candidacy, but it would keep the node from
+// voting too, because the node would consider the dead leader alive for that long.
+type campaignGate struct {
 	raftguard.Inner
-	may func() bool
+	mayCampaign func() bool
 }
 
-// RequestPreVote implements raft.WithPreVote. A node that may not stand takes every answer for a no.
-func (c *candidacy) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if !c.may() {
+// RequestPreVote implements raft.WithPreVote. If the node may not run for election, it reports the
+// vote as denied without sending the request.
+func (c *campaignGate) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if !c.mayCampaign() {
 		resp.Term = req.Term
 		return nil
 	}
 	return c.Inner.RequestPreVote(id, target, req, resp)
 }
 
-// Clock returns what this node's wall clock shows, and what it knows of what other nodes have on their disks: what the leader asks for
-// again and again.
+// Clock returns this node's wall clock time, and the committed index that it knows each member to
+// have on disk. The leader polls both periodically.
 func (r *Replica) Clock() (wall time.Time, confirmed []*kvoncev1.PeerConfirmed) {
 	return r.config.Now(), r.config.Confirmed.List(r.Members().Servers)
 }

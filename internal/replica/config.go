@@ -39,7 +39,8 @@ type Config struct {
 	Directories *Directories
 	// PrepareLevel is called before a feature level first appears in the log or the state.
 	PrepareLevel func(level uint64) error
-	// BeforePublish sees each state of a caught-up node before readers do, blocking writes; optional.
+	// BeforePublish is called with each state of a caught-up node before readers can see it. It
+	// blocks writes while it runs; optional.
 	BeforePublish func(*fsm.State)
 	// Joins is true if the node started empty in an existing cluster.
 	Joins  bool
@@ -53,7 +54,8 @@ type Config struct {
 type Peers interface {
 	// Records returns the node records that the state should have, as learned from handshakes.
 	Records() []fsm.Node
-	// Cluster returns the data directory's incarnation, or zero. It works before the state is loaded.
+	// Cluster returns the data directory's incarnation, or zero. It works before the state is
+	// loaded.
 	Cluster() fsm.Incarnation
 	// Verify returns an error if the node at the address cannot be the member with that id.
 	Verify(ctx context.Context, id, address string) error
@@ -61,7 +63,8 @@ type Peers interface {
 	FeatureLevel(ctx context.Context, s raft.Server) (uint64, error)
 	// Probe checks that a node responds, before leadership is transferred to it.
 	Probe(ctx context.Context, id string) error
-	// Exited reports whether a node's process has certainly exited and, if not, whether it responds.
+	// Exited reports whether a node's process has certainly exited and, if not, whether it
+	// responds.
 	Exited(ctx context.Context, id string) (exited, responds bool)
 	// NewAddress returns the Raft address of a member that has moved, this node included, or "".
 	NewAddress(ctx context.Context, s raft.Server) string
@@ -71,7 +74,8 @@ type Peers interface {
 type Remotes interface {
 	// ReadIndex returns an index from the leader that covers every write acknowledged so far.
 	ReadIndex(ctx context.Context, id string) (index uint64, err error)
-	// Digest also tells the node whether the last comparison raised an alarm.
+	// Digest queries a node's state digest at index, and passes it the result of the last
+	// comparison in alarm.
 	Digest(ctx context.Context, id string, index uint64, alarm bool) (sum uint64, known bool)
 	// SendArchive passes a request to a node's ReceiveArchive.
 	SendArchive(ctx context.Context, id string, request []byte) (response []byte, err error)

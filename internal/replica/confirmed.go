@@ -8,15 +8,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Confirmations remember up to which entry each node has confirmed what was committed. A node keeps what it has confirmed, on its
-// disk: one whose log ends before that runs on an older copy of its data folder, or on a disk that forgets. The zero value knows
-// nothing.
+// Confirmations tracks the highest committed index that each node is known to have on disk. A node
+// never loses such entries, so one whose log ends earlier is running on an old copy of its data
+// directory, or on a disk that loses writes. The zero value is ready to use.
 type Confirmations struct {
 	mu   sync.Mutex
 	upTo map[string]uint64
 }
 
-// Note takes down that a node has all entries up to an index, which are committed.
+// Note records that a node has all entries up to index, and that they are committed.
 func (c *Confirmations) Note(id string, index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -29,21 +29,22 @@ func (c *Confirmations) Note(id string, index uint64) {
 	c.upTo[id] = index
 }
 
-// Of returns what is known of a node.
+// Of returns the highest index that a node has confirmed, or 0.
 func (c *Confirmations) Of(id string) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.upTo[id]
 }
 
-// Heard takes over what another node of the cluster knows, so that it isn't lost with that one.
+// Heard merges the confirmations known to another node, so that they survive the loss of that node.
 func (c *Confirmations) Heard(list []*kvoncev1.PeerConfirmed) {
 	for _, other := range list {
 		c.Note(other.GetNodeId(), other.GetIndex())
 	}
 }
 
-// List is what other nodes are told. Of nodes that were removed it says nothing: with each that is replaced it would grow, and none comes back.
+// List returns the confirmations of the given members, for sending to other nodes. It omits removed
+// nodes, which never return and would make the list grow with every replacement.
 func (c *Confirmations) List(members []raft.Server) (list []*kvoncev1.PeerConfirmed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

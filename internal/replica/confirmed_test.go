@@ -13,24 +13,25 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Raft refuses all writes while it sends what the next leader lacks. A node that is behind isn't offered leadership.
-func TestLeadershipGoesToWhoHasEverything(t *testing.T) {
+// Raft rejects all writes while it sends missing entries to the transfer target, so a lagging node
+// must not be the target.
+func TestTransferToLaggingNodeIsRejected(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
 		c.Isolate(m)
 		require.Equal(t, kvoncev1.Code_OK, c.Settled(transport.Caller{}, Put("k", "v")).Code)
-		require.ErrorIs(t, l.TransferTo(soon(t), m.ID), replica.ErrBehind)
-		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "w")).Code, "it leads, and writes")
+		require.ErrorIs(t, l.TransferTo(timeoutCtx(t), m.ID), replica.ErrBehind)
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "w")).Code, "the leader still accepts writes")
 		c.Heal(m)
 		c.Applied(m, l)
 		require.Eventually(t, func() bool {
-			return l.TransferTo(soon(t), m.ID) == nil
+			return l.TransferTo(timeoutCtx(t), m.ID) == nil
 		}, time.Minute, time.Second)
 	})
 }
 
-func TestConfirmationsOnlyGrow(t *testing.T) {
+func TestConfirmedIndexNeverDecreases(t *testing.T) {
 	var c, other replica.Confirmations
 	require.Zero(t, c.Of("n1"))
 	c.Note("n1", 5)

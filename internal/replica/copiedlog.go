@@ -2,8 +2,8 @@ package replica
 
 import "github.com/hashicorp/raft"
 
-// copiedLog gives the cache below it copies of the entries. Raft's own are parts of futures, and with each would stay what the state machine
-// has answered.
+// copiedLog passes copies of the entries to the cache that it wraps. Raft's own entries are
+// embedded in futures, so caching them would also keep the state machine's responses in memory.
 type copiedLog struct{ raft.LogStore }
 
 // StoreLog implements raft.LogStore.
@@ -13,8 +13,8 @@ func (l copiedLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{
 func (l copiedLog) StoreLogs(logs []*raft.Log) error {
 	copies := make([]*raft.Log, len(logs))
 	for i, e := range logs {
-		own := *e
-		copies[i] = &own
+		entryCopy := *e
+		copies[i] = &entryCopy
 	}
 	return l.LogStore.StoreLogs(copies)
 }

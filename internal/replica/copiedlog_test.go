@@ -9,8 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestCacheLetsFuturesGo stores an entry that is a part of something larger, as raft does.
-func TestCacheLetsFuturesGo(t *testing.T) {
+// Stores an entry that is embedded in a larger struct, as Raft's entries are embedded in futures.
+// The cache must not keep that struct alive.
+func TestLogCacheDoesNotRetainFutures(t *testing.T) {
 	t.Parallel()
 	cache, err := raft.NewLogCache(logCacheSize, raft.NewInmemStore())
 	require.NoError(t, err)

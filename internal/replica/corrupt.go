@@ -7,12 +7,12 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// StopIfCorrupt stops the node if err, the result of writing out one of its views, reports corrupt
-// memory. It returns err.
+// StopIfCorrupt stops the node if err, returned from serializing one of its views, reports memory
+// corruption. It returns err.
 func (r *Replica) StopIfCorrupt(err error) error { return r.machine.stopIfCorrupt(err) }
 
-// stopIfCorrupt does not declare the node unrecoverable: a corrupt state never reaches a snapshot, so a
-// restart rebuilds the correct one.
+// stopIfCorrupt implements StopIfCorrupt. The failure is recoverable: a corrupt state is never
+// written to a snapshot, so a restart rebuilds the correct state.
 func (m *machine) stopIfCorrupt(err error) error {
 	if errors.Is(err, fsm.ErrCorrupt) {
 		m.fatal(fmt.Errorf("%w; restart the node to rebuild its state from disk, and test this machine's memory", err))

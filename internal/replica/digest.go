@@ -15,104 +15,107 @@ import (
 )
 
 const (
-	// digestCheckInterval is how often the leader compares digests, when anything has changed.
+	// digestCheckInterval is how often the leader compares digests, if the state has changed.
 	digestCheckInterval = 5 * time.Second
-	// digestCheckTimeout bounds asking all voters.
+	// digestCheckTimeout bounds querying all voters.
 	digestCheckTimeout = time.Second
-	// digestCheckRetry is the pause before asking again the voters that have not reported.
+	// digestCheckRetry is the delay before querying a voter again that has not reported its digest.
 	digestCheckRetry = 20 * time.Millisecond
-	// rememberedDigests is for how many entries a node can say what its digest was.
-	rememberedDigests = 4096
+	// retainedDigests is the number of recent entries for which a node keeps the state digest.
+	retainedDigests = 4096
 )
 
-// digests remembers the digest of the state after each of the last entries.
+// digests is a ring buffer of the state digest after each recent entry.
 type digests struct {
-	mu     sync.Mutex
-	ring   [rememberedDigests]struct{ index, sum uint64 }
-	change uint64 // the newest entry that isn't a mere claim
+	mu         sync.Mutex
+	ring       [retainedDigests]struct{ index, sum uint64 }
+	lastChange uint64 // index of the last entry that holds more than digest claims
 }
 
 func (d *digests) add(index, sum uint64, claim bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.ring[index%rememberedDigests] = struct{ index, sum uint64 }{index, sum}
+	d.ring[index%retainedDigests] = struct{ index, sum uint64 }{index, sum}
 	if !claim {
-		d.change = index
+		d.lastChange = index
 	}
 }
 
-// clear forgets what was: another state has taken its place.
+// clear discards all digests. It is called when a snapshot replaces the state.
 func (d *digests) clear() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	clear(d.ring[:])
 }
 
-// at returns the digest after an entry, if it is remembered.
+// at returns the digest after the entry at index, if it is still retained.
 func (d *digests) at(index uint64) (sum uint64, known bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	e := d.ring[index%rememberedDigests]
+	e := d.ring[index%retainedDigests]
 	return e.sum, e.index == index && index != 0
 }
 
-// changed returns the newest entry that isn't a mere claim.
+// changed returns the index of the last entry that holds anything other than digest claims.
 func (d *digests) changed() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.change
+	return d.lastChange
 }
 
-// digestChecker compares the digests of the voters, for the leader.
+// digestChecker runs on the leader and compares the state digests of the voters.
 type digestChecker struct {
 	self          raft.ServerID
 	configuration func() raft.Configuration
 	machine       *machine
 	remotes       Remotes
 	log           *slog.Logger
-	last          uint64    // the entry that was claimed last
-	asked         time.Time // when the voters were asked last
+	lastClaimed   uint64    // index of the last entry that a quorum agreed on
+	lastQuery     time.Time // when the voters were last queried
 	alarms        atomic.Uint64
 	// completed is when a quorum last agreed on a digest; nil if none has yet.
 	completed atomic.Pointer[time.Time]
-	// standing tells that the newest comparison found no majority. Followers have it from the leader.
-	standing atomic.Bool
-	// cleared tells that an operator has taken the alarm back; that lasts until a majority agrees again.
+	// mismatch is true if the last comparison found no quorum for any digest. Followers learn it
+	// from the leader.
+	mismatch atomic.Bool
+	// cleared is true if an operator has cleared the alarm. It is reset when a quorum agrees again.
 	cleared atomic.Bool
 }
 
-// alarm tells whether an alarm stands that no operator has taken back.
-func (a *digestChecker) alarm() bool { return a.standing.Load() && !a.cleared.Load() }
+// alarm reports whether there is a mismatch that no operator has cleared.
+func (a *digestChecker) alarm() bool { return a.mismatch.Load() && !a.cleared.Load() }
 
-// clear takes the alarm back, and tells whether it stood.
+// clear clears the alarm and reports whether it was active.
 func (a *digestChecker) clear() bool {
-	stood := a.alarm()
-	if stood {
+	active := a.alarm()
+	if active {
 		a.cleared.Store(true)
 	}
-	return stood
+	return active
 }
 
-// heard takes down what the leader says of the newest comparison.
-func (a *digestChecker) heard(alarm bool) {
-	a.standing.Store(alarm)
+// setMismatch records the result of the leader's last comparison.
+func (a *digestChecker) setMismatch(alarm bool) {
+	a.mismatch.Store(alarm)
 	if !alarm {
 		a.cleared.Store(false)
 	}
 }
 
-// agreed takes down that a majority has the same state.
-func (a *digestChecker) agreed(index uint64) {
-	a.last = index
+// recordAgreement records that a quorum has the same state at index.
+func (a *digestChecker) recordAgreement(index uint64) {
+	a.lastClaimed = index
 	a.completed.Store(new(time.Now()))
-	a.heard(false)
+	a.setMismatch(false)
 }
 
-// errAlarm holds snapshots back: what is sent might be the damaged state.
+// errAlarm blocks snapshot transfers during a digest alarm, because this node's state might be the
+// corrupt one.
 var errAlarm = errors.New("state digests differ and no majority agrees; " +
 	"snapshot transfers are blocked until an operator runs kvnode admin clear-alarm")
 
-// mayInstall is asked before a snapshot is sent to another node.
+// mayInstall is called before a snapshot is sent to another node. It returns errAlarm while the
+// alarm is active.
 func (a *digestChecker) mayInstall() error {
 	faultpoint.Hit(faultpoint.BeforeInstall)
 	if a.alarm() {
@@ -121,30 +124,32 @@ func (a *digestChecker) mayInstall() error {
 	return nil
 }
 
-// claim returns what a majority of the voters says about an entry that is new since the last claim. When there are
-// answers but no majority for one digest, nobody can tell who is right: that is an alarm, and no claim.
+// claim returns the digest that a quorum of voters reports for the last change, if the state has
+// changed since the previous claim. If a quorum responds but does not agree, there is no way to
+// know which state is correct, so claim raises the alarm and returns false.
 func (a *digestChecker) claim(ctx context.Context) (c fsm.Claim, ok bool) {
 	index := a.machine.digests.changed()
-	if index == 0 || index == a.last || time.Since(a.asked) < digestCheckInterval {
+	if index == 0 || index == a.lastClaimed || time.Since(a.lastQuery) < digestCheckInterval {
 		return c, false
 	}
-	a.asked = time.Now()
-	reports, voters := a.ask(ctx, index)
+	a.lastQuery = time.Now()
+	reports, voters := a.collectDigests(ctx, index)
 	if sum, agreed := quorumDigest(reports, voters); agreed {
-		a.agreed(index)
+		a.recordAgreement(index)
 		return fsm.Claim{Index: index, Sum: sum, Scheme: fsm.DigestScheme}, true
 	}
 	if len(reports) > voters/2 {
 		a.alarms.Add(1)
-		a.standing.Store(true)
+		a.mismatch.Store(true)
 		a.log.Error("ALARM: the voters' state digests differ and no majority agrees", "index", index, "digests", reports)
 	}
 	return c, false
 }
 
-// ask returns the digests that voters report for an entry, this node's included, and how many voters there are.
-// Followers apply an entry after the leader, so it asks until a quorum agrees or all have reported.
-func (a *digestChecker) ask(ctx context.Context, index uint64) (reports map[raft.ServerID]uint64, voters int) {
+// collectDigests returns the voters' digests at index, including this node's, and the number of
+// voters. Followers apply an entry later than the leader, so it retries until a quorum agrees or
+// all voters have reported.
+func (a *digestChecker) collectDigests(ctx context.Context, index uint64) (reports map[raft.ServerID]uint64, voters int) {
 	ctx, cancel := context.WithTimeout(ctx, digestCheckTimeout)
 	defer cancel()
 	members := a.configuration()
@@ -155,7 +160,7 @@ func (a *digestChecker) ask(ctx context.Context, index uint64) (reports map[raft
 	}
 	var mu sync.Mutex
 	received := map[raft.ServerID]uint64{}
-	agreed, agree := context.WithCancel(ctx) // ends retries only: a first request also carries the alarm
+	agreed, agree := context.WithCancel(ctx) // stops only retries; first requests must deliver the alarm
 	defer agree()
 	return AskVoters(members, func(s raft.Server) (uint64, bool) {
 		sum, known := a.awaitDigest(ctx, agreed.Done(), s, index)
@@ -171,7 +176,7 @@ func (a *digestChecker) ask(ctx context.Context, index uint64) (reports map[raft
 	})
 }
 
-// awaitDigest asks one voter until it knows the digest or stop is closed.
+// awaitDigest polls one voter until it reports the digest or stop is closed.
 func (a *digestChecker) awaitDigest(ctx context.Context, stop <-chan struct{}, s raft.Server, index uint64) (uint64, bool) {
 	for {
 		if sum, known := a.digestOf(ctx, s, index); known {
@@ -196,9 +201,10 @@ func quorumDigest(reports map[raft.ServerID]uint64, voters int) (uint64, bool) {
 	return 0, false
 }
 
-// AskVoters asks all voters at the same time. It returns what those said that gave an answer, and how many voters there are.
-func AskVoters[T any](c raft.Configuration, ask func(raft.Server) (T, bool)) (answers map[raft.ServerID]T, voters int) {
-	answers = map[raft.ServerID]T{}
+// AskVoters calls query for all voters concurrently. It returns the successful responses and the
+// number of voters.
+func AskVoters[T any](c raft.Configuration, query func(raft.Server) (T, bool)) (responses map[raft.ServerID]T, voters int) {
+	responses = map[raft.ServerID]T{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range c.Servers {
@@ -207,28 +213,28 @@ func AskVoters[T any](c raft.Configuration, ask func(raft.Server) (T, bool)) (an
 		}
 		voters++
 		wg.Go(func() {
-			if answer, ok := ask(s); ok {
+			if response, ok := query(s); ok {
 				mu.Lock()
 				defer mu.Unlock()
-				answers[s.ID] = answer
+				responses[s.ID] = response
 			}
 		})
 	}
 	wg.Wait()
-	return answers, voters
+	return responses, voters
 }
 
 func (a *digestChecker) digestOf(ctx context.Context, s raft.Server, index uint64) (uint64, bool) {
 	if s.ID == a.self {
 		return a.machine.digests.at(index)
 	}
-	return a.remotes.Digest(ctx, string(s.ID), index, a.standing.Load())
+	return a.remotes.Digest(ctx, string(s.ID), index, a.mismatch.Load())
 }
 
-// Digest returns the digest of the state after an entry, if it is remembered, to the leader, which tells whether its newest comparison
-// ended in an alarm.
+// Digest returns the state digest after the entry at index, if it is still retained. The leader
+// calls it, and reports in alarm whether its last comparison found a mismatch.
 func (r *Replica) Digest(index uint64, alarm bool) (sum uint64, known bool) {
-	r.digestCheck.heard(alarm)
+	r.digestCheck.setMismatch(alarm)
 	return r.machine.digests.at(index)
 }
 
@@ -241,5 +247,6 @@ func (r *Replica) LastDigestComparison() time.Time {
 	return time.Time{}
 }
 
-// ClearAlarm takes the alarm about different states back until a majority agrees again, and tells whether it stood.
-func (r *Replica) ClearAlarm() (stood bool) { return r.digestCheck.clear() }
+// ClearAlarm suppresses the digest alarm until a quorum agrees again, and reports whether the alarm
+// was active.
+func (r *Replica) ClearAlarm() (wasActive bool) { return r.digestCheck.clear() }

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport"
 )
 
-// Under load, followers have never yet applied the leader's newest entry.
+// Under load, followers always lag behind the leader's newest entry.
 func TestDigestComparisonsCompleteUnderLoad(t *testing.T) {
 	for _, down := range []int{0, 1} {
 		t.Run(fmt.Sprintf("%d down", down), func(t *testing.T) {

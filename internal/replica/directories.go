@@ -12,11 +12,11 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// Directories pins each node id to one data directory id, so that a node which lost its disk is
-// not taken for the member that it was. The zero value has no pins.
+// Directories pins each node ID to one data directory ID, so that a node that lost its disk cannot
+// rejoin as the same member. The zero value has no pins.
 //
-// Raft acts on a configuration as soon as it is in the log, applied or not. The pins therefore
-// come from the log too, and a member's record always precedes its promotion to voter.
+// Raft acts on a configuration as soon as it is in the log, even before it is applied. The pins
+// therefore come from the log too, and a member's record always precedes its promotion to voter.
 // See docs/internals/identity.md.
 type Directories struct {
 	// Changed, if not nil, is called after pins were added, before Raft continues.
@@ -30,7 +30,7 @@ type Directories struct {
 
 type pin struct {
 	directory fsm.Incarnation
-	index     uint64 // of the record in the log; 0 if it came from a snapshot
+	index     uint64 // log index of the record; 0 if it came from a snapshot
 }
 
 // AddFounder pins a member of the cluster's first configuration.
@@ -82,8 +82,8 @@ func (d *Directories) restored(s *fsm.State) {
 	d.changed()
 }
 
-// stored takes in the new last entry of the log. As in the state machine, the first record of an
-// id wins.
+// stored updates the pins for an entry that is appended to the log. As in the state machine, the
+// first record for an ID wins.
 func (d *Directories) stored(entry *raft.Log) {
 	var records []fsm.Node
 	if entry.Type == raft.LogCommand {
@@ -135,8 +135,8 @@ func (r *Replica) loadDirectories(logs raft.LogStore, last uint64) error {
 	return r.config.Directories.load(r.View(), logs, snapshot, last)
 }
 
-// recordFounders commits a record for each founder that no leader has heard from. A member that
-// joined later has no other way to learn its directory.
+// recordFounders commits a node record for each founding member that has not contacted any leader
+// yet. Members that join later have no other way to learn its directory ID.
 func (r *Replica) recordFounders(ctx context.Context) error {
 	for _, s := range r.Members().Servers {
 		id := string(s.ID)

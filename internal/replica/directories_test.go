@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-func TestPinsFollowTheLog(t *testing.T) {
+func TestDirectoryPinsFollowLogAndSnapshots(t *testing.T) {
 	record := func(index uint64, id string, directory byte) *raft.Log {
 		genesis := fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}}
 		node := fsm.Item{Kind: fsm.ItemNode, Node: fsm.Node{ID: id, Folder: fsm.Incarnation{directory}}}

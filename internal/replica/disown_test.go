@@ -13,13 +13,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// stranger is a node, x1, that leads a cluster without the one that asks. The machine of another one, x0, is gone without a word.
-type stranger struct {
+// excludingLeader fakes two remote nodes. x1 is the leader of a cluster that does not include the
+// caller, and x0 never responds.
+type excludingLeader struct {
 	replica.Remotes
 	cluster fsm.Incarnation
 }
 
-func (s stranger) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
+func (s excludingLeader) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
 	if address != "x1:1" {
 		<-ctx.Done()
 	}
@@ -29,16 +30,17 @@ func (s stranger) Status(ctx context.Context, address string) (*kvoncev1.StatusR
 	return &kvoncev1.StatusResponse{Role: "leader", Ready: true, Term: 1 << 40, Incarnation: s.cluster[:]}, nil
 }
 
-// A node that ends because it was removed must not come back, so a cluster that merely has the same name mustn't make it.
-func TestOnlyItsOwnClusterDisownsANode(t *testing.T) {
+// A node that exits because it was removed can never rejoin, so a different cluster with the same
+// name must not be able to trigger that exit.
+func TestRemovalIsAcceptedOnlyFromOwnCluster(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		own, other := fsm.Incarnation{1}, fsm.Incarnation{2}
-		disowned := func(knows, asks fsm.Incarnation) bool {
-			return l.Disowned(t.Context(), knows, stranger{cluster: asks})
+		removed := func(local, remote fsm.Incarnation) bool {
+			return l.Disowned(t.Context(), local, excludingLeader{cluster: remote})
 		}
-		require.True(t, disowned(own, own))
-		require.False(t, disowned(own, other))
-		require.False(t, disowned(fsm.Incarnation{}, other), "a node that doesn't know its cluster believes nobody")
+		require.True(t, removed(own, own))
+		require.False(t, removed(own, other))
+		require.False(t, removed(fsm.Incarnation{}, other), "a node that does not know its cluster trusts no leader")
 	})
 }

@@ -18,26 +18,27 @@ import (
 
 const testTTL = 6 * time.Second
 
-// aliveFor keeps a client alive the way the library does, through whichever node leads, and requires that it is never
-// expired.
-func aliveFor(t *testing.T, c *Cluster, me Client, d time.Duration, disturb func(pass int)) {
+// keepAliveFor sends keepalives to the current leader for d, as the client library does, and
+// requires that the client never expires. It calls disturb after each keepalive.
+func keepAliveFor(t *testing.T, c *Cluster, me Client, d time.Duration, disturb func(pass int)) {
 	t.Helper()
 	for pass := 0; time.Duration(pass)*testTTL/3 < d; pass++ {
-		require.Equal(t, kvoncev1.Code_OK, untilAnswered(c, me, c.Nodes[0], Touch(1)).Code, "after %v", time.Duration(pass)*testTTL/3)
+		require.Equal(t, kvoncev1.Code_OK, retryWhileRefused(c, me, c.Nodes[0], Touch(1)).Code, "after %v", time.Duration(pass)*testTTL/3)
 		disturb(pass)
 		<-time.After(testTTL / 3)
 	}
 }
 
-// whenGone waits until an idle client is expired, and returns after how long.
-func whenGone(t *testing.T, m *Node, clients int) time.Duration {
+// timeUntilExpiry waits until fewer than the given number of clients are registered, and returns
+// how long that took.
+func timeUntilExpiry(t *testing.T, m *Node, clients int) time.Duration {
 	t.Helper()
 	since := time.Now()
 	require.Eventually(t, func() bool { return m.View().Registry().Clients() < clients }, time.Hour, 10*time.Millisecond)
 	return time.Since(since)
 }
 
-func TestG7G9ClocksAnHourOff(t *testing.T) {
+func TestG7G9ClientExpiryIsUnaffectedByClockSkew(t *testing.T) {
 	slow.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		hours := []time.Duration{time.Hour, -time.Hour, 0}
@@ -46,36 +47,36 @@ func TestG7G9ClocksAnHourOff(t *testing.T) {
 		defer c.Close()
 		me := Register(t, c.Leader(), "alive", uint64(testTTL.Milliseconds()))
 		led := map[string]bool{}
-		aliveFor(t, c, me, 20*testTTL, func(pass int) {
+		keepAliveFor(t, c, me, 20*testTTL, func(pass int) {
 			l := c.Leader()
 			led[l.ID] = true
 			if next := c.Nodes[pass%3]; next != l {
 				require.NoError(t, l.TransferTo(t.Context(), next.ID))
 			}
 		})
-		require.Len(t, led, 3, "each clock has been the leader's")
+		require.Len(t, led, 3, "every node has been the leader")
 		l := c.Leader()
 		Register(t, l, "idle", uint64(testTTL.Milliseconds()))
-		untilAnswered(c, me, l, Touch(1))
-		gone := whenGone(t, l, 2)
+		retryWhileRefused(c, me, l, Touch(1))
+		gone := timeUntilExpiry(t, l, 2)
 		require.GreaterOrEqual(t, gone, testTTL)
-		require.Less(t, gone, testTTL+2*replica.ClockAhead, "and it isn't kept much longer")
+		require.Less(t, gone, testTTL+2*replica.ClockAhead, "the client expires soon after its TTL")
 		sameDigest(t, c, l)
 	})
 }
 
-func TestG9LeaderClockJumps(t *testing.T) {
+func TestG9ClientSurvivesLeaderClockJumps(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
-		aliveFor(t, c, me, 20*testTTL, func(pass int) {
+		keepAliveFor(t, c, me, 20*testTTL, func(pass int) {
 			l.Ahead.Add(int64([]time.Duration{time.Hour, -time.Hour}[pass%2]))
 		})
 	})
 }
 
-// A machine that slept finds that the clock is a minute on, and that nothing else has happened.
-func TestG9WholeClusterPausedForAMinute(t *testing.T) {
+// Simulates suspended machines: every wall clock jumps ahead by a minute, and nothing else happens.
+func TestG9ClusterPauseDoesNotCountTowardTTL(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
@@ -84,39 +85,39 @@ func TestG9WholeClusterPausedForAMinute(t *testing.T) {
 			m.Ahead.Add(int64(time.Minute))
 		}
 		<-time.After(testTTL / 3)
-		require.Equal(t, kvoncev1.Code_OK, untilAnswered(c, me, l, Touch(1)).Code)
+		require.Equal(t, kvoncev1.Code_OK, retryWhileRefused(c, me, l, Touch(1)).Code)
 		passed := time.Duration(l.View().Time()-before) * time.Millisecond
 		require.LessOrEqual(t, passed, testTTL/3+replica.ClockMaxPass, "the minute isn't counted")
-		gone := whenGone(t, l, 1)
+		gone := timeUntilExpiry(t, l, 1)
 		require.GreaterOrEqual(t, gone, testTTL)
 	})
 }
 
-func TestG9LeaderFlapsEveryHalfTTL(t *testing.T) {
+func TestG9OnlyIdleClientsExpireDuringFrequentElections(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
 		Register(t, l, "idle", uint64(testTTL.Milliseconds()))
 		began, gone := time.Now(), time.Duration(0)
-		aliveFor(t, c, me, 20*testTTL, func(pass int) {
+		keepAliveFor(t, c, me, 20*testTTL, func(pass int) {
 			if l = c.Leader(); gone == 0 && l.View().Registry().Clients() == 1 {
 				gone = time.Since(began)
 			}
 			if pass%3 == 2 {
-				return // every half of the time to live, give or take: two passes of three
+				return // change leaders in 2 of 3 rounds, about twice per TTL
 			}
 			c.Isolate(l)
 			c.Leader(c.Others(l)...)
 			c.Heal(l)
 		})
-		require.GreaterOrEqual(t, gone, testTTL, "nobody goes early")
-		require.Less(t, gone, 5*testTTL, "time goes on though every leadership is short")
+		require.GreaterOrEqual(t, gone, testTTL, "no client expires early")
+		require.Less(t, gone, 5*testTTL, "cluster time advances although every term is short")
 		sameDigest(t, c, c.Leader())
 	})
 }
 
-// sameDigest requires that all nodes come to the state of l.
+// sameDigest requires that all nodes converge to the state of l.
 func sameDigest(t *testing.T, c *Cluster, l *Node) {
 	t.Helper()
 	for _, m := range c.Others(l) {
@@ -127,8 +128,8 @@ func sameDigest(t *testing.T, c *Cluster, l *Node) {
 	}
 }
 
-// Nothing is written but what leaders write, and none leads for long: clients that are gone expire all the same.
-func TestG9TimeGoesOnWhileLeadersChangeEverySecond(t *testing.T) {
+// Idle clients must expire even when there are no client writes and every term is short.
+func TestG9ClusterTimeAdvancesWhileLeaderChangesEverySecond(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		Register(t, c.Leader(), "idle", uint64(testTTL.Milliseconds()))
 		began := time.Now()
@@ -136,15 +137,15 @@ func TestG9TimeGoesOnWhileLeadersChangeEverySecond(t *testing.T) {
 			require.Less(t, time.Since(began), 4*testTTL)
 			<-time.After(time.Second)
 			if l, next := c.Leader(), c.Nodes[i%3]; next != l {
-				_ = l.TransferTo(t.Context(), next.ID) // the next pass tries another
+				_ = l.TransferTo(t.Context(), next.ID) // on failure, the next round tries another node
 			}
 		}
-		require.GreaterOrEqual(t, time.Since(began), testTTL, "nobody goes early")
+		require.GreaterOrEqual(t, time.Since(began), testTTL, "no client expires early")
 	})
 }
 
-// TestMuchThatIsDueGoesSoon has 20 times as many keys expire as an entry removes, while nobody writes.
-func TestMuchThatIsDueGoesSoon(t *testing.T) {
+// On an idle cluster, 20 times as many keys expire at once as a single entry can remove.
+func TestManyExpiredKeysAreRemovedPromptly(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		const each = 100
@@ -162,6 +163,6 @@ func TestMuchThatIsDueGoesSoon(t *testing.T) {
 		require.Zero(t, l.View().Keys())
 		last := l.Stats().LastLogIndex
 		<-time.After(time.Minute)
-		require.Less(t, l.Stats().LastLogIndex, last+5, "then nothing is written any more")
+		require.Less(t, l.Stats().LastLogIndex, last+5, "the leader stops writing afterwards")
 	})
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// What tests on whole clusters reach of the inside.
+// Internals exported for the cluster tests in package replica_test.
 
 const (
 	AuditEvery      = digestCheckInterval
 	ClockAhead      = clockAhead
-	ClockMaxPass    = clockMaxPass
+	ClockMaxPass    = clockMaxStep
 	ReplayAtStop    = replayAtStop
 	ReplayLimit     = replayLimit
 	ReplaySnapshots = replaySnapshots
@@ -27,7 +27,8 @@ var (
 	ErrBehind = errBehind
 )
 
-// Damage makes the replica report another digest for an entry, as it would if a bit of its state had flipped.
+// Damage corrupts the digest that the replica reports for an entry, as a flipped bit in its state
+// would.
 func (r *Replica) Damage(index, bits uint64) bool {
 	sum, known := r.machine.digests.at(index)
 	if known {
@@ -41,36 +42,40 @@ func (r *Replica) SendSnapshot(to string) error {
 	return r.transport.InstallSnapshot(raft.ServerID(to), raft.ServerAddress(to), &raft.InstallSnapshotRequest{}, &raft.InstallSnapshotResponse{}, strings.NewReader(""))
 }
 
-// AlarmStands tells whether the newest comparison found no majority, whatever an operator said.
-func (r *Replica) AlarmStands() bool { return r.digestCheck.standing.Load() }
+// AlarmStands reports whether the last digest comparison found no quorum, even if an operator has
+// cleared the alarm.
+func (r *Replica) AlarmStands() bool { return r.digestCheck.mismatch.Load() }
 
-// Trust replaces the proof of leadership.
-func (r *Replica) Trust(p proof) { r.reads.proof = p }
+// Trust replaces the leadership check used by linearizable reads.
+func (r *Replica) Trust(p leadershipChecker) { r.reads.leaderCheck = p }
 
-// VerifyLeader is raft's own.
+// VerifyLeader calls Raft's own VerifyLeader.
 func (r *Replica) VerifyLeader() error { return r.raft.VerifyLeader().Error() }
 
-// BestVoter is whom this node would hand leadership to.
+// BestVoter returns the voter that this node would transfer leadership to.
 func (r *Replica) BestVoter(ctx context.Context) (id string, ok bool) {
 	best, ok := r.bestVoter(r.compareClocks(ctx))
 	return string(best.ID), ok
 }
 
-// Disowned tells whether a node of a cluster would end, when others give an answer about theirs. It knows x0 and x1.
+// Disowned reports whether a node of the given cluster would consider itself removed, given the
+// responses from others. The node's peers are x0 and x1.
 func (r *Replica) Disowned(ctx context.Context, cluster fsm.Incarnation, others Remotes) bool {
 	k := &Replica{config: r.config, raft: r.raft, machine: r.machine}
 	k.config.Peers, k.config.Remotes = twoPeers{r.config.Peers, cluster}, others
-	return k.leaderDisowns(ctx)
+	return k.leaderConfirmsRemoval(ctx)
 }
 
-// CatchesUp tells whether the state machine has all up to an entry soon.
+// CatchesUp reports whether the state machine applies all commands up to commit within
+// applyTimeout.
 func (r *Replica) CatchesUp(commit uint64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
 	defer cancel()
-	return r.catchesUp(ctx, commit)
+	return r.awaitApplied(ctx, commit)
 }
 
-// Applied counts time as spent on entries: in a test it takes none.
+// Applied adds to the estimated replay time. Applying entries takes no time on synctest's fake
+// clock.
 func (r *Replica) Applied(took time.Duration) { r.machine.replay.applied(took) }
 
 type twoPeers struct {

@@ -11,89 +11,103 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A process that dies ends its connections, and its port refuses. Those it led needn't wait for their time-outs then: they ask each other,
-// and agree on who stands for election. Raft's safety doesn't rest on any of this: votes are stored, and logs compared, as ever. But a
-// leader that lives must not be deposed, so a majority of the voters has to have lost it.
+// Fast failover: when the leader's process dies, its connections close and its port refuses new
+// ones. Its followers then need not wait for their timeouts. They query each other and agree on
+// which of them starts an election.
+//
+// Raft's safety does not depend on this, since votes are persisted and logs are compared as usual.
+// To avoid deposing a live leader, a quorum of voters must agree that it is gone.
 
 const (
-	// successionTimeout bounds finding out whether the leader is gone, and who else has lost it.
+	// successionTimeout bounds checking whether the leader is gone and whether the other voters
+	// agree.
 	successionTimeout = 500 * time.Millisecond
-	// successionPause lies between two questions, until the others have lost the leader too. It is shorter than standPause, so that whoever
-	// comes first knows in time.
-	successionPause = 50 * time.Millisecond
-	// standPause lies between two candidates: the second one stands if the first hasn't begun a new term by then.
-	standPause = 150 * time.Millisecond
-	// standingPlaces is for how many places a candidate counts: it stores its vote before it asks for others, and its disk may be slow. Two
-	// candidates in one term would have to wait for a time-out.
-	standingPlaces = 10
-	// standTimeout is how long raft's main loop may take to hear that it is to stand.
-	standTimeout = 50 * time.Millisecond
+	// successionPollInterval is the delay between checks while waiting for the other voters to
+	// agree. It is shorter than candidateDelay, so that the first candidate learns of the agreement
+	// in time.
+	successionPollInterval = 50 * time.Millisecond
+	// candidateDelay staggers the candidates: each one starts an election only if its predecessor
+	// has not started a new term within this time.
+	candidateDelay = 150 * time.Millisecond
+	// activeCandidateWeight is the number of candidateDelay periods to wait for a node that is
+	// already campaigning. It persists its own vote before requesting others, and its disk may be
+	// slow. Two candidates in one term would split the vote and have to wait for a timeout.
+	activeCandidateWeight = 10
+	// campaignTimeout bounds the wait for Raft's main loop to accept the request to start an
+	// election.
+	campaignTimeout = 50 * time.Millisecond
 )
 
-// Lost says that the last connection from a node has ended. If that node led, and its process is gone, this one stands for election, or
-// leaves it to another that has a longer log.
+// Lost is called when the last connection from node id has closed. If that node was the leader and
+// its process is gone, this node starts an election, or defers to a node with a more up-to-date
+// log.
 func (r *Replica) Lost(ctx context.Context, id string) {
 	term := r.raft.CurrentTerm()
-	if !r.follows(id, term) || r.stoodAfter.Swap(term) == term {
+	if !r.follows(id, term) || r.failoverTerm.Swap(term) == term {
 		return
 	}
-	var since time.Time // when the others first agreed
+	var since time.Time // when a quorum first agreed that the leader is gone
 	for r.follows(id, term) {
-		place, found := r.successors(ctx, id, term)
-		if found == agreed && since.IsZero() {
+		rank, status := r.pollVoters(ctx, id, term)
+		if status == leaderGoneByQuorum && since.IsZero() {
 			since = time.Now()
 		}
 		switch {
-		case found == lives:
-			r.stoodAfter.Store(0) // it may lose its connections again
+		case status == leaderAlive:
+			r.failoverTerm.Store(0) // allow another check in this term
 			return
-		case found == agreed && time.Since(since) >= time.Duration(place)*standPause:
-			r.stand(ctx, id, term)
+		case status == leaderGoneByQuorum && time.Since(since) >= time.Duration(rank)*candidateDelay:
+			r.campaign(ctx, id, term)
 			return
 		}
-		// Others may still read what it has sent, or be about to stand; or it was started again and can't say yet that it doesn't lead.
+		// Poll again. Other nodes may still be reading the leader's last RPCs or be about to
+		// campaign, or the leader has restarted and cannot yet report that it is no longer the
+		// leader.
 		select {
-		case <-time.After(successionPause):
+		case <-time.After(successionPollInterval):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// follows tells whether this node still takes another one for the leader of a term. Raft's time-out ends that.
+// follows reports whether this node still considers node id the leader of term. It becomes false
+// when Raft's heartbeat timeout fires.
 func (r *Replica) follows(id string, term uint64) bool {
 	_, leader := r.raft.LeaderWithID()
 	return string(leader) == id && r.raft.State() == raft.Follower && r.raft.CurrentTerm() == term
 }
 
-// stand has raft stand for election, unless another node has begun to.
-func (r *Replica) stand(ctx context.Context, id string, term uint64) {
-	ctx, cancel := context.WithTimeout(ctx, standTimeout)
+// campaign starts an election, unless this node has moved to a newer term or is no longer a
+// follower.
+func (r *Replica) campaign(ctx context.Context, id string, term uint64) {
+	ctx, cancel := context.WithTimeout(ctx, campaignTimeout)
 	defer cancel()
 	if r.transport.Stand(ctx, func() bool { return r.raft.CurrentTerm() == term && r.raft.State() == raft.Follower }) {
 		r.config.Log.Info("leader process exited; starting an election", "leader", id, "term", term)
 	}
 }
 
-// finding is what this node has found out about a leader that it has lost.
-type finding int
+// leaderStatus is what this node has determined about a leader whose connections have closed.
+type leaderStatus int
 
 const (
-	unsure finding = iota
-	lives          // and leads
-	gone
-	agreed // that it is gone
+	leaderUnknown leaderStatus = iota
+	leaderAlive                // running and still the leader
+	leaderGone
+	leaderGoneByQuorum // a quorum of voters agrees that it is gone
 )
 
-// successors asks the voters about a leader. When they agree that it is gone, it returns how many of them stand before this node.
-func (r *Replica) successors(ctx context.Context, id string, term uint64) (place int, f finding) {
+// pollVoters queries the voters about a leader. If a quorum agrees that it is gone, rank is this
+// node's position in the order of candidates, starting at 0.
+func (r *Replica) pollVoters(ctx context.Context, id string, term uint64) (rank int, status leaderStatus) {
 	ctx, cancel := context.WithTimeout(ctx, successionTimeout)
 	defer cancel()
-	own, f := r.succession(ctx, id, term)
-	if f != gone || !own.Stands {
-		return 0, f
+	own, status := r.succession(ctx, id, term)
+	if status != leaderGone || !own.Stands {
+		return 0, status
 	}
-	answers, voters := AskVoters(r.Members(), func(s raft.Server) (*kvoncev1.SuccessionResponse, bool) {
+	responses, voters := AskVoters(r.Members(), func(s raft.Server) (*kvoncev1.SuccessionResponse, bool) {
 		switch {
 		case s.ID == r.config.ID:
 			return own, true
@@ -103,18 +117,20 @@ func (r *Replica) successors(ctx context.Context, id string, term uint64) (place
 		out, err := r.config.Remotes.Succession(ctx, string(s.ID), id, term)
 		return out, err == nil
 	})
-	place, all := placeAmong(answers, r.config.ID, voters, term)
-	if all {
-		f = agreed
+	rank, agreed := candidateRank(responses, r.config.ID, voters, term)
+	if agreed {
+		status = leaderGoneByQuorum
 	}
-	return place, f
+	return rank, status
 }
 
-// placeAmong returns how many others stand before a node, by what all have answered about the leader of a term: who stands already comes
-// first, then the longest log, then the lowest id. They agree when a majority of the voters has lost the leader and nobody knows a newer term.
-func placeAmong(answers map[raft.ServerID]*kvoncev1.SuccessionResponse, self raft.ServerID, voters int, term uint64) (place int, agreed bool) {
-	lost, own := 0, answers[self]
-	for id, a := range answers {
+// candidateRank returns the position of self in the order of candidates, given the voters'
+// responses about the leader of term. Nodes that are already campaigning come first, then the most
+// up-to-date log, then the lowest ID. agreed is true if a quorum reports the leader as gone and no
+// voter knows a newer term.
+func candidateRank(responses map[raft.ServerID]*kvoncev1.SuccessionResponse, self raft.ServerID, voters int, term uint64) (rank int, agreed bool) {
+	lost, own := 0, responses[self]
+	for id, a := range responses {
 		if a.GetTerm() > term {
 			return 0, false
 		}
@@ -124,16 +140,17 @@ func placeAmong(answers map[raft.ServerID]*kvoncev1.SuccessionResponse, self raf
 		lost++
 		longer := cmp.Or(cmp.Compare(a.GetLastLogTerm(), own.GetLastLogTerm()), cmp.Compare(a.GetLastLogIndex(), own.GetLastLogIndex()))
 		if a.GetStanding() {
-			place += standingPlaces
+			rank += activeCandidateWeight
 		} else if a.GetStands() && cmp.Or(-longer, cmp.Compare(id, self)) < 0 {
-			place++
+			rank++
 		}
 	}
-	return place, lost > voters/2
+	return rank, lost > voters/2
 }
 
-// Succession tells whether this node has lost the leader of a term too, and how far its log goes. Asked about itself, it says whether it
-// still leads.
+// Succession reports whether this node also considers node id, the leader of term, to be gone, and
+// where this node's log ends. If id is this node's own ID, it reports whether this node has stopped
+// being the leader of term.
 func (r *Replica) Succession(ctx context.Context, id string, term uint64) *kvoncev1.SuccessionResponse {
 	if id == string(r.config.ID) {
 		out := &kvoncev1.SuccessionResponse{Term: r.raft.CurrentTerm()}
@@ -144,49 +161,52 @@ func (r *Replica) Succession(ctx context.Context, id string, term uint64) *kvonc
 	return out
 }
 
-// succession is what this node says about another one that has led a term.
-func (r *Replica) succession(ctx context.Context, id string, term uint64) (*kvoncev1.SuccessionResponse, finding) {
-	f := unsure
+// succession builds this node's response about another node that was the leader of term.
+func (r *Replica) succession(ctx context.Context, id string, term uint64) (*kvoncev1.SuccessionResponse, leaderStatus) {
+	status := leaderUnknown
 	if _, ok := r.memberByID(id); ok {
-		f = r.find(ctx, id, term)
+		status = r.checkLeader(ctx, id, term)
 	}
-	// Only now the log has all that the leader had sent: its connections end when that is stored.
-	out, last := &kvoncev1.SuccessionResponse{Lost: f == gone}, r.raft.Stats()
-	out.LastLogTerm, _ = strconv.ParseUint(last["last_log_term"], 10, 64) // a number
+	// Read the log position only after checking the leader. Its connections close only once
+	// everything it sent is stored, so the position is then final.
+	out, last := &kvoncev1.SuccessionResponse{Lost: status == leaderGone}, r.raft.Stats()
+	out.LastLogTerm, _ = strconv.ParseUint(last["last_log_term"], 10, 64) // always a valid number
 	out.LastLogIndex, _ = strconv.ParseUint(last["last_log_index"], 10, 64)
 	if s, ok := r.memberByID(string(r.config.ID)); ok && s.Suffrage == raft.Voter {
 		state := r.raft.State()
-		out.Stands, out.Standing = state == raft.Follower && r.mayStand(), state == raft.Candidate
+		out.Stands, out.Standing = state == raft.Follower && r.mayCampaign(), state == raft.Candidate
 	}
 	out.Term = r.raft.CurrentTerm()
-	return out, f
+	return out, status
 }
 
-// ending is when this node found that the process that led a term is gone. Nobody else ever leads that term.
-type ending struct {
+// leaderExit records when this node found that the leader process of a term had exited. No other
+// process can ever lead that term.
+type leaderExit struct {
 	term uint64
 	at   time.Time
 }
 
-// find finds out whether the process that led a term is gone: nobody listens where it was, or another process does. The one that takes its
-// place can't say so before it has read its log; unless the leader is heard of again, what was found holds.
-func (r *Replica) find(ctx context.Context, leader string, term uint64) finding {
-	if e := r.ended.Load(); e != nil && e.term == term && !r.raft.LastContact().After(e.at) {
-		return gone
+// checkLeader determines whether the leader process of term is gone, meaning that nothing listens
+// at its address or a different process does. A restarted process cannot respond until it has read
+// its log, so a detected exit is cached until this node hears from a leader again.
+func (r *Replica) checkLeader(ctx context.Context, leader string, term uint64) leaderStatus {
+	if e := r.lastLeaderExit.Load(); e != nil && e.term == term && !r.raft.LastContact().After(e.at) {
+		return leaderGone
 	}
-	ended, answers := r.config.Peers.Exited(ctx, leader)
-	if ended {
-		r.ended.Store(&ending{term, time.Now()})
-		return gone
-	} else if !answers {
-		return unsure
+	exited, responds := r.config.Peers.Exited(ctx, leader)
+	if exited {
+		r.lastLeaderExit.Store(&leaderExit{term, time.Now()})
+		return leaderGone
+	} else if !responds {
+		return leaderUnknown
 	}
 	out, err := r.config.Remotes.Succession(ctx, leader, leader, term)
 	switch {
 	case err != nil:
-		return unsure
+		return leaderUnknown
 	case out.GetLost():
-		return gone
+		return leaderGone
 	}
-	return lives
+	return leaderAlive
 }

@@ -13,28 +13,29 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// tell says to all nodes that run that a node has ended its connections, and returns what waits until they have drawn their conclusions.
-func tell(c *Cluster, id string) (wait func()) {
-	var told sync.WaitGroup
+// notifyLost calls Lost(id) on every other running node, and returns a function that waits for
+// those calls to return.
+func notifyLost(c *Cluster, id string) (wait func()) {
+	var wg sync.WaitGroup
 	for _, m := range c.Nodes {
 		if m.Replica != nil && m.ID != id {
-			told.Go(func() { m.Lost(context.Background(), id) })
+			wg.Go(func() { m.Lost(context.Background(), id) })
 		}
 	}
-	return told.Wait
+	return wg.Wait
 }
 
-func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
+func TestDeadLeaderIsReplacedBeforeElectionTimeout(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		Replay(t, nodes, nil, func(t *testing.T, c *Cluster) {
 			for range 2 {
 				l := c.Leader()
 				require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 				c.Crash(l)
-				began := time.Now() // of the bubble: nothing in it is late
-				wait := tell(c, l.ID)
+				began := time.Now() // synctest's fake clock, so timing is exact
+				wait := notifyLost(c, l.ID)
 				next := c.Leader()
-				require.Less(t, time.Since(began), 150*time.Millisecond, "the time-outs are 300 ms and more")
+				require.Less(t, time.Since(began), 150*time.Millisecond, "the timeouts are at least 300 ms")
 				require.Equal(t, "v", Value(t, next, "k"))
 				wait()
 				c.Start(l)
@@ -44,21 +45,22 @@ func TestDeadLeaderIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-// A connection may end though the leader lives, also that of every follower.
-func TestLivingLeaderIsntDeposed(t *testing.T) {
+// Connections can close while the leader is alive, even those to all followers at once.
+func TestLiveLeaderIsNotDeposedWhenConnectionsClose(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		term := l.Stats().Term
 		for range 20 {
-			tell(c, l.ID)()
+			notifyLost(c, l.ID)()
 			<-time.After(50 * time.Millisecond)
 		}
 		require.Equal(t, []any{l, term}, []any{c.Leader(), l.Stats().Term})
 	})
 }
 
-// Whoever lacks what was acknowledged can't win, and would only lose time for the others.
-func TestLongestLogStandsFirst(t *testing.T) {
+// A node that is missing acknowledged entries cannot win, so its candidacy would only delay the
+// election.
+func TestNodeWithLongestLogCampaignsFirst(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		for range 5 {
 			l := c.Leader()
@@ -68,7 +70,7 @@ func TestLongestLogStandsFirst(t *testing.T) {
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "w")).Code)
 			c.Crash(l)
 			c.Connect(behind, ahead)
-			tell(c, l.ID)()
+			notifyLost(c, l.ID)()
 			require.Equal(t, ahead, c.Leader())
 			c.Start(l)
 			c.Applied(l, ahead)
@@ -77,8 +79,9 @@ func TestLongestLogStandsFirst(t *testing.T) {
 	})
 }
 
-// A follower behind a slow link still reads what the dead leader has sent, and hasn't lost it until then.
-func TestSuccessorWaitsForMajority(t *testing.T) {
+// A follower on a slow link is still reading the dead leader's last RPCs, and does not report the
+// leader as gone until it has finished.
+func TestFailoverWaitsForQuorumToDetectDeadLeader(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		behind, ahead := c.Others(l)[0], c.Others(l)[1]
@@ -89,18 +92,18 @@ func TestSuccessorWaitsForMajority(t *testing.T) {
 		c.Crash(l)
 		c.Connect(behind, ahead)
 		began := time.Now()
-		wait := tell(c, l.ID)
+		wait := notifyLost(c, l.ID)
 		<-time.After(100 * time.Millisecond)
 		behind.Reading.Store(false)
 		require.Equal(t, ahead, c.Leader())
-		require.Less(t, time.Since(began), 250*time.Millisecond, "the time-outs are 300 ms and more")
+		require.Less(t, time.Since(began), 250*time.Millisecond, "the timeouts are at least 300 ms")
 		wait()
 		c.Start(l)
 	})
 }
 
-// A supervisor may start a dead leader again before the others have agreed on the next one.
-func TestSuccessorOfALeaderThatIsStartedAtOnce(t *testing.T) {
+// A supervisor may restart a dead leader before the other nodes have agreed on a successor.
+func TestLeaderExitIsRememberedWhileItRestarts(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m, term := c.Others(l)[0], l.Stats().Term
@@ -108,7 +111,7 @@ func TestSuccessorOfALeaderThatIsStartedAtOnce(t *testing.T) {
 		require.True(t, m.Succession(t.Context(), l.ID, term).Lost)
 		c.Starting.Store(true)
 		c.Start(l)
-		require.True(t, m.Succession(t.Context(), l.ID, term).Lost, "what was found holds")
+		require.True(t, m.Succession(t.Context(), l.ID, term).Lost, "the detected exit is cached")
 		c.Starting.Store(false)
 		c.Leader()
 	})

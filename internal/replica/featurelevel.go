@@ -13,22 +13,24 @@ import (
 )
 
 const (
-	// riseTimeout bounds asking the members which feature level they know, risePause is the wait after one didn't answer.
-	riseTimeout = time.Second
-	risePause   = 5 * time.Second
+	// levelQueryTimeout bounds querying the members' feature levels. levelRetryDelay is the wait
+	// after a member fails to respond.
+	levelQueryTimeout = time.Second
+	levelRetryDelay   = 5 * time.Second
 )
 
-// levelUpgrader finds out, for the leader, when every member knows a higher feature level than the state has.
+// levelUpgrader runs on the leader and detects when all members support a higher feature level than
+// the current one.
 type levelUpgrader struct {
-	members func() raft.Configuration
-	knows   func(context.Context, raft.Server) (uint64, error)
-	log     *slog.Logger
-	rest    time.Time // until which nobody is asked
-	startup levelWait
+	members    func() raft.Configuration
+	queryLevel func(context.Context, raft.Server) (uint64, error)
+	log        *slog.Logger
+	retryAt    time.Time // members are not queried before this time
+	startup    levelWait
 }
 
-// due returns the level that the state can rise to, 0 for none. What the state says of its nodes may be old; it only spares
-// asking them.
+// due returns the feature level that the cluster can upgrade to, or 0 if there is none. The node
+// records in the state may be stale, so they are only used to avoid needless queries.
 func (r *levelUpgrader) due(ctx context.Context, view *fsm.State) uint64 {
 	servers := r.members().Servers
 	for _, s := range servers {
@@ -36,13 +38,13 @@ func (r *levelUpgrader) due(ctx context.Context, view *fsm.State) uint64 {
 			return 0
 		}
 	}
-	if time.Now().Before(r.rest) {
+	if time.Now().Before(r.retryAt) {
 		return 0
 	}
-	level, err := r.ask(ctx, servers)
+	level, err := r.commonLevel(ctx, servers)
 	if err != nil {
 		r.log.Info("feature level upgrade is waiting for all members to respond", "error", err)
-		r.rest = time.Now().Add(risePause)
+		r.retryAt = time.Now().Add(levelRetryDelay)
 	}
 	if err != nil || level <= view.Level() {
 		return 0
@@ -51,20 +53,21 @@ func (r *levelUpgrader) due(ctx context.Context, view *fsm.State) uint64 {
 	return level
 }
 
-// ask returns the highest level that all members know, from hellos made now.
-func (r *levelUpgrader) ask(ctx context.Context, servers []raft.Server) (level uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, riseTimeout)
+// commonLevel returns the highest feature level that all members support, based on fresh
+// handshakes.
+func (r *levelUpgrader) commonLevel(ctx context.Context, servers []raft.Server) (level uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, levelQueryTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	level = fsm.FeatureLevel
 	for _, s := range servers {
 		wg.Go(func() {
-			its, failed := r.knows(ctx, s)
+			supported, queryErr := r.queryLevel(ctx, s)
 			mu.Lock()
 			defer mu.Unlock()
-			if level = min(level, its); failed != nil {
-				err = fmt.Errorf("node %s: %w", s.ID, failed)
+			if level = min(level, supported); queryErr != nil {
+				err = fmt.Errorf("node %s: %w", s.ID, queryErr)
 			}
 		})
 	}

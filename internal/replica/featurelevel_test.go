@@ -12,7 +12,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// stateWith is a state that has records of nodes with these feature levels, n1 first.
+// stateWith returns a state with records for nodes n1, n2 and so on, at the given feature levels.
 func stateWith(t *testing.T, levels ...uint64) *fsm.State {
 	s := fsm.New()
 	e := &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}}}}
@@ -24,52 +24,53 @@ func stateWith(t *testing.T, levels ...uint64) *fsm.State {
 	return s
 }
 
-func TestLevelRisesWhenAllMembersKnowIt(t *testing.T) {
+func TestFeatureLevelIsUpgradedWhenAllMembersSupportIt(t *testing.T) {
 	const old, silent = 1, 0
 	for _, c := range []struct {
-		name          string
-		records, says []uint64 // what the state says of the members, and what they say when they are asked
-		asked         int
-		level         uint64
+		name              string
+		records, reported []uint64 // levels in the state, and levels returned by a query
+		queries           int
+		level             uint64
 	}{
 		{"all new", []uint64{2, 2, 2}, []uint64{2, 2, 2}, 3, 2},
-		{"one old, and nobody is asked", []uint64{2, 2, old}, []uint64{2, 2, old}, 0, 0},
+		{"one old record, so no member is queried", []uint64{2, 2, old}, []uint64{2, 2, old}, 0, 0},
 		{"one without a record", []uint64{2, 2}, []uint64{2, 2, 2}, 0, 0},
-		{"the record is old news", []uint64{2, 2, 2}, []uint64{2, 2, old}, 3, 0},
-		{"one doesn't answer", []uint64{2, 2, 2}, []uint64{2, silent, 2}, 3, 0},
-		{"newer ones wait for this version", []uint64{2, 3, 4}, []uint64{2, 3, 4}, 3, 2},
+		{"a record is stale", []uint64{2, 2, 2}, []uint64{2, 2, old}, 3, 0},
+		{"one does not respond", []uint64{2, 2, 2}, []uint64{2, silent, 2}, 3, 0},
+		{"newer members are limited to this node's level", []uint64{2, 3, 4}, []uint64{2, 3, 4}, 3, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			asked := make(chan string, 10)
+			queried := make(chan string, 10)
 			r := &levelUpgrader{log: slog.New(slog.DiscardHandler), members: func() (conf raft.Configuration) {
 				for _, id := range []raft.ServerID{"n1", "n2", "n3"} {
 					conf.Servers = append(conf.Servers, raft.Server{ID: id, Suffrage: raft.Nonvoter})
 				}
 				return conf
-			}, knows: func(_ context.Context, s raft.Server) (uint64, error) {
-				asked <- string(s.ID)
-				if level := c.says[s.ID[1]-'1']; level != silent {
+			}, queryLevel: func(_ context.Context, s raft.Server) (uint64, error) {
+				queried <- string(s.ID)
+				if level := c.reported[s.ID[1]-'1']; level != silent {
 					return level, nil
 				}
 				return 0, errors.New("no answer")
 			}}
 			require.Equal(t, c.level, r.due(t.Context(), stateWith(t, c.records...)))
-			require.Len(t, asked, c.asked)
+			require.Len(t, queried, c.queries)
 		})
 	}
 }
 
-// The folder is marked and old nodes are shut out before the log has the entry.
-func TestNothingIsStoredBeforeTheNodeIsReadyForTheLevel(t *testing.T) {
+// The node must mark its data directory and block older nodes before the upgrade entry reaches the
+// log.
+func TestFeatureLevelIsPreparedBeforeUpgradeEntryIsStored(t *testing.T) {
 	store := raft.NewInmemStore()
 	var ready []uint64
-	refuse := errors.New("not this one")
+	errUnsupported := errors.New("not this one")
 	l := hookedLog{store, &Directories{}, func(level uint64) error {
 		last, err := store.LastIndex()
 		require.NoError(t, err)
 		require.Equal(t, uint64(1), last)
 		if level == 3 {
-			return refuse
+			return errUnsupported
 		}
 		ready = append(ready, level)
 		return nil
@@ -78,7 +79,7 @@ func TestNothingIsStoredBeforeTheNodeIsReadyForTheLevel(t *testing.T) {
 		return &raft.Log{Index: index, Data: (&fsm.Entry{Rise: rise}).Encode(nil)}
 	}
 	require.NoError(t, l.StoreLog(entry(1, 0)))
-	require.ErrorIs(t, l.StoreLogs([]*raft.Log{entry(2, 0), entry(3, 3)}), refuse)
+	require.ErrorIs(t, l.StoreLogs([]*raft.Log{entry(2, 0), entry(3, 3)}), errUnsupported)
 	require.NoError(t, l.StoreLogs([]*raft.Log{entry(2, 0), entry(3, 2)}))
 	require.Equal(t, []uint64{2}, ready)
 }

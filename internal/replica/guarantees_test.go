@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestG1G3RepeatAfterLeaderCrash(t *testing.T) {
+func TestG1G3RetryIsDeduplicatedAfterLeaderCrash(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
@@ -27,7 +27,7 @@ func TestG1G3RepeatAfterLeaderCrash(t *testing.T) {
 	})
 }
 
-func TestG1G3RepeatAfterRestartOfAll(t *testing.T) {
+func TestG1G3RetryIsDeduplicatedAfterClusterRestart(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		t.Run(fmt.Sprint("snapshot=", snapshot), func(t *testing.T) {
 			Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
@@ -51,7 +51,7 @@ func TestG1G3RepeatAfterRestartOfAll(t *testing.T) {
 	}
 }
 
-func TestG1G3RepeatAtNodeThatGotASnapshot(t *testing.T) {
+func TestG1G3RetryIsDeduplicatedAfterSnapshotInstall(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		lagging := c.Others(l)[0]
@@ -63,33 +63,34 @@ func TestG1G3RepeatAtNodeThatGotASnapshot(t *testing.T) {
 		c.Start(lagging)
 		want := l.View().Index()
 		require.Eventually(t, func() bool { return lagging.View().Index() >= want }, 30*time.Second, 10*time.Millisecond)
-		// A follower answers the repeat from the state that came with the snapshot.
+		// The follower responds to the retry from the state that it restored from the snapshot.
 		SameAnswer(t, first, lagging.Do(me.Caller, Increment(1, "k")))
 		require.Equal(t, l.View().Digest(), lagging.View().Digest(), "G6")
 	})
 }
 
-func TestG1SameRequestAtAllNodesAtOnce(t *testing.T) {
+func TestG1ConcurrentDuplicatesOnAllNodesExecuteOnce(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		for seq := uint64(1); seq <= 20; seq++ {
 			var wg sync.WaitGroup
-			answers := make([]*kvoncev1.Response, 9)
-			for i := range answers {
-				wg.Go(func() { answers[i] = untilAnswered(c, me, c.Nodes[i%3], Increment(seq, "k")) })
+			responses := make([]*kvoncev1.Response, 9)
+			for i := range responses {
+				wg.Go(func() { responses[i] = retryWhileRefused(c, me, c.Nodes[i%3], Increment(seq, "k")) })
 			}
 			wg.Wait()
-			for _, a := range answers {
-				require.Equal(t, int64(seq), a.GetCommand().Ops[0].Number, "every copy has the one answer")
+			for _, a := range responses {
+				require.Equal(t, int64(seq), a.GetCommand().Ops[0].Number, "every duplicate gets the same response")
 			}
 		}
 		require.Equal(t, "20", Value(t, l, "k"))
 	})
 }
 
-// untilAnswered sends copies, first to one node and then to all, until one isn't refused.
-func untilAnswered(c *Cluster, me Client, m *Node, r *kvoncev1.Request) *kvoncev1.Response {
+// retryWhileRefused sends a request to m, and then retries on each node in turn until the outcome
+// is not REFUSED.
+func retryWhileRefused(c *Cluster, me Client, m *Node, r *kvoncev1.Request) *kvoncev1.Response {
 	for i := 0; ; i++ {
 		if out := m.Do(me.Caller, r); out.Outcome != kvoncev1.Outcome_REFUSED {
 			return out
@@ -99,7 +100,7 @@ func untilAnswered(c *Cluster, me Client, m *Node, r *kvoncev1.Request) *kvoncev
 	}
 }
 
-func TestG3G8RegistrationRepeated(t *testing.T) {
+func TestG3G8RetriedRegistrationReturnsSameClient(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
@@ -109,12 +110,12 @@ func TestG3G8RegistrationRepeated(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_VERIFIER_USED, l.Do(transport.Caller{}, r).Code)
 		unknown := Client{Caller: transport.Caller{ClientID: 99, Verifier: me.Verifier}}
 		out := l.Do(unknown.Caller, Increment(1, "k"))
-		require.Equal(t, kvoncev1.Code_UNKNOWN_CLIENT, out.Code, "an unknown client is never a new one")
+		require.Equal(t, kvoncev1.Code_UNKNOWN_CLIENT, out.Code, "an unknown client is not registered implicitly")
 		require.Equal(t, kvoncev1.Outcome_UNKNOWN, out.Outcome)
 	})
 }
 
-func TestG1G4ExpiredClientGetsItsVerdict(t *testing.T) {
+func TestG1G4ExpiredClientLearnsOutcomeOfItsRequests(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 5000)
@@ -126,17 +127,18 @@ func TestG1G4ExpiredClientGetsItsVerdict(t *testing.T) {
 			late := l.Do(me.Caller, Increment(2, "k"))
 			require.Equal(t, []any{kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Outcome_NOT_APPLIED}, []any{late.Code, late.Outcome})
 		}
-		require.Equal(t, "1", Value(t, l, "k"), "a late copy never runs")
+		require.Equal(t, "1", Value(t, l, "k"), "a request sent after expiry is never executed")
 	})
 }
 
-// waitExpired waits until at most n clients are left. Time passes by itself in a synctest bubble.
+// waitExpired waits until at most n clients are left. In a synctest bubble, time advances
+// automatically while it waits.
 func waitExpired(t *testing.T, m *Node, n int) {
 	t.Helper()
 	require.Eventually(t, func() bool { return m.View().Registry().Clients() <= n }, time.Hour, 100*time.Millisecond)
 }
 
-func TestG4CutOffLeaderSaysUnknown(t *testing.T) {
+func TestG4PartitionedLeaderReportsUnknownOutcome(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
@@ -151,14 +153,14 @@ func TestG4CutOffLeaderSaysUnknown(t *testing.T) {
 	})
 }
 
-func TestG5CutOffLeaderDoesNotRead(t *testing.T) {
+func TestG5PartitionedLeaderRejectsReads(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		l.Do(me.Caller, Increment(1, "k"))
 		c.Isolate(l)
 		out := l.Do(transport.Caller{}, Get("k"))
-		require.Equal(t, kvoncev1.Outcome_REFUSED, out.Outcome, "no majority has answered since the read came")
+		require.Equal(t, kvoncev1.Outcome_REFUSED, out.Outcome, "no quorum has responded since the read began")
 	})
 }
 
@@ -178,13 +180,13 @@ func TestG9NoMassExpiryWithoutQuorum(t *testing.T) {
 		}
 		l = c.Leader()
 		for _, me := range clients {
-			require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Touch(1)).Code, "time stands still without a quorum")
+			require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Touch(1)).Code, "cluster time pauses without a quorum")
 		}
-		waitExpired(t, l, 0) // and goes on with one
+		waitExpired(t, l, 0) // cluster time resumes once there is a quorum
 	})
 }
 
-func TestG7FollowersAgreeOnWhoExpired(t *testing.T) {
+func TestG7FollowersExpireTheSameClients(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 20 {
@@ -205,38 +207,38 @@ func TestIdleClusterWritesNothing(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
-		<-time.After(15 * time.Second) // node records, and one comparison of digests
+		<-time.After(15 * time.Second) // wait for node records and one digest comparison
 		before := l.Stats().LastLogIndex
 		<-time.After(30 * time.Second)
 		require.Equal(t, before, l.Stats().LastLogIndex)
 	})
 }
 
-func TestG6NodeWhoseStateDiffersStops(t *testing.T) {
-	for _, who := range []string{"follower", "leader"} {
-		t.Run(who, func(t *testing.T) {
+func TestG6NodeWithDivergentStateStops(t *testing.T) {
+	for _, role := range []string{"follower", "leader"} {
+		t.Run(role, func(t *testing.T) {
 			Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				c.WaitRecords()
 				awaitComparison(t, l)
-				damaged := l
-				if who == "follower" {
-					damaged = c.Others(l)[0]
+				corrupt := l
+				if role == "follower" {
+					corrupt = c.Others(l)[0]
 				}
 				l.Do(transport.Caller{}, Put("k", "v"))
-				require.Eventually(t, func() bool { return damaged.Damage(l.View().Index(), 1) }, time.Second, time.Millisecond)
-				require.Eventually(t, func() bool { return len(damaged.Fatal) > 0 }, time.Minute, 100*time.Millisecond)
-				err := <-damaged.Fatal
+				require.Eventually(t, func() bool { return corrupt.Damage(l.View().Index(), 1) }, time.Second, time.Millisecond)
+				require.Eventually(t, func() bool { return len(corrupt.Fatal) > 0 }, time.Minute, 100*time.Millisecond)
+				err := <-corrupt.Fatal
 				require.ErrorAs(t, err, new(*replica.UnrecoverableError))
-				for _, m := range c.Others(damaged) {
-					require.Empty(t, m.Fatal, "the healthy ones go on")
+				for _, m := range c.Others(corrupt) {
+					require.Empty(t, m.Fatal, "healthy nodes keep running")
 				}
 			})
 		})
 	}
 }
 
-func TestG6NoSnapshotIsSentWhileNobodyKnowsWhoIsRight(t *testing.T) {
+func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
@@ -246,7 +248,7 @@ func TestG6NoSnapshotIsSentWhileNobodyKnowsWhoIsRight(t *testing.T) {
 		for i, m := range c.Others(l) {
 			require.Eventually(t, func() bool { return m.Damage(index, uint64(i+1)) }, time.Second, time.Millisecond)
 		}
-		for _, m := range c.Nodes { // the followers know it from the leader, one of them may lead next
+		for _, m := range c.Nodes { // followers need the alarm too, since one may become the leader
 			require.Eventually(t, func() bool { return m.Stats().DigestAlarm }, time.Minute, 100*time.Millisecond)
 		}
 		send := func() error { return l.SendSnapshot(c.Others(l)[0].ID) }
@@ -256,19 +258,19 @@ func TestG6NoSnapshotIsSentWhileNobodyKnowsWhoIsRight(t *testing.T) {
 		require.Positive(t, l.Stats().DigestAlarms)
 		require.True(t, l.ClearAlarm())
 		<-time.After(3 * replica.AuditEvery)
-		require.NotErrorIs(t, send(), replica.ErrAlarm, "the operator's word counts until a majority agrees")
+		require.NotErrorIs(t, send(), replica.ErrAlarm, "the alarm stays cleared until a quorum agrees")
 		l.Do(transport.Caller{}, Put("k", "w"))
 		<-time.After(3 * replica.AuditEvery)
-		require.False(t, l.AlarmStands(), "what was reported later agrees")
+		require.False(t, l.AlarmStands(), "the later digests agree")
 		for _, m := range c.Nodes {
-			require.Empty(t, m.Fatal, "nobody stops without a majority")
+			require.Empty(t, m.Fatal, "no node stops unless a quorum contradicts it")
 		}
 	})
 }
 
-// A client that acknowledges nothing is refused at its cap, and harms nobody: neither others nor, once it says what it has
-// received, itself.
-func TestG9UnacknowledgedAnswersStopAtTheCap(t *testing.T) {
+// A client that never acknowledges responses is rejected once it reaches its quota. Other clients
+// are unaffected, and the client recovers as soon as it acknowledges them.
+func TestG9UnacknowledgedResponsesAreLimitedPerClient(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		hoarder, other := Register(t, l, "hoarder", 0), Register(t, l, "other", 0)
@@ -284,11 +286,11 @@ func TestG9UnacknowledgedAnswersStopAtTheCap(t *testing.T) {
 		refused := swap(seq, 1)
 		require.Equal(t, kvoncev1.Code_ANSWERS_FULL, refused.Code, "%d: %s", seq, refused.Message)
 		require.Equal(t, kvoncev1.Outcome_REFUSED, refused.Outcome)
-		require.Contains(t, refused.Message, "8388608", "the limit is said")
+		require.Contains(t, refused.Message, "8388608", "the message includes the limit")
 		require.LessOrEqual(t, l.View().Registry().AnswerBytes(), uint64(8<<20))
 		require.Equal(t, kvoncev1.Code_OK, l.Do(other.Caller, Increment(1, "k")).Code)
-		require.Equal(t, kvoncev1.Code_ANSWERS_FULL, swap(seq, 1).Code, "and stays refused")
-		require.Equal(t, kvoncev1.Code_OK, swap(seq, seq).Code, "the first outstanding one always has room")
+		require.Equal(t, kvoncev1.Code_ANSWERS_FULL, swap(seq, 1).Code, "a retry is rejected too")
+		require.Equal(t, kvoncev1.Code_OK, swap(seq, seq).Code, "the first outstanding request is always accepted")
 		require.Equal(t, kvoncev1.Code_OK, swap(seq+1, seq+1).Code)
 	})
 }

@@ -16,39 +16,39 @@ import (
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
-// RaftLogger gives raft, and what belongs to it, a logger that writes to l.
+// RaftLogger returns an hclog.Logger for Raft and its stores and transport that writes to l.
 func RaftLogger(l *slog.Logger) hclog.Logger {
 	repeats := &logthrottle.Throttle{MaxInterval: time.Hour}
 	return &hclogBridge{Logger: hclog.NewNullLogger(), to: l.With("component", "raft"), repeats: repeats}
 }
 
-// hclogBridge is raft's logger. What isn't overridden logs nothing.
+// hclogBridge adapts a slog.Logger to hclog.Logger. Methods that it does not override do nothing.
 type hclogBridge struct {
 	hclog.Logger
 	to      *slog.Logger
 	repeats *logthrottle.Throttle
 }
 
-// expected is in messages that raft logs as errors though nothing is wrong.
-var expected = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error(),
+// benignMessages lists substrings of messages that Raft logs as errors during normal operation.
+var benignMessages = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error(),
 	"found temporary snapshot",                               // the snapshots were listed while one was being written
-	net.ErrClosed.Error(), raft.ErrTransportShutdown.Error()} // the node stops, or has closed a connection itself
+	net.ErrClosed.Error(), raft.ErrTransportShutdown.Error()} // this node is stopping, or closed the connection
 
-// isExpected looks at a message and the errors among its arguments.
-func isExpected(msg string, args []any) bool {
+// isBenign reports whether msg, or an error in args, contains one of benignMessages.
+func isBenign(msg string, args []any) bool {
 	texts := []string{msg}
 	for _, a := range args {
 		if err, ok := a.(error); ok {
 			texts = append(texts, err.Error())
 		}
 	}
-	return slices.ContainsFunc(expected, func(e string) bool {
+	return slices.ContainsFunc(benignMessages, func(e string) bool {
 		return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, e) })
 	})
 }
 
-// about returns which other node a message is about, "" for none.
-func about(args []any) string {
+// peerOf returns the peer named in a log message's arguments, or "" if there is none.
+func peerOf(args []any) string {
 	for i := 0; i+1 < len(args); i += 2 {
 		switch args[i] {
 		case "peer", "target", "server-id":
@@ -58,12 +58,13 @@ func about(args []any) string {
 	return ""
 }
 
-// Log implements hclog.Logger. That another node is down is no error of this one, and said once, with reminders.
+// Log implements hclog.Logger. A peer being down is not an error on this node, so messages about a
+// peer are logged as warnings at most, and repeats are throttled.
 func (b *hclogBridge) Log(level hclog.Level, msg string, args ...any) {
-	if isExpected(msg, args) {
+	if isBenign(msg, args) {
 		level = hclog.Debug
 	}
-	if peer := about(args); peer != "" && level >= hclog.Warn {
+	if peer := peerOf(args); peer != "" && level >= hclog.Warn {
 		level = hclog.Warn
 		log, since := b.repeats.Allow(msg+"\x00"+peer, time.Now())
 		if !log {
@@ -86,7 +87,7 @@ func (b *hclogBridge) Log(level hclog.Level, msg string, args ...any) {
 	}
 }
 
-// formatted puts the arguments that hclog formats late into words.
+// formatted returns args with each lazily formatted hclog.Format value expanded to a string.
 func formatted(args []any) []any {
 	out := make([]any, len(args))
 	for i, a := range args {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOrdinaryEventsAreNoErrors(t *testing.T) {
+func TestRoutineRaftEventsAreNotLoggedAsErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		log := RaftLogger(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo})))
@@ -25,16 +25,16 @@ func TestOrdinaryEventsAreNoErrors(t *testing.T) {
 		require.Equal(t, []string{""}, lines(), "the node stops")
 		log.Error("failed to commit logs", "error", refused)
 		log.Error("failed to commit logs", "error", refused)
-		require.Len(t, lines(), 2, "what is wrong with this node is said each time")
+		require.Len(t, lines(), 2, "local errors are logged every time")
 
-		for range 3 * 60 * 60 { // three hours, once a second
+		for range 3 * 60 * 60 { // once per second for 3 hours
 			log.Error("failed to heartbeat to", "peer", "n2", "error", refused)
 			time.Sleep(time.Second)
 		}
-		said := lines()
-		require.Len(t, said, 8) // after 0, 1, 3, 7, 15, 31, 63 and 123 minutes
-		require.NotContains(t, strings.Join(said, "\n"), "ERROR")
-		require.Contains(t, said[1], "repeated=59")
+		logged := lines()
+		require.Len(t, logged, 8) // after 0, 1, 3, 7, 15, 31, 63 and 123 minutes
+		require.NotContains(t, strings.Join(logged, "\n"), "ERROR")
+		require.Contains(t, logged[1], "repeated=59")
 		log.Error("failed to heartbeat to", "peer", "n3", "error", refused)
 		require.Len(t, lines(), 1)
 		time.Sleep(2 * time.Minute)

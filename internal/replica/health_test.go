@@ -15,12 +15,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// ready tells whether a node says that it can serve.
+// ready reports whether all of a node's readiness checks pass.
 func ready(m *Node) bool {
 	return !slices.ContainsFunc(m.Service.Checks(), func(c service.Check) bool { return !c.OK })
 }
 
-// Whoever balances load by /readyz would take nodes away just when they are needed.
+// Otherwise a load balancer that polls /readyz would remove nodes exactly when they are under load.
 func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -48,7 +48,7 @@ func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
 func TestNodeIsNotReadyWhileCommittedEntriesAreMissing(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
-		c.WaitRecords() // nothing else is written after them
+		c.WaitRecords() // the node records are the last writes
 		last := l.Stats().LastLogIndex
 		require.True(t, l.CatchesUp(last))
 		require.NoError(t, l.Disk.StoreLog(&raft.Log{Index: last + 1, Type: raft.LogCommand}))

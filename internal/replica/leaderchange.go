@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// leaderSignal notifies its waiters of the next leader. The zero value is ready to use.
+// leaderSignal notifies waiters when a new leader is discovered. The zero value is ready to use.
 type leaderSignal struct {
 	mu     sync.Mutex
 	next   context.Context
@@ -33,17 +33,18 @@ func (s *leaderSignal) fire() {
 }
 
 // UntilNextLeader derives a context that is also cancelled when this node learns of a new leader,
-// so that a request stops waiting for one that is gone.
+// so that a request stops waiting for the old leader.
 func (r *Replica) UntilNextLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(r.nextLeader.wait(), cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
-// observeLeader is a Raft observer's filter that keeps no observation.
+// observeLeader counts and signals each new leader. It is registered as a Raft observer's filter
+// and always returns false, so no observation is queued.
 func (r *Replica) observeLeader(o *raft.Observation) bool {
 	if l, ok := o.Data.(raft.LeaderObservation); ok && l.LeaderID != "" {
-		r.leaders.Add(1)
+		r.leaderChanges.Add(1)
 		r.nextLeader.fire()
 	}
 	return false

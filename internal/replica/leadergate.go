@@ -2,21 +2,21 @@ package replica
 
 import "sync/atomic"
 
-// gate is open while this node leads, from the moment at which the barrier of its term was applied.
+// gate is open while this node is the leader and has applied the barrier of its term.
 type gate struct {
-	term atomic.Uint64 // 0 for closed
+	term atomic.Uint64 // 0 means closed
 }
 
 func (g *gate) open(term uint64) { g.term.Store(term) }
 func (g *gate) close()           { g.term.Store(0) }
 
-// leading returns the term that the gate is open for.
+// leading returns the term for which the gate is open; ok is false if it is closed.
 func (g *gate) leading() (term uint64, ok bool) {
 	term = g.term.Load()
 	return term, term != 0
 }
 
-// check tells why nothing can be proposed now, if so.
+// check returns ErrNotLeader if the gate is closed.
 func (g *gate) check() error {
 	if _, ok := g.leading(); !ok {
 		return ErrNotLeader

@@ -15,16 +15,18 @@ import (
 )
 
 const (
-	// barrierTimeout bounds one attempt at the barrier of a new leader, barrierPause is the wait before the next.
-	barrierTimeout = 5 * time.Second
-	barrierPause   = 50 * time.Millisecond
-	// choresEvery is how often a leader looks for what is missing in the state.
-	choresEvery = 200 * time.Millisecond
-	// clearPause lies between two entries that only remove what is due, so that others aren't held up.
-	clearPause = 5 * time.Millisecond
+	// barrierTimeout bounds one attempt to commit a new leader's barrier. barrierRetryDelay is the
+	// wait before the next attempt.
+	barrierTimeout    = 5 * time.Second
+	barrierRetryDelay = 50 * time.Millisecond
+	// housekeepingInterval is how often the leader runs its housekeeping.
+	housekeepingInterval = 200 * time.Millisecond
+	// expiryDelay is the pause between entries that only remove expired data, so that they do not
+	// delay other writes.
+	expiryDelay = 5 * time.Millisecond
 )
 
-// leadRaft is what leading needs of raft.
+// leadRaft is the subset of *raft.Raft that leadership uses.
 type leadRaft interface {
 	raftLog
 	Barrier(timeout time.Duration) raft.Future
@@ -32,29 +34,32 @@ type leadRaft interface {
 	State() raft.RaftState
 }
 
-// leadership opens and closes the gate, and proposes what only a leader proposes: the genesis, node records, ticks.
+// leadership opens and closes the gate, and proposes the leader's internal entries: the genesis,
+// node records and ticks.
 type leadership struct {
 	raft    leadRaft
 	gate    *gate
 	clock   *clock
 	machine *machine
 	propose *proposer
-	// records returns the node records this node knows from hellos, its own included.
+	// records returns the node records learned from handshakes, including this node's own.
 	records func() []fsm.Node
-	// genesis is what a new cluster starts from, but for the incarnation.
+	// genesis is the initial state of a new cluster, without its incarnation.
 	genesis fsm.Genesis
-	// addresses corrects where members are.
-	addresses   func(context.Context)
-	digestCheck *digestChecker
-	upgrader    *levelUpgrader
-	now         func() time.Time
-	log         *slog.Logger
+	// correctAddresses updates the addresses of members that have moved.
+	correctAddresses func(context.Context)
+	digestCheck      *digestChecker
+	upgrader         *levelUpgrader
+	now              func() time.Time
+	log              *slog.Logger
 
-	// end ends the current leadership and waits until it has; owned by changed.
-	end func()
+	// stopLeading stops the current term's goroutine and waits for it to exit. It is owned by the
+	// goroutine that calls changed.
+	stopLeading func()
 }
 
-// changed is called, one call at a time, when raft says that leadership was gained or lost.
+// changed is called when Raft reports that this node gained or lost leadership. Calls must not
+// overlap.
 func (l *leadership) changed(ctx context.Context, leader bool) {
 	l.stop()
 	if !leader {
@@ -65,22 +70,23 @@ func (l *leadership) changed(ctx context.Context, leader bool) {
 	faultpoint.Hit(faultpoint.OnGained)
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
-	l.end = func() { cancel(); <-done }
+	l.stopLeading = func() { cancel(); <-done }
 	go func() {
 		defer close(done)
 		l.lead(ctx)
 	}()
 }
 
-// stop ends a leadership, if there is one.
+// stop stops the leader's background work, if it is running.
 func (l *leadership) stop() {
-	if l.end != nil {
-		l.end()
-		l.end = nil
+	if l.stopLeading != nil {
+		l.stopLeading()
+		l.stopLeading = nil
 	}
 }
 
-// lead opens the gate for the term once everything before it is applied, and serves it until ctx ends.
+// lead waits until all entries from earlier terms are applied, then opens the gate and runs the
+// leader's background work until ctx is done.
 func (l *leadership) lead(ctx context.Context) {
 	if !l.barrier(ctx) {
 		return
@@ -109,15 +115,16 @@ func (l *leadership) barrier(ctx context.Context) bool {
 		}
 		l.log.Warn("could not commit the barrier entry of the new term", "error", err)
 		select {
-		case <-time.After(barrierPause):
+		case <-time.After(barrierRetryDelay):
 		case <-ctx.Done():
 		}
 	}
 	return false
 }
 
-// commitJump commits the first entry of a restored cluster. Any entry makes the counters jump; doing
-// it before the gate opens also keeps linearizable reads from reporting the backup's revision.
+// commitJump commits the first entry of a cluster restored from a backup, which makes the revision
+// and other counters jump ahead. Any entry would do that, but committing one before the gate opens
+// keeps linearizable reads from reporting the backup's revision.
 func (l *leadership) commitJump(ctx context.Context) error {
 	view := l.machine.View()
 	if !view.JumpPending() {
@@ -127,18 +134,18 @@ func (l *leadership) commitJump(ctx context.Context) error {
 	return raftguard.Await(ctx, l.raft.Apply(entry.Encode(nil), enqueueTimeout))
 }
 
-// serve keeps the clock going and does the chores of a leader until ctx ends. The chores wait for other nodes and for
-// the log; the clock must not.
+// serve runs the leader's periodic tasks until ctx is done. Each has its own goroutine, because
+// housekeeping blocks on other nodes and on the log, and must not delay the clock.
 func (l *leadership) serve(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { every(ctx, clockPass, l.keepTime) })
-	wg.Go(func() { every(ctx, choresEvery, l.chores) })
-	wg.Go(func() { every(ctx, clockPass, l.clearAway) })
-	wg.Go(func() { every(ctx, movedCheck, l.addresses) })
+	wg.Go(func() { every(ctx, clockInterval, l.advanceClock) })
+	wg.Go(func() { every(ctx, housekeepingInterval, l.housekeeping) })
+	wg.Go(func() { every(ctx, clockInterval, l.removeExpired) })
+	wg.Go(func() { every(ctx, addressCheckInterval, l.correctAddresses) })
 	wg.Wait()
 }
 
-// every calls f now and then again and again until ctx ends.
+// every calls f immediately and then at intervals of d until ctx is done.
 func every(ctx context.Context, d time.Duration, f func(context.Context)) {
 	tick := time.NewTicker(d)
 	defer tick.Stop()
@@ -152,19 +159,21 @@ func every(ctx context.Context, d time.Duration, f func(context.Context)) {
 	}
 }
 
-// keepTime moves the clock on, and proposes an entry when there was none for a while and something can expire.
-func (l *leadership) keepTime(context.Context) {
+// advanceClock advances the cluster clock, and proposes a tick if no entry was written recently and
+// the state has data that can expire.
+func (l *leadership) advanceClock(context.Context) {
 	now := l.now()
-	l.clock.pass(now, l.propose.Oldest())
+	l.clock.advance(now, l.propose.Oldest())
 	if l.clock.tickDue(now) && l.machine.View().Expirable() {
 		l.tick()
 	}
 }
 
-// clearAway proposes entries until nothing is due any more. Each removes a part of it.
-func (l *leadership) clearAway(ctx context.Context) {
+// removeExpired proposes ticks until no expired data is left. Each entry removes only a limited
+// amount.
+func (l *leadership) removeExpired(ctx context.Context) {
 	for {
-		next := l.machine.change()
+		next := l.machine.nextPublish()
 		if !l.machine.View().Overdue() {
 			return
 		}
@@ -175,16 +184,16 @@ func (l *leadership) clearAway(ctx context.Context) {
 			return
 		}
 		select {
-		case <-time.After(clearPause):
+		case <-time.After(expiryDelay):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// chores proposes what is missing in the state: the genesis, node records, the feature level that all members know, and what the
-// voters say of its digest.
-func (l *leadership) chores(ctx context.Context) {
+// housekeeping proposes any pending internal updates: the genesis, node records, a feature level
+// upgrade, and the digest that the voters agree on.
+func (l *leadership) housekeeping(ctx context.Context) {
 	view := l.machine.View()
 	if !view.Born() {
 		l.proposeGenesis(ctx)
@@ -192,17 +201,17 @@ func (l *leadership) chores(ctx context.Context) {
 	}
 	l.proposeRecords(ctx, view)
 	if level := l.upgrader.due(ctx, view); level > 0 {
-		l.proposeRise(view.Level(), level)
+		l.proposeLevelUpgrade(view.Level(), level)
 	}
 	if claim, ok := l.digestCheck.claim(ctx); ok {
 		l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemClaim, Claim: claim})
 	}
 }
 
-// proposeRise raises the feature level. The same entry gives the settings that the new level adds
-// their initial values, which the genesis could not hold.
-func (l *leadership) proposeRise(from, to uint64) {
-	p := Proposal{rise: to, Reply: func(fsm.Result, error) {}}
+// proposeLevelUpgrade raises the feature level. The same entry initializes the settings that the
+// new level adds, because the genesis could not include them.
+func (l *leadership) proposeLevelUpgrade(from, to uint64) {
+	p := Proposal{newLevel: to, Reply: func(fsm.Result, error) {}}
 	if changes := l.genesis.Settings.AddedBetween(from, to); len(changes) > 0 {
 		command := fsm.Command{Kind: fsm.SetSettings, Changes: changes}
 		p.Item = &fsm.Item{Kind: fsm.ItemUnregistered, Command: command.Encode()}
@@ -217,7 +226,7 @@ func (l *leadership) proposeGenesis(ctx context.Context) {
 	l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemGenesis, Genesis: g})
 }
 
-// proposeRecords puts the records into the log that differ from those in the state.
+// proposeRecords proposes each node record that is missing from the state or has changed.
 func (l *leadership) proposeRecords(ctx context.Context, view *fsm.State) {
 	for _, n := range l.records() {
 		if was, ok := view.Node(n.ID); !ok || *was != n {
@@ -226,12 +235,12 @@ func (l *leadership) proposeRecords(ctx context.Context, view *fsm.State) {
 	}
 }
 
-// tick proposes an entry that only moves cluster time.
+// tick proposes an entry that only advances cluster time.
 func (l *leadership) tick() {
 	l.propose.Propose(Proposal{Reply: func(fsm.Result, error) {}})
 }
 
-// proposeAndWait proposes an item without a caller, and waits for it.
+// proposeAndWait proposes an internal item and waits until it is applied, it fails, or ctx is done.
 func (l *leadership) proposeAndWait(ctx context.Context, it fsm.Item) {
 	done := make(chan error, 1)
 	l.propose.Propose(Proposal{Item: &it, Size: 512, Reply: func(_ fsm.Result, err error) { done <- err }})

@@ -11,17 +11,17 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-func TestLevelIsAwaitedUnlessAMemberIsOld(t *testing.T) {
+func TestFeatureLevelUpgradeIsExpectedUnlessAMemberIsOld(t *testing.T) {
 	members := raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}
 	hello := func(id string, level uint64) []fsm.Node { return []fsm.Node{{ID: id, FeatureLevel: level}} }
-	require.True(t, mayRise(stateWith(t, 2), members, nil), "new cluster")
-	require.False(t, mayRise(stateWith(t, 2, 2, 1), members, nil), "rolling upgrade")
-	require.True(t, mayRise(stateWith(t, 2, 2, 1), members, hello("n3", 2)), "last node upgraded")
-	require.False(t, mayRise(stateWith(t, 2, 2, 2), members, hello("n3", 1)), "node rolled back")
-	require.True(t, mayRise(stateWith(t, 2, 2, 2), members, hello("n4", 1)), "old node that is no member")
+	require.True(t, mayUpgradeLevel(stateWith(t, 2), members, nil), "new cluster")
+	require.False(t, mayUpgradeLevel(stateWith(t, 2, 2, 1), members, nil), "rolling upgrade")
+	require.True(t, mayUpgradeLevel(stateWith(t, 2, 2, 1), members, hello("n3", 2)), "last node upgraded")
+	require.False(t, mayUpgradeLevel(stateWith(t, 2, 2, 2), members, hello("n3", 1)), "node rolled back")
+	require.True(t, mayUpgradeLevel(stateWith(t, 2, 2, 2), members, hello("n4", 1)), "old node that is no member")
 }
 
-func TestLevelWaitIsBoundedAndHappensOnce(t *testing.T) {
+func TestFeatureLevelWaitTimesOutAndHappensOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pending := func() bool { return true }
 		var memberDown, upgrade levelWait

@@ -21,54 +21,54 @@ import (
 	"github.com/kvonce/kvonce/internal/watch"
 )
 
-// machine runs the state machine under raft. Raft's apply goroutine and the archiver change the
-// state; everybody else reads the view, which is a copy that was published after the last batch.
+// machine adapts the state machine to Raft. Only Raft's apply goroutine and the archiver modify the
+// state. All other goroutines read the view, an immutable copy published after each batch.
 type machine struct {
-	log      *slog.Logger
-	rise     func(level uint64) error // before the state is at that feature level
-	fatal    func(error)
-	stored   func(index uint64) error // waits until this node has its log on disk as far as that
-	shows    func(*fsm.State)         // see Config.Shows
-	archiver *archiver                // nil without an archive
-	stateMu  sync.Mutex               // guards state
-	state    *fsm.State
-	// mutations holds what the unpublished entries did to the keys; guarded by stateMu.
+	log           *slog.Logger
+	prepareLevel  func(level uint64) error // see Config.PrepareLevel
+	fatal         func(error)
+	waitStored    func(index uint64) error // blocks until the entry is on this node's disk
+	beforePublish func(*fsm.State)         // see Config.BeforePublish
+	archiver      *archiver                // nil without an archive
+	stateMu       sync.Mutex               // guards state
+	state         *fsm.State
+	// mutations holds the key changes that have not been published yet; guarded by stateMu.
 	mutations []fsm.Mutation
 	watches   *watch.Hub // nil when the log is replayed offline
 	view      atomic.Pointer[fsm.State]
-	// digests remembers what the digest was after each of the last entries.
+	// digests holds the state digest after each recent entry.
 	digests digests
-	// restores counts the snapshots that took the place of the state.
+	// restores counts the snapshots that have replaced the state.
 	restores atomic.Uint64
 	replay   replay
 	latency  prometheus.Histogram
-	// abandoned tells that no snapshot will be completed any more.
+	// abandoned, once set, aborts the current snapshot and all later ones.
 	abandoned atomic.Bool
-	// failed tells that the archive has failed; see archiveFailed.
+	// failed is set when the archive has failed; see archiveFailed.
 	failed atomic.Bool
 
 	mu      sync.Mutex
-	changed chan struct{} // closed at the next publication
+	changed chan struct{} // closed when the next view is published
 }
 
-// applied is the response of the apply future of one entry.
+// applied is the result of applying one entry, which Raft returns through the entry's future.
 type applied struct {
 	results []fsm.Result
 	err     error
 }
 
-// errNotStored says that the log or the archive failed, and the process is about to end. Others may
-// have the entry.
+// errNotStored means that the log or the archive failed and the process is about to exit. Other
+// nodes may still have the entry.
 var errNotStored = errors.New("the node's storage has failed")
 
-func newMachine(log *slog.Logger, rise func(uint64) error, fatal func(error)) *machine {
-	m := &machine{log: log, rise: rise, fatal: fatal, stored: func(uint64) error { return nil }, state: fsm.New(), changed: make(chan struct{}),
-		latency: durations("apply", "Time to apply one batch of log entries to the state machine, in seconds.")}
+func newMachine(log *slog.Logger, prepareLevel func(uint64) error, fatal func(error)) *machine {
+	m := &machine{log: log, prepareLevel: prepareLevel, fatal: fatal, waitStored: func(uint64) error { return nil }, state: fsm.New(), changed: make(chan struct{}),
+		latency: newLatencyHistogram("apply", "Time to apply one batch of log entries to the state machine, in seconds.")}
 	m.publish()
 	return m
 }
 
-// View returns the state after the last applied batch. It doesn't change.
+// View returns the immutable state after the last applied batch.
 func (m *machine) View() *fsm.State { return m.view.Load() }
 
 func (m *machine) publish() {
@@ -76,8 +76,8 @@ func (m *machine) publish() {
 	if m.archiver != nil {
 		defer m.archiver.observe(view)
 	}
-	if m.shows != nil {
-		m.shows(view)
+	if m.beforePublish != nil {
+		m.beforePublish(view)
 	}
 	m.notifyWatchers(m.view.Swap(view), view)
 	m.mu.Lock()
@@ -101,17 +101,18 @@ func (m *machine) notifyWatchers(old, view *fsm.State) {
 	}
 }
 
-// change returns a channel that is closed when another view is published.
-func (m *machine) change() <-chan struct{} {
+// nextPublish returns a channel that is closed when the next view is published.
+func (m *machine) nextPublish() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.changed
 }
 
-// WaitApplied waits until a view contains the entry at index, which must be a command, and returns it.
+// WaitApplied waits for a view that includes the entry at index, and returns that view. The entry
+// must be a command.
 func (m *machine) WaitApplied(ctx context.Context, index uint64) (*fsm.State, error) {
 	for {
-		next := m.change()
+		next := m.nextPublish()
 		if v := m.View(); v.Index() >= index {
 			return v, nil
 		}
@@ -123,13 +124,14 @@ func (m *machine) WaitApplied(ctx context.Context, index uint64) (*fsm.State, er
 	}
 }
 
-// ApplyBatch implements raft.BatchingFSM. Raft hands configuration entries too; each log gets its response.
+// ApplyBatch implements raft.BatchingFSM. It returns one response per entry, including the
+// configuration entries that Raft also passes.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	faultpoint.Hit(faultpoint.BeforeApply)
 	defer faultpoint.Hit(faultpoint.AfterApply)
 	out := make([]any, len(logs))
 	if err := m.applyBatch(logs, out); err != nil {
-		m.abandoned.Store(true) // raft takes the entries for applied
+		m.abandoned.Store(true) // Raft considers the entries applied, so never snapshot
 		for i := range out {
 			out[i] = applied{err: errNotStored}
 		}
@@ -138,7 +140,7 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 }
 
 func (m *machine) applyBatch(logs []*raft.Log, out []any) error {
-	if err := m.stored(logs[len(logs)-1].Index); err != nil {
+	if err := m.waitStored(logs[len(logs)-1].Index); err != nil {
 		return err
 	}
 	if m.archiver != nil {
@@ -200,13 +202,13 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 		m.log.Error("cannot decode log entry; every node skips it", "index", l.Index, "term", l.Term, "error", err)
 	}
 	m.mutations = append(m.mutations, m.state.Mutations()...)
-	m.digests.add(l.Index, m.state.Digest(), claimed(results))
-	m.compare(results)
+	m.digests.add(l.Index, m.state.Digest(), onlyClaims(results))
+	m.verifyClaims(results)
 	return applied{results, err}
 }
 
-// compare stops a node whose state differs from what a majority has reported.
-func (m *machine) compare(results []fsm.Result) {
+// verifyClaims stops the node if its state digest differs from one that a quorum has reported.
+func (m *machine) verifyClaims(results []fsm.Result) {
 	for i := range results {
 		c := results[i].Claim
 		if c == nil || c.Scheme != fsm.DigestScheme {
@@ -219,8 +221,8 @@ func (m *machine) compare(results []fsm.Result) {
 	}
 }
 
-// claimed tells whether an entry holds nothing but claims.
-func claimed(results []fsm.Result) bool {
+// onlyClaims reports whether an entry's results consist only of digest claims.
+func onlyClaims(results []fsm.Result) bool {
 	for i := range results {
 		if results[i].Claim == nil {
 			return false
@@ -232,17 +234,18 @@ func claimed(results []fsm.Result) bool {
 // Apply implements raft.FSM. Raft calls ApplyBatch instead.
 func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
-// Snapshot implements raft.FSM. It only captures, in O(1); Persist runs beside the next entries.
+// Snapshot implements raft.FSM. It only takes an O(1) copy of the state; Persist runs concurrently
+// with later entries.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
 	if m.failed.Load() {
 		return nil, errNotStored
 	}
-	return &capture{machine: m, state: m.state.Copy(), spares: m.replay.cost()}, nil
+	return &pendingSnapshot{machine: m, state: m.state.Copy(), replayCost: m.replay.cost()}, nil
 }
 
-// Restore implements raft.FSM: the snapshot replaces everything.
+// Restore implements raft.FSM. It replaces the whole state with the snapshot.
 func (m *machine) Restore(r io.ReadCloser) error {
 	began := time.Now()
 	var size byteCount
@@ -253,7 +256,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		m.fatal(snapshotReadFailure(err))
 		return fmt.Errorf("restore: %w", err)
 	}
-	if err := m.rise(s.Level()); err != nil {
+	if err := m.prepareLevel(s.Level()); err != nil {
 		m.fatal(err)
 		return err
 	}
@@ -289,15 +292,15 @@ func (m *machine) replaceState(s *fsm.State) (*fsm.State, error) {
 	return m.View(), nil
 }
 
-// capture is a state on its way to disk.
-type capture struct {
-	machine *machine
-	state   *fsm.State
-	spares  time.Duration // of a replay
+// pendingSnapshot is a copy of the state that is waiting to be written to disk.
+type pendingSnapshot struct {
+	machine    *machine
+	state      *fsm.State
+	replayCost time.Duration // log replay time that this snapshot will save
 }
 
 // Persist implements raft.FSMSnapshot.
-func (c *capture) Persist(sink raft.SnapshotSink) error {
+func (c *pendingSnapshot) Persist(sink raft.SnapshotSink) error {
 	began := time.Now()
 	var size byteCount
 	if err := c.state.WriteLocalSnapshot(io.MultiWriter(abandonable{sink, &c.machine.abandoned}, &size)); err != nil {
@@ -308,7 +311,7 @@ func (c *capture) Persist(sink raft.SnapshotSink) error {
 	if err := sink.Close(); err != nil {
 		return err
 	}
-	c.machine.replay.saved(snapshotOf(c.state, size), c.spares, time.Since(began))
+	c.machine.replay.saved(snapshotOf(c.state, size), c.replayCost, time.Since(began))
 	if a := c.machine.archiver; a != nil {
 		a.pins.snapshotted(c.state)
 	}
@@ -316,4 +319,4 @@ func (c *capture) Persist(sink raft.SnapshotSink) error {
 }
 
 // Release implements raft.FSMSnapshot.
-func (c *capture) Release() {}
+func (c *pendingSnapshot) Release() {}

@@ -22,7 +22,7 @@ func quietMachine(fatal func(error)) *machine {
 }
 
 // Followers and restarted nodes apply many entries in one batch.
-func TestBatchKeepsOnlyResponsesThatMayBeAwaited(t *testing.T) {
+func TestApplyBatchKeepsResponsesOnlyForInFlightEntries(t *testing.T) {
 	swap := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: []byte("v"), Previous: true}}
 	entry := fsm.Entry{Items: []fsm.Item{
 		{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}},
@@ -66,7 +66,7 @@ func TestSnapshotReadErrorAllowsARestart(t *testing.T) {
 	}
 }
 
-func TestG4OutcomeWithoutAResponse(t *testing.T) {
+func TestG4DroppedResponseReportsCorrectOutcome(t *testing.T) {
 	retry := func(o registry.Outcome) applied {
 		return applied{results: []fsm.Result{{Decision: registry.Decision{Outcome: o}, Retry: true}}}
 	}

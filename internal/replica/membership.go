@@ -14,17 +14,19 @@ import (
 )
 
 const (
-	// memberTimeout bounds one change of the membership.
+	// memberTimeout bounds one membership change.
 	memberTimeout = 10 * time.Second
-	// catchUpTimeout is how long a promotion waits for the node to catch up. It is below what kvclient waits for an answer.
+	// catchUpTimeout is how long a promotion waits for the node to catch up. It is shorter than
+	// kvclient's request timeout.
 	catchUpTimeout = 4 * time.Second
-	// answerTimeout is how long a node that is to be promoted has to answer, and the voters that would stay before one is removed.
-	answerTimeout = 2 * time.Second
+	// memberResponseTimeout is how long to wait for a response from a node being promoted, or from
+	// the remaining voters before a removal.
+	memberResponseTimeout = 2 * time.Second
 )
 
 var errLastVoter = errors.New("it is the last voter")
 
-// member finds a server of the latest configuration.
+// member returns the first server in the latest configuration for which match returns true.
 func (r *Replica) member(match func(raft.Server) bool) (raft.Server, bool) {
 	for _, s := range r.Members().Servers {
 		if match(s) {
@@ -38,28 +40,30 @@ func (r *Replica) memberByID(id string) (raft.Server, bool) {
 	return r.member(func(s raft.Server) bool { return string(s.ID) == id })
 }
 
-// AddMember adds a node as a non-voter, which counts for no majority, after asking the node who it is.
+// AddMember verifies a node's identity and adds it as a non-voter, which does not count toward the
+// quorum.
 func (r *Replica) AddMember(ctx context.Context, id, address string) error {
 	if err := checkMember(id, address); err != nil {
 		return err
 	}
-	return r.changeAlone(ctx, func() error {
+	return r.withMembershipLock(ctx, func() error {
 		if s, ok := r.memberByID(id); ok && string(s.Address) == address {
-			return nil // an earlier copy of the request has done it
+			return nil // an earlier attempt already added it
 		} else if ok {
 			return fmt.Errorf("node %s is already a member at %s; to move it, update its address", id, s.Address)
 		}
 		if err := r.config.Peers.Verify(ctx, id, address); err != nil {
 			return err
 		}
-		if err := r.vacate(ctx, address); err != nil {
+		if err := r.releaseAddress(ctx, address); err != nil {
 			return err
 		}
 		return r.setAddress(ctx, id, address)
 	})
 }
 
-// PromoteMember makes a non-voter a voter once it has caught up: from then on it counts for every majority.
+// PromoteMember waits for a non-voter to catch up and then makes it a voter, which counts toward
+// the quorum.
 func (r *Replica) PromoteMember(ctx context.Context, id string) error {
 	s, ok := r.memberByID(id)
 	switch {
@@ -71,7 +75,7 @@ func (r *Replica) PromoteMember(ctx context.Context, id string) error {
 	if err := r.awaitCaughtUp(ctx, id); err != nil {
 		return err
 	}
-	return r.changeAlone(ctx, func() error {
+	return r.withMembershipLock(ctx, func() error {
 		s, ok := r.memberByID(id)
 		if !ok {
 			return fmt.Errorf("node %s was removed while it was catching up", id)
@@ -79,16 +83,17 @@ func (r *Replica) PromoteMember(ctx context.Context, id string) error {
 		if err := r.recordFounders(ctx); err != nil {
 			return err
 		}
-		return r.change(ctx, r.raft.AddVoter(s.ID, s.Address, 0, memberTimeout))
+		return r.awaitMembershipChange(ctx, r.raft.AddVoter(s.ID, s.Address, 0, memberTimeout))
 	})
 }
 
-// awaitCaughtUp waits until a node has applied what this one has now.
+// awaitCaughtUp waits until a node has applied every entry that this node had applied at the time
+// of the call.
 func (r *Replica) awaitCaughtUp(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	want, heard := r.View().Index(), time.Now()
-	last := errors.New("its address is not known yet")
+	want, lastResponse := r.View().Index(), time.Now()
+	lastErr := errors.New("its address is not known yet")
 	for {
 		if n, ok := r.View().Node(id); ok {
 			applied, err := r.appliedBy(ctx, n.ClientAddress)
@@ -96,36 +101,36 @@ func (r *Replica) awaitCaughtUp(ctx context.Context, id string) error {
 			case err == nil && applied >= want:
 				return nil
 			case err == nil:
-				heard, last = time.Now(), fmt.Errorf("it has applied entry %d of %d", applied, want)
-			case time.Since(heard) >= answerTimeout:
+				lastResponse, lastErr = time.Now(), fmt.Errorf("it has applied entry %d of %d", applied, want)
+			case time.Since(lastResponse) >= memberResponseTimeout:
 				return fmt.Errorf("node %s is not responding at %s: %s", id, n.ClientAddress, status.Convert(err).Message())
 			}
 		}
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("node %s has not caught up: %w", id, last)
+			return fmt.Errorf("node %s has not caught up: %w", id, lastErr)
 		}
 	}
 }
 
-// appliedBy asks the node at a client address which entry it has applied.
+// appliedBy queries the applied index of the node at a client address.
 func (r *Replica) appliedBy(ctx context.Context, address string) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, memberResponseTimeout)
 	defer cancel()
 	s, err := r.config.Remotes.Status(ctx, address)
 	return s.GetAppliedIndex(), err
 }
 
-// RemoveMember takes a node out. The voters that stay must have a majority that answers, or nothing could be written
-// any more.
+// RemoveMember removes a node from the cluster. A quorum of the remaining voters must be
+// responding, or the cluster could no longer commit writes.
 func (r *Replica) RemoveMember(ctx context.Context, id string) error {
 	s, ok := r.memberByID(id)
 	if !ok {
 		if _, known := r.View().Node(id); !known {
 			return fmt.Errorf("node %q has never been a member", id)
 		}
-		return nil // an earlier copy of the request has done it
+		return nil // an earlier attempt already removed it
 	}
 	if s.ID == r.config.ID {
 		if err := r.HandOver(ctx); err != nil {
@@ -133,60 +138,63 @@ func (r *Replica) RemoveMember(ctx context.Context, id string) error {
 		}
 		return ErrNotLeader
 	}
-	return r.changeAlone(ctx, func() error {
-		if err := r.canLose(ctx, s); err != nil {
+	return r.withMembershipLock(ctx, func() error {
+		if err := r.checkQuorumWithout(ctx, s); err != nil {
 			return fmt.Errorf("cannot remove node %s: %w", id, err)
 		}
-		return r.change(ctx, r.raft.RemoveServer(s.ID, 0, memberTimeout))
+		return r.awaitMembershipChange(ctx, r.raft.RemoveServer(s.ID, 0, memberTimeout))
 	})
 }
 
-// canLose waits until a majority of the voters that would stay has answered a message that was sent after the request: who
-// answered a while ago may be gone.
-func (r *Replica) canLose(ctx context.Context, gone raft.Server) error {
-	if gone.Suffrage != raft.Voter {
+// checkQuorumWithout waits until a quorum of the voters other than removed has acknowledged an RPC
+// sent after this call began. Older responses do not count, because those nodes may have failed
+// since.
+func (r *Replica) checkQuorumWithout(ctx context.Context, removed raft.Server) error {
+	if removed.Suffrage != raft.Voter {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, memberResponseTimeout)
 	defer cancel()
 	since := time.Now()
 	for {
-		voters, answered := r.staying(gone, since)
+		voters, responding := r.remainingVoters(removed, since)
 		switch {
 		case voters == 0:
 			return errLastVoter
-		case answered > voters/2:
+		case responding > voters/2:
 			return nil
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster would lose quorum: %d voters would remain, with only %d responding", voters, answered)
+			return fmt.Errorf("the cluster would lose quorum: %d voters would remain, with only %d responding", voters, responding)
 		}
 	}
 }
 
-// staying counts the voters without one, and those of them that have answered since.
-func (r *Replica) staying(gone raft.Server, since time.Time) (voters, answered int) {
+// remainingVoters counts the voters other than removed, and how many of them have acknowledged an
+// RPC sent after since.
+func (r *Replica) remainingVoters(removed raft.Server, since time.Time) (voters, responding int) {
 	for _, s := range r.Members().Servers {
-		if s.Suffrage != raft.Voter || s.ID == gone.ID {
+		if s.Suffrage != raft.Voter || s.ID == removed.ID {
 			continue
 		}
 		voters++
-		if at, heard := r.transport.LastAck(s.ID); s.ID == r.config.ID || heard && at.After(since) {
-			answered++
+		if at, acked := r.transport.LastAck(s.ID); s.ID == r.config.ID || acked && at.After(since) {
+			responding++
 		}
 	}
-	return voters, answered
+	return voters, responding
 }
 
-func (r *Replica) change(ctx context.Context, f raft.IndexFuture) error {
+func (r *Replica) awaitMembershipChange(ctx context.Context, f raft.IndexFuture) error {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	return raftguard.Await(ctx, f)
 }
 
-// MayHappen tells whether a change that failed may have been made all the same, or may be yet: raft had it already.
+// MayHappen reports whether a membership change that failed with err may have taken effect or still
+// may, because Raft had already accepted it.
 func MayHappen(err error) bool {
 	var unwritten *raftguard.LogStoreError
 	return errors.Is(err, raftguard.ErrAbandoned) || errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrRaftShutdown) ||

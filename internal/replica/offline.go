@@ -12,19 +12,20 @@ import (
 	"github.com/kvonce/kvonce/internal/raftguard"
 )
 
-// Stored is what one node has of its cluster.
+// Stored is the cluster state as recorded on one node's disk.
 type Stored struct {
-	// State has every entry of the log, also those of which this node can't know whether a majority had them.
+	// State includes every log entry, even those that this node cannot know to be committed.
 	State *fsm.State
-	// Index and Term are those of the last entry.
+	// Index and Term identify the last entry.
 	Index, Term uint64
 	Members     []raft.Server
 }
 
-// ReadStored applies what a node has stored, without the others. Nothing is written.
+// ReadStored rebuilds the state from a node's snapshot and log, without contacting other nodes or
+// writing to disk.
 func ReadStored(s Stores) (*Stored, error) {
-	var damaged error
-	m := newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, func(err error) { damaged = errors.Join(damaged, err) })
+	var fatalErr error
+	m := newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, func(err error) { fatalErr = errors.Join(fatalErr, err) })
 	m.useArchive(s, 0) // for reading only: the archiver does not run
 	if err := (&Replica{machine: m}).restoreNewest(s); err != nil {
 		return nil, err
@@ -35,17 +36,18 @@ func ReadStored(s Stores) (*Stored, error) {
 	} else if len(list) > 0 {
 		out.Index, out.Term, out.Members = list[0].Index, list[0].Term, list[0].Configuration.Servers
 	}
-	last, err := out.end(s.Logs)
-	for err == nil && damaged == nil && out.Index < last {
+	last, err := out.lastValidIndex(s.Logs)
+	for err == nil && fatalErr == nil && out.Index < last {
 		err = inbox.CatchArchiveError(func() error { return out.applyNext(m, s.Logs) })
 	}
 	out.State = m.state
-	return out, errors.Join(err, damaged)
+	return out, errors.Join(err, fatalErr)
 }
 
-// end returns the last entry that goes on from the newest snapshot. One that was received may contradict the log, which has lower terms then: raft
-// cuts that off when it hears from a leader again.
-func (s *Stored) end(logs raft.LogStore) (uint64, error) {
+// lastValidIndex returns the index of the last entry that continues from the newest snapshot. After
+// a snapshot from the leader, the log may still hold conflicting entries, which have lower terms.
+// They are ignored, since Raft truncates them when it next hears from a leader.
+func (s *Stored) lastValidIndex(logs raft.LogStore) (uint64, error) {
 	_, last, err := raftguard.Bounds(logs)
 	if err != nil || last <= s.Index {
 		return s.Index, err

@@ -11,9 +11,9 @@ import (
 	"github.com/kvonce/kvonce/transport"
 )
 
-// A node has entries that were never committed, and was just sent a snapshot when it ended: raft hasn't cut them off yet. Who compares it with other
-// nodes must see how far it really is.
-func TestReadStoredStopsWhereTheSnapshotContradictsTheLog(t *testing.T) {
+// A node with uncommitted entries stopped just after receiving a snapshot, before Raft truncated
+// those entries. An operator who compares it with other nodes must see its true position.
+func TestReadStoredIgnoresEntriesThatConflictWithSnapshot(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		l.Do(transport.Caller{}, Put("k", "v"))

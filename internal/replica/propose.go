@@ -19,23 +19,24 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// Bounds of the proposer.
+// Limits of the proposer.
 const (
-	// maxQueue and maxQueueBytes are how many proposals wait for an entry; beyond them callers hear that the node is
-	// busy.
+	// maxQueue and maxQueueBytes limit the number and total size of queued proposals. Further
+	// proposals fail with ErrBusy.
 	maxQueue      = 16384
 	maxQueueBytes = 64 << 20
-	// maxEntries is how many entries may be on their way at once. Two keep the disk busy while the next batch
-	// gathers; more would make the batches smaller.
+	// maxEntries is the maximum number of entries in flight. Two keep the disk busy while the next
+	// batch fills; more would make the batches smaller.
 	maxEntries = 2
-	// enqueueTimeout bounds how long raft may take to accept an entry. Beyond it the entry was not proposed.
+	// enqueueTimeout bounds how long Raft may take to accept an entry. After this timeout, the
+	// entry is known not to have been proposed.
 	enqueueTimeout = time.Second
-	// proposalTimeout is how long a caller is kept waiting before its outcome is called unknown.
+	// proposalTimeout is how long a caller waits before the outcome is reported as unknown.
 	proposalTimeout = 10 * time.Second
 )
 
-// Errors of proposals and reads. After ErrLeadershipLost and ErrTimeout the outcome is unknown; all others are refusals: nothing was
-// proposed.
+// Errors returned for proposals and reads. After ErrLeadershipLost or ErrTimeout, the outcome is
+// unknown. All others mean that the request was rejected and had no effect.
 var (
 	ErrNotLeader      = errors.New("this node is not the leader")
 	ErrBusy           = errors.New("the write queue is full")
@@ -47,37 +48,39 @@ var (
 	ErrTooLarge       = errors.New("the request is too large for the log")
 )
 
-// Errors for requests whose responses did not fit in the memory of their entry.
+// Errors for requests whose responses exceeded the memory budget of their log entry.
 var (
 	errOverBudget      = fmt.Errorf("%w: too many large responses at once; retry the request", ErrBusy)
 	errResponseDropped = fmt.Errorf("%w, or its response was dropped to limit memory", ErrTimeout)
 )
 
-// Proposal is something for the log with its caller: a touch, a request of a registered client, or another item; a rise or a tick when it
-// is none of them.
+// Proposal is an item to append to the log, together with a callback for its result. It holds a
+// keepalive (Touch), a registered client's Request, or another Item. With none of these, it is a
+// feature level upgrade or a tick.
 type Proposal struct {
 	Touch *fsm.Touch
-	// Client and Verifier say whose Request it is.
+	// Client and Verifier identify the client that sent Request.
 	Client   uint64
 	Verifier registry.Verifier
 	Request  *fsm.Request
 	Item     *fsm.Item
-	rise     uint64 // a feature level
-	// Trace is its place in a trace, nil for none; see tracecontext.
+	newLevel uint64 // feature level to upgrade to, or 0
+	// Trace is the caller's encoded trace context, or nil; see package tracecontext.
 	Trace []byte
-	// Size is about what it adds to an entry, in bytes.
+	// Size is the approximate number of bytes that the proposal adds to an entry.
 	Size int
-	// Reply is called exactly once (for a rise and a tick only when they are refused), with what the state decided, or with one of the
-	// errors above. It must not block.
+	// Reply is called exactly once, with the state machine's result or one of the errors above. For
+	// an upgrade or a tick it is called only on rejection. It must not block.
 	Reply func(fsm.Result, error)
 }
 
-// raftLog is what the proposer needs of raft.
+// raftLog is the subset of *raft.Raft that the proposer uses.
 type raftLog interface {
 	Apply(cmd []byte, timeout time.Duration) raft.ApplyFuture
 }
 
-// proposer gathers proposals into entries. Its Run goroutine owns the queue's end and the stamps.
+// proposer batches proposals into log entries. Only its Run goroutine reads the queue and
+// timestamps entries.
 type proposer struct {
 	log     raftLog
 	gate    *gate
@@ -85,26 +88,26 @@ type proposer struct {
 	now     func() time.Time
 	limits  Tuning
 	queue   chan Proposal
-	queued  atomic.Int64 // bytes
+	queued  atomic.Int64 // total size of the queued proposals, in bytes
 	slots   chan struct{}
 	mu      sync.Mutex
-	started []time.Time // of the entries on their way, oldest first
+	started []time.Time // start times of the entries in flight, oldest first
 	closed  atomic.Bool
 	waiters sync.WaitGroup
 	counts  struct {
 		proposals, entries, refused, unknown atomic.Uint64
 	}
 	latency prometheus.Histogram
-	tracer  trace.Tracer // nil for none
+	tracer  trace.Tracer // nil disables tracing
 }
 
 func newProposer(log raftLog, g *gate, c *clock, now func() time.Time, limits Tuning) *proposer {
 	return &proposer{log: log, gate: g, clock: c, now: now, limits: limits,
 		queue: make(chan Proposal, maxQueue), slots: make(chan struct{}, maxEntries),
-		latency: durations("commit", "Time from proposing a log entry on this node to applying it, in seconds.")}
+		latency: newLatencyHistogram("commit", "Time from proposing a log entry on this node to applying it, in seconds.")}
 }
 
-// Propose queues a proposal or calls its reply with a refusal.
+// Propose queues a proposal, or rejects it by calling its Reply with an error.
 func (p *proposer) Propose(x Proposal) {
 	if p.closed.Load() {
 		x.Reply(fsm.Result{}, ErrShuttingDown)
@@ -127,10 +130,11 @@ func (p *proposer) Propose(x Proposal) {
 	}
 }
 
-// Run proposes entries until ctx ends, then refuses what is queued and waits for what was proposed.
+// Run proposes entries until ctx is done. It then rejects the queued proposals and waits for those
+// in flight.
 func (p *proposer) Run(ctx context.Context) {
 	defer p.waiters.Wait()
-	defer p.refuseQueue()
+	defer p.rejectQueued()
 	for {
 		select {
 		case p.slots <- struct{}{}:
@@ -139,7 +143,7 @@ func (p *proposer) Run(ctx context.Context) {
 		}
 		select {
 		case first := <-p.queue:
-			batch, size := p.gather(first)
+			batch, size := p.nextBatch(first)
 			p.propose(ctx, batch, size)
 		case <-ctx.Done():
 			return
@@ -147,10 +151,10 @@ func (p *proposer) Run(ctx context.Context) {
 	}
 }
 
-// Close refuses new proposals. Those that are queued still go out.
+// Close rejects new proposals. Proposals that are already queued are still processed.
 func (p *proposer) Close() { p.closed.Store(true) }
 
-func (p *proposer) refuseQueue() {
+func (p *proposer) rejectQueued() {
 	p.Close()
 	for {
 		select {
@@ -162,8 +166,9 @@ func (p *proposer) refuseQueue() {
 	}
 }
 
-// gather takes what is queued, up to the size of an entry, and returns it with its size.
-func (p *proposer) gather(first Proposal) (batch []Proposal, size int) {
+// nextBatch returns first and further queued proposals, up to the batch limits, and their total
+// size.
+func (p *proposer) nextBatch(first Proposal) (batch []Proposal, size int) {
 	batch, size = append(make([]Proposal, 0, min(1+len(p.queue), p.limits.BatchRequests)), first), first.Size
 	defer func() { p.queued.Add(-int64(size)) }()
 	for len(batch) < p.limits.BatchRequests && size < p.limits.BatchBytes {
@@ -178,43 +183,44 @@ func (p *proposer) gather(first Proposal) (batch []Proposal, size int) {
 	return batch, size
 }
 
-// propose hands an entry to raft, unless leadership was lost while it waited.
+// propose submits a batch to Raft as one entry, unless leadership was lost while the batch was
+// queued.
 func (p *proposer) propose(ctx context.Context, batch []Proposal, size int) {
 	if err := p.gate.check(); err != nil {
-		refuse(batch, err)
+		replyWithError(batch, err)
 		<-p.slots
 		return
 	}
 	now := p.now()
-	entry, order := build(batch)
+	entry, order := buildEntry(batch)
 	p.counts.proposals.Add(uint64(len(batch)))
 	p.counts.entries.Add(1)
 	entry.Time, entry.Wall = p.clock.stamp(now), uint64(now.UnixMilli())
 	p.begin(now)
-	end := p.traced(batch)
+	endSpan := p.startSpan(batch)
 	f := p.log.Apply(entry.Encode(make([]byte, 0, size)), enqueueTimeout)
 	p.waiters.Go(func() {
 		p.await(ctx, f, order, now)
-		end()
+		endSpan()
 		p.end(now)
 		<-p.slots
 	})
 }
 
-func refuse(batch []Proposal, err error) {
+func replyWithError(batch []Proposal, err error) {
 	for _, x := range batch {
 		x.Reply(fsm.Result{}, err)
 	}
 }
 
-// build makes the entry of a batch and the order in which its results stand. Requests of one client that follow
-// each other become a group.
-func build(batch []Proposal) (*fsm.Entry, []Proposal) {
+// buildEntry returns the log entry for a batch, and the proposals in the order of the entry's
+// results. Consecutive requests from one client form a group.
+func buildEntry(batch []Proposal) (*fsm.Entry, []Proposal) {
 	e := &fsm.Entry{}
-	requests := make([]fsm.Request, 0, len(batch)) // of all groups
+	requests := make([]fsm.Request, 0, len(batch)) // backing array shared by all groups
 	for i := range batch {
 		x := &batch[i]
-		e.Rise = max(e.Rise, x.rise)
+		e.Rise = max(e.Rise, x.newLevel)
 		switch {
 		case x.Touch != nil:
 			e.Touches = append(e.Touches, *x.Touch)
@@ -226,10 +232,11 @@ func build(batch []Proposal) (*fsm.Entry, []Proposal) {
 			e.Items = append(e.Items, *x.Item)
 		}
 	}
-	return e, answered(batch)
+	return e, inResultOrder(batch)
 }
 
-// groupOf returns the group at the end of an entry, or begins one if that isn't of the proposal's client.
+// groupOf returns the entry's last item if it is a group of the proposal's client. Otherwise it
+// appends a new group.
 func groupOf(e *fsm.Entry, x *Proposal) *fsm.Group {
 	if n := len(e.Items); n > 0 && e.Items[n-1].Kind == fsm.ItemGroup {
 		if g := &e.Items[n-1].Group; g.Client == x.Client && g.Verifier == x.Verifier {
@@ -240,8 +247,9 @@ func groupOf(e *fsm.Entry, x *Proposal) *fsm.Group {
 	return &e.Items[len(e.Items)-1].Group
 }
 
-// answered returns the proposals that have results, in the order of those: touches first.
-func answered(batch []Proposal) []Proposal {
+// inResultOrder returns the proposals that produce results, in the order of those results:
+// keepalives first.
+func inResultOrder(batch []Proposal) []Proposal {
 	noTouch := func(x Proposal) bool { return x.Touch == nil }
 	noItem := func(x Proposal) bool { return x.Request == nil && x.Item == nil }
 	if !slices.ContainsFunc(batch, noItem) {
@@ -250,8 +258,8 @@ func answered(batch []Proposal) []Proposal {
 	return append(slices.DeleteFunc(slices.Clone(batch), noTouch), slices.DeleteFunc(slices.Clone(batch), noItem)...)
 }
 
-// await waits for an entry that was proposed at some time and answers its callers, also when ctx ends: raft may never answer after a
-// shutdown.
+// await waits for an entry proposed at began, and replies to its callers. It also replies when ctx
+// is done, because Raft may never resolve the future after a shutdown.
 func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Proposal, began time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
@@ -270,7 +278,7 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 		return
 	}
 	if !ok || done.err != nil || len(done.results) != len(order) {
-		refuse(order, ErrTooLarge) // the entry couldn't be read and changed nothing
+		replyWithError(order, ErrTooLarge) // the entry could not be decoded and had no effect
 		return
 	}
 	p.latency.Observe(p.now().Sub(began).Seconds())
@@ -294,11 +302,11 @@ func (p *proposer) fail(order []Proposal, err error) {
 	} else {
 		p.counts.refused.Add(uint64(len(order)))
 	}
-	refuse(order, err)
+	replyWithError(order, err)
 }
 
-// outcomeError maps what raft says to what the caller may conclude. Only what raft says before it takes an entry is
-// a refusal; everything else leaves the outcome unknown.
+// outcomeError converts a Raft error into one that tells the caller the outcome. Only errors that
+// Raft returns before accepting an entry are rejections. All others leave the outcome unknown.
 func outcomeError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
@@ -330,7 +338,7 @@ func (p *proposer) end(now time.Time) {
 	}
 }
 
-// Oldest returns when the oldest entry on its way was proposed, zero for none.
+// Oldest returns when the oldest in-flight entry was proposed, or the zero time if there is none.
 func (p *proposer) Oldest() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -340,7 +348,7 @@ func (p *proposer) Oldest() time.Time {
 	return p.started[0]
 }
 
-// Drain waits until nothing is queued or on its way, or ctx ends.
+// Drain waits until no proposal is queued or in flight, or until ctx is done.
 func (p *proposer) Drain(ctx context.Context) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()

@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// stubLog takes entries and answers them when told, or never.
+// stubLog accepts entries and lets the test decide when, if ever, their futures resolve.
 type stubLog struct{ entries chan *stubFuture }
 
 type stubFuture struct {
@@ -48,7 +48,7 @@ func startProposer(t *testing.T) (*proposer, *stubLog) {
 	return p, log
 }
 
-// propose proposes an unregistered command and returns where its outcome comes.
+// propose proposes an unregistered command and returns a channel that receives its error.
 func propose(p *proposer, size int) chan error {
 	out := make(chan error, 1)
 	p.Propose(Proposal{Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Size: size,
@@ -56,7 +56,7 @@ func propose(p *proposer, size int) chan error {
 	return out
 }
 
-func TestG4OutcomesOfAProposal(t *testing.T) {
+func TestG4RaftErrorsMapToProposalOutcomes(t *testing.T) {
 	for _, c := range []struct {
 		raft error
 		want error
@@ -77,7 +77,7 @@ func TestG4OutcomesOfAProposal(t *testing.T) {
 	}
 }
 
-func TestG4ProposalIsAnsweredInTimeWhenRaftHangs(t *testing.T) {
+func TestG4ProposalTimesOutWhenRaftHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, log := startProposer(t)
 		begin := time.Now()
@@ -85,11 +85,11 @@ func TestG4ProposalIsAnsweredInTimeWhenRaftHangs(t *testing.T) {
 		f := <-log.entries
 		require.Equal(t, ErrTimeout, <-out)
 		require.Equal(t, proposalTimeout, time.Since(begin))
-		f.done <- nil // lets the goroutine that waits for raft end
+		f.done <- nil // lets the goroutine waiting on the future exit
 	})
 }
 
-func TestProposalsGatherWhileEntriesAreOnTheirWay(t *testing.T) {
+func TestProposalsAreBatchedWhileEntriesAreInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, log := startProposer(t)
 		first, second := propose(p, 1), propose(p, 1)
@@ -118,7 +118,7 @@ func TestProposalsGatherWhileEntriesAreOnTheirWay(t *testing.T) {
 	})
 }
 
-func TestQueueIsBoundedByBytes(t *testing.T) {
+func TestProposalQueueIsLimitedByBytes(t *testing.T) {
 	p := newProposer(&stubLog{}, &gate{}, &clock{}, time.Now, DefaultTuning())
 	p.gate.open(1)
 	for range maxQueueBytes >> 20 {

@@ -10,15 +10,16 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// Bounds of reads.
+// Limits of the reader.
 const (
-	// maxReads is how many reads wait for a round; beyond it callers hear that the node is busy.
+	// maxReads limits the number of queued reads. Further reads fail with ErrBusy.
 	maxReads = 65536
-	// readTimeout bounds a round: when a quorum doesn't answer in time, the reads are refused.
+	// readTimeout bounds one read round. If a quorum does not respond in time, the round's reads
+	// are rejected.
 	readTimeout = 2 * time.Second
 )
 
-// readRaft is what reads need of raft.
+// readRaft is the subset of *raft.Raft that the reader uses.
 type readRaft interface {
 	VerifyLeader() raft.Future
 	CommitIndex() uint64
@@ -26,47 +27,50 @@ type readRaft interface {
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// proof tells whether this node led at some moment after since, by answers to messages that were sent after it.
-type proof interface {
+// leadershipChecker confirms that this node was the leader at some point after since, using
+// responses to RPCs sent after that time.
+type leadershipChecker interface {
 	WaitConfirmed(ctx context.Context, term uint64, since time.Time, voters func() raft.Configuration) error
 }
 
-// reader answers linearizable reads. Its Run goroutine does one round at a time; what arrives meanwhile shares the
-// next one.
+// reader serves linearizable reads. Its Run goroutine performs one round at a time, and all reads
+// that arrive during a round share the next one.
 //
-// On the leader a round takes the commit index, then proves that this node still leads: a majority of voters must
-// answer a message that was sent after the round began (Raft thesis, section 6.4; raft's own VerifyLeader counts
-// answers to older messages and those of non-voters). Then it waits until the state machine has applied the last
-// command up to that index. A follower asks the leader for such an index and waits until it has applied it too.
+// On the leader, a round records the commit index and then confirms leadership: a quorum of voters
+// must respond to an RPC sent after the round began (Raft thesis, section 6.4). Raft's VerifyLeader
+// is not enough, because it counts responses to older RPCs and from non-voters. The round then
+// waits until the state machine has applied the last command up to that index. A follower requests
+// such an index from the leader and waits until it has applied it.
 type reader struct {
-	raft    readRaft
-	logs    raft.LogStore
-	proof   proof
-	gate    *gate
-	machine *machine
-	// remote asks the leader for an index; it fails when none is known.
+	raft        readRaft
+	logs        raft.LogStore
+	leaderCheck leadershipChecker
+	gate        *gate
+	machine     *machine
+	// remote requests a read index from the leader. It fails if no leader is known.
 	remote func(ctx context.Context) (index uint64, err error)
 	queue  chan read
-	// fresh is the local time in nanoseconds at which the last completed round began, 0 for none.
-	fresh atomic.Int64
-	began time.Time // what fresh counts from
+	// lastRoundStart is when the last completed round began, in nanoseconds since began plus 1. It
+	// is 0 before the first round.
+	lastRoundStart atomic.Int64
+	began          time.Time // origin of lastRoundStart
 	// syncedEpoch identifies the last leader that a readiness check completed a read with.
 	syncedEpoch atomic.Uint64
 
 	counts struct{ reads, rounds atomic.Uint64 }
 }
 
-// read is a caller that waits for a view that is recent enough. Done is called exactly once and must not block.
+// read is a queued linearizable read. done is called exactly once and must not block.
 type read struct {
 	done func(*fsm.State, error)
 }
 
-func newReader(r readRaft, logs raft.LogStore, p proof, g *gate, m *machine, remote func(context.Context) (uint64, error)) *reader {
-	return &reader{raft: r, logs: logs, proof: p, gate: g, machine: m, remote: remote,
+func newReader(r readRaft, logs raft.LogStore, p leadershipChecker, g *gate, m *machine, remote func(context.Context) (uint64, error)) *reader {
+	return &reader{raft: r, logs: logs, leaderCheck: p, gate: g, machine: m, remote: remote,
 		queue: make(chan read, maxReads), began: time.Now()}
 }
 
-// Read calls done with a view that holds every write that was acknowledged before this call.
+// Read calls done with a view that includes every write acknowledged before this call.
 func (r *reader) Read(done func(*fsm.State, error)) {
 	select {
 	case r.queue <- read{done}:
@@ -75,24 +79,24 @@ func (r *reader) Read(done func(*fsm.State, error)) {
 	}
 }
 
-// Run does rounds until ctx ends.
+// Run performs read rounds until ctx is done.
 func (r *reader) Run(ctx context.Context) {
 	for {
 		select {
 		case first := <-r.queue:
-			reads := r.gather(first)
+			reads := r.nextBatch(first)
 			r.counts.reads.Add(uint64(len(reads)))
 			r.counts.rounds.Add(1)
 			view, err := r.round(ctx)
-			answer(reads, view, err)
+			completeReads(reads, view, err)
 		case <-ctx.Done():
-			r.refuseQueue()
+			r.rejectQueued()
 			return
 		}
 	}
 }
 
-func (r *reader) gather(first read) []read {
+func (r *reader) nextBatch(first read) []read {
 	reads := append(make([]read, 0, 1+len(r.queue)), first)
 	for {
 		select {
@@ -104,13 +108,13 @@ func (r *reader) gather(first read) []read {
 	}
 }
 
-func answer(reads []read, view *fsm.State, err error) {
+func completeReads(reads []read, view *fsm.State, err error) {
 	for _, x := range reads {
 		x.done(view, err)
 	}
 }
 
-func (r *reader) refuseQueue() {
+func (r *reader) rejectQueued() {
 	for {
 		select {
 		case x := <-r.queue:
@@ -121,7 +125,7 @@ func (r *reader) refuseQueue() {
 	}
 }
 
-// round returns a view as of some moment after it was called.
+// round returns a view that was current at some point during the call.
 func (r *reader) round(ctx context.Context) (*fsm.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -134,28 +138,29 @@ func (r *reader) round(ctx context.Context) (*fsm.State, error) {
 	if err != nil {
 		return nil, ErrNotReady
 	}
-	r.fresh.Store(int64(since.Sub(r.began)) + 1)
+	r.lastRoundStart.Store(int64(since.Sub(r.began)) + 1)
 	return view, nil
 }
 
-// index returns an index of a command that holds every write acknowledged before since.
+// index returns the command index that a view must reach to include every write acknowledged before
+// since.
 func (r *reader) index(ctx context.Context, since time.Time) (uint64, error) {
 	term, ok := r.gate.leading()
 	if !ok {
 		return r.remote(ctx)
 	}
 	commit := r.raft.CommitIndex()
-	r.raft.VerifyLeader() // makes raft send heartbeats now; its own verdict is not good enough
-	if err := r.proof.WaitConfirmed(ctx, term, since, r.voters); err != nil {
+	r.raft.VerifyLeader() // only triggers heartbeats; its result cannot be trusted
+	if err := r.leaderCheck.WaitConfirmed(ctx, term, since, r.voters); err != nil {
 		return 0, ErrNotReady
 	}
 	return r.lastCommand(commit), nil
 }
 
-// Age returns how old the local state may be: the time since the last completed round began. It is unknown before the
-// first round.
+// Age returns an upper bound on the staleness of the local state: the time since the last completed
+// round began. known is false before the first round.
 func (r *reader) Age() (age time.Duration, known bool) {
-	at := r.fresh.Load()
+	at := r.lastRoundStart.Load()
 	if at == 0 {
 		return 0, false
 	}
@@ -166,15 +171,16 @@ func (r *reader) voters() raft.Configuration {
 	return r.raft.GetConfiguration().Configuration()
 }
 
-// lastCommand returns the index of the last command up to commit that the state machine hasn't applied; 0 when there
-// is none. No-op and barrier entries never reach the state machine, so it can't wait for those.
+// lastCommand returns the index of the last unapplied command at or before commit, or 0 if there is
+// none. No-op and barrier entries never reach the state machine, so waiting for their indexes could
+// block forever.
 func (r *reader) lastCommand(commit uint64) uint64 {
 	var l raft.Log
 	for i := commit; i > r.machine.View().Index(); i-- {
 		if err := r.logs.GetLog(i, &l); err != nil && r.raft.AppliedIndex() < i {
-			return i // in a snapshot that this node was sent, and hasn't restored yet
+			return i // in a received snapshot that is not restored yet
 		} else if err != nil {
-			return 0 // compacted, so that a snapshot of the state machine contains it
+			return 0 // compacted, so the state already includes it
 		}
 		if l.Type == raft.LogCommand {
 			return i
@@ -183,7 +189,7 @@ func (r *reader) lastCommand(commit uint64) uint64 {
 	return 0
 }
 
-// remoteIndex asks the leader for an index, when this node isn't it.
+// remoteIndex requests a read index from the leader. It is used when this node is not the leader.
 func (r *Replica) remoteIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := r.UntilNextLeader(ctx)
 	defer cancel()
@@ -199,7 +205,8 @@ func (r *Replica) remoteIndex(ctx context.Context) (uint64, error) {
 	return index, nil
 }
 
-// ReadIndex does a round on this node and returns the index that it found. This node must lead: to ask on would go in circles.
+// ReadIndex performs a read round and returns the resulting index. It fails unless this node is the
+// leader, because forwarding the request again could create a loop.
 func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := r.Leads(); err != nil {
 		return 0, err
@@ -211,14 +218,15 @@ func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	return view.Index(), nil
 }
 
-// Newest is Read for who can wait: it returns the view, or the cause of ctx when that ends first.
+// Newest is the blocking form of Read. It returns the view, or the cause of ctx if ctx is done
+// first.
 func (r *Replica) Newest(ctx context.Context) (*fsm.State, error) {
-	type answer struct {
+	type result struct {
 		view *fsm.State
 		err  error
 	}
-	done := make(chan answer, 1)
-	r.Read(func(view *fsm.State, err error) { done <- answer{view, err} })
+	done := make(chan result, 1)
+	r.Read(func(view *fsm.State, err error) { done <- result{view, err} })
 	select {
 	case a := <-done:
 		return a.view, a.err

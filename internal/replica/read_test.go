@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestG5FollowerReadsWhatWasAcknowledged(t *testing.T) {
+func TestG5FollowerReadsSeeAcknowledgedWrites(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
@@ -30,23 +30,25 @@ func TestG5FollowerReadsWhatWasAcknowledged(t *testing.T) {
 	})
 }
 
-// beforeThePause is the proof of a leader that was paused: no voter has answered a message that was sent since.
-type beforeThePause struct{}
+// pausedLeaderCheck simulates the leadership check of a leader that was paused: no voter has
+// responded to an RPC sent after the pause.
+type pausedLeaderCheck struct{}
 
-func (beforeThePause) WaitConfirmed(context.Context, uint64, time.Time, func() raft.Configuration) error {
+func (pausedLeaderCheck) WaitConfirmed(context.Context, uint64, time.Time, func() raft.Configuration) error {
 	return errors.New("no answer to a message that was sent since")
 }
 
-// After a pause raft's VerifyLeader takes answers from before it for a yes, and counts non-voters. No read may rest on it.
-func TestG5VerifyLeaderIsNoProof(t *testing.T) {
+// After a pause, Raft's VerifyLeader counts responses from before the pause, and it also counts
+// non-voters. Reads must not depend on it.
+func TestG5ReadsDoNotRelyOnVerifyLeader(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Get("k")).Code)
-		l.Trust(beforeThePause{})
+		l.Trust(pausedLeaderCheck{})
 		require.NoError(t, l.VerifyLeader())
 		out := l.Do(transport.Caller{}, Get("k"))
-		require.Equal(t, kvoncev1.Outcome_REFUSED, out.Outcome, "it answered %v", out.GetRead())
+		require.Equal(t, kvoncev1.Outcome_REFUSED, out.Outcome, "the read returned %v", out.GetRead())
 	})
 }
 
@@ -65,7 +67,7 @@ func serializable(key string, maxAge time.Duration) *kvoncev1.Request {
 	return r
 }
 
-func TestSerializableReadTellsItsAge(t *testing.T) {
+func TestSerializableReadReportsItsAge(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()

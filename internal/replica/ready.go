@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// applyTimeout is how long CaughtUp waits. While clients write, some entries are always in
-	// flight, which is no reason to send clients elsewhere.
+	// applyTimeout is how long CaughtUp waits. Under write load some entries are always in flight,
+	// and that should not make the node unready.
 	applyTimeout = 250 * time.Millisecond
-	// levelTimeout bounds how long a starting node waits for the feature level to rise, which it
-	// cannot do while a member is down. It covers one retry by the leader.
-	levelTimeout = 2 * risePause
+	// levelTimeout bounds how long a starting node waits for a feature level upgrade, which cannot
+	// happen while a member is down. It allows for one retry by the leader.
+	levelTimeout = 2 * levelRetryDelay
 )
 
 // CaughtUp reports whether the state machine has applied a commit index obtained from the current
@@ -25,7 +25,7 @@ const (
 func (r *Replica) CaughtUp() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
 	defer cancel()
-	return r.syncedWithLeader(ctx) && r.catchesUp(ctx, r.raft.CommitIndex()) && r.Arrived()
+	return r.syncedWithLeader(ctx) && r.awaitApplied(ctx, r.raft.CommitIndex()) && r.Arrived()
 }
 
 // syncedWithLeader reports whether a linearizable read has completed since this node last
@@ -35,7 +35,7 @@ func (r *Replica) syncedWithLeader(ctx context.Context) bool {
 	if r.Leader() == nil {
 		return false
 	}
-	epoch := r.leaders.Load() + 1 // 0 means never
+	epoch := r.leaderChanges.Load() + 1 // 0 means never
 	if r.reads.syncedEpoch.Load() == epoch {
 		return true
 	}
@@ -54,24 +54,26 @@ func (r *Replica) syncedWithLeader(ctx context.Context) bool {
 	}
 }
 
-func (r *Replica) catchesUp(ctx context.Context, commit uint64) bool {
+func (r *Replica) awaitApplied(ctx context.Context, commit uint64) bool {
 	_, err := r.machine.WaitApplied(ctx, r.reads.lastCommand(commit))
 	return err == nil
 }
 
-// AwaitsLevel reports whether this node is starting and the feature level is about to rise, so that
-// the cluster would still reject commands that all members support. The node must be caught up.
+// AwaitsLevel reports whether this node is starting and a feature level upgrade is imminent. Until
+// the upgrade, the cluster would reject commands that all members support. The node must be caught
+// up.
 func (r *Replica) AwaitsLevel() bool {
-	return r.lead.upgrader.startup.continues(func() bool { return mayRise(r.View(), r.Members(), r.config.Peers.Records()) })
+	return r.lead.upgrader.startup.continues(func() bool { return mayUpgradeLevel(r.View(), r.Members(), r.config.Peers.Records()) })
 }
 
-// mayRise reports whether no member is known to hold the feature level back. A member's hello
-// takes precedence over its replicated record, which lags behind an upgrade.
-func mayRise(view *fsm.State, members raft.Configuration, hellos []fsm.Node) bool {
+// mayUpgradeLevel reports whether a higher feature level exists and no member is known to block the
+// upgrade. A member's handshake takes precedence over its replicated record, which is stale just
+// after the member is upgraded.
+func mayUpgradeLevel(view *fsm.State, members raft.Configuration, handshakes []fsm.Node) bool {
 	for _, s := range members.Servers {
 		n, known := view.Node(string(s.ID))
-		if i := slices.IndexFunc(hellos, func(h fsm.Node) bool { return h.ID == string(s.ID) }); i >= 0 {
-			n, known = &hellos[i], true
+		if i := slices.IndexFunc(handshakes, func(h fsm.Node) bool { return h.ID == string(s.ID) }); i >= 0 {
+			n, known = &handshakes[i], true
 		}
 		if known && n.FeatureLevel <= view.Level() {
 			return false
@@ -80,8 +82,9 @@ func mayRise(view *fsm.State, members raft.Configuration, hellos []fsm.Node) boo
 	return view.Level() < fsm.FeatureLevel
 }
 
-// levelWait is a node's wait for the feature level. It happens once per process: otherwise the last
-// step of a rolling upgrade would make all nodes unready at the same time.
+// levelWait tracks a starting node's wait for a feature level upgrade. The wait happens only once
+// per process. Otherwise the last step of a rolling upgrade would make all nodes unready at the
+// same time.
 type levelWait struct {
 	mu       sync.Mutex
 	deadline time.Time

@@ -16,34 +16,35 @@ import (
 // heartbeat succeeds: an outage of any length then counts as one failure.
 type reconnectTransport struct {
 	raftguard.Inner
-	// leads tells whether this node leads in a term in which another one is a member. Nil before raft has started.
-	leads atomic.Pointer[func(id raft.ServerID, term uint64) bool]
+	// leadsMember reports whether this node is the leader of term and id is a member. It is nil
+	// until Raft has started.
+	leadsMember atomic.Pointer[func(id raft.ServerID, term uint64) bool]
 
-	mu    sync.Mutex
-	beats map[raft.ServerID]*beat // the next ones
-	end   sync.Once
-	ended chan struct{}
+	mu         sync.Mutex
+	heartbeats map[raft.ServerID]*heartbeatResult // the next heartbeat to each peer
+	stopOnce   sync.Once
+	stopped    chan struct{}
 }
 
-// beat is a heartbeat that is yet to be answered.
-type beat struct {
-	over     chan struct{}
-	answered bool // once it is over
+// heartbeatResult is the result of a heartbeat that has not completed yet.
+type heartbeatResult struct {
+	done      chan struct{}
+	succeeded bool // valid once done is closed
 }
 
 func newReconnectTransport(inner raftguard.Inner) *reconnectTransport {
-	return &reconnectTransport{Inner: inner, beats: map[raft.ServerID]*beat{}, ended: make(chan struct{})}
+	return &reconnectTransport{Inner: inner, heartbeats: map[raft.ServerID]*heartbeatResult{}, stopped: make(chan struct{})}
 }
 
 // AppendEntries implements raft.Transport.
 func (c *reconnectTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := c.Inner.AppendEntries(id, target, req, resp)
 	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
-		c.heard(id, err == nil)
+		c.completeHeartbeat(id, err == nil)
 		return err
 	}
 	if err != nil {
-		c.awaitBeat(id, req.Term)
+		c.awaitHeartbeat(id, req.Term)
 	}
 	return err
 }
@@ -52,57 +53,59 @@ func (c *reconnectTransport) AppendEntries(id raft.ServerID, target raft.ServerA
 func (c *reconnectTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
 	err := c.Inner.InstallSnapshot(id, target, req, resp, content)
 	if err != nil {
-		c.awaitBeat(id, req.Term)
+		c.awaitHeartbeat(id, req.Term)
 	}
 	return err
 }
 
-// next returns the heartbeat to a node that ends next.
-func (c *reconnectTransport) next(id raft.ServerID) *beat {
+// nextHeartbeat returns the pending result of the next heartbeat to a node.
+func (c *reconnectTransport) nextHeartbeat(id raft.ServerID) *heartbeatResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := c.beats[id]
+	b := c.heartbeats[id]
 	if b == nil {
-		b = &beat{over: make(chan struct{})}
-		c.beats[id] = b
+		b = &heartbeatResult{done: make(chan struct{})}
+		c.heartbeats[id] = b
 	}
 	return b
 }
 
-func (c *reconnectTransport) heard(id raft.ServerID, answered bool) {
+func (c *reconnectTransport) completeHeartbeat(id raft.ServerID, succeeded bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b := c.beats[id]; b != nil {
-		b.answered = answered
-		close(b.over)
-		delete(c.beats, id)
+	if b := c.heartbeats[id]; b != nil {
+		b.succeeded = succeeded
+		close(b.done)
+		delete(c.heartbeats, id)
 	}
 }
 
-// useCheck is how often awaitBeat looks whether there is still a use in waiting: raft ends its heartbeats without a word.
-const useCheck = 5 * time.Second
+// leadershipRecheckInterval is how often awaitHeartbeat checks that this node still leads the peer.
+// Raft gives no notice when it stops sending heartbeats.
+const leadershipRecheckInterval = 5 * time.Second
 
-// awaitBeat waits until a heartbeat gets through to a node, which raft goes on sending meanwhile, or there is no use in waiting.
-func (c *reconnectTransport) awaitBeat(id raft.ServerID, term uint64) {
+// awaitHeartbeat blocks until one of Raft's periodic heartbeats reaches a node. It returns early if
+// this node no longer leads that node, or if the transport is stopped.
+func (c *reconnectTransport) awaitHeartbeat(id raft.ServerID, term uint64) {
 	for {
-		b, leads := c.next(id), c.leads.Load()
-		if leads == nil || !(*leads)(id, term) {
+		b, leadsMember := c.nextHeartbeat(id), c.leadsMember.Load()
+		if leadsMember == nil || !(*leadsMember)(id, term) {
 			return
 		}
 		select {
-		case <-b.over:
-			if b.answered {
+		case <-b.done:
+			if b.succeeded {
 				return
 			}
-		case <-time.After(useCheck):
-		case <-c.ended:
+		case <-time.After(leadershipRecheckInterval):
+		case <-c.stopped:
 			return
 		}
 	}
 }
 
-// stop ends all waiting, for raft waits for those who send.
-func (c *reconnectTransport) stop() { c.end.Do(func() { close(c.ended) }) }
+// stop unblocks all waiting senders, because Raft's shutdown waits for them.
+func (c *reconnectTransport) stop() { c.stopOnce.Do(func() { close(c.stopped) }) }
 
 func (r *Replica) leadsMember(id raft.ServerID, term uint64) bool {
 	_, member := r.memberByID(string(id))

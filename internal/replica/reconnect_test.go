@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport"
 )
 
-// TestNodeThatWasAwayCatchesUpAtOnce keeps a node away for so long that raft would wait for 10 s between two messages.
-func TestNodeThatWasAwayCatchesUpAtOnce(t *testing.T) {
+// The node stays down long enough for Raft's replication backoff to reach 10 s.
+func TestNodeCatchesUpImmediatelyAfterLongOutage(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
@@ -24,14 +24,14 @@ func TestNodeThatWasAwayCatchesUpAtOnce(t *testing.T) {
 			back := time.Now()
 			c.Applied(m, l)
 			require.Less(t, time.Since(back), time.Second)
-			require.Equal(t, l, c.Leader(), "nobody else had to lead for that")
+			require.Equal(t, l, c.Leader(), "catching up needed no leader change")
 			c.Crash(m)
 		}
 	})
 }
 
-// A node that goes away while it is sent a snapshot is sent one as soon as it is back, too.
-func TestNodeThatWentInTheMiddleOfASnapshot(t *testing.T) {
+// A node that crashes while receiving a snapshot is sent another as soon as it restarts.
+func TestInterruptedSnapshotIsResentWhenNodeRestarts(t *testing.T) {
 	slowly := func(m *Node) { m.Tuning.TrailingEntries, m.Snapshots = 1, newSlowStore(t) }
 	Replay(t, 3, slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

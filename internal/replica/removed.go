@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// membershipCheck is how often a node looks whether it is still a member, removedChecks how many times in a row it
-	// must find that it isn't.
-	membershipCheck = time.Second
-	removedChecks   = 3
+	// membershipCheckInterval is how often a node checks whether it is still a member. It stops
+	// after removedChecks consecutive checks find that it was removed.
+	membershipCheckInterval = time.Second
+	removedChecks           = 3
 )
 
 // watchMembership stops the node once a leader confirms that it is no longer a member. The node's
@@ -24,10 +24,10 @@ const (
 // commit, or lack a removal that happened while the node was unreachable.
 func (r *Replica) watchMembership(ctx context.Context) {
 	missing := 0
-	every(ctx, membershipCheck, func(ctx context.Context) {
+	every(ctx, membershipCheckInterval, func(ctx context.Context) {
 		c := r.Members()
 		_, member := r.memberByID(string(r.config.ID))
-		removed := len(c.Servers) > 0 && (!member || r.Leader() == nil) && r.leaderDisowns(ctx)
+		removed := len(c.Servers) > 0 && (!member || r.Leader() == nil) && r.leaderConfirmsRemoval(ctx)
 		if missing++; !removed {
 			missing = 0
 		}
@@ -37,14 +37,15 @@ func (r *Replica) watchMembership(ctx context.Context) {
 	})
 }
 
-// leaderDisowns asks the other nodes, and tells whether one of them leads this node's cluster without it. A node that has just
-// started may have applied nothing, and knows the others only from their hellos.
-func (r *Replica) leaderDisowns(ctx context.Context) bool {
-	own := r.config.Peers.Cluster()
-	if own == (fsm.Incarnation{}) {
-		return false // any cluster could answer
+// leaderConfirmsRemoval queries the other nodes, and reports whether the leader of this node's
+// cluster has a membership that excludes this node. A node that has just started may have applied
+// nothing, so the nodes known from handshakes are queried too.
+func (r *Replica) leaderConfirmsRemoval(ctx context.Context) bool {
+	cluster := r.config.Peers.Cluster()
+	if cluster == (fsm.Incarnation{}) {
+		return false // cannot verify that a response comes from this cluster
 	}
-	ctx, cancel := context.WithTimeout(ctx, membershipCheck)
+	ctx, cancel := context.WithTimeout(ctx, membershipCheckInterval)
 	defer cancel()
 	nodes := r.config.Peers.Records()
 	r.View().EachNode(func(n *fsm.Node) bool {
@@ -59,9 +60,10 @@ func (r *Replica) leaderDisowns(ctx context.Context) bool {
 			others.Servers = append(others.Servers, raft.Server{ID: raft.ServerID(n.ID), Address: raft.ServerAddress(n.ClientAddress)})
 		}
 	}
-	leaders, _ := AskVoters(others, func(s raft.Server) (*kvoncev1.StatusResponse, bool) { // at once: the machines of some may be gone without a word
+	// Concurrently, as some may hang.
+	leaders, _ := AskVoters(others, func(s raft.Server) (*kvoncev1.StatusResponse, bool) {
 		out, err := r.config.Remotes.Status(ctx, string(s.Address))
-		return out, err == nil && out.GetRole() == "leader" && out.GetReady() && out.GetTerm() >= r.raft.CurrentTerm() && bytes.Equal(out.GetIncarnation(), own[:])
+		return out, err == nil && out.GetRole() == "leader" && out.GetReady() && out.GetTerm() >= r.raft.CurrentTerm() && bytes.Equal(out.GetIncarnation(), cluster[:])
 	})
 	for _, l := range leaders {
 		if slices.ContainsFunc(l.GetMembers(), func(m *kvoncev1.Member) bool { return m.GetId() == string(r.config.ID) }) {

@@ -7,19 +7,20 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// Snapshot is what a snapshot holds: the state after an entry, which a leader proposed at some time, in so many bytes. Its zero value stands for none.
+// Snapshot describes a snapshot: the index of its last entry, the wall clock time at which the
+// leader proposed that entry, and its size in bytes. The zero value means no snapshot.
 type Snapshot struct {
 	Index uint64
 	Wall  time.Time
 	Size  int64
 }
 
-// snapshotOf describes a state that was written in so many bytes.
+// snapshotIndex describes a snapshot of state s with the given size.
 func snapshotOf(s *fsm.State, size byteCount) Snapshot {
 	return Snapshot{s.Index(), time.UnixMilli(int64(s.Wall())), int64(size)}
 }
 
-// byteCount counts what is written.
+// byteCount is an io.Writer that counts the bytes written to it.
 type byteCount int64
 
 // Write implements io.Writer.
@@ -28,50 +29,54 @@ func (n *byteCount) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// replay is what the next start would have to apply again: what came after the newest snapshot. It is measured by the time that it took
-// this process, and so is the snapshot that would spare it.
+// replay estimates how long a restart would take to reapply the entries after the newest snapshot,
+// based on how long this process took to apply them. It also records how long that snapshot took,
+// so that the two costs can be compared.
 type replay struct {
-	mu    sync.Mutex
-	last  Snapshot
-	since time.Duration // for what came after it
-	taken time.Duration // for the newest snapshot, or for restoring it
-	at    time.Time     // when this process had it, zero for none
+	mu           sync.Mutex
+	last         Snapshot
+	applyTime    time.Duration // time spent applying the entries after last
+	snapshotTime time.Duration // time spent writing or restoring last
+	at           time.Time     // when last was written or restored; zero if never
 }
 
-// applied counts the time that entries took.
+// applied adds the time spent applying a batch of entries.
 func (p *replay) applied(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.since += took
+	p.applyTime += took
 }
 
 // cost returns how long a replay would take.
 func (p *replay) cost() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.since
+	return p.applyTime
 }
 
-// saved notes that a snapshot is on disk. Spared is what the replay would have cost when its state was captured.
-func (p *replay) saved(s Snapshot, spared, took time.Duration) {
+// saved records that a snapshot is on disk. covered is the replay cost at the time its state was
+// captured.
+func (p *replay) saved(s Snapshot, covered, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.Index < p.last.Index { // another one, which goes further, was received meanwhile
+	if s.Index < p.last.Index { // a newer snapshot was received in the meantime
 		return
 	}
-	p.last, p.since, p.taken, p.at = s, p.since-spared, took, time.Now()
+	p.last, p.applyTime, p.snapshotTime, p.at = s, p.applyTime-covered, took, time.Now()
 }
 
-// newest returns when the newest snapshot was there, how long it took, and what it holds.
+// newest returns when the newest snapshot was written or restored, how long that took, and its
+// description.
 func (p *replay) newest() (at time.Time, took time.Duration, s Snapshot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.at, p.taken, p.last
+	return p.at, p.snapshotTime, p.last
 }
 
-// exceeds tells whether a replay would take longer than least and so many snapshots.
-func (p *replay) exceeds(snapshots int, least time.Duration) bool {
+// exceeds reports whether a replay would take longer than both minimum and the time to write the
+// given number of snapshots.
+func (p *replay) exceeds(snapshots int, minimum time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.since > max(least, time.Duration(snapshots)*p.taken)
+	return p.applyTime > max(minimum, time.Duration(snapshots)*p.snapshotTime)
 }

@@ -22,49 +22,53 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Replica is raft with the guards round it, the machine under it, and the proposer and the reader before it. Use New.
+// Replica combines a Raft node, the raftguard wrappers, the state machine, and the write and read
+// paths. Create one with New.
 type Replica struct {
-	config      Config
-	raft        *raft.Raft
-	transport   *raftguard.Transport
-	reconnect   *reconnectTransport
-	sender      *archiveSender
-	watched     *raftguard.WatchedLog
-	synced      prometheus.Histogram
-	ahead       *raftguard.Ahead
-	notify      *raftguard.Notify
-	transfer    *raftguard.Transfer
-	machine     *machine
-	gate        *gate
-	propose     *proposer
-	reads       *reader
-	digestCheck *digestChecker
-	skew        *skew
-	lead        *leadership
-	changing    *semaphore.Weighted // held by one change of the membership at a time
-	// stoodAfter is the last term after which this node found out who stands, see Lost.
-	stoodAfter atomic.Uint64
-	ended      atomic.Pointer[ending]
-	// leaders counts how often this node heard of another leader.
-	leaders         atomic.Uint64
+	config         Config
+	raft           *raft.Raft
+	transport      *raftguard.Transport
+	reconnect      *reconnectTransport
+	sender         *archiveSender
+	watched        *raftguard.WatchedLog
+	syncLatency    prometheus.Histogram
+	ahead          *raftguard.Ahead
+	notify         *raftguard.Notify
+	transfer       *raftguard.Transfer
+	machine        *machine
+	gate           *gate
+	propose        *proposer
+	reads          *reader
+	digestCheck    *digestChecker
+	skew           *skew
+	lead           *leadership
+	membershipLock *semaphore.Weighted // serializes membership changes
+	// failoverTerm is the last term for which Lost started a fast failover.
+	failoverTerm   atomic.Uint64
+	lastLeaderExit atomic.Pointer[leaderExit]
+	// leaderChanges counts how often this node has learned of a new leader.
+	leaderChanges   atomic.Uint64
 	nextLeader      leaderSignal
 	failedSnapshots atomic.Uint64
-	// logAtStart is the last entry that the log had when the node started; recalled is closed when the state has come so far.
+	// logAtStart is the last log index at startup. replayed is closed once the state has caught up
+	// with it.
 	logAtStart uint64
-	recalled   chan struct{}
-	// last asks for the snapshot before the end; what it is given is closed when there is one, or needn't be.
-	last chan chan struct{}
+	replayed   chan struct{}
+	// finalSnapshot requests the snapshot before shutdown. The channel sent on it is closed when
+	// that snapshot is finished or not needed.
+	finalSnapshot chan chan struct{}
 }
 
-// New starts raft, which restores the newest snapshot and begins to talk to its peers; the rest starts with Run.
+// New restores the newest snapshot and starts Raft, which begins to contact its peers. Call Run to
+// start the replica's other goroutines.
 func New(c Config) (*Replica, error) {
 	c.Directories = cmp.Or(c.Directories, &Directories{})
-	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(), skew: &skew{}, last: make(chan chan struct{}),
-		recalled: make(chan struct{}), changing: semaphore.NewWeighted(1),
-		synced: durations("disk_sync", "Time to write and sync a batch of Raft log entries, in seconds.")}
+	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(), skew: &skew{}, finalSnapshot: make(chan chan struct{}),
+		replayed: make(chan struct{}), membershipLock: semaphore.NewWeighted(1),
+		syncLatency: newLatencyHistogram("disk_sync", "Time to write and sync a batch of Raft log entries, in seconds.")}
 	r.machine = newMachine(c.Log, c.PrepareLevel, c.Fatal)
 	r.machine.watches = watch.NewHub(c.Tuning.WatchHistoryBytes)
-	r.machine.shows = r.shows
+	r.machine.beforePublish = r.beforePublish
 	r.machine.useArchive(c.Stores, c.Tuning.ArchiveRecords)
 	r.digestCheck = &digestChecker{self: c.ID, machine: r.machine, remotes: c.Remotes, log: c.Log}
 	if err := r.restoreNewest(c.Stores); err != nil {
@@ -78,8 +82,8 @@ func New(c Config) (*Replica, error) {
 	r.transport.SetApplied(r.raft.AppliedIndex)
 	r.ahead.SetLeads(func() bool { return r.raft.State() == raft.Leader })
 	leads := r.leadsMember
-	r.reconnect.leads.Store(&leads)
-	r.sender.leads.Store(&leads)
+	r.reconnect.leadsMember.Store(&leads)
+	r.sender.leadsMember.Store(&leads)
 	clock := &clock{}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
 	r.propose.tracer = c.Tracer
@@ -87,13 +91,14 @@ func New(c Config) (*Replica, error) {
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck
-	r.lead.addresses = r.CorrectAddresses
-	r.lead.upgrader = &levelUpgrader{members: r.Members, knows: c.Peers.FeatureLevel, log: c.Log}
+	r.lead.correctAddresses = r.CorrectAddresses
+	r.lead.upgrader = &levelUpgrader{members: r.Members, queryLevel: c.Peers.FeatureLevel, log: c.Log}
 	r.transfer = raftguard.NewTransfer(r.raft, r.probeServer, c.Fatal)
 	return r, nil
 }
 
-// Run serves until ctx ends; then it proposes nothing any more, and answers everybody who waits.
+// Run runs the replica until ctx is done. It then stops proposing and replies to all waiting
+// callers.
 func (r *Replica) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { r.propose.Run(ctx) })
@@ -102,7 +107,7 @@ func (r *Replica) Run(ctx context.Context) {
 	wg.Go(func() { r.snapshotWhenDue(ctx) })
 	wg.Go(func() { r.watchMembership(ctx) })
 	wg.Go(func() { r.watchClock(ctx) })
-	wg.Go(func() { r.watchRecall(ctx) })
+	wg.Go(func() { r.watchStartupReplay(ctx) })
 	wg.Go(func() { r.Watches().Run(ctx) })
 	wg.Go(func() { r.guardWatchers(ctx) })
 	wg.Go(func() { r.notify.Run(ctx, func(leader bool) { r.lead.changed(ctx, leader) }) })
@@ -113,17 +118,17 @@ func (r *Replica) Run(ctx context.Context) {
 	r.lead.stop()
 }
 
-// Close refuses new proposals, and waits until those that were taken are answered or ctx ends.
+// Close rejects new proposals, and waits until the accepted ones have completed or ctx is done.
 func (r *Replica) Close(ctx context.Context) {
 	r.propose.Close()
 	r.propose.Drain(ctx)
 }
 
-// Closed tells whether Close was called, or Run has ended.
+// Closed reports whether Close was called or Run has returned.
 func (r *Replica) Closed() bool { return r.propose.closed.Load() }
 
-// Shutdown stops raft within ctx, and gives up a snapshot that it is taking. The transport must be closed first: raft may be in the middle
-// of receiving one that never ends.
+// Shutdown aborts any snapshot in progress and stops Raft. ctx bounds the wait. The transport must
+// be closed first, because Raft may be blocked receiving a snapshot that never completes.
 func (r *Replica) Shutdown(ctx context.Context) error {
 	r.machine.abandoned.Store(true)
 	r.reconnect.stop()
@@ -136,25 +141,26 @@ func (r *Replica) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Propose puts something into the log, or calls its reply with a refusal.
+// Propose queues a proposal for the log, or rejects it by calling its Reply with an error.
 func (r *Replica) Propose(p Proposal) { r.propose.Propose(p) }
 
-// Read calls done with a view that holds every write that was acknowledged before this call. Done must not block.
+// Read calls done with a view that includes every write acknowledged before this call. done must
+// not block.
 func (r *Replica) Read(done func(*fsm.State, error)) { r.reads.Read(done) }
 
-// Age returns how old View may be. It is unknown until a Read was answered.
+// Age returns an upper bound on the staleness of View. known is false until a Read has succeeded.
 func (r *Replica) Age() (age time.Duration, known bool) { return r.reads.Age() }
 
-// View returns the state after the last applied batch. It doesn't change.
+// View returns the immutable state after the last applied batch.
 func (r *Replica) View() *fsm.State { return r.machine.View() }
 
-// Changed returns a channel that is closed when View returns another state.
-func (r *Replica) Changed() <-chan struct{} { return r.machine.change() }
+// Changed returns a channel that is closed when the next view is published.
+func (r *Replica) Changed() <-chan struct{} { return r.machine.nextPublish() }
 
-// Leads returns nil if this node leads and may propose, otherwise ErrNotLeader.
+// Leads returns nil if this node is the leader and ready to propose, and ErrNotLeader otherwise.
 func (r *Replica) Leads() error { return r.gate.check() }
 
-// Leader returns where the leader is, nil if this node knows of none.
+// Leader returns the leader's ID, term and client address, or nil if no leader is known.
 func (r *Replica) Leader() *kvoncev1.Leader {
 	_, id := r.raft.LeaderWithID()
 	if id == "" {
@@ -167,7 +173,8 @@ func (r *Replica) Leader() *kvoncev1.Leader {
 	return l
 }
 
-// OtherLeader returns the id of the leader, and its address for clients. They are empty when this node leads, or when nobody is known to.
+// OtherLeader returns the leader's ID and client address. Both are empty if this node is the leader
+// or no leader is known.
 func (r *Replica) OtherLeader() (id, clientAddress string) {
 	if l := r.Leader(); l.GetNodeId() != string(r.config.ID) {
 		return l.GetNodeId(), l.GetClientAddress()
@@ -175,5 +182,5 @@ func (r *Replica) OtherLeader() (id, clientAddress string) {
 	return "", ""
 }
 
-// Members returns the newest configuration that raft has, committed or not.
+// Members returns Raft's latest configuration, which may not be committed yet.
 func (r *Replica) Members() raft.Configuration { return r.raft.GetConfiguration().Configuration() }

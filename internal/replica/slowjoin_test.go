@@ -13,9 +13,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Until it has caught up, a new member has a configuration from before its join, with or without
-// contact to a leader.
-func TestSlowJoinIsNotARemoval(t *testing.T) {
+// Until a new member has caught up, its configuration predates its join and does not include it.
+// The node must not treat that as a removal, whether or not it can reach a leader.
+func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 1000 {
@@ -25,7 +25,7 @@ func TestSlowJoinIsNotARemoval(t *testing.T) {
 			Slow: 500 * time.Millisecond}
 		c.Start(m)
 		defer c.Crash(m)
-		require.NoError(t, l.AddMember(soon(t), m.ID, m.ID))
+		require.NoError(t, l.AddMember(timeoutCtx(t), m.ID, m.ID))
 		require.Eventually(t, func() bool { return m.View().Born() }, time.Minute, time.Millisecond)
 		c.Isolate(m)
 		<-time.After(time.Minute)

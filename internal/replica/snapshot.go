@@ -13,39 +13,43 @@ import (
 )
 
 const (
-	// snapshotCheck is how often a running node looks whether a snapshot is due.
-	snapshotCheck = time.Second
-	// A running node takes a snapshot when a replay would take longer than replayLimit and replaySnapshots of them: so a killed node is soon
-	// back, and no more than a fifth of the work goes into snapshots, however much the state holds.
+	// snapshotCheckInterval is how often a running node checks whether a snapshot is due.
+	snapshotCheckInterval = time.Second
+	// A running node takes a snapshot when replaying its log would take longer than both
+	// replayLimit and the time to write replaySnapshots snapshots. This keeps restarts after a
+	// crash short, and limits snapshots to 20% of the work regardless of the state's size.
 	replayLimit     = 2 * time.Second
 	replaySnapshots = 4
-	// replayAtStop is the replay for which a node that stops takes none.
+	// replayAtStop is the replay time up to which a stopping node skips its final snapshot.
 	replayAtStop = 100 * time.Millisecond
-	// entriesPause lies between two snapshots that are due to the number of entries alone, however low an operator has set that.
-	entriesPause = 10 * time.Second
-	// cleanupSnapshots limits snapshots for the cleanup of the archive to 1 in so many parts of the
-	// time.
+	// minSnapshotInterval is the minimum time between snapshots triggered by the entry count,
+	// however low the operator sets that threshold.
+	minSnapshotInterval = 10 * time.Second
+	// cleanupSnapshots limits snapshots taken for archive cleanup to 1/cleanupSnapshots of the
+	// node's time.
 	cleanupSnapshots = 20
-	// After a snapshot that failed the next one waits, twice as long each time: what doesn't fit on the disk fills it for a moment.
-	firstPause, longestPause = 10 * time.Second, 10 * time.Minute
+	// Failed snapshots are retried with exponential backoff. If a snapshot is too large for the
+	// disk, each attempt briefly fills the disk.
+	minSnapshotBackoff, maxSnapshotBackoff = 10 * time.Second, 10 * time.Minute
 )
 
-// errAbandoned ends a snapshot that a node has no time for any more.
+// errAbandoned aborts a snapshot because the node is stopping.
 var errAbandoned = errors.New("the node is stopping")
 
-// snapshotWhenDue takes snapshots until ctx ends or SpareReplay has had the last one.
+// snapshotWhenDue takes snapshots as needed until ctx is done or SpareReplay requests the final
+// one.
 func (r *Replica) snapshotWhenDue(ctx context.Context) {
-	tick := time.NewTicker(snapshotCheck)
+	tick := time.NewTicker(snapshotCheckInterval)
 	defer tick.Stop()
-	var at int64 // bytes written when the last snapshot was taken
-	var pause time.Duration
+	var writtenAtSnapshot int64 // log bytes written as of the last snapshot
+	var backoff time.Duration
 	var next time.Time
 	for {
 		select {
 		case <-tick.C:
-		case done := <-r.last:
+		case done := <-r.finalSnapshot:
 			if r.machine.replay.exceeds(1, replayAtStop) {
-				_ = r.trySnapshot(ctx, 0) // logged; the next start replays the log
+				_ = r.trySnapshot(ctx, 0) // already logged; the next start replays the log
 			}
 			close(done)
 			return
@@ -53,19 +57,20 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 			return
 		}
 		written := r.watched.Stats().Bytes
-		if time.Now().Before(next) || !r.snapshotDue(uint64(written-at)) {
+		if time.Now().Before(next) || !r.snapshotDue(uint64(written-writtenAtSnapshot)) {
 			continue
 		}
-		pause = min(max(firstPause, 2*pause), longestPause)
-		if r.trySnapshot(ctx, pause) == nil {
-			at, pause = written, 0
+		backoff = min(max(minSnapshotBackoff, 2*backoff), maxSnapshotBackoff)
+		if r.trySnapshot(ctx, backoff) == nil {
+			writtenAtSnapshot, backoff = written, 0
 		}
-		next = time.Now().Add(pause)
+		next = time.Now().Add(backoff)
 	}
 }
 
-// snapshotDue tells whether a replay would take too long, the log has too much, in bytes or entries,
-// since the last snapshot, or the old snapshots keep many expired messages in the archive.
+// snapshotDue reports whether to take a snapshot. One is due if a replay would take too long, if
+// the log has grown by too many bytes or entries, or if old snapshots keep many expired messages in
+// the archive.
 func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
 	switch a := r.machine.archiver; {
@@ -73,24 +78,26 @@ func (r *Replica) snapshotDue(written uint64) bool {
 		return true
 	case r.sender.busy():
 		return false
-	case a != nil && time.Since(at) >= max(entriesPause, cleanupSnapshots*took) && a.wantsSnapshot():
+	case a != nil && time.Since(at) >= max(minSnapshotInterval, cleanupSnapshots*took) && a.wantsSnapshot():
 		return true
 	}
 	return r.machine.replay.exceeds(replaySnapshots, replayLimit) ||
-		time.Since(at) >= entriesPause && r.machine.View().Index() >= last.Index+r.config.Tuning.SnapshotEntries
+		time.Since(at) >= minSnapshotInterval && r.machine.View().Index() >= last.Index+r.config.Tuning.SnapshotEntries
 }
 
-// trySnapshot counts and logs a failure, with the time until the next attempt.
-func (r *Replica) trySnapshot(ctx context.Context, pause time.Duration) error {
+// trySnapshot takes a snapshot. It counts a failure and logs it together with backoff, the time
+// until the next attempt.
+func (r *Replica) trySnapshot(ctx context.Context, backoff time.Duration) error {
 	err := r.Snapshot(ctx)
 	if err != nil && !r.machine.abandoned.Load() {
 		r.failedSnapshots.Add(1)
-		r.config.Log.Warn("snapshot failed; the log cannot be compacted", "error", err, "next in", pause)
+		r.config.Log.Warn("snapshot failed; the log cannot be compacted", "error", err, "next in", backoff)
 	}
 	return err
 }
 
-// Snapshot takes a snapshot of what is applied now. Nothing new since the last one is no error.
+// Snapshot takes a snapshot of the applied state. It returns nil if nothing has changed since the
+// last snapshot.
 func (r *Replica) Snapshot(ctx context.Context) error {
 	err := raftguard.Await(ctx, r.raft.Snapshot())
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
@@ -99,12 +106,13 @@ func (r *Replica) Snapshot(ctx context.Context) error {
 	return err
 }
 
-// SpareReplay takes the last snapshot of a node that is about to stop, if the next start would take longer without it than it takes. What
-// isn't complete when ctx ends is given up, and the log is replayed instead. Run must be running.
+// SpareReplay takes a final snapshot before shutdown, if writing it takes less time than replaying
+// the log at the next start would. If ctx is done first, the snapshot is aborted and the next start
+// replays the log. Run must still be running.
 func (r *Replica) SpareReplay(ctx context.Context) {
 	done := make(chan struct{})
 	select {
-	case r.last <- done:
+	case r.finalSnapshot <- done:
 	case <-ctx.Done():
 	}
 	select {
@@ -115,7 +123,7 @@ func (r *Replica) SpareReplay(ctx context.Context) {
 	}
 }
 
-// abandonable is where a snapshot is written, until that is given up.
+// abandonable is a snapshot writer that fails once abandoned is set.
 type abandonable struct {
 	io.Writer
 	abandoned *atomic.Bool

@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// slowStore is a disk that takes a second for each piece of a snapshot.
+// slowStore is a snapshot store in which each write takes 1 s.
 type slowStore struct{ raft.SnapshotStore }
 
 func newSlowStore(t *testing.T) slowStore {
@@ -41,24 +41,24 @@ func (s slowSink) Write(b []byte) (int, error) {
 	return s.SnapshotSink.Write(b)
 }
 
-// snapshotOf returns how far the newest snapshot of a node goes.
-func snapshotOf(t *testing.T, m *Node) uint64 {
+// snapshotIndex returns the index of a node's newest snapshot.
+func snapshotIndex(t *testing.T, m *Node) uint64 {
 	t.Helper()
 	index, err := m.NewestSnapshot()
 	require.NoError(t, err)
 	return index
 }
 
-func TestSnapshotFollowsTheReplay(t *testing.T) {
+func TestSnapshotIsTakenWhenReplayTimeExceedsLimit(t *testing.T) {
 	Replay(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		l.Do(transport.Caller{}, Put("k", "v"))
 		l.Applied(replica.ReplayLimit)
 		<-time.After(time.Minute)
-		require.Zero(t, snapshotOf(t, l), "a replay takes no longer than it may")
+		require.Zero(t, snapshotIndex(t, l), "the replay time is within the limit")
 		l.Applied(1)
 		<-time.After(time.Minute)
-		first := snapshotOf(t, l)
+		first := snapshotIndex(t, l)
 		require.NotZero(t, first)
 		require.Zero(t, l.Stats().Replay)
 		require.Equal(t, time.Second, l.Stats().SnapshotTook)
@@ -66,45 +66,46 @@ func TestSnapshotFollowsTheReplay(t *testing.T) {
 		l.Do(transport.Caller{}, Put("k", "w"))
 		l.Applied(replica.ReplaySnapshots * l.Stats().SnapshotTook)
 		<-time.After(time.Minute)
-		require.Equal(t, first, snapshotOf(t, l), "a replay doesn't take longer than so many snapshots")
+		require.Equal(t, first, snapshotIndex(t, l), "the replay time does not exceed that of ReplaySnapshots snapshots")
 		l.Applied(1)
 		<-time.After(time.Minute)
-		require.Greater(t, snapshotOf(t, l), first)
+		require.Greater(t, snapshotIndex(t, l), first)
 	})
 }
 
-func TestSnapshotBeforeTheEnd(t *testing.T) {
+func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
 	for name, x := range map[string]struct {
-		replay, patience time.Duration
-		want             bool
+		replay, timeout time.Duration
+		want            bool
 	}{
-		"little came since": {replica.ReplayAtStop, time.Minute, false},
-		"much came since":   {replica.ReplayAtStop + 1, time.Minute, true},
-		"it takes too long": {replica.ReplayAtStop + 1, 1500 * time.Millisecond, false},
-		"there is no time":  {replica.ReplayAtStop + 1, 0, false},
-		"it takes a while":  {time.Hour, 10 * time.Second, true},
+		"short replay":                     {replica.ReplayAtStop, time.Minute, false},
+		"long replay":                      {replica.ReplayAtStop + 1, time.Minute, true},
+		"snapshot times out":               {replica.ReplayAtStop + 1, 1500 * time.Millisecond, false},
+		"timeout already expired":          {replica.ReplayAtStop + 1, 0, false},
+		"slow snapshot within the timeout": {time.Hour, 10 * time.Second, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			Replay(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
-				for _, key := range []string{"a", "b", "c"} { // a piece each
+				for _, key := range []string{"a", "b", "c"} { // one snapshot write per key
 					require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(key, strings.Repeat(key, 1<<18))).Code)
 				}
 				l.Applied(x.replay)
-				ctx, cancel := context.WithTimeout(t.Context(), x.patience)
+				ctx, cancel := context.WithTimeout(t.Context(), x.timeout)
 				defer cancel()
 				l.SpareReplay(ctx)
-				require.Equal(t, x.want, snapshotOf(t, l) > 0)
+				require.Equal(t, x.want, snapshotIndex(t, l) > 0)
 				c.Restart(l)
-				require.Equal(t, x.want, snapshotOf(t, c.Leader()) > 0, "what was given up isn't completed later")
+				require.Equal(t, x.want, snapshotIndex(t, c.Leader()) > 0, "an aborted snapshot is not completed later")
 				require.Equal(t, strings.Repeat("c", 1<<18), Value(t, l, "c"))
 			})
 		})
 	}
 }
 
-// A snapshot that doesn't fit is tried again, less and less often, and the node serves meanwhile.
-func TestSnapshotThatDoesntFit(t *testing.T) {
+// A snapshot that does not fit on the disk is retried with backoff, and the node keeps serving
+// requests.
+func TestSnapshotOnFullDiskIsRetriedWithBackoff(t *testing.T) {
 	full := &fullStore{}
 	Replay(t, 1, func(m *Node) {
 		m.Tuning.SnapshotEntries = 16
@@ -118,7 +119,7 @@ func TestSnapshotThatDoesntFit(t *testing.T) {
 		failures := l.Stats().SnapshotFailures
 		require.Greater(t, failures, uint64(6))
 		require.Less(t, failures, uint64(15))
-		require.Zero(t, snapshotOf(t, l))
+		require.Zero(t, snapshotIndex(t, l))
 		require.Equal(t, "v", Value(t, l, "0"))
 	})
 }

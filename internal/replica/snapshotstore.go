@@ -15,8 +15,8 @@ import (
 // crcMismatch is the text of the untyped error with which Raft's file store rejects a snapshot.
 const crcMismatch = "CRC mismatch"
 
-// watchedSnapshots stops a node whose snapshot turns out to be corrupt while it runs. Raft would log
-// the error and retry forever, leaving a follower that needs the snapshot unable to catch up.
+// watchedSnapshots stops a node whose snapshot turns out to be corrupt while it runs. Raft would
+// log the error and retry forever, leaving a follower that needs the snapshot unable to catch up.
 type watchedSnapshots struct {
 	raft.SnapshotStore
 	fatal func(error)
@@ -36,7 +36,8 @@ func (s *watchedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 func (s *watchedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	list, err := s.SnapshotStore.List()
 	if _, ok := errors.AsType[*raftguard.DamagedError](err); ok {
-		// Not wrapped: a transient read error also hides a snapshot, so the checks at startup decide.
+		// Not wrapped: a transient read error also hides a snapshot, so the checks at startup
+		// decide.
 		s.stop(fmt.Errorf("%v; restart the node to verify its snapshots", err))
 	}
 	return list, err

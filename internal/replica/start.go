@@ -9,11 +9,13 @@ import (
 	"github.com/kvonce/kvonce/internal/raftguard"
 )
 
-// logCacheSize is how many recent entries, of up to about 1 MiB, are kept in memory for followers and reads.
+// logCacheSize is the number of recent entries cached in memory for replication and reads. Each
+// entry is up to about 1 MiB.
 const logCacheSize = 256
 
-// restoreNewest puts the newest snapshot into the machine, or says why this data folder must not be used. Raft would
-// go on with an older snapshot when the newest can't be read, though the log between them is gone.
+// restoreNewest restores the newest snapshot into the machine, or returns an error that explains
+// why the data directory is unusable. If the newest snapshot is unreadable, Raft would fall back to
+// an older one even though the log entries between them are gone.
 func (r *Replica) restoreNewest(s Stores) error {
 	list, err := s.Snapshots.List()
 	if err != nil {
@@ -68,15 +70,16 @@ func (r *Replica) startRaft() (raft.LogStore, error) {
 	return logs, nil
 }
 
-// guardStores puts the guards round the stores, the cache between them, and the transport beside them.
+// guardStores wraps the log and snapshot stores in their guards and the log cache. It also sets up
+// the guarded transport.
 func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	r.watched = raftguard.NewWatchedLog(r.config.Stores.Logs, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
-	r.watched.Took = func(d time.Duration) { r.synced.Observe(d.Seconds()) }
+	r.watched.Took = func(d time.Duration) { r.syncLatency.Observe(d.Seconds()) }
 	var err error
 	if r.ahead, err = raftguard.NewAhead(r.watched); err != nil {
 		return nil, nil, fmt.Errorf("log: %w", err)
 	}
-	r.machine.stored = r.ahead.Wait
+	r.machine.waitStored = r.ahead.Wait
 	cache, err := raft.NewLogCache(logCacheSize, hookedLog{r.ahead, r.config.Directories, r.config.PrepareLevel})
 	if err != nil {
 		return nil, nil, err
@@ -100,7 +103,7 @@ func (r *Replica) guardTransport() {
 		inner = r.sender
 	}
 	r.reconnect = newReconnectTransport(inner)
-	r.transport = raftguard.NewTransport(&candidacy{r.reconnect, r.mayStand}, r.config.ID)
+	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.mayCampaign}, r.config.ID)
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.digestCheck.mayInstall)
 	r.transport.SetConfirmed(func(id raft.ServerID, index uint64) { r.config.Confirmed.Note(string(id), index) })
@@ -109,7 +112,8 @@ func (r *Replica) guardTransport() {
 	}
 }
 
-// guardVotes watches the store of terms and votes like that of the log, and keeps a vote in one piece.
+// guardVotes wraps the stable store so that stalled or failed writes are fatal and votes are
+// written atomically.
 func (r *Replica) guardVotes() raft.StableStore {
 	watched := raftguard.NewWatchedStable(r.config.Stores.Stable, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
 	return raftguard.NewVoteStore(r.ahead.Terms(watched))
@@ -122,7 +126,7 @@ func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
 	conf.LeaderLeaseTimeout = c.Tuning.LeaderLeaseTimeout
 	conf.CommitTimeout = 10 * time.Millisecond
 	conf.TrailingLogs = c.Tuning.TrailingEntries
-	conf.SnapshotInterval = math.MaxInt64 / 2 // never: snapshotWhenDue takes them
+	conf.SnapshotInterval = math.MaxInt64 / 2 // disabled: snapshotWhenDue takes the snapshots
 	conf.NotifyCh = notify.Chan()
 	conf.Logger = RaftLogger(c.Log)
 	return raftguard.Config(conf)

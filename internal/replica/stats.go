@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/internal/watch"
 )
 
-// Stats are the numbers of a replica at one moment.
+// Stats is a point-in-time copy of a replica's counters and gauges.
 type Stats struct {
 	Leader                                     bool
 	Term, CommitIndex, AppliedIndex            uint64
@@ -23,22 +23,24 @@ type Stats struct {
 	ClockAhead                                 time.Duration
 	// DigestsCompared is the result of LastDigestComparison.
 	DigestsCompared time.Time
-	// LeaderChanges counts how often this node learned who leads, after it knew of nobody or of another one.
+	// LeaderChanges counts how often this node learned of a new leader, including the first.
 	LeaderChanges uint64
-	// SnapshotAt is when this process last took, received or restored a snapshot, zero for never, and SnapshotTook how long that was.
+	// SnapshotAt is when this process last took, received or restored a snapshot, or zero if it
+	// never has. SnapshotTook is how long that took.
 	SnapshotAt   time.Time
 	SnapshotTook time.Duration
-	// SnapshotFailures counts snapshots that this process couldn't write.
+	// SnapshotFailures counts the snapshots that this process failed to write.
 	SnapshotFailures uint64
-	// Snapshot is the newest one.
+	// Snapshot describes the newest snapshot.
 	Snapshot Snapshot
-	// Replay is how long a start would take to apply what came after the newest snapshot.
+	// Replay is the estimated time that a restart needs to apply the entries after the newest
+	// snapshot.
 	Replay  time.Duration
 	Archive ArchiveStats
 	Watches watch.Stats
 }
 
-// Stats returns the numbers of the replica.
+// Stats returns the replica's current statistics.
 func (r *Replica) Stats() Stats {
 	at, took, snapshot := r.machine.replay.newest()
 	return Stats{
@@ -52,14 +54,15 @@ func (r *Replica) Stats() Stats {
 		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()),
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
 		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(),
-		Replay: r.machine.replay.cost(), LeaderChanges: r.leaders.Load(), DigestsCompared: r.LastDigestComparison(),
+		Replay: r.machine.replay.cost(), LeaderChanges: r.leaderChanges.Load(), DigestsCompared: r.LastDigestComparison(),
 	}
 }
 
-// LogOnDisk returns the first and last entry of the log, 0 when it is empty.
+// LogOnDisk returns the first and last index of the log on disk, or zeros if it is empty.
 func (r *Replica) LogOnDisk() (first, last uint64, err error) { return raftguard.Bounds(r.watched) }
 
-// NewestSnapshot returns the last entry that the newest snapshot on disk contains, 0 when there is none.
+// NewestSnapshot returns the last index included in the newest snapshot on disk, or 0 if there is
+// none.
 func (r *Replica) NewestSnapshot() (uint64, error) {
 	list, err := r.config.Stores.Snapshots.List()
 	if err != nil || len(list) == 0 {
@@ -68,7 +71,7 @@ func (r *Replica) NewestSnapshot() (uint64, error) {
 	return list[0].Index, nil
 }
 
-// Role returns what raft calls this node's part: leader, candidate or follower.
+// Role returns this node's Raft role: "leader", "candidate" or "follower".
 func (r *Replica) Role() string {
 	switch r.raft.State() {
 	case raft.Leader:

@@ -11,9 +11,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Both others have the entry long before the leader has written it. Until then nobody is told of it: neither the caller, nor who
-// reads from a follower.
-func TestG1AnswersWaitForTheLeadersDisk(t *testing.T) {
+// Both followers store the entry long before the leader does. Until the leader has it on disk,
+// neither the writer nor a client reading from a follower may see it.
+func TestG1WriteIsNotVisibleUntilOnLeadersDisk(t *testing.T) {
 	const slow = 2 * time.Second
 	Replay(t, 3, func(m *Node) {
 		if m.ID == "n1" {
@@ -21,7 +21,7 @@ func TestG1AnswersWaitForTheLeadersDisk(t *testing.T) {
 		}
 	}, func(t *testing.T, c *Cluster) {
 		n1 := c.Nodes[0]
-		require.Eventually(t, func() bool { // it lags most of the time, and may not lead then
+		require.Eventually(t, func() bool { // transfers fail while n1 lags, which is most of the time
 			l := c.Leader()
 			if l != n1 {
 				_ = l.TransferTo(t.Context(), n1.ID)
@@ -30,17 +30,17 @@ func TestG1AnswersWaitForTheLeadersDisk(t *testing.T) {
 		}, time.Hour, time.Second)
 		c.Settled(transport.Caller{}, Put("before", "v"))
 		start := time.Now()
-		answer := make(chan time.Duration, 1)
+		latency := make(chan time.Duration, 1)
 		go func() {
 			require.Equal(t, kvoncev1.Code_OK, n1.Do(transport.Caller{}, Put("k", "v")).Code)
-			answer <- time.Since(start)
+			latency <- time.Since(start)
 		}()
 		<-time.After(slow / 2)
 		for _, m := range c.Nodes {
 			_, found := m.View().Read([]byte("k"))
 			require.False(t, found, m.ID)
 		}
-		require.GreaterOrEqual(t, <-answer, slow)
+		require.GreaterOrEqual(t, <-latency, slow)
 		for _, m := range c.Others(n1) {
 			c.Applied(m, n1)
 		}

@@ -9,8 +9,9 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
 )
 
-// traced makes a span of a log entry that has traced requests, with a link to each, until the function that it returns is called.
-func (p *proposer) traced(batch []Proposal) (end func()) {
+// startSpan starts a span for a log entry, linked to each traced request in the batch, and returns
+// a function that ends it. It does nothing if no request is traced.
+func (p *proposer) startSpan(batch []Proposal) (end func()) {
 	var links []trace.Link
 	for i := range batch {
 		if p.tracer != nil && len(batch[i].Trace) > 0 {

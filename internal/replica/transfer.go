@@ -10,15 +10,17 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Leadership goes only to a node that has all committed entries within caughtUpTimeout.
+// Leadership is transferred only to a node that has all committed entries, or gets them within
+// caughtUpTimeout.
 const (
-	caughtUpTimeout = time.Second
-	caughtUpCheck   = 5 * time.Millisecond
+	caughtUpTimeout      = time.Second
+	caughtUpPollInterval = 5 * time.Millisecond
 )
 
 var errBehind = errors.New("it has not caught up with the commit index")
 
-// HandOver gives leadership to another voter, if this node leads and one can take it.
+// HandOver transfers leadership to the most suitable other voter. It does nothing if this node is
+// not the leader.
 func (r *Replica) HandOver(ctx context.Context) error {
 	if r.raft.State() != raft.Leader {
 		return nil
@@ -30,13 +32,14 @@ func (r *Replica) HandOver(ctx context.Context) error {
 	return r.transfer.To(ctx, target.ID, target.Address)
 }
 
-// bestVoter returns the other voter whose clock most agree with, and among equals the one that was heard of last.
+// bestVoter returns the other voter whose clock agrees with the most voters. Ties go to the one
+// that responded most recently.
 func (r *Replica) bestVoter(c clocks) (best raft.Server, ok bool) {
 	var newest time.Time
 	most := 0
 	for _, s := range r.Members().Servers {
-		at, heard := r.transport.LastAck(s.ID)
-		if s.ID == r.config.ID || s.Suffrage != raft.Voter || !heard {
+		at, acked := r.transport.LastAck(s.ID)
+		if s.ID == r.config.ID || s.Suffrage != raft.Voter || !acked {
 			continue
 		}
 		if n := c.agreeing(s.ID); n > most || n == most && at.After(newest) {
@@ -46,8 +49,9 @@ func (r *Replica) bestVoter(c clocks) (best raft.Server, ok bool) {
 	return best, ok
 }
 
-// probeServer tells whether leadership can be handed to a node: it answers, and has what is committed. Raft refuses all writes while
-// it sends the rest, which may take long.
+// probeServer checks that a node can take over leadership: it must respond and have all committed
+// entries. Raft rejects all writes while it sends missing entries to the target, which may take a
+// long time.
 func (r *Replica) probeServer(ctx context.Context, s raft.Server) error {
 	if err := r.config.Peers.Probe(ctx, string(s.ID)); err != nil {
 		return err
@@ -56,7 +60,7 @@ func (r *Replica) probeServer(ctx context.Context, s raft.Server) error {
 	defer cancel()
 	for want := r.raft.CommitIndex(); r.config.Confirmed.Of(string(s.ID)) < want; {
 		select {
-		case <-time.After(caughtUpCheck):
+		case <-time.After(caughtUpPollInterval):
 		case <-ctx.Done():
 			return errBehind
 		}
@@ -64,8 +68,9 @@ func (r *Replica) probeServer(ctx context.Context, s raft.Server) error {
 	return nil
 }
 
-// TransferTo hands leadership to another voter, or to the one that is most up to date for an empty id. This node must lead. Its error is
-// raftguard.ErrTransferOpen when nobody knows what became of it.
+// TransferTo transfers leadership to the voter with the given ID, or to the most suitable voter if
+// id is empty. This node must be the leader. The error wraps raftguard.ErrTransferOpen if the
+// outcome is unknown.
 func (r *Replica) TransferTo(ctx context.Context, id string) error {
 	if id == "" {
 		return r.HandOver(ctx)
@@ -77,8 +82,8 @@ func (r *Replica) TransferTo(ctx context.Context, id string) error {
 	return r.transfer.To(ctx, s.ID, s.Address)
 }
 
-// NextLeader returns who leads after a transfer. The node that handed over hears of it a moment later, or, within the time of
-// an election, not at all: then it is nil.
+// NextLeader waits for this node to learn of the new leader after a transfer, and returns that
+// leader. It returns nil if that does not happen within the election timeout.
 func (r *Replica) NextLeader(ctx context.Context) *kvoncev1.Leader {
 	ctx, cancel := context.WithTimeout(ctx, r.config.Tuning.ElectionTimeout)
 	defer cancel()
@@ -94,7 +99,8 @@ func (r *Replica) NextLeader(ctx context.Context) *kvoncev1.Leader {
 	}
 }
 
-// Elect tells another voter to stand for election at once, not only after its heartbeat timeout. Whoever leads loses the lead.
+// Elect makes another voter start an election immediately, without waiting for its heartbeat
+// timeout. This deposes the current leader.
 func (r *Replica) Elect(id string) error {
 	s, ok := r.memberByID(id)
 	if !ok || s.Suffrage != raft.Voter {

@@ -7,31 +7,36 @@ import (
 	"github.com/kvonce/kvonce/internal/archive"
 )
 
-// Tuning holds what an operator may adjust on a single node without changing what the cluster decides.
+// Tuning holds the per-node settings that an operator may adjust. They do not affect replicated
+// state.
 type Tuning struct {
-	// HeartbeatTimeout is how long a follower waits for the leader before it stands for election: 200 ms to 10 s.
+	// HeartbeatTimeout is how long a follower waits for the leader before it starts an election:
+	// 200 ms to 10 s.
 	HeartbeatTimeout time.Duration
 	// ElectionTimeout is how long a candidate waits for votes: HeartbeatTimeout to 10 s.
 	ElectionTimeout time.Duration
-	// LeaderLeaseTimeout is how long a leader goes on without hearing from a quorum: up to HeartbeatTimeout.
+	// LeaderLeaseTimeout is how long a leader may go without hearing from a quorum before it steps
+	// down: at most HeartbeatTimeout.
 	LeaderLeaseTimeout time.Duration
-	// BatchRequests and BatchBytes bound one log entry.
+	// BatchRequests and BatchBytes limit the number of requests and the bytes in one log entry.
 	BatchRequests, BatchBytes int
-	// SnapshotEntries and SnapshotBytes are how many entries, and how many bytes of log, after a snapshot the next one is taken at the
-	// latest. At least 16, and 1 MiB.
+	// SnapshotEntries and SnapshotBytes trigger a snapshot once the log has grown by that many
+	// entries or bytes. The minimums are 16 entries and 1 MiB.
 	SnapshotEntries, SnapshotBytes uint64
-	// TrailingEntries is how many entries are kept behind a snapshot for followers that lag; may be 0.
+	// TrailingEntries is how many entries stay in the log after compaction, for lagging followers;
+	// may be 0.
 	TrailingEntries uint64
 	// ArchiveRecords is how many finished messages are archived at a time: 1 to 100,000.
 	ArchiveRecords uint64
 	// WatchHistoryBytes bounds the memory for recent key changes: 64 KiB to 1 GiB.
 	WatchHistoryBytes int
-	// DiskStallTimeout is how long one write to the log, or access to the archive, may take before
-	// the process gives up: 1 s to 10 min.
+	// DiskStallTimeout is how long a log write or an archive access may take before the process
+	// exits: 1 s to 10 min.
 	DiskStallTimeout time.Duration
 }
 
-// DefaultTuning returns the values that suit a local network and a disk that syncs in milliseconds.
+// DefaultTuning returns values suited to a local network and a disk with an fsync latency of a few
+// milliseconds.
 func DefaultTuning() Tuning {
 	return Tuning{
 		HeartbeatTimeout: 500 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
@@ -42,13 +47,14 @@ func DefaultTuning() Tuning {
 	}
 }
 
-// Ranges of the tuning values.
+// Limits for HeartbeatTimeout. maxHeartbeat also limits ElectionTimeout.
 const (
 	minHeartbeat = 200 * time.Millisecond
 	maxHeartbeat = 10 * time.Second
 )
 
-// Validate says which value is out of range, by the name of its flag.
+// Validate returns an error if a value is out of range. The error names the value's command-line
+// flag.
 func (t *Tuning) Validate() error {
 	for _, r := range []struct {
 		name          string

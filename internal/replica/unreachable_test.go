@@ -12,29 +12,30 @@ import (
 	"github.com/kvonce/kvonce/internal/raftguard"
 )
 
-// away is a transport to a node that doesn't answer.
-type away struct{ raftguard.Inner }
+// unreachableTransport is a transport on which every AppendEntries call fails.
+type unreachableTransport struct{ raftguard.Inner }
 
-var errAway = errors.New("nobody there")
+var errUnreachable = errors.New("nobody there")
 
-func (away) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
-	return errAway
+func (unreachableTransport) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
+	return errUnreachable
 }
 
-// Raft sends no heartbeats any more to a node that was removed, nor when it doesn't lead.
-func TestNobodyWaitsForANodeThatWasRemoved(t *testing.T) {
+// Raft stops sending heartbeats to a removed node, or when it loses leadership, so a sender must
+// not keep waiting for one.
+func TestSenderStopsWaitingForRemovedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var member atomic.Bool
 		member.Store(true)
-		c := newReconnectTransport(away{})
+		c := newReconnectTransport(unreachableTransport{})
 		leads := func(raft.ServerID, uint64) bool { return member.Load() }
-		c.leads.Store(&leads)
+		c.leadsMember.Store(&leads)
 		failed := make(chan error)
 		go func() {
 			failed <- c.AppendEntries("n2", "", &raft.AppendEntriesRequest{PrevLogEntry: 1}, &raft.AppendEntriesResponse{})
 		}()
 		synctest.Wait()
 		member.Store(false)
-		require.ErrorIs(t, <-failed, errAway)
+		require.ErrorIs(t, <-failed, errUnreachable)
 	})
 }

@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	// contactInterval is how often a node with watchers proves that its state is current.
+	// contactInterval is how often a node with watchers confirms that its state is current.
 	contactInterval = 500 * time.Millisecond
-	// contactTimeout is how long that may fail. It outlasts an ordinary election.
+	// contactTimeout is how long that check may keep failing before watchers are interrupted. It is
+	// longer than a normal election.
 	contactTimeout = 2 * time.Second
 )
 
 // Watches returns the hub that has this node's recent key changes.
 func (r *Replica) Watches() *watch.Hub { return r.machine.watches }
 
-// guardWatchers interrupts the watchers of a node that cannot keep up with a leader. They would
-// otherwise take its silence for an absence of changes.
+// guardWatchers interrupts the watchers of a node that cannot keep up with a leader. Otherwise they
+// would mistake the lack of events for a lack of changes.
 func (r *Replica) guardWatchers(ctx context.Context) {
 	defer r.Watches().Interrupt(ErrShuttingDown)
 	current := time.Now()

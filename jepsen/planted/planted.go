@@ -5,7 +5,7 @@
 // Each following section patches one source file, in diff format without line numbers:
 //
 //	breaks: Raft blocks while a leadership change is delivered
-//	caught by: TestNotifyFolds in internal/raftguard
+//	caught by: TestNotifyCoalescesLeadershipChanges in internal/raftguard
 //
 //	-- internal/raftguard/notify.go --
 //	 		case leader := <-n.ch:

@@ -12,21 +12,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// answersIn returns a request that takes so long.
-func answersIn(d time.Duration) func(context.Context, int64) error {
+// respondsAfter returns a request that succeeds after d.
+func respondsAfter(d time.Duration) func(context.Context, int64) error {
 	return func(context.Context, int64) error { time.Sleep(d); return nil }
 }
 
 func TestLoadKeepsItsRequestsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		done, err := load{inFlight: 10, duration: time.Second}.run(t.Context(), answersIn(2*time.Millisecond))
+		done, err := load{inFlight: 10, duration: time.Second}.run(t.Context(), respondsAfter(2*time.Millisecond))
 		require.NoError(t, err)
 		require.Equal(t, 5000.0, done.rate())
 		require.Equal(t, 2*time.Millisecond, done.percentile(0.99))
 	})
 }
 
-func TestLoadEndsWithItsLastRequest(t *testing.T) {
+func TestLoadStopsAtRequestLimit(t *testing.T) {
 	var sum atomic.Int64
 	done, err := load{inFlight: 7, duration: time.Minute, requests: 100}.run(t.Context(), func(_ context.Context, i int64) error {
 		sum.Add(i)
@@ -34,11 +34,12 @@ func TestLoadEndsWithItsLastRequest(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.Len(t, done.latencies, 100)
-	require.EqualValues(t, 100*101/2, sum.Load(), "each number once")
+	require.EqualValues(t, 100*101/2, sum.Load(), "each request number must be used once")
 }
 
-// What fails is sent again, which counts against its system; what fails for ever ends the load.
-func TestLoadInsists(t *testing.T) {
+// A failed request is retried, and the retries count toward its latency. A request that never
+// succeeds fails the load.
+func TestLoadRetriesFailedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broken := errors.New("broken")
 		begin := time.Now()
@@ -73,7 +74,7 @@ func TestLongestGapIncludesRetries(t *testing.T) {
 	})
 }
 
-func TestWithinIsARankOfTheSortedTimes(t *testing.T) {
+func TestPercentileUsesNearestRank(t *testing.T) {
 	o := outcome{}
 	for i := range 200 {
 		o.latencies = append(o.latencies, time.Duration(i+1))
@@ -82,11 +83,11 @@ func TestWithinIsARankOfTheSortedTimes(t *testing.T) {
 	require.Equal(t, time.Duration(200), o.percentile(1))
 }
 
-// A request that hangs since the leader died, or fails, keeps no later one from being the first that succeeds.
-func TestFirstAnswerIsOfAnyRequest(t *testing.T) {
+// A request that fails, or that hangs because the leader died, must not delay later requests.
+func TestWaitForSuccessIsNotBlockedByHangingRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		require.NoError(t, firstAnswer(t.Context(), func(ctx context.Context, i int64) error {
+		require.NoError(t, waitForSuccess(t.Context(), func(ctx context.Context, i int64) error {
 			switch {
 			case i == 0:
 				<-ctx.Done()
@@ -97,12 +98,12 @@ func TestFirstAnswerIsOfAnyRequest(t *testing.T) {
 			return nil
 		}))
 		require.Equal(t, time.Second, time.Since(begin))
-		err := firstAnswer(t.Context(), func(context.Context, int64) error { return errors.New("no leader") })
+		err := waitForSuccess(t.Context(), func(context.Context, int64) error { return errors.New("no leader") })
 		require.ErrorContains(t, err, "no write succeeds")
 	})
 }
 
-func TestRatiosAreOfTheSameRound(t *testing.T) {
+func TestRatiosCompareValuesFromTheSameRound(t *testing.T) {
 	var r results
 	for _, round := range [][2]float64{{10, 5}, {300, 100}, {4, 4}} {
 		r.add("writes", "ops/s", 0, round[0])
@@ -116,10 +117,10 @@ func TestRatiosAreOfTheSameRound(t *testing.T) {
 		"etcd": {"median": 5, "least": 4, "most": 100}, "ratio": {"median": 2, "least": 1, "most": 3}}]`, json.String())
 }
 
-func TestRatioMatchesTheColumns(t *testing.T) {
+func TestRatioIsQuotientOfMedians(t *testing.T) {
 	r := results{{name: "writes", unit: "ops/s", values: [2][]float64{{10, 20, 30}, {10, 40, 5}}}}
 	require.Equal(t, spread{Median: 2, Least: 0.5, Most: 6}, r.lines()[0].Ratio)
-	require.Equal(t, "0.00042", short(0.000423))
+	require.Equal(t, "0.00042", formatNumber(0.000423))
 }
 
 func TestChartHasProportionalBarsWithUnits(t *testing.T) {

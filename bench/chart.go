@@ -59,7 +59,7 @@ func drawPair(b *strings.Builder, y int, label string, l line) {
 	bar := func(y int, system, color string, value float64) {
 		width := longestBar * value / max(l.Kvonce.Median, l.Etcd.Median)
 		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%.1f" height="%d" fill="%s"/>`, barsLeft, y, width, barHeight, color)
-		fmt.Fprintf(b, `<text x="%.1f" y="%d">%s %s %s</text>`+"\n", barsLeft+width+6, y+14, system, short(value), l.Unit)
+		fmt.Fprintf(b, `<text x="%.1f" y="%d">%s %s %s</text>`+"\n", barsLeft+width+6, y+14, system, formatNumber(value), l.Unit)
 	}
 	bar(y, "kvonce", "#2f7d5b", l.Kvonce.Median)
 	bar(y+barHeight+2, "etcd", "#9aa5b1", l.Etcd.Median)

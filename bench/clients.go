@@ -24,7 +24,7 @@ func separateClients(duration time.Duration) step {
 				return err
 			}
 			defer s.close()
-			if err := firstAnswer(ctx, put(s)); err != nil { // connect and register before measuring
+			if err := waitForSuccess(ctx, put(s)); err != nil { // connect and register before measuring
 				return err
 			}
 			stores = append(stores, s)

@@ -18,40 +18,44 @@ import (
 
 const (
 	nodes = 3
-	// clients is over how many clients the requests of a load are spread.
+	// clients is the number of clients over which a load's requests are spread.
 	clients = 4
 )
 
-// system is one of those that are compared.
+// system describes how to build, start and access one of the two compared stores.
 type system struct {
 	name string
-	// module is the folder of the Go module, beside this one, in which source is built.
+	// source is the server's main package. module is the directory of the Go module in which it is
+	// built, relative to the bench directory.
 	module, source string
-	// flags returns those of a node whose number is given, from 0. All others are at their defaults.
+	// flags returns the command-line flags of a node; nodes are numbered from 0. All other flags
+	// keep their defaults.
 	flags func(node int, dir string, port func(node, service int) string, e *encryption) []string
 	open  func(endpoints []string, e *encryption) (store, error)
-	// httpPut builds a write for the HTTP API, which is on the port with the number httpService.
+	// httpPut builds a write request for the HTTP API, which listens on port(node, httpService).
 	httpPut     func(ctx context.Context, nodeURL, key string) (*http.Request, error)
 	httpService int
-	// retriesWrites reports that a write in flight survives a failover without the caller's help.
+	// retriesWrites is whether the client library retries a write that is in flight during a
+	// failover.
 	retriesWrites bool
 }
 
-// store is a cluster as a client of its official library shows it.
+// store accesses a cluster through its official client library.
 type store interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) error             // linearizable
-	putMany(ctx context.Context, first, count int64) error // in one transaction, under keys with a common prefix
-	deleteMany(ctx context.Context) error                  // all that putMany has written, at once
-	leads(ctx context.Context, endpoint string) (bool, error)
-	serves(ctx context.Context, endpoint string) error // an error unless the node there answers callers
-	// watch reports that it has started, and then the size of each batch of events, until ctx ends.
+	putMany(ctx context.Context, first, count int64) error // writes keys with a common prefix in one transaction
+	deleteMany(ctx context.Context) error                  // deletes all keys from putMany in one request
+	isLeader(ctx context.Context, endpoint string) (bool, error)
+	checkReady(ctx context.Context, endpoint string) error // returns an error unless the node is ready
+	// watch calls started once the watch is established, and then calls received with the size of
+	// each batch of events, until ctx is done.
 	watch(ctx context.Context, prefix string, started func(), received func(events int)) error
 	locker() (locker, error)
 	close()
 }
 
-// cluster is three processes and their clients.
+// cluster is three server processes and their clients.
 type cluster struct {
 	system
 	dir       string
@@ -61,7 +65,8 @@ type cluster struct {
 	clients   []store
 }
 
-// start starts the nodes. The cluster must be ended also when it fails.
+// start starts the nodes and opens the clients. The caller must close the cluster even if start
+// fails.
 func start(s system, binary string, firstPort int, e *encryption) (*cluster, error) {
 	port := func(node, service int) string { return freeport.Address(firstPort + node*10 + service) }
 	c := &cluster{system: s, dir: binary + "-data", port: port}
@@ -86,11 +91,11 @@ func start(s system, binary string, firstPort int, e *encryption) (*cluster, err
 	return c, nil
 }
 
-// ready waits until writes succeed through every client.
-func (c *cluster) ready(ctx context.Context) error {
+// waitReady waits until a write has succeeded through every client.
+func (c *cluster) waitReady(ctx context.Context) error {
 	for i := range c.clients {
-		if err := firstAnswer(ctx, func(ctx context.Context, _ int64) error { return c.put(ctx, int64(i)) }); err != nil {
-			log, _ := os.ReadFile(c.nodes[0].log) // it is there to be shown, if it is there
+		if err := waitForSuccess(ctx, func(ctx context.Context, _ int64) error { return c.put(ctx, int64(i)) }); err != nil {
+			log, _ := os.ReadFile(c.nodes[0].log) // best effort: only for the error message
 			return fmt.Errorf("%w; the log of a node ends with\n%s", err, log[max(0, len(log)-2000):])
 		}
 	}
@@ -105,13 +110,13 @@ func (c *cluster) get(ctx context.Context, i int64) error {
 	return c.clients[i%clients].get(ctx, key(i))
 }
 
-// leader waits until a node says that it leads.
+// leader waits until a node reports that it is the leader, and returns that node.
 func (c *cluster) leader(ctx context.Context) (*node, error) {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	for {
 		for i, endpoint := range c.endpoints {
-			if leads, err := c.clients[0].leads(ctx, endpoint); err == nil && leads {
+			if leads, err := c.clients[0].isLeader(ctx, endpoint); err == nil && leads {
 				return c.nodes[i], nil
 			}
 		}
@@ -123,7 +128,7 @@ func (c *cluster) leader(ctx context.Context) (*node, error) {
 	}
 }
 
-// memory returns how many bytes a node has in memory, on average.
+// memory returns the average resident set size of the nodes, in bytes.
 func (c *cluster) memory(ctx context.Context) (float64, error) {
 	sum := 0.0
 	for _, n := range c.nodes {
@@ -140,8 +145,8 @@ func (c *cluster) memory(ctx context.Context) (float64, error) {
 	return sum / nodes, nil
 }
 
-// end closes the clients, ends the processes and removes their data.
-func (c *cluster) end() error {
+// close closes the clients, kills the nodes and removes their data.
+func (c *cluster) close() error {
 	for _, k := range c.clients {
 		k.close()
 	}
@@ -152,7 +157,7 @@ func (c *cluster) end() error {
 	return errors.Join(err, os.RemoveAll(c.dir))
 }
 
-// node is one process.
+// node is one server process.
 type node struct {
 	cmd   *exec.Cmd
 	flags []string
@@ -166,22 +171,22 @@ func startNode(binary string, flags []string, log string) (*node, error) {
 	}
 	cmd := exec.Command(binary, flags...)
 	cmd.Stdout, cmd.Stderr = f, f
-	cmd.Env = []string{} // nothing there changes a default
+	cmd.Env = []string{} // no environment variable may change a default
 	return &node{cmd: cmd, flags: flags, log: log}, errors.Join(cmd.Start(), f.Close())
 }
 
-// again starts a node that has ended on its data.
-func (n *node) again() (*node, error) { return startNode(n.cmd.Path, n.flags, n.log) }
+// restart starts a new process on the data directory of a node that has exited.
+func (n *node) restart() (*node, error) { return startNode(n.cmd.Path, n.flags, n.log) }
 
-func (n *node) kill() error { return n.end(syscall.SIGKILL) }
+func (n *node) kill() error { return n.stop(syscall.SIGKILL) }
 
-// end returns when the process is gone. Another time it does nothing.
-func (n *node) end(signal syscall.Signal) error {
+// stop sends the signal and waits for the process to exit. Later calls do nothing.
+func (n *node) stop(signal syscall.Signal) error {
 	if n.cmd.ProcessState != nil {
 		return nil
 	}
 	err := n.cmd.Process.Signal(signal)
-	_ = n.cmd.Wait() // it says how the process ended
+	_ = n.cmd.Wait() // the error only reports the exit status
 	if errors.Is(err, os.ErrProcessDone) {
 		return nil
 	}

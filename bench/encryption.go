@@ -8,10 +8,11 @@ import (
 	"github.com/kvonce/kvonce/internal/secure"
 )
 
-// encryption is what both systems encrypt with: TLS for clients, and TLS with certificates on both sides between nodes. Nil is plain text.
+// encryption holds the TLS configuration for both systems: TLS for clients, and mutual TLS between
+// nodes. A nil *encryption means plaintext.
 type encryption struct {
-	certificate, key, authority string
-	client                      *tls.Config
+	certificate, key, ca string
+	client               *tls.Config
 }
 
 func newEncryption(dir string) (*encryption, error) {
@@ -21,7 +22,7 @@ func newEncryption(dir string) (*encryption, error) {
 	if err := certs.Issue(dir, "node", certs.Node, []string{"127.0.0.1"}); err != nil {
 		return nil, err
 	}
-	authority := filepath.Join(dir, certs.AuthorityCertificate)
-	client, err := secure.Caller(secure.Files{Authority: authority})
-	return &encryption{filepath.Join(dir, "node.crt"), filepath.Join(dir, "node.key"), authority, client}, err
+	ca := filepath.Join(dir, certs.AuthorityCertificate)
+	client, err := secure.Caller(secure.Files{Authority: ca})
+	return &encryption{filepath.Join(dir, "node.crt"), filepath.Join(dir, "node.key"), ca, client}, err
 }

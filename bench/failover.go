@@ -13,7 +13,8 @@ const (
 	settleTime = time.Second
 	// gapMargin is how long the writer runs before the kill, and after writes have resumed.
 	gapMargin = 200 * time.Millisecond
-	// attemptTimeout makes a client that never retries by itself, such as etcd's, notice a new leader.
+	// attemptTimeout limits each write of a client that never retries automatically, such as
+	// etcd's, so that the client finds the new leader.
 	attemptTimeout = 100 * time.Millisecond
 )
 
@@ -25,7 +26,7 @@ func failovers(name string, kills int, writer func(*cluster) requestFunc) step {
 		write := writer(c)
 		for i := range kills {
 			if i%10 == 0 {
-				say("%s: %s, leader kill %d of %d", c.name, name, i+1, kills)
+				logf("%s: %s, leader kill %d of %d", c.name, name, i+1, kills)
 			}
 			gap, err := c.writeGap(ctx, write)
 			if err != nil {
@@ -60,12 +61,13 @@ func (c *cluster) writeGap(ctx context.Context, write requestFunc) (time.Duratio
 	return gap, err
 }
 
-// longestGap writes until gapMargin after the first write that was sent after the kill has succeeded.
+// longestGap sends writes one at a time and returns the longest latency, including retries. It
+// stops gapMargin after the first success of a write that was sent after the kill.
 func longestGap(ctx context.Context, write requestFunc, killed func() bool) (longest time.Duration, err error) {
 	var resumed time.Time
 	for i := int64(0); resumed.IsZero() || time.Since(resumed) < gapMargin; i++ {
 		afterKill, sent := killed(), time.Now()
-		if err := insist(ctx, i, write); err != nil {
+		if err := retry(ctx, i, write); err != nil {
 			return 0, err
 		}
 		longest = max(longest, time.Since(sent))
@@ -96,8 +98,9 @@ func httpWriter(c *cluster) requestFunc {
 	})
 }
 
-// bounded keeps a write that the dead leader has lost from counting against a system that would
-// report the loss only after seconds.
+// bounded applies attemptTimeout to each write, unless the client retries automatically. Otherwise
+// a write that was lost with the leader would fail only after seconds, and inflate the failover
+// time.
 func (c *cluster) bounded(write requestFunc) requestFunc {
 	if c.retriesWrites {
 		return write

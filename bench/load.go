@@ -13,17 +13,18 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// again is how long it takes until a request is sent again.
-const again = 5 * time.Millisecond
+// retryDelay is the delay before a request is retried.
+const retryDelay = 5 * time.Millisecond
 
-// load is a number of requests that are always in flight, for a time or until so many were made.
+// load keeps a fixed number of requests in flight, until duration has passed or the given number of
+// requests has been sent.
 type load struct {
 	inFlight int
 	duration time.Duration
-	requests int64 // 0 is any number
+	requests int64 // 0 means no limit
 }
 
-// outcome is how long each request took, in order, and all together.
+// outcome holds the sorted request latencies and the total duration of a load.
 type outcome struct {
 	latencies []time.Duration
 	elapsed   time.Duration
@@ -51,7 +52,7 @@ func (l load) runPerWorker(ctx context.Context, requestOf func(worker int) reque
 		group.Go(func() error {
 			for i := next.Add(1); i <= limit && time.Since(begin) < l.duration; i = next.Add(1) {
 				sent := time.Now()
-				if err := insist(ctx, i, request); err != nil {
+				if err := retry(ctx, i, request); err != nil {
 					return err
 				}
 				took[worker] = append(took[worker], time.Since(sent))
@@ -65,8 +66,9 @@ func (l load) runPerWorker(ctx context.Context, requestOf func(worker int) reque
 	return done, err
 }
 
-// insist sends a request until it succeeds, as the client of kvonce does by itself: its time counts from the first attempt.
-func insist(ctx context.Context, i int64, request func(ctx context.Context, i int64) error) error {
+// retry sends a request until it succeeds, as the kvonce client does automatically. The measured
+// latency therefore counts from the first attempt.
+func retry(ctx context.Context, i int64, request func(ctx context.Context, i int64) error) error {
 	for {
 		err := request(ctx, i)
 		if err == nil {
@@ -75,7 +77,7 @@ func insist(ctx context.Context, i int64, request func(ctx context.Context, i in
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		}
 	}
 }
@@ -90,27 +92,27 @@ func (o outcome) percentile(part float64) time.Duration {
 	return o.latencies[int(math.Ceil(part*float64(len(o.latencies))))-1]
 }
 
-// firstAnswer sends a request again and again, whatever becomes of those before, until one has succeeded: a client that waits before
-// it tries again doesn't count against its cluster.
-func firstAnswer(ctx context.Context, request func(ctx context.Context, i int64) error) error {
+// waitForSuccess starts a new request every retryDelay, without waiting for earlier ones, until one
+// succeeds. This keeps a client's retry backoff from counting against its cluster.
+func waitForSuccess(ctx context.Context, request func(ctx context.Context, i int64) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, errors.New("no write succeeds"))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	tick := time.NewTicker(again)
+	tick := time.NewTicker(retryDelay)
 	defer tick.Stop()
-	answered := make(chan struct{}, 1)
+	succeeded := make(chan struct{}, 1)
 	for i := int64(0); ; i++ {
 		wg.Go(func() {
 			if request(ctx, i) == nil {
 				select {
-				case answered <- struct{}{}:
+				case succeeded <- struct{}{}:
 				default:
 				}
 			}
 		})
 		select {
-		case <-answered:
+		case <-succeeded:
 			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)

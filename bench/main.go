@@ -20,33 +20,33 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
-// largeRounds is how often clusters with many keys are measured, at most.
+// largeRounds is the maximum number of rounds with the large dataset.
 const largeRounds = 2
 
-// options are what the flags say.
+// options holds the command-line flags.
 type options struct {
-	rounds int
-	kills  int
-	each   time.Duration
-	fill   int64
-	many   int64
-	output string
-	svg    string
-	dir    string
+	rounds    int
+	kills     int
+	duration  time.Duration
+	fill      int64
+	largeKeys int64
+	output    string
+	svg       string
+	dir       string
 }
 
 func main() {
 	o := options{}
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
-	flag.DurationVar(&o.each, "duration", 1500*time.Millisecond, "duration of each load")
+	flag.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "duration of each load")
 	flag.Int64Var(&o.fill, "fill", 30_000, "writes before memory is measured and the loads start; at least 10000")
-	flag.Int64Var(&o.many, "many", 1_000_000, "keys in the large-dataset rounds; 0 skips them")
+	flag.Int64Var(&o.largeKeys, "many", 1_000_000, "keys in the large-dataset rounds; 0 skips them")
 	flag.IntVar(&o.kills, "kills", 45, "leader kills for the failover percentiles; 0 skips them")
 	flag.StringVar(&o.output, "o", "table", "output format: table or json")
 	flag.StringVar(&o.svg, "svg", "", "write a chart to this file, relative to the bench directory")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "parent of the temporary data directories; use a disk, not tmpfs")
 	flag.Parse()
-	if flag.NArg() > 0 || o.output != "table" && o.output != "json" || o.rounds < 1 || o.each <= 0 || o.many < 0 || o.fill < keys {
+	if flag.NArg() > 0 || o.output != "table" && o.output != "json" || o.rounds < 1 || o.duration <= 0 || o.largeKeys < 0 || o.fill < keys {
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -67,7 +67,7 @@ func run(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	say("building kvnode and etcd; the first time takes minutes")
+	logf("building kvnode and etcd; the first time takes minutes")
 	for _, s := range systems {
 		if err := build(ctx, filepath.Join(dir, s.name), s); err != nil {
 			return err
@@ -84,7 +84,7 @@ func run(ctx context.Context, o options) (err error) {
 		return err
 	}
 	for i := range o.rounds {
-		say("round %d of %d", i+1, o.rounds)
+		logf("round %d of %d", i+1, o.rounds)
 		if err := round(ctx, steps(o), nil, dir, port, &r); err != nil {
 			return err
 		}
@@ -96,17 +96,17 @@ func run(ctx context.Context, o options) (err error) {
 		}
 	}
 	if o.kills > 0 {
-		kills := []step{everyKey, failovers("failover, Go client", o.kills, goWriter), failovers("failover, HTTP", o.kills, httpWriter)}
+		kills := []step{writeAllKeys, failovers("failover, Go client", o.kills, goWriter), failovers("failover, HTTP", o.kills, httpWriter)}
 		if err := round(ctx, kills, nil, dir, port, &r); err != nil {
 			return err
 		}
 	}
-	withMany := min(largeRounds, o.rounds)
-	if o.many == 0 {
-		withMany = 0
+	rounds := min(largeRounds, o.rounds)
+	if o.largeKeys == 0 {
+		rounds = 0
 	}
-	for i := range withMany {
-		say("round %d of %d with %d keys", i+1, withMany, o.many)
+	for i := range rounds {
+		logf("round %d of %d with %d keys", i+1, rounds, o.largeKeys)
 		if err := large(ctx, o, dir, port, &r); err != nil {
 			return err
 		}
@@ -127,4 +127,4 @@ func build(ctx context.Context, path string, s system) error {
 	return nil
 }
 
-func say(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+func logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }

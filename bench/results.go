@@ -10,10 +10,10 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 )
 
-// results are rows in the order in which they were first measured.
+// results holds the rows in the order in which they were first measured.
 type results []*row
 
-// row is what was measured of one thing, in each round, of both systems.
+// row holds the values of one measurement, by system and round.
 type row struct {
 	name, unit string
 	values     [2][]float64
@@ -28,7 +28,8 @@ func (r *results) add(name, unit string, system int, value float64) {
 	(*r)[i].values[system] = append((*r)[i].values[system], value)
 }
 
-// ratios are those of values that were measured one after the other, so that noise of the machine strikes both.
+// ratios returns the ratio of kvonce to etcd for each round. The two values of a round are measured
+// back to back, so machine noise affects both.
 func (r *row) ratios() (list []float64) {
 	for i, ours := range r.values[0] {
 		list = append(list, ours/r.values[1][i])
@@ -36,7 +37,7 @@ func (r *row) ratios() (list []float64) {
 	return list
 }
 
-// spread is the middle of some values, and the ends.
+// spread is the median, minimum and maximum of a set of values.
 type spread struct {
 	Median float64 `json:"median"`
 	Least  float64 `json:"least"`
@@ -49,8 +50,8 @@ func spreadOf(values []float64) spread {
 	return spread{Median: (s[(n-1)/2] + s[n/2]) / 2, Least: s[0], Most: s[n-1]}
 }
 
-// short writes a number with about three digits that say something.
-func short(v float64) string {
+// formatNumber formats a number with about three significant digits.
+func formatNumber(v float64) string {
 	switch {
 	case v >= 100:
 		return fmt.Sprintf("%.0f", v)
@@ -62,7 +63,7 @@ func short(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
-// line is a row as it is shown.
+// line is a row summarized for output.
 type line struct {
 	Name   string `json:"name"`
 	Unit   string `json:"unit"`
@@ -74,7 +75,7 @@ type line struct {
 func (r results) lines() (lines []line) {
 	for _, x := range r {
 		l := line{x.name, x.unit, spreadOf(x.values[0]), spreadOf(x.values[1]), spreadOf(x.ratios())}
-		l.Ratio.Median = l.Kvonce.Median / l.Etcd.Median // readers check it against the two columns
+		l.Ratio.Median = l.Kvonce.Median / l.Etcd.Median // must match the two printed medians
 		lines = append(lines, l)
 	}
 	return lines
@@ -90,12 +91,12 @@ func (r results) write(w io.Writer, format string) error {
 	t := tabwriter.NewWriter(w, 0, 0, 1, ' ', 0)
 	fmt.Fprintf(t, "| Measurement\t| kvonce\t| etcd %s\t| kvonce / etcd\t|\n|---\t|---\t|---\t|---\t|\n", version.Version)
 	for _, l := range lines {
-		ratio := short(l.Ratio.Median)
+		ratio := formatNumber(l.Ratio.Median)
 		if l.Ratio.Least != l.Ratio.Most {
-			ratio += fmt.Sprintf(" (%s to %s)", short(l.Ratio.Least), short(l.Ratio.Most))
+			ratio += fmt.Sprintf(" (%s to %s)", formatNumber(l.Ratio.Least), formatNumber(l.Ratio.Most))
 		}
 		fmt.Fprintf(t, "| %s (%s)\t| %s\t| %s\t| %s\t|\n",
-			l.Name, l.Unit, short(l.Kvonce.Median), short(l.Etcd.Median), ratio)
+			l.Name, l.Unit, formatNumber(l.Kvonce.Median), formatNumber(l.Etcd.Median), ratio)
 	}
 	return t.Flush()
 }

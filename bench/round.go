@@ -12,23 +12,24 @@ import (
 const (
 	keys       = 10_000
 	valueBytes = 100
-	// stallTimeout is how long a cluster may take to start, and a load beyond its duration.
+	// stallTimeout is how long a cluster may take to start, and how long a load may overrun its
+	// duration.
 	stallTimeout = time.Minute
 )
 
-// round starts a cluster of each system, measures them in turn, and ends them.
+// round starts a cluster of each system, runs each step on both in turn, and closes them.
 func round(ctx context.Context, steps []step, e *encryption, dir string, port int, r *results) (err error) {
 	var clusters []*cluster
 	defer func() {
 		for _, c := range clusters {
-			err = errors.Join(err, c.end())
+			err = errors.Join(err, c.close())
 		}
 	}()
 	for i, s := range systems {
 		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100, e)
 		clusters = append(clusters, c)
 		if err == nil {
-			err = c.ready(ctx)
+			err = c.waitReady(ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
@@ -44,31 +45,31 @@ func round(ctx context.Context, steps []step, e *encryption, dir string, port in
 	return nil
 }
 
-// step measures something on one cluster.
+// step takes one measurement on a cluster and reports the results through add.
 type step func(ctx context.Context, c *cluster, add func(name, unit string, value float64)) error
 
-// encrypted are the steps that are made over TLS, beside plain text.
+// encrypted returns the steps that are repeated over TLS, for comparison with plaintext.
 func encrypted(o options) []step {
 	return []step{
-		everyKey,
-		measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.each}),
-		measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.each}),
-		measure("linearizable reads over TLS", (*cluster).get, load{inFlight: 256, duration: o.each}),
+		writeAllKeys,
+		measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.duration}),
+		measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.duration}),
+		measure("linearizable reads over TLS", (*cluster).get, load{inFlight: 256, duration: o.duration}),
 	}
 }
 
 // coordination returns the steps for watches and locks.
 func coordination(o options) []step {
-	return []step{watcherMemory, everyKey, watchLatency(2 * o.each), lockHandoffs(o.each),
-		watchThroughput(1, o.each), watchThroughput(1000, o.each), idleWatches(o.each)}
+	return []step{watcherMemory, writeAllKeys, watchLatency(2 * o.duration), lockHandoffs(o.duration),
+		watchThroughput(1, o.duration), watchThroughput(1000, o.duration), idleWatches(o.duration)}
 }
 
-// everyKey writes what reads ask for.
-func everyKey(ctx context.Context, c *cluster, _ func(string, string, float64)) error {
+// writeAllKeys writes every key once, so that later reads find it.
+func writeAllKeys(ctx context.Context, c *cluster, _ func(string, string, float64)) error {
 	return writeKeys(ctx, c, keys)
 }
 
-// writeKeys writes the keys in turn.
+// writeKeys sends the given number of writes, cycling through the keys.
 func writeKeys(ctx context.Context, c *cluster, writes int64) error {
 	done, err := load{inFlight: 256, duration: stallTimeout, requests: writes}.run(ctx, c.put)
 	if n := int64(len(done.latencies)); err == nil && n < writes {
@@ -80,15 +81,16 @@ func writeKeys(ctx context.Context, c *cluster, writes int64) error {
 func steps(o options) []step {
 	list := []step{fill(o.fill)}
 	for _, n := range []int{1, 64, 256, 1000} {
-		list = append(list, measure("writes", (*cluster).put, load{inFlight: n, duration: o.each}))
+		list = append(list, measure("writes", (*cluster).put, load{inFlight: n, duration: o.duration}))
 	}
 	for _, n := range []int{1, 256} {
-		list = append(list, measure("linearizable reads", (*cluster).get, load{inFlight: n, duration: o.each}))
+		list = append(list, measure("linearizable reads", (*cluster).get, load{inFlight: n, duration: o.duration}))
 	}
-	return append(list, separateClients(o.each), httpWrites(o.each))
+	return append(list, separateClients(o.duration), httpWrites(o.duration))
 }
 
-// fill writes every key, and measures the memory after that: both systems have been given the same.
+// fill writes every key and then measures memory, at a point where both systems have received the
+// same writes.
 func fill(writes int64) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		if err := writeKeys(ctx, c, writes); err != nil {
@@ -123,5 +125,5 @@ var value = func() []byte {
 	return b
 }()
 
-// key returns one of 16 bytes.
+// key returns the 16-byte key for request i.
 func key(i int64) string { return fmt.Sprintf("key-%012d", i%keys) }

@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// systems are compared in this order: the first to the second.
+// systems lists the compared systems. Ratios divide the first by the second.
 var systems = []system{
 	{name: "kvonce", module: "..", source: "./cmd/kvnode", flags: kvonceFlags, open: openKvonce,
 		httpPut: kvonceHTTPPut, httpService: 2, retriesWrites: true},
@@ -23,10 +23,10 @@ var systems = []system{
 
 var errNotReady = errors.New("it isn't ready")
 
-// many returns one of the many keys.
-func many(i int64) string { return fmt.Sprintf(prefix+"%010d", i) }
+// largeKey returns key i of the large dataset.
+func largeKey(i int64) string { return fmt.Sprintf(prefix+"%010d", i) }
 
-// members returns the value of --initial-cluster, which both have.
+// members returns the value of --initial-cluster, a flag that both systems have.
 func members(scheme string, port func(node, service int) string) string {
 	var list []string
 	for i := range nodes {
@@ -39,7 +39,7 @@ func kvonceFlags(node int, dir string, port func(node, service int) string, e *e
 	flags := []string{fmt.Sprintf("--id=n%d", node), "--data-dir=" + dir, "--initial-cluster=" + members("", port),
 		"--listen-client=" + port(node, 0), "--listen-raft=" + port(node, 1), "--listen-http=" + port(node, 2)}
 	if e != nil {
-		flags = append(flags, "--tls-cert="+e.certificate, "--tls-key="+e.key, "--tls-ca="+e.authority)
+		flags = append(flags, "--tls-cert="+e.certificate, "--tls-key="+e.key, "--tls-ca="+e.ca)
 	}
 	return flags
 }
@@ -55,7 +55,7 @@ func etcdFlags(node int, dir string, port func(node, service int) string, e *enc
 		"--listen-peer-urls=" + forPeers, "--initial-advertise-peer-urls=" + forPeers}
 	if e != nil {
 		flags = append(flags, "--cert-file="+e.certificate, "--key-file="+e.key,
-			"--peer-cert-file="+e.certificate, "--peer-key-file="+e.key, "--peer-trusted-ca-file="+e.authority, "--peer-client-cert-auth")
+			"--peer-cert-file="+e.certificate, "--peer-key-file="+e.key, "--peer-trusted-ca-file="+e.ca, "--peer-client-cert-auth")
 	}
 	return flags
 }
@@ -84,7 +84,7 @@ func (k kvonce) get(ctx context.Context, key string) error {
 func (k kvonce) putMany(ctx context.Context, first, count int64) error {
 	var ops []client.Op
 	for i := range count {
-		ops = append(ops, client.OpPut(many(first+i), value))
+		ops = append(ops, client.OpPut(largeKey(first+i), value))
 	}
 	_, err := k.Txn().Then(ops...).Commit(ctx)
 	return err
@@ -95,7 +95,7 @@ func (k kvonce) deleteMany(ctx context.Context) error {
 	return err
 }
 
-func (k kvonce) serves(ctx context.Context, endpoint string) error {
+func (k kvonce) checkReady(ctx context.Context, endpoint string) error {
 	s, err := k.Status(ctx, endpoint)
 	if err == nil && !s.GetReady() {
 		err = errNotReady
@@ -103,7 +103,7 @@ func (k kvonce) serves(ctx context.Context, endpoint string) error {
 	return err
 }
 
-func (k kvonce) leads(ctx context.Context, endpoint string) (bool, error) {
+func (k kvonce) isLeader(ctx context.Context, endpoint string) (bool, error) {
 	s, err := k.Status(ctx, endpoint)
 	return s.GetRole() == "leader", err
 }
@@ -111,7 +111,7 @@ func (k kvonce) leads(ctx context.Context, endpoint string) (bool, error) {
 func (k kvonce) close() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = k.Close(ctx) // it waits for nothing: its cluster ends too
+	_ = k.Close(ctx) // do not wait: the cluster is being stopped too
 }
 
 type etcd struct{ *clientv3.Client }
@@ -138,7 +138,7 @@ func (e etcd) get(ctx context.Context, key string) error {
 func (e etcd) putMany(ctx context.Context, first, count int64) error {
 	var ops []clientv3.Op
 	for i := range count {
-		ops = append(ops, clientv3.OpPut(many(first+i), string(value)))
+		ops = append(ops, clientv3.OpPut(largeKey(first+i), string(value)))
 	}
 	_, err := e.Txn(ctx).Then(ops...).Commit()
 	return err
@@ -149,8 +149,9 @@ func (e etcd) deleteMany(ctx context.Context) error {
 	return err
 }
 
-// A node of etcd answers nobody before it has entered its cluster.
-func (e etcd) serves(ctx context.Context, endpoint string) error {
+// checkReady also fails before the node has joined its cluster, because etcd does not respond to
+// clients until then.
+func (e etcd) checkReady(ctx context.Context, endpoint string) error {
 	s, err := e.Status(ctx, endpoint)
 	if err == nil && s.Leader == 0 {
 		err = errNotReady
@@ -158,9 +159,9 @@ func (e etcd) serves(ctx context.Context, endpoint string) error {
 	return err
 }
 
-func (e etcd) leads(ctx context.Context, endpoint string) (bool, error) {
+func (e etcd) isLeader(ctx context.Context, endpoint string) (bool, error) {
 	s, err := e.Status(ctx, endpoint)
 	return err == nil && s.Leader == s.Header.MemberId, err
 }
 
-func (e etcd) close() { _ = e.Close() } // its cluster ends too
+func (e etcd) close() { _ = e.Close() } // the cluster is being stopped too

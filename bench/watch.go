@@ -53,7 +53,8 @@ func (c *cluster) withWatchers(ctx context.Context, n int, prefix func(int) stri
 
 func allKeys(int) string { return watchedPrefix }
 
-// watchThroughput counts the time until every watcher has received every write.
+// watchThroughput measures the events delivered per second, up to the moment when every watcher has
+// received every write.
 func watchThroughput(watchers int, duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		var events atomic.Int64
@@ -96,8 +97,8 @@ func watchLatency(duration time.Duration) step {
 	}
 }
 
-// idleWatches measures what watchers of keys that never change cost. The writes without watchers
-// run before and after those with, which cancels out a trend.
+// idleWatches measures how much watchers of unchanging keys slow down writes. The baseline without
+// watchers is measured both before and after, which cancels out any drift.
 func idleWatches(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		rate := func(ctx context.Context, d time.Duration) (float64, error) {
@@ -125,7 +126,8 @@ func idleWatches(duration time.Duration) step {
 
 func idlePrefix(i int) string { return fmt.Sprintf("idle/%06d/", i) }
 
-// watcherMemory must run on an idle cluster, whose heap has little free space to reuse.
+// watcherMemory measures node memory per idle watcher. It must run on an idle cluster, whose heap
+// has little free space to reuse.
 func watcherMemory(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 	before, err := c.memory(ctx)
 	if err != nil {

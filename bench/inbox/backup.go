@@ -27,8 +27,8 @@ const (
 
 const progressInterval = 10 * time.Second
 
-// writeBackup streams a backup of the dataset in constant memory. Everything except the records
-// comes from a real state.
+// writeBackup streams a backup of the dataset in constant memory. It generates the records, and
+// copies everything else from a real fsm.State.
 func (d dataset) writeBackup(w io.Writer) error {
 	s, err := emptyState()
 	if err != nil {
@@ -64,8 +64,8 @@ func writeBackupHeader(w io.Writer, s *fsm.State) error {
 	return err
 }
 
-// writeSnapshot writes the state and then the records. The state must have no table that belongs
-// after the finished records.
+// writeSnapshot writes the state and then the records. The state must not contain any table that
+// the snapshot format places after the finished records.
 func (d dataset) writeSnapshot(w io.Writer, s *fsm.State) error {
 	out := newSnapshotWriter(w)
 	if err := out.copyState(s); err != nil {
@@ -109,7 +109,8 @@ func newSnapshotWriter(w io.Writer) *snapshotWriter {
 	return &snapshotWriter{out: bufio.NewWriterSize(io.MultiWriter(checksum, w), 1<<18), checksum: checksum}
 }
 
-// copyState writes the state's snapshot up to its end record, and adopts its totals.
+// copyState writes the state's snapshot up to its end record, and initializes the row count and
+// digest from it.
 func (w *snapshotWriter) copyState(s *fsm.State) error {
 	var snapshot bytes.Buffer
 	if err := s.WriteSnapshot(&snapshot); err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/internal/backup"
 )
 
-// small uses every account more than once and does not divide evenly among the consumers.
+// small is a dataset that uses every account more than once and does not divide evenly among the
+// consumers.
 var small = dataset{records: 2*accounts + 3, interval: 7}
 
 func backupOf(t *testing.T, d dataset) *bytes.Buffer {
@@ -21,7 +22,7 @@ func backupOf(t *testing.T, d dataset) *bytes.Buffer {
 	return &file
 }
 
-// processIn applies what message.process sends.
+// processIn applies the command that message.process would send directly to a state.
 func processIn(t *testing.T, s *fsm.State, m message) *inbox.Answer {
 	call := inbox.Call{Kind: inbox.Process, Fingerprint: string(m.fingerprint()), Result: m.result()}
 	call.Name, call.Message = m.consumer(), m.key()

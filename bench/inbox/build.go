@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// workingTree stands for the checked-out source wherever a commit is expected.
+// workingTree can be passed instead of a commit to select the checked-out source.
 const workingTree = ""
 
 // source returns a directory with the source of a commit.

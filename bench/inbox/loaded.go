@@ -23,7 +23,7 @@ type loadedCluster struct {
 	*cluster
 	traffic
 	// started is when the nodes first started. Cluster time has advanced by at most the time since
-	// then, so a retention computed from it never expires too much.
+	// then, so a retention computed from it never expires records early.
 	started  time.Time
 	verified int64
 }
@@ -129,7 +129,7 @@ func (c *loadedCluster) process(ctx context.Context, m message) error {
 	return err
 }
 
-// expireBefore shortens the retention so that the messages before m are due.
+// expireBefore shortens the retention so that the messages before m expire.
 func (c *loadedCluster) expireBefore(ctx context.Context, m message) error {
 	now := c.end() + uint64(time.Since(c.started).Milliseconds())
 	return c.setRetention(ctx, time.Duration(now-c.since(m))*time.Millisecond)

@@ -44,7 +44,7 @@ func startPostgres(ctx context.Context, parent string) (p *postgres, err error) 
 	if p.pgCtl, err = findPostgres(); err != nil {
 		return nil, err
 	}
-	// The run's own directory is closed to the user that the server may run as.
+	// The directory is not inside workDir, which the postgres user cannot access.
 	if p.dir, err = os.MkdirTemp(parent, "kvonce-postgres-"); err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
-// restoreCost is what loading cost. Each series has one value per node.
+// restoreCost holds the time and resources that a restore used. Each series has one value per node.
 type restoreCost struct {
 	elapsed             time.Duration
 	cpuSeconds, peakRSS series

@@ -30,7 +30,7 @@ const deleteExpired = `delete from inbox where finished_at >= $1 and finished_at
 type inboxTable struct {
 	traffic
 	db      *postgres
-	oldest  message // the first that has not been deleted
+	oldest  message // the oldest message that has not been deleted
 	deleted int64
 }
 

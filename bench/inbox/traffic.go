@@ -27,8 +27,9 @@ type traffic struct {
 // dataset never expires, so that even a small one has keys left to verify.
 func (t *traffic) expiryTarget() message { return message(min(t.sent.Load(), t.records*4/5)) }
 
-// firstRetained returns a message from which on none has expired. The margin covers what comes due
-// between two adjustments of the retention, even if a request stalls.
+// firstRetained returns a message such that neither it nor any later one has expired. The margin
+// covers the messages that expire between two adjustments of the retention, even if a request
+// stalls.
 func (t *traffic) firstRetained() message {
 	return t.expiryTarget() + message(uint64(stallTimeout.Milliseconds())/t.interval) + 1
 }

@@ -11,8 +11,8 @@ import (
 const (
 	writeKeys       = 10_000
 	writeValueBytes = 100
-	// maxWriteTurn is short because the difference of interest is smaller than a machine's drift
-	// over a whole round.
+	// maxWriteTurn limits how long one cluster is loaded before switching to the other. It is short
+	// because the difference between them is smaller than the machine's drift over a whole round.
 	maxWriteTurn = time.Second
 )
 

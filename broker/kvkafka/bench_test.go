@@ -32,9 +32,9 @@ const (
 	workerVariable = "KVKAFKA_BENCHMARK_JOB"
 )
 
-// BenchmarkRunVersusProcess compares Run on one partition with direct Process calls, on a cluster of
-// three processes. The two alternate, so a change in the machine's speed affects both. Run's time
-// includes connecting to Kafka, joining the group and shutting down. Use -benchtime=5x.
+// BenchmarkRunVersusProcess compares Run on one partition with direct Process calls, on a cluster
+// of three processes. The two alternate, so a change in the machine's speed affects both. Run's
+// time includes connecting to Kafka, joining the group and shutting down. Use -benchtime=5x.
 func BenchmarkRunVersusProcess(b *testing.B) {
 	for _, concurrency := range []int{64, 256} {
 		b.Run(fmt.Sprint("concurrency=", concurrency), func(b *testing.B) {
@@ -61,8 +61,9 @@ func BenchmarkRunVersusProcess(b *testing.B) {
 	}
 }
 
-// BenchmarkWorkerMemory compares a worker's peak memory for backlogs of N and 10N records. The worker
-// is a separate process, because the emulator keeps the backlog in this one. Use -benchtime=1x.
+// BenchmarkWorkerMemory compares a worker's peak memory for backlogs of N and 10N records. The
+// worker is a separate process, because the emulator keeps the backlog in this one. Use
+// -benchtime=1x.
 func BenchmarkWorkerMemory(b *testing.B) {
 	store, endpoints := startCluster(b)
 	measure := func(topic string, records int) memoryUsage {

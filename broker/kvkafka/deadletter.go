@@ -16,8 +16,9 @@ import (
 type deadLetters struct {
 	kafka           *kgo.Client
 	topic, consumer string
-	// inFlight admits one record at a time. The broker's size limit applies to batches, and franz-go
-	// fails all buffered records of a partition together, so one large record would fail others.
+	// inFlight is a semaphore that allows one record in flight at a time. The broker's size limit
+	// applies to batches, and franz-go fails all buffered records of a partition together, so one
+	// large record would fail others.
 	inFlight chan struct{}
 }
 

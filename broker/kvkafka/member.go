@@ -27,15 +27,17 @@ type partitionID struct {
 	number int32
 }
 
-// partition is one assignment of a partition. A partition that is assigned again gets a new one.
+// partition holds the state of a partition during one assignment. Each new assignment creates a new
+// value.
 type partition struct {
 	id        partitionID
 	ownership context.Context
 	disown    context.CancelFunc
 	// next is the offset after the last record received.
 	next kgo.EpochOffset
-	// unsettled has an element per unsettled record, in log order: the value of next just before it
-	// arrived. Offsets therefore need not be consecutive, and settled records take no memory.
+	// unsettled has one element per unsettled record, in log order. Each holds the value that next
+	// had just before the record arrived. Offsets therefore need not be consecutive, and settled
+	// records take no memory.
 	unsettled list.List
 }
 
@@ -81,7 +83,7 @@ func (m *member) settle(kafka *kgo.Client, at position) {
 // revoked commits for the last time before partitions move. It does not wait for running handlers:
 // the next owner receives their records again, and the inbox deduplicates them.
 func (m *member) revoked(ctx context.Context, kafka *kgo.Client, topics map[string][]int32) {
-	if answerProbe(ctx) || !m.serves(kafka) {
+	if confirmProbe(ctx) || !m.serves(kafka) {
 		return
 	}
 	m.mu.Lock()
@@ -101,7 +103,7 @@ func (m *member) revoked(ctx context.Context, kafka *kgo.Client, topics map[stri
 // lost handles a failed group session. Other members may own the partitions already, so it does not
 // commit.
 func (m *member) lost(ctx context.Context, kafka *kgo.Client, _ map[string][]int32) {
-	if answerProbe(ctx) || !m.serves(kafka) {
+	if confirmProbe(ctx) || !m.serves(kafka) {
 		return
 	}
 	m.mu.Lock()
@@ -118,8 +120,9 @@ func (m *member) disownLocked(id partitionID) {
 	}
 }
 
-// serves is false for another client that was created from the same options. Following its
-// rebalances would discard unsettled records without rewinding their partitions.
+// serves reports whether kafka is the source's client. It is false for another client that was
+// created from the same options. Handling that client's rebalances would discard unsettled records
+// without rewinding their partitions.
 func (m *member) serves(kafka *kgo.Client) bool {
 	source := m.source.Load()
 	return source != nil && source.config.Client == kafka

@@ -73,8 +73,9 @@ func callsMember(ctx context.Context, kafka *kgo.Client, option any) (called boo
 	return called
 }
 
-// answerProbe reports whether ctx comes from callsMember, and if so confirms the call.
-func answerProbe(ctx context.Context) bool {
+// confirmProbe reports whether ctx comes from callsMember, and if so records that the callback was
+// reached.
+func confirmProbe(ctx context.Context) bool {
 	called, isProbe := ctx.Value(probeKey{}).(*bool)
 	if isProbe {
 		*called = true

@@ -24,14 +24,14 @@ import (
 
 // Config configures a [Source]. Every field except Prepare is required.
 type Config struct {
-	// Client must be created with [ClientOptions]. It serves one call of Run, because franz-go cannot
-	// rejoin a group that it has left. You can produce with it, but must not poll or commit. Close it
-	// after Run returns.
+	// Client must be created with [ClientOptions]. It serves one call of Run, because franz-go
+	// cannot rejoin a group that it has left. You can produce with it, but must not poll or commit.
+	// Close it after Run returns.
 	Client *kgo.Client
 	// Topics are the topics to consume.
 	Topics []string
-	// Key returns a record's business key. If it fails, the record is dead-lettered. Key and Prepare
-	// must not modify the record.
+	// Key returns a record's business key. If it fails, the record is dead-lettered. Key and
+	// Prepare must not modify the record.
 	Key func(*kgo.Record) (string, error)
 	// Prepare sets other fields of the message, such as Fingerprint, Entity and Sequence.
 	Prepare func(*kgo.Record, *client.Message) error

@@ -15,9 +15,10 @@ import (
 // subjectHeader holds a dead letter's original subject.
 const subjectHeader = "kvonce-subject"
 
-// Headers with serverPrefix are instructions to a stream. On a copy, Nats-Msg-Id could discard it,
-// Nats-Expected-Stream reject it, Nats-TTL expire it and Nats-Rollup delete other dead letters. The
-// replacement has the same length, so that a message of the maximum size still fits.
+// Headers with serverPrefix are instructions to a stream, so dead letters get inertPrefix instead.
+// Otherwise Nats-Msg-Id could discard the dead letter, Nats-Expected-Stream could reject it,
+// Nats-TTL could expire it, and Nats-Rollup could delete other dead letters. Both prefixes have the
+// same length, so that a message of the maximum size still fits.
 const (
 	serverPrefix = "Nats-"
 	inertPrefix  = "Orig-"

@@ -59,8 +59,8 @@ func (s *Source) openConsumer(ctx context.Context) (err error) {
 	return nil
 }
 
-// heartbeatInterval tolerates one lost heartbeat. BackOff replaces AckWait, with one timeout for
-// each delivery.
+// heartbeatInterval returns an interval that tolerates one lost heartbeat. If BackOff is set, it
+// replaces AckWait with a separate timeout for each delivery.
 func heartbeatInterval(c jetstream.ConsumerConfig) time.Duration {
 	if len(c.BackOff) > 0 {
 		return slices.Min(c.BackOff) / 3

@@ -128,7 +128,8 @@ func (s *Source) startPull(limit int) (err error) {
 	return err
 }
 
-// afterPull finishes a pull request. It returns a permanent failure and backs off after any other.
+// afterPull cleans up after a pull request. It returns an error if the failure is permanent, and
+// backs off if it is transient.
 func (s *Source) afterPull(ctx context.Context, failure error) error {
 	s.cancelPull()
 	s.pull = nil

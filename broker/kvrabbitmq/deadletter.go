@@ -29,12 +29,13 @@ type deadLetterQueue struct {
 	// confirmTimeout keeps a publish that is never confirmed from blocking all later ones.
 	confirmTimeout time.Duration
 
-	// mu orders a reconnect and close, which cannot wait for the turn of a blocked publish.
+	// mu serializes reconnecting with close, which cannot acquire turn because a blocked publish
+	// may hold it.
 	mu     sync.Mutex
 	closed bool
 
-	// turn guards the fields below. A returned message has no sequence number, so it can be matched
-	// to its publish only if one is in flight at a time.
+	// turn is a semaphore that guards the fields below. A returned message has no sequence number,
+	// so it can be matched to its publish only if one is in flight at a time.
 	turn    *semaphore.Weighted
 	session *session
 	returns <-chan amqp.Return
@@ -80,7 +81,8 @@ func (q *deadLetterQueue) store(ctx context.Context, message amqp.Delivery, reas
 		}
 	}
 	return await(ctx, func() error {
-		// A publish that outlasts ctx keeps its turn, so retries do not pile up on a blocked broker.
+		// A publish that outlasts ctx keeps the semaphore, so retries do not pile up on a blocked
+		// broker.
 		defer q.turn.Release(1)
 		letter := copyMessage(message)
 		annotate(letter.Headers, q.annotations(message, reason), q.session.frameSize)
@@ -158,7 +160,8 @@ func (q *deadLetterQueue) annotations(m amqp.Delivery, reason error) amqp.Table 
 	return headers
 }
 
-// annotate adds annotations if they fit: all headers share one frame. A frameSize of 0 is unlimited.
+// annotate adds annotations if they fit: all headers share one frame. A frameSize of 0 is
+// unlimited.
 func annotate(headers, annotations amqp.Table, frameSize int) {
 	if frameSize == 0 || maxEncodedSize(headers)+maxEncodedSize(annotations)+propertiesReserve <= frameSize {
 		maps.Copy(headers, annotations)

@@ -93,7 +93,7 @@ func testUnconfirmedDeadLetterFails(t *testing.T, f *fixture) {
 	e := f.receive(source)
 	source.deadLetters.confirmTimeout = time.Millisecond
 	require.ErrorContains(t, e.Settler.DeadLetter(f.context(), errPoison), "no confirmation")
-	source.deadLetters.confirmTimeout = patience
+	source.deadLetters.confirmTimeout = waitTimeout
 	require.NoError(t, e.Settler.DeadLetter(f.context(), errPoison))
 	f.awaitReady(f.config.DeadLetterQueue, 1)
 }

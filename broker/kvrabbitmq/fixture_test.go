@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 )
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 func dialAs(addr, user string) func() (*amqp.Connection, error) {
 	return func() (*amqp.Connection, error) { return amqp.Dial(brokerserver.RabbitMQURL(addr, user)) }
@@ -58,7 +58,7 @@ func (f *fixture) connect() {
 }
 
 func (f *fixture) context() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	f.t.Cleanup(cancel)
 	return ctx
 }
@@ -130,10 +130,10 @@ func (f *fixture) awaitReady(queue string, want int) {
 	require.Eventually(f.t, func() bool {
 		got, err := f.ready(queue)
 		return err == nil && got == want
-	}, patience, 10*time.Millisecond, "%s must have %d ready messages", queue, want)
+	}, waitTimeout, 10*time.Millisecond, "%s must have %d ready messages", queue, want)
 }
 
 func (f *fixture) awaitLoss(e client.Envelope) error {
-	require.Eventually(f.t, func() bool { return e.Ownership.Err() != nil }, patience, 10*time.Millisecond)
+	require.Eventually(f.t, func() bool { return e.Ownership.Err() != nil }, waitTimeout, 10*time.Millisecond)
 	return context.Cause(e.Ownership)
 }

@@ -37,7 +37,7 @@ func (f *fixture) restartUntilDeadLettered(count int) {
 			ready, err := f.ready(f.config.Queue)
 			require.NoError(t, err)
 			require.Equal(t, len(missing), ready, "messages left after %d restarts", restarts)
-		}, patience, 10*time.Millisecond)
+		}, waitTimeout, 10*time.Millisecond)
 	}
 }
 
@@ -52,7 +52,8 @@ func testDeadLetterPolicy(f *fixture, broker *brokerserver.RabbitMQ) {
 	f.restartUntilDeadLettered(20)
 }
 
-// Each restart costs one redelivery. Over the limit, a dead letter needs neither Receive nor Close.
+// Each restart causes one redelivery. A message over the limit is dead-lettered without a call to
+// Receive or Close.
 func testMaxRedeliveries(t *testing.T, f *fixture) {
 	redriven := keyed("a")
 	redriven.Headers[deliveryCountHeader] = int64(99)

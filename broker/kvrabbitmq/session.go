@@ -15,8 +15,8 @@ import (
 const closeTimeout = 5 * time.Second
 
 var (
-	// The library's recovery reuses a Channel while the broker restarts its delivery tags at 1, so a
-	// late acknowledgement would remove a different message.
+	// The library's recovery reuses a Channel while the broker restarts its delivery tags at 1, so
+	// a late acknowledgement would remove a different message.
 	errRecoveryEnabled = errors.New("the connection has automatic recovery, which can acknowledge the wrong " +
 		"message; remove amqp.Config.Recovery, because the source reconnects automatically")
 	errNoConnection      = errors.New("Config.Dial returned no connection")
@@ -93,7 +93,7 @@ func (s *session) close(ctx context.Context) {
 	}
 }
 
-// await stops waiting for call when ctx is done. The library's calls cannot be interrupted, but
+// await runs call and returns early if ctx is done. The library's calls cannot be interrupted, but
 // they return when their connection closes.
 func await(ctx context.Context, call func() error) error {
 	result := make(chan error, 1)

@@ -51,8 +51,8 @@ type Config struct {
 	// default is 2,000, or Run's limit on pending messages if that is lower.
 	Prefetch int
 	// MaxRedeliveries dead-letters a message that a quorum queue has redelivered more often, before
-	// the queue's delivery limit (20 by default) drops it. Worker restarts, disconnects and consumer
-	// timeouts cause redeliveries. The default is 15; a negative value disables the check.
+	// the queue's delivery limit (20 by default) drops it. Worker restarts, disconnects and
+	// consumer timeouts cause redeliveries. The default is 15; a negative value disables the check.
 	MaxRedeliveries int
 }
 
@@ -158,8 +158,8 @@ func (s *Source) envelope(message amqp.Delivery) client.Envelope {
 	return envelope
 }
 
-// Close dead-letters the messages that exceed MaxRedeliveries, for as long as ctx allows, and closes
-// both connections. The broker then requeues every unacknowledged message.
+// Close dead-letters the messages that exceed MaxRedeliveries, for as long as ctx allows, and
+// closes both connections. The broker then requeues every unacknowledged message.
 func (s *Source) Close(ctx context.Context) error {
 	if s.subscription == nil {
 		return nil

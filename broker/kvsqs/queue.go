@@ -49,7 +49,8 @@ func describeQueue(ctx context.Context, api *sqs.Client, url string) (queue, err
 	return q, nil
 }
 
-// checkDeadLetterQueue compares ARNs, because one queue can have several URLs.
+// checkDeadLetterQueue checks that target can hold the dead letters of source. It compares ARNs,
+// because one queue can have several URLs.
 func checkDeadLetterQueue(source, target queue) error {
 	switch {
 	case target.arn == source.arn:

@@ -14,7 +14,7 @@ import (
 // SQS rejects an extension beyond the limit instead of shortening it.
 const maxHold = 12*time.Hour - time.Minute
 
-// ownership lasts while SQS hides a message from other workers.
+// ownership holds a context that stays active while SQS hides a message from other workers.
 type ownership struct {
 	ctx  context.Context
 	lose context.CancelFunc

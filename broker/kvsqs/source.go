@@ -1,8 +1,8 @@
 // Package kvsqs connects [client.Consumer.Run] to an Amazon SQS standard or FIFO queue.
 //
 // The source extends a message's visibility timeout until the message is applied or copied to the
-// dead-letter queue, and then deletes it. Retries happen in the worker, so they do not count towards
-// the queue's maxReceiveCount. On a FIFO queue, each message group is handled in order.
+// dead-letter queue, and then deletes it. Retries happen in the worker, so they do not count
+// towards the queue's maxReceiveCount. On a FIFO queue, each message group is handled in order.
 package kvsqs
 
 import (
@@ -42,8 +42,8 @@ type Config struct {
 	QueueURL string
 	// DeadLetterQueueURL is the existing queue for messages that cannot be applied.
 	DeadLetterQueueURL string
-	// Key returns a message's business key. An error or an empty key dead-letters the message. Do not
-	// use MessageId, which changes when a producer resends the message.
+	// Key returns a message's business key. An error or an empty key dead-letters the message. Do
+	// not use MessageId, which changes when a producer resends the message.
 	Key func(types.Message) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
 	Prepare func(types.Message, *client.Message) error
@@ -127,8 +127,8 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, err
 	}
 }
 
-// poll lets its request finish after ctx is cancelled. SQS continues an abandoned long poll, and the
-// messages that it picks would stay hidden for a whole visibility timeout.
+// poll lets its request finish after ctx is cancelled. SQS continues an abandoned long poll, and
+// the messages that it picks would stay hidden for a whole visibility timeout.
 func (s *Source) poll(ctx context.Context, limit int) ([]types.Message, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -153,7 +153,8 @@ func (s *Source) poll(ctx context.Context, limit int) ([]types.Message, error) {
 
 func (s *Source) envelopes(messages []types.Message) []client.Envelope {
 	envelopes := make([]client.Envelope, len(messages))
-	// A group shares its ownership, so that no message overtakes one that SQS has taken back.
+	// The messages of a group share one ownership, so that none is processed ahead of an earlier
+	// one whose visibility timeout has expired.
 	groups := map[string]ownership{}
 	for i, message := range messages {
 		envelope := adapter.NewEnvelope(message, []byte(aws.ToString(message.Body)), s.config.Key, s.config.Prepare)

@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	output   = "docs/images/leader-kill.svg"
-	basePort = 27100
-	workers  = 32
-	kills    = 5
-	between  = 4 * time.Second
-	sample   = 100 * time.Millisecond
+	output         = "docs/images/leader-kill.svg"
+	basePort       = 27100
+	workers        = 32
+	kills          = 5
+	killInterval   = 4 * time.Second
+	sampleInterval = 100 * time.Millisecond
 )
 
 func main() {
@@ -41,7 +41,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // a folder of ours in the system's temporary one
+	defer func() { _ = os.RemoveAll(dir) }() // best effort: it is a temporary directory
 	binary := filepath.Join(dir, "kvnode")
 	if out, err := exec.CommandContext(ctx, "go", "build", "-o", binary, "./cmd/kvnode").CombinedOutput(); err != nil {
 		return fmt.Errorf("build: %w\n%s", err, out)
@@ -52,19 +52,19 @@ func run(ctx context.Context) error {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- c.Run(ctx) }()
+	stopped := make(chan error, 1)
+	go func() { stopped <- c.Run(ctx) }()
 	r, err := record(ctx, c)
 	stop()
-	if err := errors.Join(err, <-ended); err != nil {
+	if err := errors.Join(err, <-stopped); err != nil {
 		return err
 	}
 	return os.WriteFile(output, []byte(r.svg()), 0o644)
 }
 
-// recording is what happened.
+// recording holds the measurements of one run.
 type recording struct {
-	rates        []int64 // acknowledged in each sample
+	rates        []int64 // increments acknowledged in each sample interval
 	kills        []time.Duration
 	killed       []string
 	acknowledged int64
@@ -72,7 +72,7 @@ type recording struct {
 	final        int64
 }
 
-// record counts under kills.
+// record increments the counter while it kills the leader repeatedly, and returns the measurements.
 func record(ctx context.Context, c *localcluster.Cluster) (*recording, error) {
 	if _, err := c.WaitReady(ctx); err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func record(ctx context.Context, c *localcluster.Cluster) (*recording, error) {
 	sampled := make(chan struct{})
 	go func() { r.sample(counting, &acknowledged); close(sampled) }()
 	for range kills {
-		time.Sleep(between)
+		time.Sleep(killInterval)
 		at := time.Since(start)
 		f, err := c.KillLeader(ctx)
 		if err != nil {
@@ -102,7 +102,7 @@ func record(ctx context.Context, c *localcluster.Cluster) (*recording, error) {
 		}
 		r.kills, r.killed = append(r.kills, at), append(r.killed, f.Killed.ID())
 	}
-	time.Sleep(between)
+	time.Sleep(killInterval)
 	halt()
 	wg.Wait()
 	<-sampled
@@ -137,7 +137,7 @@ func count(ctx context.Context, k *client.Client, acknowledged, replayed *atomic
 }
 
 func (r *recording) sample(ctx context.Context, acknowledged *atomic.Int64) {
-	tick := time.NewTicker(sample)
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	var last int64
 	for {

@@ -14,7 +14,8 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 )
 
-// accounts is how many there are. Two payments that are on their way at the same time are from different ones.
+// accounts is the number of accounts. Payments that are in flight at the same time debit different
+// accounts.
 const accounts = 1000
 
 const inboxSchema = `
@@ -22,13 +23,15 @@ const inboxSchema = `
 	create table accounts (id bigint primary key, balance bigint not null);
 	insert into accounts select id, 0 from generate_series(0, 999) id`
 
-// process marks a message as done and debits an account unless the message was done before. A statement is a transaction.
+// process records a message and debits an account, unless the message is a duplicate. It is a
+// single statement, so it is atomic.
 const process = `
 	with new as (insert into inbox values ('payments', $1, $2, 'paid') on conflict do nothing returning 1)
 	update accounts set balance = balance - 100 where id = $3 and exists (select from new)`
 
-// BenchmarkInbox has messages take effect once, 256 in flight: in a table of a PostgreSQL server that syncs every commit
-// to its disk, and in a kvonce cluster of three processes that do so too, on the same machine.
+// BenchmarkInbox compares exactly-once message processing in a PostgreSQL table and in a
+// three-process kvonce cluster, with 256 messages in flight. Both run on this machine and fsync
+// every commit.
 func BenchmarkInbox(b *testing.B) {
 	ctx := context.Background()
 	message := func(i int64) client.Message {

@@ -22,19 +22,20 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-// startDatabase runs a PostgreSQL server, reached through a socket, until the test ends. It takes 100 connections.
+// startDatabase runs a PostgreSQL server on a Unix socket until the test ends. The server accepts
+// 100 connections.
 func startDatabase(t testing.TB) *pgxpool.Pool {
 	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/pg_ctl")
 	require.NoError(t, err)
 	if len(found) == 0 {
 		t.Skip("SKIPPED: there is no PostgreSQL server here; on Debian: apt-get install postgresql")
 	}
-	dir, err := os.MkdirTemp("", "kvonce-postgres-") // not the test's own folder, which another user can't enter
+	dir, err := os.MkdirTemp("", "kvonce-postgres-") // the postgres user cannot access t.TempDir
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 	run := func(args ...string) {
 		cmd := exec.Command(found[0], append(args, "-s", "-w", "-D", filepath.Join(dir, "data"))...)
-		cmd.Dir, cmd.SysProcAttr = dir, notRoot(t, dir)
+		cmd.Dir, cmd.SysProcAttr = dir, dropRoot(t, dir)
 		cmd.Stderr = t.Output()
 		require.NoError(t, cmd.Run())
 	}
@@ -47,8 +48,9 @@ func startDatabase(t testing.TB) *pgxpool.Pool {
 	return db
 }
 
-// notRoot gives the folder to the user postgres when the test is run by root, whom PostgreSQL refuses.
-func notRoot(t testing.TB, dir string) *syscall.SysProcAttr {
+// dropRoot returns attributes that run a process as the user postgres, and makes that user the
+// owner of dir. It does so only if the test runs as root, which PostgreSQL rejects.
+func dropRoot(t testing.TB, dir string) *syscall.SysProcAttr {
 	if os.Getuid() != 0 {
 		return nil
 	}
@@ -72,12 +74,12 @@ func TestCustomersAreChargedOnce(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, k.Close(context.Background())) }()
 	charges := k.Consumer("charges", client.WithLease(3*time.Second), client.WithExtension(),
-		client.WithExternal(24*time.Hour)) // rows are kept for longer
+		client.WithExternal(24*time.Hour)) // the table keeps its rows for longer than this
 	handle := func(ctx context.Context, m client.Message) (client.Receipt, error) {
 		return charges.Handle(ctx, m, charge(db))
 	}
 
-	// A worker charges the customer and dies before it can say so.
+	// A worker charges the customer and crashes before it records the completion.
 	order := client.Message{Key: "order-9527/payment", Body: []byte("USD 100")}
 	g, _, err := charges.Begin(ctx, order)
 	require.NoError(t, err)
@@ -85,7 +87,7 @@ func TestCustomersAreChargedOnce(t *testing.T) {
 	require.NoError(t, err)
 
 	receipts := clienttest.Twice(t, handle, order, client.Message{Key: "order-9528/payment", Body: []byte("USD 5")})
-	require.Equal(t, string(first), string(receipts[0].Result), "the next worker found the charge")
+	require.Equal(t, string(first), string(receipts[0].Result), "the next worker must find the original charge")
 	require.Greater(t, receipts[0].Attempts, uint64(1))
 	var rows int
 	require.NoError(t, db.QueryRow(ctx, "select count(*) from charges").Scan(&rows))

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	secret   = "example-secret"
-	patience = time.Minute
+	secret      = "example-secret"
+	waitTimeout = time.Minute
 )
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
@@ -110,7 +110,7 @@ func (r receiver) start(t *testing.T, c *localcluster.Cluster, token string, ins
 		s.addresses = append(s.addresses, freeport.Address(port))
 	}
 	for _, address := range s.addresses {
-		require.Eventually(t, func() bool { return isListening(address) }, patience, 20*time.Millisecond, r.name)
+		require.Eventually(t, func() bool { return isListening(address) }, waitTimeout, 20*time.Millisecond, r.name)
 	}
 	return s
 }
@@ -149,7 +149,7 @@ func signed(id string) delivery {
 }
 
 // Like a provider, the sender uses a new connection for each delivery.
-var sender = &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+var sender = &http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // post sends d to an instance and returns the status.
 func (s *service) post(t *testing.T, instance int, d delivery) int {
@@ -171,7 +171,7 @@ func (s *service) post(t *testing.T, instance int, d delivery) int {
 
 // deliver repeats a delivery until it is acknowledged.
 func (s *service) deliver(t *testing.T, instance int, id string) {
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for status := s.post(t, instance, signed(id)); status != http.StatusOK; status = s.post(t, instance, signed(id)) {
 		require.Contains(t, retryStatuses, status, id)
 		require.True(t, time.Now().Before(deadline), "%s still gets status %d", id, status)

@@ -179,10 +179,10 @@ func (s *scenario) leaderKill(t *testing.T) {
 	var sent atomic.Int64
 	awaitDeliveries := func() {
 		goal := sent.Load() + 10
-		require.Eventually(t, func() bool { return sent.Load() >= goal || t.Failed() }, patience, 5*time.Millisecond)
+		require.Eventually(t, func() bool { return sent.Load() >= goal || t.Failed() }, waitTimeout, 5*time.Millisecond)
 	}
 	var senders sync.WaitGroup
-	sending, stop := context.WithTimeout(t.Context(), 3*patience)
+	sending, stop := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer senders.Wait()
 	defer stop()
 	for range 4 {

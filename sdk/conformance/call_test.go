@@ -47,7 +47,7 @@ func (c *call) wait() (line, error) {
 		return c.response, nil
 	case <-c.driver.exited:
 		return line{}, fmt.Errorf("%v: the driver exited:\n%s", c, c.driver.stderr.String())
-	case <-time.After(2 * patience): // longer than the client's timeout, whose error is more useful
+	case <-time.After(2 * waitTimeout): // longer than the client's timeout, whose error is more useful
 		return line{}, fmt.Errorf("%v: no response", c)
 	}
 }

@@ -23,12 +23,13 @@ func connect(t *testing.T, d *driver, c *cluster, options ...object) *client {
 	t.Helper()
 	name := fmt.Sprint("client-", clients.Add(1))
 	request := object{"op": "connect", "client": name, "endpoints": c.urls(), "token": c.tokens["app"],
-		"ca_file": c.caFile(), "timeout_ms": patience.Milliseconds()}
+		"ca_file": c.caFile(), "timeout_ms": waitTimeout.Milliseconds()}
 	d.send(t, request.with(options...)).succeeds()
 	return &client{t: t, driver: d, name: name}
 }
 
-// warmUp has a new process load its HTTP stack, which would otherwise count against the first lease or timeout.
+// warmUp makes a new driver process load its HTTP stack. Otherwise the loading time would count
+// against the first lease or timeout.
 func (c *client) warmUp() { c.get("warm-up").succeeds() }
 
 func (c *client) send(op string, fields ...object) *call {

@@ -42,9 +42,10 @@ type cluster struct {
 	roots    *x509.CertPool
 	members  []*localcluster.Node
 	http     *http.Client
-	// tokens holds the token of each user: root, app (all keys and messages) and reader (read-only).
+	// tokens holds the token of each user: root, app (all keys and messages) and reader
+	// (read-only).
 	tokens map[string]string
-	// unprefixedKeys is held by a case whose keys are not unique to it.
+	// unprefixedKeys must be held by a case that uses keys without its unique prefix.
 	unprefixedKeys sync.Mutex
 }
 
@@ -139,7 +140,7 @@ func (c *cluster) tryKvclient(args ...string) (string, error) {
 	}
 	cmd := exec.Command(c.programs.Client, args...)
 	cmd.Env = []string{"KVCLIENT_ENDPOINTS=" + strings.Join(addresses, ","), "KVCLIENT_TLS_CA=" + c.caFile(),
-		"KVCLIENT_TIMEOUT=" + patience.String()}
+		"KVCLIENT_TIMEOUT=" + waitTimeout.String()}
 	if token := c.tokens["root"]; token != "" {
 		cmd.Env = append(cmd.Env, "KVCLIENT_TOKEN="+token)
 	}

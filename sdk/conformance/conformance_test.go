@@ -78,14 +78,15 @@ var cases = []testCase{
 	{name: "once late completion", run: testLateCompletion},
 }
 
-// env is what a case works with. The cluster and the driver are shared with other cases.
+// env is the environment of one test case. The cluster and the driver are shared with other cases.
 type env struct {
 	*testing.T
 	*client
 	cluster *cluster
 	// unique is the case's own key prefix and consumer name.
 	unique string
-	// released is whether the cluster runs release 0.2.0, which has neither actions nor failure counts.
+	// released is whether the cluster runs release 0.2.0, which has neither actions nor failure
+	// counts.
 	released bool
 }
 
@@ -95,7 +96,7 @@ func newEnv(t *testing.T, c *cluster, d *driver, released bool) *env {
 
 // each runs a subtest with its own env for each variant, concurrently.
 func each[T any](e *env, variants map[string]T, test func(*env, T)) {
-	together(e.T, variants, func(t *testing.T, variant T) { test(newEnv(t, e.cluster, e.driver, e.released), variant) })
+	runConcurrently(e.T, variants, func(t *testing.T, variant T) { test(newEnv(t, e.cluster, e.driver, e.released), variant) })
 }
 
 func (e *env) key(name string) string  { return e.unique + "/" + name }
@@ -111,7 +112,8 @@ func (e *env) deliver(c *client, options ...object) *call {
 
 func (e *env) message() message { return e.cluster.message(e.T, e.unique, messageKey) }
 
-// action returns the action that the SDK must report for a response that calls for the given one.
+// action returns the action that the SDK is expected to report: the given one, or "retry" against
+// release 0.2.0, whose responses have no actions.
 func (e *env) action(action string) string {
 	if e.released {
 		return "retry"
@@ -129,9 +131,9 @@ func (e *env) proxied(options ...object) (*client, *proxy) {
 	return e.connect(append(options, object{"endpoints": []string{p.url}})...), p
 }
 
-// timeOutAfter returns a call that has ended after its proxy received n requests of a route, and the
-// env in which it ran. On a loaded machine the timeout can expire before they are sent. The call then
-// starts again with a new env, a new proxy and twice the timeout.
+// timeOutAfter returns a call that failed after its proxy had received n requests for a route, with
+// its env and proxy. On a loaded machine the timeout can expire before the requests are sent. The
+// call is then repeated with a new env, a new proxy and twice the timeout.
 func timeOutAfter(e *env, n int, route string, start func(e *env, c *client, p *proxy) *call) (*env, *proxy, *call) {
 	e.Helper()
 	for timeout := shortTimeout; ; timeout *= 2 {
@@ -143,7 +145,7 @@ func timeOutAfter(e *env, n int, route string, start func(e *env, c *client, p *
 			return e, p, call
 		}
 		require.Greater(e, time.Since(began), timeout/2, "%v failed early, without %d requests: %+v", call, n, got)
-		require.Less(e, 2*timeout, patience, "%v did not send %d requests in %v: %+v", call, n, timeout, got)
+		require.Less(e, 2*timeout, waitTimeout, "%v did not send %d requests in %v: %+v", call, n, timeout, got)
 		e = newEnv(e.T, e.cluster, e.driver, e.released)
 	}
 }

@@ -26,12 +26,14 @@ func testEndpoints(e *env) {
 	for n := 2; n <= 20; n++ {
 		c.increment(e.key("counter")).returns(strconv.Itoa(n))
 	}
-	// A client also moves on when a response is slow, which can happen on a loaded machine.
+	// A client also switches endpoints when a response is slow, which can happen on a loaded
+	// machine.
 	require.LessOrEqual(e, len(broken.received(anyRoute)), failed+2, "the client must keep using the endpoint that worked")
 }
 
-// withoutSlowAttempt returns a call that has failed. An attempt that gets no response in time makes the
-// outcome unknown, so it repeats a call of unknown outcome that lasted long enough to have had one.
+// withoutSlowAttempt returns a call that has failed. On a loaded machine one attempt can time out,
+// which makes the outcome unknown. A call with an unknown outcome is therefore repeated if it
+// lasted longer than attemptLimit.
 func withoutSlowAttempt(e *env, start func() *call) (c *call) {
 	e.Helper()
 	eventually(e.T, "a call fails with a known outcome", func() bool {
@@ -51,7 +53,7 @@ func unsent(e *env, start func() *call) failure {
 	return withoutSlowAttempt(e, start).failsWith(failure{})
 }
 
-// A write that provably reached no node is not of unknown outcome.
+// A write that provably reached no node must not report an unknown outcome.
 func testUnreachableCluster(e *env) {
 	c := e.connect(object{"endpoints": e.downEndpoint()})
 	got := unsent(e, func() *call { return c.increment(e.key("counter"), timingOut) })
@@ -85,7 +87,7 @@ func testAuthentication(e *env) {
 
 func testUntrustedCA(e *env) {
 	p := startProxy(e.T, e.cluster, newCA(e.T, "n1"))
-	// A client that retried until its deadline would outlast the test's.
+	// With this timeout, a client that retried the certificate error would make the test time out.
 	c := e.connect(object{"endpoints": p.url, "timeout_ms": time.Hour.Milliseconds()})
 	got := unsent(e, func() *call { return c.put(e.key("key"), "value") })
 	require.Contains(e, strings.ToLower(got.Message), "certificate")

@@ -29,7 +29,8 @@ type sdk struct {
 	command     []string
 	dir         string
 	cancellable bool
-	// tracksSending is whether the SDK knows that a slow attempt was still connecting. fetch hides that.
+	// tracksSending is whether the SDK can tell that a timed-out attempt was still connecting, and
+	// so was never sent. JavaScript's fetch does not expose that.
 	tracksSending bool
 }
 
@@ -125,7 +126,7 @@ func (d *driver) send(t *testing.T, request object) *call {
 	return c
 }
 
-// kill returns once every event that the process wrote has been counted.
+// kill kills the driver and waits until all of its output has been dispatched.
 func (d *driver) kill() {
 	_ = d.process.Kill() // it may have exited
 	<-d.exited

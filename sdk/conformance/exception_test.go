@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requireRerun delivers the case's message, and checks that it runs as the successor of an attempt.
+// requireRerun delivers the case's message, and checks that it runs again as the next attempt after
+// previous.
 func requireRerun(e *env, previous attempt, options ...object) {
 	e.Helper()
 	rerun := e.deliver(e.client, append(options, returning("rerun"))...)
@@ -41,7 +42,8 @@ func testException(e *env) {
 	each(e, modes, func(e *env, m mode) {
 		options := m.options
 		if e.released && options["idempotency_window_ms"] != nil {
-			// Release 0.2.0 cannot end a grant that has an idempotency window, so its lease must expire.
+			// Release 0.2.0 cannot end a grant that has an idempotency window, so its lease must
+			// expire.
 			options = options.with(shortLived)
 		}
 		first := e.deliver(e.client, options, raising("raise", "the bank timed out"))
@@ -57,7 +59,7 @@ func testException(e *env) {
 }
 
 func testLongException(e *env) {
-	// Of these, at least three have a character across the limit of 1,024 bytes.
+	// With at least three of these paddings, a character straddles the limit of 1,024 bytes.
 	each(e, map[string]string{"0": "", "1": "a", "2": "ab", "3": "abc"}, func(e *env, padding string) {
 		text := padding + strings.Repeat("🔑", 1000)
 		e.deliver(e.client, raising("raise", text)).failsWith(failure{Kind: "handler", Message: text})

@@ -34,7 +34,7 @@ func TestFailover(t *testing.T) {
 		l.verify()
 	})
 
-	// Every node is frozen once, so each client's endpoint is, and so is the leader.
+	// Every node is frozen once, which covers the leader and each client's current endpoint.
 	t.Run("frozen nodes", func(t *testing.T) {
 		l := startLoad(t, c, drivers, drivers...)
 		for _, n := range c.members {
@@ -47,7 +47,8 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-// load is workers that all increment one counter and deliver the same sequence of messages.
+// load is a set of workers that all increment one counter and deliver the same sequence of
+// messages.
 type load struct {
 	t       *testing.T
 	cluster *cluster

@@ -134,7 +134,7 @@ func (p project) write(name, text string) {
 // run returns the standard output of a command that must succeed.
 func (p project) run(name string, args ...string) string {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), 5*patience) // compilers are slow on a loaded machine
+	ctx, cancel := context.WithTimeout(p.t.Context(), 5*waitTimeout) // compilers are slow on a loaded machine
 	defer cancel()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...)

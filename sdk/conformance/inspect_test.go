@@ -15,7 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// This file reads the cluster's state without an SDK, so that two of an SDK's bugs cannot cancel out.
+// This file reads the cluster's state without an SDK, so that a bug in an SDK's reads cannot hide a
+// bug in its writes.
 
 type httpRequest struct {
 	method, uri string
@@ -31,7 +32,7 @@ type httpResponse struct {
 
 // exchange repeats a request until a node gives a definite response.
 func (c *cluster) exchange(r httpRequest) (response httpResponse, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	for i, urls := 0, c.urls(); ctx.Err() == nil; i++ {
 		response, err = c.exchangeWith(ctx, urls[i%len(urls)], r)

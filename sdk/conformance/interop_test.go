@@ -13,7 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testConcurrentDuplicates delivers each message several times at once to two processes of every SDK.
+// testConcurrentDuplicates delivers each message several times at once to two processes of every
+// SDK.
 func testConcurrentDuplicates(t *testing.T, c *cluster, drivers []*driver) {
 	var workers []*client
 	for _, d := range drivers {

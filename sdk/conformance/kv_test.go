@@ -61,7 +61,7 @@ func testValues(e *env) {
 	e.put(key, "expiring", object{"ttl_ms": time.Hour.Milliseconds()}).succeeds()
 	ttl := resultOf[entry](e.get(key)).TTLMs
 	require.NotNil(e, ttl)
-	require.InDelta(e, time.Hour.Milliseconds(), *ttl, float64(patience.Milliseconds()))
+	require.InDelta(e, time.Hour.Milliseconds(), *ttl, float64(waitTimeout.Milliseconds()))
 
 	for range 2 {
 		e.send("delete", object{"key": key}).succeeds()

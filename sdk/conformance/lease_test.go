@@ -25,7 +25,8 @@ func testLeaseRenewal(e *env) {
 	})
 }
 
-// A worker that is cut off gets no response that reports the loss, so its own clock must.
+// A worker that is cut off from the cluster gets no response, so it must detect the lost lease with
+// its own clock.
 func testLeaseLost(e *env) {
 	c, p := e.proxied()
 	p.coalesceBegins()
@@ -59,7 +60,7 @@ func testLeaseExpiredOnArrival(e *env) {
 	e.deliver(e.client, returning("second")).returns("second")
 }
 
-// worker is a driver process of its own that is in the middle of one message for each mode.
+// worker is a dedicated driver process with one message in progress for each mode.
 type worker struct {
 	*driver
 	envs       map[string]*env
@@ -90,7 +91,8 @@ func (w *worker) takeOver() {
 	}
 }
 
-// resumeFunctions continues a paused worker, whose functions then proceed before it can renew anything.
+// resumeFunctions resumes a paused worker, so that its functions proceed before it can renew their
+// leases.
 func (w *worker) resumeFunctions(e *env) {
 	for _, delivery := range w.deliveries {
 		delivery.proceed()

@@ -17,7 +17,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// history is what clients have recorded in a cluster, which must outlast every operation on it.
+// history tracks what clients have recorded in a cluster. These records must survive every
+// maintenance operation.
 type history struct {
 	cluster *cluster
 	clients []*client
@@ -122,15 +123,16 @@ func (c *cluster) backUpAndRestore(t *testing.T) {
 	c.start(t, c.members...)
 }
 
-// Like TestConformance, it is not parallel: compilers and other clusters would starve its short leases.
+// TestReleasedVersion, like TestConformance, is not parallel: compilers and other clusters would
+// use so much CPU that its short leases would expire.
 func TestReleasedVersion(t *testing.T) {
 	sdks := enabledSDKs(t)
 	programs, err := released.Build(t.Context(), released.V020, clustertest.TempDir(t))
 	require.NoError(t, err)
 	c := startCluster(t, programs, clustertest.Steady()...)
 	drivers := startDrivers(t, sdks, c)
-	// The status is that of one node, which may be a follower that lags.
-	eventually(t, "the feature level is that of the release", func() bool { return c.featureLevel(t) == released.Levels[released.V020] })
+	// The status comes from one node, which may be a lagging follower.
+	eventually(t, "the feature level matches the release", func() bool { return c.featureLevel(t) == released.Levels[released.V020] })
 	t.Run("cases", func(t *testing.T) { runCases(t, c, drivers, true) })
 
 	h := newHistory(t, c, drivers)

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	// patience bounds every wait for something that must happen.
-	patience = time.Minute
+	// waitTimeout limits every wait for something that must happen.
+	waitTimeout = time.Minute
 	// attemptLimit is how long the SDKs wait for a response before they retry.
 	attemptLimit = 3 * time.Second
 	// shortTimeout is the timeout of calls that are meant to time out. If the request must be sent
 	// before then, use timeOutAfter.
 	shortTimeout = 4 * time.Second
-	// shortLease is the lease of cases that outlast it. It leaves a loaded machine enough time to
-	// start the function.
+	// shortLease is the lease for cases that wait until it expires. It leaves a loaded machine
+	// enough time to start the function.
 	shortLease = 6 * time.Second
 	pollEvery  = 100 * time.Millisecond
 )
@@ -52,14 +52,14 @@ func newCA(t *testing.T, nodes ...string) string {
 // eventually polls in the test's goroutine, so that the condition may use require.
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !condition(); time.Sleep(pollEvery) {
+	for deadline := time.Now().Add(waitTimeout); !condition(); time.Sleep(pollEvery) {
 		require.True(t, time.Now().Before(deadline), "timed out waiting until %s", what)
 	}
 }
 
-// together runs named subtests concurrently and waits for them. Unlike t.Parallel, it takes no
-// further slots of the -parallel limit.
-func together[T any](t *testing.T, variants map[string]T, test func(*testing.T, T)) {
+// runConcurrently runs named subtests concurrently and waits for them. Unlike t.Parallel, it takes
+// no further slots of the -parallel limit.
+func runConcurrently[T any](t *testing.T, variants map[string]T, test func(*testing.T, T)) {
 	var wg sync.WaitGroup
 	for name, variant := range variants {
 		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, variant) }) })
@@ -71,7 +71,7 @@ func awaitClosed(t *testing.T, what string, done <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.FailNow(t, "timed out waiting until "+what)
 	}
 }

@@ -163,7 +163,8 @@ func testCancelledBeforeStart(e *env) {
 		hang(x)
 	})
 	p.always(beginRoute, holdUntil(cancelled))
-	// With a lease that outlasts the test, only giving the grant back lets the message run.
+	// The lease outlasts the test, so the message can run again only if the client releases the
+	// grant.
 	delivery := e.deliver(c, object{"lease_ms": 3_600_000})
 	awaitClosed(e.T, "the message is granted", granted)
 	delivery.cancel()

@@ -73,7 +73,7 @@ func testReadTimeout(e *env) {
 	p.always(anyRoute, hang)
 	c.get(e.key("key")).failsWith(failure{})
 	p.heal()
-	c.get(e.key("key"), object{"timeout_ms": patience.Milliseconds()}).returns(nil)
+	c.get(e.key("key"), object{"timeout_ms": waitTimeout.Milliseconds()}).returns(nil)
 }
 
 // resolve repeats an increment of unknown outcome with its key, and checks that it counts once.

@@ -10,7 +10,7 @@ import (
 // object is a JSON object, such as a request to a driver.
 type object map[string]any
 
-// omitted is the value with which an override removes a field.
+// omitted is a marker value that makes object.with remove a field.
 type omitted struct{}
 
 // with returns a copy whose fields are overridden by those of the others.

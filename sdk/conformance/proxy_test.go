@@ -28,7 +28,8 @@ type proxy struct {
 	mu       sync.Mutex
 	rules    []*rule
 	requests []httpRequest
-	// begins holds the only exchange of each begin, by URI and body. It is nil until coalesceBegins.
+	// begins caches the response to each begin request, by URI and body. It is nil until
+	// coalesceBegins is called.
 	begins map[string]func() (httpResponse, error)
 }
 
@@ -86,8 +87,9 @@ func (p *proxy) heal() {
 	p.rules = nil
 }
 
-// coalesceBegins forwards each begin only once, and gives its retries the same response. Otherwise a
-// slow attempt could reach the cluster after the client has given the grant back, and acquire another.
+// coalesceBegins forwards each begin request only once, and gives its retries the same response.
+// Otherwise a slow attempt could reach the cluster after the client has released the grant, and
+// acquire another.
 func (p *proxy) coalesceBegins() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,7 +151,7 @@ type transit struct {
 	clientGone <-chan struct{}
 }
 
-// forward returns once the cluster has decided the request.
+// forward sends the request to the cluster and waits for a definite response.
 func (x *transit) forward() httpResponse {
 	response, err := x.proxy.exchangeOf(x.request)()
 	if err != nil {
@@ -162,7 +164,7 @@ func (x *transit) forward() httpResponse {
 func (x *transit) respond(r httpResponse) {
 	maps.Copy(x.w.Header(), r.header)
 	x.w.WriteHeader(r.status)
-	_, _ = x.w.Write(r.body) // the client may be gone
+	_, _ = x.w.Write(r.body) // the client may have disconnected
 }
 
 // fault handles a request in place of the cluster.
@@ -194,11 +196,11 @@ func truncateResponse(x *transit) {
 	response.status = http.StatusOK
 	response.header.Set("Content-Length", strconv.Itoa(len(response.body)+1))
 	x.respond(response)
-	_ = http.NewResponseController(x.w).Flush() // the client may be gone
+	_ = http.NewResponseController(x.w).Flush() // the client may have disconnected
 	dropRequest(x)
 }
 
-// errorPage replaces the response with a load balancer's own.
+// errorPage replaces the response with a load balancer's HTML error page.
 func errorPage(status int) fault {
 	return func(x *transit) {
 		x.forward()

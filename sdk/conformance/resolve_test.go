@@ -8,7 +8,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-// testResolve runs the documented command, whose result every later delivery must get.
+// testResolve runs the documented resolve command, and checks that a later delivery returns the
+// result that the operator supplied.
 func testResolve(e *env) {
 	command := doctest.Blocks(e.T, "docs/operations/inbox.md", "resolve-json")[0].Text
 	args := strings.Fields(strings.NewReplacer("billing", e.unique, "'", "").Replace(command))[1:]

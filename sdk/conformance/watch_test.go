@@ -174,7 +174,7 @@ func testListingThenChanges(e *env) {
 	w.endsWithChanges(e.write(e.key("a"), "new"))
 }
 
-// Connections end normally in the middle of a transaction that spans several frames.
+// Connections close cleanly in the middle of a transaction that spans several frames.
 func testCutConnections(e *env) {
 	c, p := e.proxied()
 	p.next(watchRoute, relay(1<<10), relay(60<<10), relay(110<<10), notReady, dropRequest)
@@ -190,8 +190,8 @@ func testCutConnections(e *env) {
 	require.True(e, slices.ContainsFunc(w.batches(), func(b batch) bool { return len(b.Events) >= len(puts) }), "the transaction is split")
 }
 
-// asIfRestored cuts a new watch within its first large event, and changes the cluster ID with which it
-// resumes. It does not count connections, because a client abandons one that is slow to start.
+// asIfRestored cuts a new watch within its first large event, and changes the cluster ID with which
+// it resumes. It does not count connections, because a client abandons one that is slow to start.
 func asIfRestored(x *transit) {
 	if _, revision, ok := strings.Cut(x.request.header.Get("Last-Event-ID"), "-"); ok {
 		x.request.header = x.request.header.Clone()

@@ -74,8 +74,9 @@ func pauseAndResume(s *scenario) {
 	s.requireBalance()
 }
 
-// waitForRejections waits until the cluster has turned one message away so often that it would be
-// dead-lettered if waiting counted as an attempt. A pause has the same code as a full inbox.
+// waitForRejections waits until the cluster has rejected one message so often that it would be
+// dead-lettered if these rejections counted as attempts. A paused consumer reports the same status
+// as a full inbox.
 func waitForRejections(s *scenario, worker *process, messages []Message) {
 	s.waitFor("rejections beyond the attempt limit", func() bool {
 		return worker.mostFor("inbox_full", messages...) > maxAttempts

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// timerMargin is how long after a timeout its consequence may take to appear.
+// timerMargin is the extra time allowed for the effect of a timeout to become visible.
 const timerMargin = 3 * time.Second
 
 // duplicates republishes messages while the originals are running, and again after they completed.

@@ -9,8 +9,9 @@ import (
 // ackDelay is how long an adapter that batches acknowledgements gets to send them.
 const ackDelay = 2 * time.Second
 
-// openGap blocks the handlers of a few messages, which it returns, and completes later messages.
-// Those have enough groups to reach every partition.
+// openGap creates a gap in the acknowledgements: it blocks the handlers of a few messages, which it
+// returns, and lets later messages complete. The later messages have enough groups to reach every
+// partition.
 func openGap(s *scenario) []Message {
 	unfinished := s.newBatch(3, 1)
 	s.downstream.set(only(hold, unfinished...))
@@ -32,7 +33,8 @@ func gracefulShutdown(s *scenario) {
 	s.requireBalance()
 }
 
-// drainTimeout cancels handlers after their side effects. That must be no worse than a crash.
+// drainTimeout lets the drain timeout cancel handlers after their side effects have happened. The
+// result must be no worse than after a crash.
 func drainTimeout(s *scenario) {
 	s.config.DrainTimeout = 100 * time.Millisecond
 	worker := s.startWorker()

@@ -25,7 +25,8 @@ func detectEarlyAck(s *scenario) {
 	requireLoss(s)
 }
 
-// requireLoss needs no timeout: once the queue is empty, a missing message can never arrive.
+// requireLoss checks that the ledger reports lost messages after a defective worker is killed. It
+// needs no timeout: once the queue is empty, a missing message can never arrive.
 func requireLoss(s *scenario) {
 	victim := s.startWorker()
 	unfinished := openGap(s)

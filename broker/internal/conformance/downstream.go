@@ -9,7 +9,8 @@ import (
 	"sync"
 )
 
-// response is what the downstream service does with a call. It also steers the calling handler.
+// response is what the downstream service does with a call. It also determines what the calling
+// handler does next.
 type response string
 
 const (

@@ -27,7 +27,8 @@ type Driver struct {
 	NewQueue func(t *testing.T, name string) Queue
 	// Ordered is whether the messages of one Group are handled in order, even across workers.
 	Ordered bool
-	// RedeliveryTimeout is how long the broker waits for a heartbeat before it redelivers a message.
+	// RedeliveryTimeout is how long the broker waits for a heartbeat before it redelivers a
+	// message.
 	RedeliveryTimeout time.Duration
 	// RedeliveryBudget is how long a consumer that returned a message to the broker every second
 	// would take to exhaust the queue's delivery limit; 0 if there is no limit.
@@ -46,8 +47,8 @@ type Message struct {
 type Queue interface {
 	// Publish stores the messages in order, each with a new broker ID, and waits for confirmation.
 	Publish(ctx context.Context, messages []Message) error
-	// Backlog counts the messages that are not acknowledged. It may omit those that a running worker
-	// holds, if the broker cannot report them.
+	// Backlog counts the messages that are not acknowledged. It may omit those that a running
+	// worker holds, if the broker cannot report them.
 	Backlog(ctx context.Context) (int, error)
 	// TakeDeadLetters returns the dead letters that no earlier call has returned, with all their
 	// headers. It does not wait for more.

@@ -43,7 +43,7 @@ type findings map[violation][]string
 
 func (f findings) add(v violation, id string) { f[v] = append(f[v], id) }
 
-// ledger compares what was published with what became of it.
+// ledger compares the published messages with those that were applied or dead-lettered.
 type ledger struct {
 	consumer          string
 	ordered, external bool

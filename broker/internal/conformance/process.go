@@ -14,7 +14,7 @@ import (
 
 const logTailBytes = 4096
 
-// process is a worker as the test sees it.
+// process is the test's handle on a worker process.
 type process struct {
 	*eventCounts
 	cmd       *exec.Cmd

@@ -22,7 +22,8 @@ const (
 	minPollDelay = 10 * time.Millisecond
 	maxPollDelay = 500 * time.Millisecond
 
-	// maxDrainRounds bounds how often stopping the workers may reveal more messages.
+	// maxDrainRounds limits how often drain repeats when stopping the workers returns messages to
+	// the queue.
 	maxDrainRounds = 4
 )
 

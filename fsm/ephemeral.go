@@ -36,7 +36,7 @@ type ownedKey struct {
 	key    string
 }
 
-func newOwnerIndex() *cow.Index[ownedKey] {
+func newOwnerIndex() cow.Index[ownedKey] {
 	return cow.NewIndex(func(a, b ownedKey) bool { return a.client < b.client || a.client == b.client && a.key < b.key })
 }
 

@@ -24,7 +24,7 @@ type keyspace struct {
 	revision   uint64
 	undo       []undo
 	scratch    []byte // buffer for encoding a record
-	owners     *cow.Index[ownedKey]
+	owners     cow.Index[ownedKey]
 	maybeStale []ownedKey // see pruneOwners
 	mutations  []Mutation // changes made by the entry being applied
 }

@@ -27,7 +27,7 @@ type State struct {
 	oldSettings *Settings  // saved for rollback while a settings change is evaluated
 	access      accessState
 	oldAccess   *accessState // saved for rollback while an access change is evaluated
-	nodes       *cow.Table[string, *Node]
+	nodes       cow.Table[string, *Node]
 	keys        keyspace
 	locksFrom   uint64 // cluster time before which no lock is granted; 0 unless restored
 	caller      uint64 // the registered client whose command is being evaluated, if any

@@ -34,7 +34,7 @@ func (b *Inbox) Archivable(now uint64) (records []*Record) {
 	if !b.inOrder {
 		return nil
 	}
-	for _, index := range [...]*cow.Index[*Record]{b.byState, b.expiring.of(KindResult)} {
+	for _, index := range [...]cow.Index[*Record]{b.byState, b.expiring.of(KindResult)} {
 		index.Ascend(&Record{}, func(r *Record) bool {
 			if r.State.finished() && r.Since < now {
 				records = append(records, r)

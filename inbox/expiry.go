@@ -39,9 +39,9 @@ func (a expiryItem) less(b expiryItem) bool {
 // expiryQueues holds the items that are waiting to expire, in one index per kind. Separate indexes
 // keep most insertions and removals near the end of an index, where they are cheap.
 type expiryQueues struct {
-	messages [KindExternal - KindRecord + 1]*cow.Index[*Record]
-	entities *cow.Index[*Entity]
-	letters  *cow.Index[*DeadLetter]
+	messages [KindExternal - KindRecord + 1]cow.Index[*Record]
+	entities cow.Index[*Entity]
+	letters  cow.Index[*DeadLetter]
 }
 
 func newExpiryQueues() (q expiryQueues) {
@@ -54,7 +54,7 @@ func newExpiryQueues() (q expiryQueues) {
 }
 
 // of returns the message queue for an expiry kind.
-func (q *expiryQueues) of(kind byte) *cow.Index[*Record] { return q.messages[kind-KindRecord] }
+func (q *expiryQueues) of(kind byte) cow.Index[*Record] { return q.messages[kind-KindRecord] }
 
 // Copy returns an independent copy of the queues in O(1).
 func (q *expiryQueues) Copy() (c expiryQueues) {
@@ -168,7 +168,7 @@ func (b *Inbox) headOf(w expiryItem) head {
 
 // enqueue adds x to an expiry queue, and dequeue removes it. Both keep Inbox.firsts and Inbox.heads
 // up to date.
-func enqueue[T interface{ expiry() expiryItem }](b *Inbox, queue *cow.Index[T], x T) {
+func enqueue[T interface{ expiry() expiryItem }](b *Inbox, queue cow.Index[T], x T) {
 	queue.Add(x)
 	w := x.expiry()
 	first, ok := b.first(w.ConsumerKey, w.kind)
@@ -180,7 +180,7 @@ func enqueue[T interface{ expiry() expiryItem }](b *Inbox, queue *cow.Index[T], 
 	}
 }
 
-func dequeue[T interface{ expiry() expiryItem }](b *Inbox, queue *cow.Index[T], x T) {
+func dequeue[T interface{ expiry() expiryItem }](b *Inbox, queue cow.Index[T], x T) {
 	queue.Remove(x)
 	w := x.expiry()
 	if first, _ := b.first(w.ConsumerKey, w.kind); first != w {

@@ -12,7 +12,7 @@ import (
 // no response, quota or digest depends on it.
 type Extent struct {
 	bound    uint64
-	segments *cow.Index[*segment]
+	segments cow.Index[*segment]
 	// Totals of the segments.
 	records, bytes, sum uint64
 }

@@ -4,12 +4,12 @@ import "github.com/kvonce/kvonce/internal/cow"
 
 // Inbox holds message records, entities, dead letters and consumers. Create one with [New].
 type Inbox struct {
-	fence     uint64                    // last fencing token issued
-	records   *cow.Table[*Key, *Record] // each key points into its record
-	entities  *cow.Table[entityKey, *Entity]
-	letters   *cow.Table[letterKey, *DeadLetter]
-	consumers *cow.Table[ConsumerKey, *Consumer]
-	pauses    *cow.Table[pauseMark, pauseMark]
+	fence     uint64                   // last fencing token issued
+	records   cow.Table[*Key, *Record] // each key points into its record
+	entities  cow.Table[entityKey, *Entity]
+	letters   cow.Table[letterKey, *DeadLetter]
+	consumers cow.Table[ConsumerKey, *Consumer]
+	pauses    cow.Table[pauseMark, pauseMark]
 
 	// Finished records that are not in memory.
 	archive      Archive
@@ -19,13 +19,13 @@ type Inbox struct {
 	expiredBytes uint64
 
 	// Derived from the tables and the extent.
-	byState        *cow.Index[*Record] // ordered by consumer, state and age
+	byState        cow.Index[*Record] // ordered by consumer, state and age
 	expiring       expiryQueues
-	firsts         *cow.Index[expiryItem] // first item of each consumer and lane
-	heads          *cow.Index[head]       // deadlines of firsts, earliest first
+	firsts         cow.Index[expiryItem] // first item of each consumer and lane
+	heads          cow.Index[head]       // deadlines of firsts, earliest first
 	bytes          uint64
 	counts         [numStates]uint64
-	usages         *cow.Index[consumerUsage]
+	usages         cow.Index[consumerUsage]
 	scopes         [numScopes]Usage
 	finishedBytes  uint64
 	latest         struct{ since, bytes uint64 } // the last millisecond in which records were finished

@@ -190,7 +190,7 @@ func checkExpiryQueues(t require.TestingT, b *Inbox, want []expiryItem) {
 }
 
 // inQueue returns all items in an expiry queue. first must sort before all of them.
-func inQueue[T interface{ expiry() expiryItem }](queue *cow.Index[T], first T) (all []expiryItem) {
+func inQueue[T interface{ expiry() expiryItem }](queue cow.Index[T], first T) (all []expiryItem) {
 	queue.Ascend(first, func(x T) bool { all = append(all, x.expiry()); return true })
 	return all
 }

@@ -18,7 +18,7 @@ func (m pauseMark) Append(b []byte) []byte { return canon.AppendBytes(b, m) }
 
 func (m pauseMark) consumer() ConsumerKey { return ConsumerKey{ScopeUser, string(m)} }
 
-func newPauses() *cow.Table[pauseMark, pauseMark] {
+func newPauses() cow.Table[pauseMark, pauseMark] {
 	return cow.NewTable[pauseMark, pauseMark](KindPause, cmp.Less[pauseMark])
 }
 

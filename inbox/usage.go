@@ -32,7 +32,7 @@ type consumerUsage struct {
 	Usage
 }
 
-func newUsages() *cow.Index[consumerUsage] {
+func newUsages() cow.Index[consumerUsage] {
 	return cow.NewIndex(func(a, b consumerUsage) bool { return a.ConsumerKey.less(b.ConsumerKey) })
 }
 

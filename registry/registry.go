@@ -11,14 +11,14 @@ import (
 // Registry holds clients, their stored responses and tombstones. Create one with [New].
 type Registry struct {
 	lastID     uint64
-	clients    *cow.Table[uint64, *Client]
-	responses  *cow.Table[responseKey, *storedResponse]
-	tombstones *cow.Table[uint64, *Tombstone]
+	clients    cow.Table[uint64, *Client]
+	responses  cow.Table[responseKey, *storedResponse]
+	tombstones cow.Table[uint64, *Tombstone]
 
 	// Indexes and totals derived from the tables.
-	verifiers       *cow.Index[verifierRef]
-	due             *cow.Index[timedID] // clients by deadline
-	tombstonesByAge *cow.Index[timedID] // tombstones by creation time
+	verifiers       cow.Index[verifierRef]
+	due             cow.Index[timedID] // clients by deadline
+	tombstonesByAge cow.Index[timedID] // tombstones by creation time
 	responseBytes   uint64
 }
 

@@ -262,15 +262,8 @@ func (o *OpenClient) dropBytes(g Range) {
 
 // stored returns the client's stored responses in a range. It iterates over the responses, whose
 // number is bounded by the window, rather than over the range, which may be huge.
-func (o *OpenClient) stored(g Range) (found []*storedResponse) {
-	o.r.responses.Ascend(responseKey{o.current.ID, g.Low}, func(a *storedResponse) bool {
-		if a.client != o.current.ID || a.seq > g.High {
-			return false
-		}
-		found = append(found, a)
-		return true
-	})
-	return found
+func (o *OpenClient) stored(g Range) []*storedResponse {
+	return o.r.responses.Between(responseKey{o.current.ID, g.Low}, responseKey{o.current.ID, g.High})
 }
 
 func (o *OpenClient) store(a *storedResponse) {

@@ -46,8 +46,8 @@ type Options struct {
 	FS           vfs.FS
 }
 
-// Store is the archive of one node. It implements [inbox.Archive] and is safe for concurrent use.
-type Store struct {
+// pebbleStore implements [Store].
+type pebbleStore struct {
 	parent  string
 	options Options
 	fs      vfs.FS
@@ -72,11 +72,19 @@ type Store struct {
 
 // Open opens the archive in a parent directory. It creates no files until the first write. Call
 // [Store.Check] before a state uses it.
-func Open(parent string, o Options) (*Store, error) {
+func Open(parent string, o Options) (Store, error) {
+	s, err := openStore(parent, o)
+	if err != nil {
+		return nil, err // not a nil pointer in a non-nil interface
+	}
+	return s, nil
+}
+
+func openStore(parent string, o Options) (*pebbleStore, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{parent: parent, options: o, fs: o.FS, failed: make(chan struct{}), stripped: markers{}}
+	s := &pebbleStore{parent: parent, options: o, fs: o.FS, failed: make(chan struct{}), stripped: markers{}}
 	if s.fs == nil {
 		s.fs = vfs.Default
 	}
@@ -96,12 +104,12 @@ func Open(parent string, o Options) (*Store, error) {
 	return s, nil
 }
 
-func (s *Store) path(name string) string { return s.fs.PathJoin(s.parent, name) }
+func (s *pebbleStore) path(name string) string { return s.fs.PathJoin(s.parent, name) }
 
 // openExisting opens an existing database, validating it in read-only mode first. Pebble treats a
 // corrupt manifest tail as an interrupted write, and a writable open would delete the tables that
 // the lost tail refers to.
-func (s *Store) openExisting(serial uint64) error {
+func (s *pebbleStore) openExisting(serial uint64) error {
 	if _, err := s.fs.Stat(s.path(databaseDir)); errors.Is(err, fs.ErrNotExist) {
 		return corrupt("its directory is missing")
 	}
@@ -134,7 +142,7 @@ func (s *Store) openExisting(serial uint64) error {
 // database returns the database for a write, creating it if necessary. It first removes any files
 // left by an interrupted creation. That is safe because no state can refer to rows until the serial
 // file exists.
-func (s *Store) database() (*database, error) {
+func (s *pebbleStore) database() (*database, error) {
 	if db := s.db.Load(); db != nil {
 		return db, nil
 	}
@@ -161,8 +169,7 @@ type State struct {
 	Extent inbox.Extent
 }
 
-// Check returns an error if the archive cannot hold all the records that a stored state needs.
-func (s *Store) Check(state State) error {
+func (s *pebbleStore) Check(state State) error {
 	m, dir := s.metadata.Load(), s.path(databaseDir)
 	switch {
 	case m.belongsToAnother(state.Cluster):
@@ -181,9 +188,7 @@ func (s *Store) Check(state State) error {
 	return nil
 }
 
-// Maintain sizes the cache for the number of live records, releases obsolete files and updates
-// DiskBytes. Call it about once per second.
-func (s *Store) Maintain(records uint64) {
+func (s *pebbleStore) Maintain(records uint64) {
 	_ = s.read(func(db *pebble.DB) error { // a failure is reported through Options.Failed
 		s.lookups.invalidate()
 		s.latency.update()
@@ -193,13 +198,9 @@ func (s *Store) Maintain(records uint64) {
 	})
 }
 
-// DiskBytes returns the size of the archive's files.
-func (s *Store) DiskBytes() uint64 { return s.diskBytes.Load() }
+func (s *pebbleStore) DiskBytes() uint64 { return s.diskBytes.Load() }
 
-// Close waits for running operations and closes the database. If the store has failed, Close
-// returns nil without closing it, because Pebble may be blocked. The failure was already reported,
-// and process exit releases the files.
-func (s *Store) Close() error {
+func (s *pebbleStore) Close() error {
 	if s.Err() != nil {
 		return nil
 	}
@@ -219,7 +220,7 @@ func (s *Store) Close() error {
 }
 
 // read calls f with the database, if there is one. An error from f makes the store fail.
-func (s *Store) read(f func(*pebble.DB) error) error {
+func (s *pebbleStore) read(f func(*pebble.DB) error) error {
 	s.open.RLock()
 	defer s.open.RUnlock()
 	if err := s.usable(); err != nil {
@@ -233,7 +234,7 @@ func (s *Store) read(f func(*pebble.DB) error) error {
 
 // write calls f while holding the write lock. The writer passed to f has the database and a copy of
 // the metadata.
-func (s *Store) write(f func(*writer) error) error {
+func (s *pebbleStore) write(f func(*writer) error) error {
 	s.open.RLock()
 	defer s.open.RUnlock()
 	s.writing.Lock()
@@ -250,7 +251,7 @@ func (s *Store) write(f func(*writer) error) error {
 	}))
 }
 
-func (s *Store) usable() error {
+func (s *pebbleStore) usable() error {
 	if s.closed {
 		return ErrClosed
 	}

@@ -22,9 +22,7 @@ const (
 	largeRangeRows = 4096
 )
 
-// Clean deletes the rows and results that neither the given state nor any later one needs. The
-// caller must make sure that no earlier state will be read or restored again.
-func (s *Store) Clean(ctx context.Context, oldest State) error {
+func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
 	return s.sweep(ctx, func(w *writer) { w.cleaned = max(w.cleaned, oldest.Index) }, func(q inbox.Queue) obsolete {
 		rows, results := oldest.Extent.Obsolete(q)
 		return obsolete{rowsBefore: rows, resultsBefore: results}
@@ -37,7 +35,7 @@ type obsolete struct{ rowsFrom, rowsBefore, resultsBefore uint64 }
 
 // sweep deletes the selected rows and results from every queue that has rows, including queues of
 // deleted consumers. It works in steps of bounded size, so that other writes can run in between.
-func (s *Store) sweep(ctx context.Context, updateMetadata func(*writer), selection func(inbox.Queue) obsolete) error {
+func (s *pebbleStore) sweep(ctx context.Context, updateMetadata func(*writer), selection func(inbox.Queue) obsolete) error {
 	for from := []byte{rowTag}; from != nil && s.db.Load() != nil; {
 		if err := ctx.Err(); err != nil {
 			return err

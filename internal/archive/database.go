@@ -43,7 +43,7 @@ type database struct {
 	unreserve  func()
 }
 
-func (s *Store) openDatabase(mode openMode) (*database, error) {
+func (s *pebbleStore) openDatabase(mode openMode) (*database, error) {
 	db := &database{options: s.pebbleOptions(mode), unreserve: func() {}}
 	db.sizeCache(0)
 	var err error
@@ -72,7 +72,7 @@ func (db *database) sizeCache(records uint64) {
 	}
 }
 
-func (s *Store) pebbleOptions(mode openMode) *pebble.Options {
+func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 	o := &pebble.Options{
 		FS: s.fs, Comparer: comparer, Cache: pebble.NewCache(maxCacheBytes), Logger: pebbleLogger{s},
 		FormatMajorVersion: pebble.FormatTableFormatV6, // the first with checksums on table footers
@@ -98,13 +98,13 @@ func (s *Store) pebbleOptions(mode openMode) *pebble.Options {
 
 // backgroundError fails the store and then sleeps. Pebble retries immediately and indefinitely, so
 // without the delay it would keep the CPUs busy until the process exits.
-func (s *Store) backgroundError(err error) {
+func (s *pebbleStore) backgroundError(err error) {
 	_ = s.fail(err)
 	time.Sleep(backgroundRetryDelay)
 }
 
 // pebbleLogger implements pebble.Logger.
-type pebbleLogger struct{ store *Store }
+type pebbleLogger struct{ store *pebbleStore }
 
 func (l pebbleLogger) Infof(format string, args ...any) {
 	l.store.options.Log.Debug("message archive: " + fmt.Sprintf(format, args...))

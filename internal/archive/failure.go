@@ -42,8 +42,7 @@ func isSystemError(err error) bool {
 	return ok && !errors.Is(err, fs.ErrNotExist)
 }
 
-// Err returns the error that made the store unusable, or nil.
-func (s *Store) Err() error {
+func (s *pebbleStore) Err() error {
 	select {
 	case <-s.failed:
 		return s.failure
@@ -53,7 +52,7 @@ func (s *Store) Err() error {
 }
 
 // fail makes the store unusable unless err is nil, and returns the first such error.
-func (s *Store) fail(err error) error {
+func (s *pebbleStore) fail(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -69,7 +68,7 @@ func (s *Store) fail(err error) error {
 
 // supervise returns the result of f, or the store's failure if that comes first. After a stall or a
 // fatal error in Pebble, f may never return.
-func (s *Store) supervise(f func() error) error {
+func (s *pebbleStore) supervise(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	select {

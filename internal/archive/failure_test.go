@@ -205,7 +205,7 @@ func TestStalledDiskFailsTheStore(t *testing.T) {
 	fs, inject := injectable(newFS(t))
 	failed, resume := make(chan error, 1), make(chan struct{})
 	defer close(resume)
-	store, err := Open(parent, Options{FS: fs, StallTimeout: 50 * time.Millisecond, Failed: func(err error) { failed <- err }})
+	store, err := openStore(parent, Options{FS: fs, StallTimeout: 50 * time.Millisecond, Failed: func(err error) { failed <- err }})
 	require.NoError(t, err)
 	inject.Store(new(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileSync {

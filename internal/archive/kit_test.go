@@ -68,7 +68,7 @@ func backupOf(t require.TestingT, s *fsm.State) []byte {
 type fixture struct {
 	t     testing.TB
 	fs    vfs.FS
-	store *Store
+	store *pebbleStore
 	state *fsm.State
 }
 
@@ -87,7 +87,7 @@ func (f *fixture) reopen() error {
 	if f.store != nil {
 		require.NoError(f.t, f.store.Close())
 	}
-	store, err := Open(parent, Options{FS: f.fs})
+	store, err := openStore(parent, Options{FS: f.fs})
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (f *fixture) redeliver(consumer, message string) (a *inbox.Answer, err erro
 }
 
 // stored counts the keys of one kind, and the size of their values.
-func stored(t require.TestingT, s *Store, tag byte) (keys, valueBytes int) {
+func stored(t require.TestingT, s *pebbleStore, tag byte) (keys, valueBytes int) {
 	db := s.db.Load()
 	if db == nil {
 		return 0, 0

@@ -68,7 +68,7 @@ func cutChecksum(b []byte) (content []byte, valid bool) {
 	return b[:end], true
 }
 
-func (s *Store) readSerial() (uint64, error) {
+func (s *pebbleStore) readSerial() (uint64, error) {
 	f, err := s.fs.Open(s.path(serialFile))
 	if err != nil {
 		return 0, err
@@ -85,7 +85,7 @@ func (s *Store) readSerial() (uint64, error) {
 }
 
 // writeSerial replaces the serial file atomically and durably.
-func (s *Store) writeSerial(serial uint64) error {
+func (s *pebbleStore) writeSerial(serial uint64) error {
 	temporary := s.path(serialFile + ".new")
 	f, err := s.fs.Create(temporary, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -103,7 +103,7 @@ func (s *Store) writeSerial(serial uint64) error {
 	return s.syncParent()
 }
 
-func (s *Store) syncParent() error {
+func (s *pebbleStore) syncParent() error {
 	dir, err := s.fs.OpenDir(s.parent)
 	if err != nil {
 		return err

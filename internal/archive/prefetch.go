@@ -36,11 +36,9 @@ func (t *lookupLatency) update() {
 	t.cold.Store(slow >= prefetchWorkers && slow*slowShare >= lookups)
 }
 
-// Cold reports whether many recent lookups were slow, so that [Store.Prefetch] is worthwhile.
-func (s *Store) Cold() bool { return s.latency.cold.Load() }
+func (s *pebbleStore) Cold() bool { return s.latency.cold.Load() }
 
-// Prefetch looks up messages in parallel to load their blocks into the cache. It keeps no results.
-func (s *Store) Prefetch(keys []inbox.Key, live inbox.Extent) {
+func (s *pebbleStore) Prefetch(keys []inbox.Key, live inbox.Extent) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range min(len(keys), prefetchWorkers) {

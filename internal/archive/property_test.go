@@ -61,7 +61,7 @@ type simulation struct {
 type simulatedNode struct {
 	fs        *vfs.MemFS
 	dir       string
-	store     *Store
+	store     *pebbleStore
 	state     *fsm.State
 	snapshots [][]byte   // the two newest
 	pinned    *fsm.State // state held by a simulated backup
@@ -93,7 +93,7 @@ func (s *simulation) newNode() *simulatedNode {
 
 func (s *simulation) open(n *simulatedNode) {
 	var err error
-	n.store, err = Open(n.dir, Options{FS: n.fs, ChunkBytes: 1 + s.random.IntN(300)})
+	n.store, err = openStore(n.dir, Options{FS: n.fs, ChunkBytes: 1 + s.random.IntN(300)})
 	require.NoError(s.t, err)
 	n.state.UseArchive(n.store)
 	require.NoError(s.t, n.store.Check(stateOf(n.state)))
@@ -320,7 +320,7 @@ func (s *simulation) recoverFrom(n, first *simulatedNode, id fsm.Incarnation) {
 }
 
 func (s *simulation) restoreFrom(n, first *simulatedNode, id fsm.Incarnation) {
-	store, err := Open(first.dir, Options{FS: n.fs})
+	store, err := openStore(first.dir, Options{FS: n.fs})
 	require.NoError(s.t, err)
 	importer := NewImporter(store)
 	first.state, err = fsm.ImportSnapshot(bytes.NewReader(backupOf(s.t, n.state)), importer.Add)

@@ -10,8 +10,7 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Find implements [inbox.Archive].
-func (s *Store) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err error) {
+func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err error) {
 	defer s.latency.observe(time.Now())
 	var orphaned, searched bool
 	err = s.read(func(db *pebble.DB) error {
@@ -112,8 +111,7 @@ func decodeCurrent(q inbox.Queue, it *pebble.Iterator) (*inbox.Record, error) {
 	return rowKey(it.Key()).decode(q, value)
 }
 
-// Read implements [inbox.Archive].
-func (s *Store) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (records []*inbox.Record, err error) {
+func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (records []*inbox.Record, err error) {
 	if from.Since >= before {
 		return nil, nil
 	}

@@ -13,10 +13,7 @@ import (
 // scrubStep is the number of rows or index entries between two calls of a scrub's pace function.
 const scrubStep = 10_000
 
-// Scrub reads every live record and checks it against the totals and the index. It calls pace
-// regularly, with the number of records read since the last call, and stops if that fails. The
-// extent's records must be protected from cleanup.
-func (s *Store) Scrub(live inbox.Extent, pace func(records int) error) (err error) {
+func (s *pebbleStore) Scrub(live inbox.Extent, pace func(records int) error) (err error) {
 	check := &scrub{store: s, live: live, pace: pace}
 	live.Queues(inbox.Queue{}, func(q inbox.Queue) bool {
 		check.queue = q
@@ -27,7 +24,7 @@ func (s *Store) Scrub(live inbox.Extent, pace func(records int) error) (err erro
 }
 
 type scrub struct {
-	store   *Store
+	store   *pebbleStore
 	live    inbox.Extent
 	queue   inbox.Queue
 	pace    func(records int) error

@@ -14,13 +14,13 @@ import (
 
 // Importer fills a new archive from a backup, in bounded memory.
 type Importer struct {
-	store *Store
+	store Store
 	batch []*inbox.Record
 	bytes uint64
 }
 
 // NewImporter returns an importer for an empty store.
-func NewImporter(s *Store) *Importer { return &Importer{store: s} }
+func NewImporter(s Store) *Importer { return &Importer{store: s} }
 
 // Add buffers a record. It is written once the batch is full, or by Finish.
 func (m *Importer) Add(r *inbox.Record) error {
@@ -37,7 +37,7 @@ func (m *Importer) flush() error {
 	if len(batch) == 0 {
 		return nil
 	}
-	return m.store.write(func(w *writer) error { return w.add(batch) })
+	return m.store.importBatch(batch)
 }
 
 // Finish stores the remaining records, and assigns the archive to the new cluster's first state.
@@ -48,7 +48,11 @@ func (m *Importer) Finish(first State) error {
 	return m.store.assign(first)
 }
 
-func (s *Store) assign(first State) error {
+func (s *pebbleStore) importBatch(batch []*inbox.Record) error {
+	return s.write(func(w *writer) error { return w.add(batch) })
+}
+
+func (s *pebbleStore) assign(first State) error {
 	if first.Extent.Bound() == 0 {
 		return nil
 	}
@@ -58,14 +62,11 @@ func (s *Store) assign(first State) error {
 	})
 }
 
-// CloneFor creates the archive of a recovered cluster in another parent directory, using hard links
-// where possible. It drops the rows at or after the state's bound, because a transfer may have left
-// rows from history that the new cluster does not have.
-func (s *Store) CloneFor(parent string, owner [16]byte, first State) error {
+func (s *pebbleStore) CloneFor(parent string, owner [16]byte, first State) error {
 	if first.Extent.Bound() == 0 {
 		return nil
 	}
-	destination := &Store{parent: parent, fs: s.fs}
+	destination := &pebbleStore{parent: parent, fs: s.fs}
 	err := s.read(func(db *pebble.DB) error {
 		if err := db.Checkpoint(destination.path(databaseDir)); err != nil {
 			return err
@@ -75,7 +76,7 @@ func (s *Store) CloneFor(parent string, owner [16]byte, first State) error {
 	if err != nil {
 		return err
 	}
-	clone, err := Open(parent, s.options)
+	clone, err := openStore(parent, s.options)
 	if err != nil {
 		return err
 	}

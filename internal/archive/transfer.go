@@ -51,16 +51,12 @@ func (p progress) plan(own State, index, bound uint64) progress {
 
 func (p progress) complete() bool { return p.from >= p.to }
 
-// Covers reports whether the archive of a node in state own holds all records that snapshot needs.
-func (s *Store) Covers(own, snapshot State) bool {
+func (s *pebbleStore) Covers(own, snapshot State) bool {
 	m := s.metadata.Load()
 	return !m.belongsToAnother(snapshot.Cluster) && m.transfer.plan(own, snapshot.Index, snapshot.Extent.Bound()).complete()
 }
 
-// Send transfers the records that a follower needs for a snapshot. The function call must deliver
-// each request to the follower's [Store.Receive] and return the response; its records argument is
-// the number of records in the request. The snapshot's records must be protected from cleanup.
-func (s *Store) Send(snapshot State, call func(request []byte, records int) ([]byte, error)) error {
+func (s *pebbleStore) Send(snapshot State, call func(request []byte, records int) ([]byte, error)) error {
 	c := chunk{cluster: snapshot.Cluster, index: snapshot.Index, bound: snapshot.Extent.Bound()}
 	for {
 		response, err := call(c.encode(), c.count)
@@ -80,9 +76,7 @@ func (s *Store) Send(snapshot State, call func(request []byte, records int) ([]b
 	}
 }
 
-// Receive stores the records in a request from [Store.Send], and returns the response and the
-// number of records. Calls must not overlap.
-func (s *Store) Receive(own State, request []byte) (response []byte, stored int, err error) {
+func (s *pebbleStore) Receive(own State, request []byte) (response []byte, stored int, err error) {
 	c, records, err := decodeChunk(request)
 	m := s.metadata.Load()
 	switch {

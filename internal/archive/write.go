@@ -34,9 +34,7 @@ const (
 	backlogPoll  = 10 * time.Millisecond
 )
 
-// Add durably stores a batch. The batch must hold all of the cluster's finished records between the
-// previous extent bound and the new one.
-func (s *Store) Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error {
+func (s *pebbleStore) Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error {
 	return s.write(func(w *writer) error {
 		if w.belongsToAnother(cluster) {
 			return corrupt("%s belongs to cluster %x, not to %x", s.path(databaseDir), w.cluster, cluster)
@@ -49,7 +47,7 @@ func (s *Store) Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error
 // writer builds tables and ingests them atomically, together with its metadata.
 type writer struct {
 	metadata
-	store  *Store
+	store  *pebbleStore
 	db     *database
 	tables []string
 }

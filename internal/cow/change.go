@@ -5,24 +5,25 @@ import (
 	"strings"
 )
 
-// change changes nodes that the table owns, and copies those that it doesn't.
+// change is one modification of a table. It updates the nodes that the table owns in place, and
+// copies the others.
 type change[R Canonical] struct {
 	kind    byte
 	owner   *owner
-	old     R     // the record that goes, "" for none
-	was, is total // of the records that go and come
+	old     R     // the replaced or deleted record, or ""
+	was, is total // totals of the old and the new record
 }
 
-// own returns a node that may be changed in the place of n.
+// own returns n if the table owns it, and otherwise a copy that it may modify.
 func (c *change[R]) own(n *node[R]) *node[R] {
 	if n.owner == c.owner {
 		return n
 	}
-	return &node[R]{owner: c.owner, total: n.total, records: roomy(n.records), branches: roomy(n.branches)}
+	return &node[R]{owner: c.owner, total: n.total, records: cloneWithSpare(n.records), branches: cloneWithSpare(n.branches)}
 }
 
-// roomy returns a copy of s that has room for a little more.
-func roomy[E any](s []E) []E {
+// cloneWithSpare returns a copy of s with a little spare capacity.
+func cloneWithSpare[E any](s []E) []E {
 	if len(s) == 0 {
 		return nil
 	}
@@ -31,18 +32,18 @@ func roomy[E any](s []E) []E {
 
 func insert[E any](s []E, i int, e E) []E {
 	if len(s) == cap(s) {
-		s = roomy(s)
+		s = cloneWithSpare(s)
 	}
 	return slices.Insert(s, i, e)
 }
 
-// child returns the i-th child of n, to be changed.
+// child returns the i-th child of n, copied if necessary so that it can be modified.
 func (c *change[R]) child(n *node[R], i int) *node[R] {
 	n.branches[i].node = c.own(n.branches[i].node)
 	return n.branches[i].node
 }
 
-// set puts a record below n, and returns the place in n where something was put.
+// set stores a record below n, and returns the position in n that changed.
 func (c *change[R]) set(n *node[R], r R) (at int) {
 	if n.leaf() {
 		at = c.put(n, r)
@@ -69,7 +70,7 @@ func (c *change[R]) put(leaf *node[R], r R) int {
 	return i
 }
 
-// account brings the total of a node up to date, once its children's are.
+// account updates a node's total. Its children's totals must be up to date.
 func (c *change[R]) account(n *node[R]) {
 	n.total.subtract(c.was)
 	n.total.add(c.is)
@@ -83,8 +84,8 @@ func (c *change[R]) above(n *node[R]) *node[R] {
 	return &node[R]{owner: c.owner, total: n.total, branches: append(make([]branch[R], 0, full), branch[R]{node: n})}
 }
 
-// split moves half of the i-th child of n into a new one behind it. If the child was filled at its end, only what was put there
-// moves, because keys often come in order: they leave full nodes behind.
+// split moves half of the i-th child of n into a new right sibling. If the child was filled at its
+// end, only the last element moves, so that keys written in ascending order leave full nodes.
 func (c *change[R]) split(n *node[R], i, filled int) {
 	left, middle := n.branches[i].node, full/2
 	if filled == full-1 {
@@ -105,13 +106,14 @@ func (c *change[R]) split(n *node[R], i, filled int) {
 	n.branches = insert(n.branches, i+1, branch[R]{first, right})
 }
 
-// part moves what stands in s from i on into a new slice.
+// part moves s[i:] into a new slice.
 func part[E any](s []E, i int) (right, left []E) {
 	right = append(make([]E, 0, full), s[i:]...)
 	return right, slices.Delete(s, i, len(s))
 }
 
-// between returns the shortest string above low and not above high. It holds neither in memory.
+// between returns the shortest string that is above low and not above high. The result is a copy,
+// so it keeps neither argument in memory.
 func between(low, high string) string {
 	i := 0
 	for i < len(low) && low[i] == high[i] {
@@ -120,7 +122,7 @@ func between(low, high string) string {
 	return strings.Clone(high[:i+1])
 }
 
-// delete takes the record at key, which is there, from below n.
+// delete removes the record at key, which must exist, from the subtree n.
 func (c *change[R]) delete(n *node[R], key string) {
 	if n.leaf() {
 		i, _ := n.place(key)
@@ -135,7 +137,8 @@ func (c *change[R]) delete(n *node[R], key string) {
 	c.account(n)
 }
 
-// tidy takes the i-th child of n away if it is empty, and joins it with a neighbour if it is small and there is room.
+// tidy removes the i-th child of n if it is empty. If it is small, tidy merges it with a neighbor
+// that has enough capacity.
 func (c *change[R]) tidy(n *node[R], i int) {
 	size := n.branches[i].node.len()
 	switch {
@@ -149,7 +152,7 @@ func (c *change[R]) tidy(n *node[R], i int) {
 	}
 }
 
-// join moves what is in the child behind the i-th into that one.
+// join merges child i+1 into child i.
 func (c *change[R]) join(n *node[R], i int) {
 	left, right := c.child(n, i), n.branches[i+1]
 	seam := len(left.branches)
@@ -164,7 +167,8 @@ func (c *change[R]) join(n *node[R], i int) {
 	}
 }
 
-// cut returns n without the records of [from, to) that haven't expired at now, nil when nothing is left. An empty end is no end.
+// cut returns n without the records in [from, to) that have not expired at now, or nil if none
+// remain. An empty to means no upper bound.
 func (c *change[R]) cut(n *node[R], from, to string, now uint64) *node[R] {
 	if from == "" && to == "" && n.total.last >= now {
 		return nil
@@ -201,7 +205,7 @@ func (c *change[R]) cutBranches(n *node[R], from, to string, now uint64) []branc
 	left := make([]branch[R], 0, full)
 	for i, b := range n.branches {
 		if first <= i && i <= last {
-			low, high := "", "" // all of it, unless a bound lies in it
+			low, high := "", "" // the whole child, unless it contains a bound
 			if i == first {
 				low = from
 			}

@@ -8,17 +8,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// word is a record for tests.
+// word is a test record.
 type word string
 
 func (w word) Append(b []byte) []byte { return append(b, w...) }
 
-func newWords() *Table[int, word] {
+func newWords() Table[int, word] {
 	return NewTable[int, word](7, func(a, b int) bool { return a < b })
 }
 
-// sumOf adds up the digest of a table from its records.
-func sumOf(t *Table[int, word]) (sum uint64) {
+// sumOf recomputes the digest of a table from its records.
+func sumOf(t Table[int, word]) (sum uint64) {
 	t.Scan(func(w word) bool {
 		sum += Hash(t.Kind(), []byte(w))
 		return true
@@ -26,18 +26,19 @@ func sumOf(t *Table[int, word]) (sum uint64) {
 	return sum
 }
 
-// TestDigestNeverChanges holds the hash to the values of the first version: replicas of two versions compare them.
+// TestDigestNeverChanges pins the hash values, because replicas of different versions compare them.
 func TestDigestNeverChanges(t *testing.T) {
 	require.Equal(t, uint64(0x8a4127811b21e730), Hash(1, nil))
 	require.Equal(t, uint64(0x0b270428583c700d), Hash(1, []byte("record")))
 	require.NotEqual(t, Hash(1, []byte("record")), Hash(2, []byte("record")))
 }
 
-// TestTableAgainstAMap makes random changes to a table, its copies and maps beside them (G6).
+// TestTableAgainstAMap applies random changes to a table and its copies, and compares each with a
+// map (G6).
 func TestTableAgainstAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type pair struct {
-			table *Table[int, word]
+			table Table[int, word]
 			plain map[int]word
 		}
 		all := []pair{{newWords(), map[int]word{}}}
@@ -90,8 +91,7 @@ func TestTableAgainstAMap(t *testing.T) {
 	})
 }
 
-// TestDigestDependsOnRecordsAlone: two ways to the same records lead to the same digest.
-func TestDigestDependsOnRecordsAlone(t *testing.T) {
+func TestDigestDoesNotDependOnWriteOrder(t *testing.T) {
 	a, b := newWords(), newWords()
 	for k := range 100 {
 		a.Set(k, word(rune('a'+k%26)))
@@ -110,7 +110,7 @@ func TestDigestDependsOnRecordsAlone(t *testing.T) {
 	require.Zero(t, newWords().Sum())
 }
 
-func TestOrder(t *testing.T) {
+func TestTableIteratesInKeyOrder(t *testing.T) {
 	table := newWords()
 	for _, k := range []int{5, 1, 9, 3} {
 		table.Set(k, word(rune('0'+k)))
@@ -120,6 +120,8 @@ func TestOrder(t *testing.T) {
 	table.Ascend(3, func(w word) bool { some += string(w); return len(some) < 2 })
 	require.Equal(t, "1359", all)
 	require.Equal(t, "35", some)
+	require.Equal(t, []word{"3", "5"}, table.Between(2, 5))
+	require.Empty(t, table.Between(5, 3))
 	least, ok := table.Min()
 	require.True(t, ok)
 	require.Equal(t, word("1"), least)
@@ -127,8 +129,8 @@ func TestOrder(t *testing.T) {
 	require.False(t, ok)
 }
 
-// TestCopyIsReadWhileTheOriginalChanges reads copies by several goroutines while one changes the original. Under the
-// race detector it shows that a snapshot can be written while entries are applied.
+// TestCopyIsReadWhileTheOriginalChanges reads copies concurrently while the original is modified.
+// Under the race detector, it shows that a snapshot can be written while entries are applied.
 func TestCopyIsReadWhileTheOriginalChanges(t *testing.T) {
 	table := newWords()
 	index := NewIndex(func(a, b int) bool { return a < b })
@@ -165,7 +167,7 @@ func TestCopyIsReadWhileTheOriginalChanges(t *testing.T) {
 	require.Equal(t, sumOf(table), table.Sum())
 }
 
-func TestIndex(t *testing.T) {
+func TestIndexCopyIsIndependent(t *testing.T) {
 	type pair struct{ key, value int }
 	x := NewIndex(func(a, b pair) bool { return a.key < b.key })
 	x.Add(pair{2, 20})

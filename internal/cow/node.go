@@ -10,32 +10,35 @@ import (
 const (
 	// full is the length at which a node is split.
 	full = 32
-	// small is the length from which down a node joins a neighbour that has room for it.
+	// small is the length at or below which a node is merged with a neighbor, if the result fits.
 	small = full / 4
 )
 
-// owner stands for a table, from one copy of it to the next. What a table made in that time is shared with nobody.
+// owner identifies a table between two calls of Copy. Nodes created in that period are not shared,
+// so they can be modified in place.
 type owner struct{ _ byte }
 
-// node is a leaf with records, or has branches. All leaves are equally far from the root. Only the root may be empty.
+// node holds either records (a leaf) or branches. All leaves have the same depth. Only the root may
+// be empty.
 type node[R Canonical] struct {
-	owner    *owner // who may change the node
+	owner    *owner // the table that may modify the node in place
 	total    total
 	records  []R
 	branches []branch[R]
 }
 
-// branch is a child. Its keys aren't below first, unless it is the first of its parent.
+// branch points to a child. The child's keys are at or above first, unless it is its parent's first
+// child.
 type branch[R Canonical] struct {
 	first string
 	node  *node[R]
 }
 
-// total is what is known of all records below a node.
+// total summarizes all records below a node.
 type total struct {
 	count        int
 	digest, size uint64
-	last         uint64 // the last moment at which none has expired
+	last         uint64 // the last time at which no record has expired
 }
 
 const forever = math.MaxUint64
@@ -51,14 +54,15 @@ func totalOf[R Canonical](kind byte, r R) total {
 	return total{count: 1, digest: h.Sum64(), size: r.Size(), last: lastOf(r)}
 }
 
-// lastOf returns the last moment at which a record hasn't expired. No deadline, which is 0, becomes forever.
+// lastOf returns the last time at which a record has not expired. A deadline of 0 (none) wraps
+// around to forever.
 func lastOf[R Canonical](r R) uint64 { return r.Deadline() - 1 }
 
 func (t *total) add(o total) {
 	t.count, t.digest, t.size, t.last = t.count+o.count, t.digest+o.digest, t.size+o.size, min(t.last, o.last)
 }
 
-// subtract leaves the last moment as it is.
+// subtract does not update last, which the caller must recompute.
 func (t *total) subtract(o total) {
 	t.count, t.digest, t.size = t.count-o.count, t.digest-o.digest, t.size-o.size
 }
@@ -69,7 +73,7 @@ func (n *node[R]) leaf() bool { return len(n.branches) == 0 }
 
 func (n *node[R]) len() int { return len(n.records) + len(n.branches) }
 
-// branch returns the place of the child that a key belongs to.
+// branch returns the position of the child that covers key.
 func (n *node[R]) branch(key string) int {
 	low, high := 1, len(n.branches)
 	for low < high {
@@ -82,7 +86,7 @@ func (n *node[R]) branch(key string) int {
 	return low - 1
 }
 
-// place returns the place that a key has in a leaf, and whether there is a record.
+// place returns the position of key in a leaf, and whether a record is stored there.
 func (n *node[R]) place(key string) (int, bool) {
 	low, high := 0, len(n.records)
 	for low < high {
@@ -99,7 +103,7 @@ func (n *node[R]) place(key string) (int, bool) {
 	return low, false
 }
 
-// soonest returns the place of what expires first.
+// soonest returns the position of the record or child that expires first.
 func (n *node[R]) soonest() int {
 	if n.leaf() {
 		return slices.IndexFunc(n.records, func(r R) bool { return lastOf(r) == n.total.last })
@@ -107,7 +111,7 @@ func (n *node[R]) soonest() int {
 	return slices.IndexFunc(n.branches, func(b branch[R]) bool { return b.node.total.last == n.total.last })
 }
 
-// sum adds up the totals of what is in the node.
+// sum recomputes the node's total from its records or children.
 func (n *node[R]) sum(kind byte) total {
 	t := total{last: forever}
 	for _, r := range n.records {
@@ -119,7 +123,7 @@ func (n *node[R]) sum(kind byte) total {
 	return t
 }
 
-// last returns the last moment at which nothing in the node has expired.
+// last returns the last time at which no record below the node has expired.
 func (n *node[R]) last() uint64 {
 	last := uint64(forever)
 	for _, r := range n.records {

@@ -1,23 +1,23 @@
 package cow
 
-// Canonical is a record in its canonical bytes, as they stand in a snapshot.
+// Canonical is a record in its canonical encoding, as stored in a snapshot.
 type Canonical interface {
 	~string
-	// Key returns what records are ordered by, a part of the bytes.
+	// Key returns the part of the encoding by which records are ordered.
 	Key() string
-	// Size returns what the record adds to the size of its table.
+	// Size returns the record's contribution to the size of its table.
 	Size() uint64
-	// Deadline returns the time from which on the record counts as expired, 0 for never.
+	// Deadline returns the time at which the record expires, or 0 if it never does.
 	Deadline() uint64
 }
 
-// Ranges is an ordered map with a digest, as Table is, that also knows the size of its records and which of them expires first,
-// and deletes any range in logarithmic time. Use NewRanges. It belongs to one goroutine; a copy that nobody changes may be read
-// by many.
+// Ranges is an ordered map with a digest, like Table. It also tracks the total size of its records
+// and the next one to expire, and deletes any range in logarithmic time. Create one with NewRanges.
+// It belongs to one goroutine; a copy that is not modified may be read concurrently.
 type Ranges[R Canonical] struct {
 	kind  byte
 	root  *node[R]
-	owner *owner // of the nodes that no copy shares, nil when there are none
+	owner *owner // marks the nodes that no copy shares; nil if there are none
 }
 
 // NewRanges returns an empty table. Kind is as in NewTable.
@@ -25,7 +25,7 @@ func NewRanges[R Canonical](kind byte) *Ranges[R] {
 	return &Ranges[R]{kind: kind, root: newLeaf[R]()}
 }
 
-// Copy returns a table with the same records, in O(1). Either can be changed without the other seeing it.
+// Copy returns an independent table with the same records, in O(1).
 func (t *Ranges[R]) Copy() *Ranges[R] {
 	t.owner = nil
 	return &Ranges[R]{kind: t.kind, root: t.root}
@@ -37,10 +37,10 @@ func (t *Ranges[R]) Len() int { return t.root.total.count }
 // Size returns the sum of the sizes of all records.
 func (t *Ranges[R]) Size() uint64 { return t.root.total.size }
 
-// Sum returns the digest: that of a Table of the same kind with the same records.
+// Sum returns the digest, which equals the digest of a Table with the same kind and records.
 func (t *Ranges[R]) Sum() uint64 { return t.root.total.digest }
 
-// Get returns the record at key, "" for none.
+// Get returns the record at key, or "" if there is none.
 func (t *Ranges[R]) Get(key string) R {
 	n := t.root
 	for !n.leaf() {
@@ -52,7 +52,8 @@ func (t *Ranges[R]) Get(key string) R {
 	return ""
 }
 
-// Due returns the record with the lowest deadline, the first of several, and "" when none has a deadline.
+// Due returns the record with the earliest deadline, or "" if none has one. The lowest key wins a
+// tie.
 func (t *Ranges[R]) Due() R {
 	n := t.root
 	if n.total.last == forever {
@@ -64,10 +65,11 @@ func (t *Ranges[R]) Due() R {
 	return n.records[n.soonest()]
 }
 
-// Ascend calls f for the records from key on, in order, until f returns false. F must not change the table.
+// Ascend calls f for each record at or after from, in order, until f returns false. f must not
+// modify the table.
 func (t *Ranges[R]) Ascend(from string, f func(R) bool) { t.root.ascend(from, f) }
 
-// Set puts a record into the table, in the place of one with the same key, which is returned, "" for none.
+// Set stores a record, and returns the one that it replaced, or "" if there was none.
 func (t *Ranges[R]) Set(r R) (old R) {
 	c := t.change()
 	t.root = c.own(t.root)
@@ -78,7 +80,8 @@ func (t *Ranges[R]) Set(r R) (old R) {
 	return c.old
 }
 
-// Push puts a record behind all others. It returns false, and changes nothing, when the key isn't above the last.
+// Push appends a record. It returns false and changes nothing unless the record's key is above the
+// last key.
 func (t *Ranges[R]) Push(r R) bool {
 	n := t.root
 	for !n.leaf() {
@@ -91,7 +94,7 @@ func (t *Ranges[R]) Push(r R) bool {
 	return true
 }
 
-// Delete takes a record out of the table and returns it, "" for none.
+// Delete removes a record and returns it, or "" if there was none.
 func (t *Ranges[R]) Delete(key string) (old R) {
 	if t.Get(key) == "" {
 		return ""
@@ -103,8 +106,8 @@ func (t *Ranges[R]) Delete(key string) (old R) {
 	return c.old
 }
 
-// DeleteRange takes the records of [from, to) out of the table, but for those that have expired at now, and returns how many they
-// were. An empty end is no end.
+// DeleteRange removes the records in [from, to) that have not expired at now, and returns their
+// number. An empty to means no upper bound.
 func (t *Ranges[R]) DeleteRange(from, to string, now uint64) int {
 	c, before := t.change(), t.Len()
 	if t.root = c.cut(t.root, from, to, now); t.root == nil {
@@ -121,7 +124,7 @@ func (t *Ranges[R]) change() change[R] {
 	return change[R]{kind: t.kind, owner: t.owner}
 }
 
-// shrink takes away roots with a single child.
+// shrink replaces a root that has a single child with that child.
 func (t *Ranges[R]) shrink() {
 	for !t.root.leaf() && len(t.root.branches) == 1 {
 		t.root = t.root.branches[0].node

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// timed is a record for tests: "key", a space, a letter that tells the deadline, and more.
+// timed is a test record: the key, a space, a letter that encodes the deadline, and a payload.
 type timed string
 
 func (r timed) Key() string      { return string(r[:strings.IndexByte(string(r), ' ')]) }
@@ -24,7 +24,7 @@ func timedAt(key int, deadline uint64, more string) timed {
 	return timed(fmt.Sprintf("%04d %c%s", key, 'a'+byte(deadline), more))
 }
 
-// plain is what a table must hold.
+// plain is the reference model of a table.
 type plain map[string]timed
 
 func (p plain) sorted() []timed {
@@ -48,11 +48,11 @@ func requireEqual(t require.TestingT, want plain, table *Ranges[timed]) {
 	var got []timed
 	table.Ascend("", func(r timed) bool { got = append(got, r); return true })
 	require.Equal(t, want.sorted(), got)
-	requireSound(t, table)
+	requireValidTree(t, table)
 }
 
-// requireSound checks what must be true of every tree.
-func requireSound(t require.TestingT, table *Ranges[timed]) {
+// requireValidTree checks the structural invariants of the tree.
+func requireValidTree(t require.TestingT, table *Ranges[timed]) {
 	leaves := 0
 	var check func(n *node[timed], low, high string) (height int)
 	check = func(n *node[timed], low, high string) (height int) {
@@ -60,7 +60,7 @@ func requireSound(t require.TestingT, table *Ranges[timed]) {
 		require.Less(t, n.len(), full)
 		require.True(t, n == table.root || n.len() > 0, "an empty node")
 		for _, r := range n.records {
-			require.True(t, low <= r.Key() && (high == "" || r.Key() < high), "%s stands outside %s to %s", r, low, high)
+			require.True(t, low <= r.Key() && (high == "" || r.Key() < high), "%s is outside %s to %s", r, low, high)
 		}
 		if n.leaf() {
 			leaves++
@@ -84,7 +84,8 @@ func requireSound(t require.TestingT, table *Ranges[timed]) {
 	require.LessOrEqual(t, leaves, 2+table.Len()/(small/2), "nodes are nearly empty")
 }
 
-// TestRangesAgainstAMap makes random changes to a table, its copies and maps beside them (G6).
+// TestRangesAgainstAMap applies random changes to a table and its copies, and compares each with a
+// map (G6).
 func TestRangesAgainstAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type pair struct {
@@ -138,7 +139,7 @@ func TestRangesAgainstAMap(t *testing.T) {
 					all = append(all, pair{p.table.Copy(), maps.Clone(p.plain)})
 				}
 			}
-			requireSound(t, p.table)
+			requireValidTree(t, p.table)
 		}
 		for _, p := range all {
 			requireEqual(t, p.plain, p.table)
@@ -146,7 +147,8 @@ func TestRangesAgainstAMap(t *testing.T) {
 	})
 }
 
-// TestRangesAreReadWhileTheOriginalChanges reads copies by several goroutines while one changes the original.
+// TestRangesAreReadWhileTheOriginalChanges reads copies concurrently while the original is
+// modified.
 func TestRangesAreReadWhileTheOriginalChanges(t *testing.T) {
 	table := NewRanges[timed](7)
 	for k := range 3000 {
@@ -171,11 +173,11 @@ func TestRangesAreReadWhileTheOriginalChanges(t *testing.T) {
 	}
 	require.Equal(t, 4000, table.DeleteRange("2000", "8000", 0))
 	readers.Wait()
-	requireSound(t, table)
+	requireValidTree(t, table)
 }
 
-// TestRangeGoesWithFewNodes deletes nearly all records of a large table. What is made for it doesn't depend on how many they are.
-func TestRangeGoesWithFewNodes(t *testing.T) {
+// Deleting a range allocates only the nodes along its two edges, however many records it holds.
+func TestDeleteRangeAllocatesFewNodes(t *testing.T) {
 	full := NewRanges[timed](7)
 	for k := range 10_000 {
 		full.Push(timedAt(k, 0, ""))
@@ -187,6 +189,6 @@ func TestRangeGoesWithFewNodes(t *testing.T) {
 	})
 	require.Less(t, allocated, 40.0)
 	require.Equal(t, 2, left.Len())
-	requireSound(t, left)
+	requireValidTree(t, left)
 	require.Equal(t, 10_000, full.Len())
 }

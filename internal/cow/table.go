@@ -3,6 +3,10 @@
 // Table holds records of any type. Ranges holds many small records and supports range deletion and
 // expiry. Stored records are immutable, so one goroutine can read a copy while another modifies the
 // original.
+//
+// Table and Index are interfaces to keep builds fast. The Go compiler instantiates all methods of a
+// generic struct in every package that can reach it, even through unexported fields. With structs,
+// each importer of fsm would compile about 20 B-trees again, which takes over 10 CPU-seconds.
 package cow
 
 import (
@@ -10,15 +14,45 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Record is what a Table holds: a value, or a pointer to one that never changes.
+// Record is an element of a Table: a value, or a pointer to an immutable one.
 type Record interface {
-	// Append appends the canonical bytes of the record, all of its fields, as they stand in a snapshot.
+	// Append appends the canonical encoding of all fields, as stored in a snapshot.
 	Append([]byte) []byte
 }
 
-// Table is an ordered map with a digest. Use NewTable. One that isn't a copy belongs to one goroutine, for reading too; a copy
-// that nobody changes may be read by many.
-type Table[K any, R Record] struct {
+// Table is an ordered map with a digest. A table from NewTable belongs to one goroutine, even for
+// reads. A copy that is not modified may be read concurrently.
+type Table[K any, R Record] interface {
+	// Copy returns an independent table with the same records, in O(1).
+	Copy() Table[K, R]
+	// Set stores a record, and returns the one that it replaced.
+	Set(key K, rec R) (old R, replaced bool)
+	// Push appends a record. It returns false and changes nothing unless key is above the last key.
+	Push(key K, rec R) bool
+	// Delete removes a record and returns it.
+	Delete(key K) (old R, found bool)
+	// Get returns the record at key.
+	Get(key K) (R, bool)
+	// Min returns the first record.
+	Min() (R, bool)
+	// Ascend calls f for each record at or after from, in order, until f returns false. f must not
+	// modify the table.
+	Ascend(from K, f func(R) bool)
+	// Scan is like Ascend, but starts at the first record.
+	Scan(f func(R) bool)
+	// Between returns the records with keys from first to last, inclusive. Prefer it on hot paths:
+	// a closure that is passed through an interface is allocated on the heap.
+	Between(first, last K) []R
+	// Len returns the number of records.
+	Len() int
+	// Kind returns the kind given to NewTable.
+	Kind() byte
+	// Sum returns the digest: the sum of all record hashes, modulo 2^64. It does not depend on the
+	// order in which the records were written.
+	Sum() uint64
+}
+
+type table[K any, R Record] struct {
 	tree    *btree.BTreeG[entry[K, R]]
 	kind    byte
 	sum     uint64
@@ -32,15 +66,16 @@ type entry[K any, R Record] struct {
 	hash uint64
 }
 
-// NewTable returns an empty table. Kind tells its records from those of other tables in a digest, so that moving
-// a record from one table to another changes the sum.
-func NewTable[K any, R Record](kind byte, less func(a, b K) bool) *Table[K, R] {
+// NewTable returns an empty table. The kind is part of each record's hash, so moving a record to
+// another table changes the combined digest.
+func NewTable[K any, R Record](kind byte, less func(a, b K) bool) Table[K, R] {
 	byKey := func(a, b entry[K, R]) bool { return less(a.key, b.key) }
-	return &Table[K, R]{tree: btree.NewBTreeGOptions(byKey, btree.Options{NoLocks: true}), kind: kind, near: new(btree.PathHint)}
+	tree := btree.NewBTreeGOptions(byKey, btree.Options{NoLocks: true})
+	return &table[K, R]{tree: tree, kind: kind, near: new(btree.PathHint)}
 }
 
-// Hash returns the digest of one record's bytes in tables of this kind. It is XXH64 with the kind as its first
-// byte.
+// Hash returns the hash of an encoded record in a table of this kind: XXH64 of the kind followed by
+// the record.
 func Hash(kind byte, record []byte) uint64 {
 	var h xxhash.Digest
 	h.Reset()
@@ -49,21 +84,18 @@ func Hash(kind byte, record []byte) uint64 {
 	return h.Sum64()
 }
 
-// Copy returns a table with the same records, in O(1). Either can be changed without the other seeing it.
-func (t *Table[K, R]) Copy() *Table[K, R] {
-	return &Table[K, R]{tree: t.tree.Copy(), kind: t.kind, sum: t.sum}
+func (t *table[K, R]) Copy() Table[K, R] {
+	return &table[K, R]{tree: t.tree.Copy(), kind: t.kind, sum: t.sum}
 }
 
-// Set puts a record into the table, in the place of one with the same key, which is returned.
-func (t *Table[K, R]) Set(key K, rec R) (old R, replaced bool) {
+func (t *table[K, R]) Set(key K, rec R) (old R, replaced bool) {
 	e := t.entry(key, rec)
 	was, replaced := t.tree.SetHint(e, t.near)
 	t.sum += e.hash - was.hash
 	return was.rec, replaced
 }
 
-// Push puts a record behind all others. It returns false, and changes nothing, when the key isn't above the last.
-func (t *Table[K, R]) Push(key K, rec R) bool {
+func (t *table[K, R]) Push(key K, rec R) bool {
 	e := t.entry(key, rec)
 	if last, ok := t.tree.Max(); ok && !t.tree.Less(last, e) {
 		return false
@@ -73,46 +105,49 @@ func (t *Table[K, R]) Push(key K, rec R) bool {
 	return true
 }
 
-func (t *Table[K, R]) entry(key K, rec R) entry[K, R] {
+func (t *table[K, R]) entry(key K, rec R) entry[K, R] {
 	t.scratch = rec.Append(t.scratch[:0])
 	return entry[K, R]{key, rec, Hash(t.kind, t.scratch)}
 }
 
-// Delete takes a record out of the table and returns it.
-func (t *Table[K, R]) Delete(key K) (old R, found bool) {
+func (t *table[K, R]) Delete(key K) (old R, found bool) {
 	was, found := t.tree.DeleteHint(entry[K, R]{key: key}, t.near)
 	t.sum -= was.hash
 	return was.rec, found
 }
 
-// Get returns the record at key.
-func (t *Table[K, R]) Get(key K) (R, bool) {
+func (t *table[K, R]) Get(key K) (R, bool) {
 	e, ok := t.tree.GetHint(entry[K, R]{key: key}, t.near)
 	return e.rec, ok
 }
 
-// Min returns the first record.
-func (t *Table[K, R]) Min() (R, bool) {
+func (t *table[K, R]) Min() (R, bool) {
 	e, ok := t.tree.Min()
 	return e.rec, ok
 }
 
-// Ascend calls f for the records from key on, in order, until f returns false. F must not change the table.
-func (t *Table[K, R]) Ascend(from K, f func(R) bool) {
+func (t *table[K, R]) Ascend(from K, f func(R) bool) {
 	t.tree.Ascend(entry[K, R]{key: from}, func(e entry[K, R]) bool { return f(e.rec) })
 }
 
-// Scan calls f for all records in order until f returns false. F must not change the table.
-func (t *Table[K, R]) Scan(f func(R) bool) {
+func (t *table[K, R]) Scan(f func(R) bool) {
 	t.tree.Scan(func(e entry[K, R]) bool { return f(e.rec) })
 }
 
-// Len returns the number of records.
-func (t *Table[K, R]) Len() int { return t.tree.Len() }
+func (t *table[K, R]) Between(first, last K) (found []R) {
+	end := entry[K, R]{key: last}
+	t.tree.Ascend(entry[K, R]{key: first}, func(e entry[K, R]) bool {
+		if t.tree.Less(end, e) {
+			return false
+		}
+		found = append(found, e.rec)
+		return true
+	})
+	return found
+}
 
-// Kind returns the number given to NewTable.
-func (t *Table[K, R]) Kind() byte { return t.kind }
+func (t *table[K, R]) Len() int { return t.tree.Len() }
 
-// Sum returns the digest: the sum of the hashes of all records, modulo 2^64. It depends on the records alone,
-// not on the order of the changes that led to them.
-func (t *Table[K, R]) Sum() uint64 { return t.sum }
+func (t *table[K, R]) Kind() byte { return t.kind }
+
+func (t *table[K, R]) Sum() uint64 { return t.sum }

@@ -32,7 +32,7 @@ type Survivor struct {
 	Alone      bool            // the node is the only voter, so there is nothing to recover
 	Superseded bool            // another cluster has replaced this node's cluster
 
-	messages *archive.Store
+	messages archive.Store
 }
 
 // OtherAddresses returns the Raft addresses of the other members.
@@ -138,7 +138,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 
 // verifyArchive reads every archived message. The successor has no other copy, so corruption must
 // be detected while the operator can still choose another survivor.
-func (o *RecoverOptions) verifyArchive(store *archive.Store, s *fsm.State) error {
+func (o *RecoverOptions) verifyArchive(store archive.Store, s *fsm.State) error {
 	extent := s.Inbox().Extent()
 	checked := progress.NewCounter(func(n uint64) { o.report("verifying the message archive: %d of %d records", n, extent.Len()) })
 	return store.Scrub(extent, func(records int) error {

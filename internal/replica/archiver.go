@@ -28,7 +28,7 @@ const (
 // there once they have expired. See docs/internals/archive.md.
 type archiver struct {
 	machine   *machine
-	store     *archive.Store
+	store     archive.Store
 	snapshots raft.SnapshotStore
 	threshold uint64 // records
 	pins      pins

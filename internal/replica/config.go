@@ -20,7 +20,7 @@ type Stores struct {
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 	// Archive holds the finished messages that the snapshots refer to; optional.
-	Archive *archive.Store
+	Archive archive.Store
 }
 
 // Config configures a replica. Every field is required unless it is marked optional.

@@ -1,0 +1,64 @@
+package archive
+
+import (
+	"context"
+
+	"github.com/kvonce/kvonce/inbox"
+)
+
+// Store is the archive of one node. It is safe for concurrent use.
+//
+// It is an interface to keep builds fast: an importer that could reach Pebble's types through a
+// struct would compile Pebble's generic containers again.
+type Store interface {
+	inbox.Archive
+
+	// Check returns an error if the archive cannot hold all the records that a stored state needs.
+	Check(state State) error
+	// Cold reports whether many recent lookups were slow, so that [Store.Prefetch] is worthwhile.
+	Cold() bool
+	// Prefetch looks up messages in parallel to load their blocks into the cache. It keeps no
+	// results.
+	Prefetch(keys []inbox.Key, live inbox.Extent)
+	// Add durably stores a batch. The batch must hold all of the cluster's finished records between
+	// the previous extent bound and the new one.
+	Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error
+	// Clean deletes the rows and results that neither the given state nor any later one needs. The
+	// caller must make sure that no earlier state will be read or restored again.
+	Clean(ctx context.Context, oldest State) error
+	// Scrub reads every live record and checks it against the totals and the index. It calls pace
+	// regularly, with the number of records read since the last call, and stops if that fails. The
+	// extent's records must be protected from cleanup.
+	Scrub(live inbox.Extent, pace func(records int) error) (err error)
+	// Maintain sizes the cache for the number of live records, releases obsolete files and updates
+	// DiskBytes. Call it about once per second.
+	Maintain(records uint64)
+	// DiskBytes returns the size of the archive's files.
+	DiskBytes() uint64
+	// Covers reports whether the archive of a node in state own holds all records that snapshot
+	// needs.
+	Covers(own, snapshot State) bool
+	// Send transfers the records that a follower needs for a snapshot. The function call must
+	// deliver each request to the follower's [Store.Receive] and return the response; its records
+	// argument is the number of records in the request. The snapshot's records must be protected
+	// from cleanup.
+	Send(snapshot State, call func(request []byte, records int) ([]byte, error)) error
+	// Receive stores the records in a request from [Store.Send], and returns the response and the
+	// number of records. Calls must not overlap.
+	Receive(own State, request []byte) (response []byte, stored int, err error)
+	// CloneFor creates the archive of a recovered cluster in another parent directory, using hard
+	// links where possible. It drops the rows at or after the state's bound, because a transfer may
+	// have left rows from history that the new cluster does not have.
+	CloneFor(parent string, owner [16]byte, first State) error
+	// Err returns the error that made the store unusable, or nil.
+	Err() error
+	// Close waits for running operations and closes the database. If the store has failed, Close
+	// returns nil without closing it, because Pebble may be blocked. The failure was already
+	// reported, and process exit releases the files.
+	Close() error
+
+	// importBatch stores records for an [Importer], without assigning them to a cluster.
+	importBatch(batch []*inbox.Record) error
+	// assign makes the archive belong to the first state of a new cluster.
+	assign(first State) error
+}

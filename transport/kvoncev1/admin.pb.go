@@ -82,7 +82,7 @@ type StateResponse struct {
 	Clients    uint64 `protobuf:"varint,13,opt,name=clients,proto3" json:"clients,omitempty"`
 	Tombstones uint64 `protobuf:"varint,14,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
 	Answers    uint64 `protobuf:"varint,15,opt,name=answers,proto3" json:"answers,omitempty"`
-	// The latest digest comparison known to this node found no majority.
+	// The latest digest comparison known to this node found no majority of matching digests.
 	DigestAlarm bool `protobuf:"varint,16,opt,name=digest_alarm,json=digestAlarm,proto3" json:"digest_alarm,omitempty"`
 	// This node's wall clock, in Unix milliseconds.
 	WallMs        int64 `protobuf:"varint,17,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`

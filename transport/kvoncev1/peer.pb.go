@@ -113,14 +113,17 @@ type PeerHello struct {
 	// This node's Raft address, and the addresses at which it has reached other nodes. Release 0.1.0
 	// does not send them.
 	Addresses []*PeerAddress `protobuf:"bytes,17,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// The clusters that this node's cluster supersedes (16 bytes each). Nodes that know feature
-	// level 3 send them only after their cluster has committed an entry.
+	// The IDs of the clusters that this node's cluster replaces (16 bytes each). Nodes that support
+	// feature level 3 send them only after their cluster has committed an entry.
 	Replaced [][]byte `protobuf:"bytes,18,rep,name=replaced,proto3" json:"replaced,omitempty"`
-	// The node knows a leader. Sent by nodes that know feature level 3, like the fields below.
+	// The node knows a leader. This field and those below are sent only by nodes that support feature
+	// level 3.
 	HasLeader bool `protobuf:"varint,19,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
-	// Successors next to which this node's cluster was proven to have a quorum (16 bytes each).
+	// The IDs of successor clusters that were running while this node's cluster still had a quorum
+	// (16 bytes each).
 	Contested [][]byte `protobuf:"bytes,20,rep,name=contested,proto3" json:"contested,omitempty"`
-	// The data directory ids of the current voters, which tell a wiped node that it is not one.
+	// The data directory IDs of the current voters. They let a node whose data directory was wiped
+	// detect that it is not a voter.
 	Voters        []*PeerFolder `protobuf:"bytes,21,rep,name=voters,proto3" json:"voters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -591,7 +594,8 @@ func (x *MultiplexedCall) GetError() string {
 // SendArchiveRequest is the request of the SendArchive RPC.
 type SendArchiveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The cluster ID, the snapshot's position and some of its messages, with a version and a checksum.
+	// The cluster ID, the snapshot's position and some of its messages, with a version and a
+	// checksum.
 	Chunk         []byte `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -637,7 +641,7 @@ func (x *SendArchiveRequest) GetChunk() []byte {
 // SendArchiveResponse is the response of the SendArchive RPC.
 type SendArchiveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where the next chunk must start, or that the follower needs no more.
+	// Encodes where the next chunk must start, or that the follower needs no more chunks.
 	Progress      []byte `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -729,7 +733,8 @@ func (x *PeerStatusRequest) GetIncarnation() []byte {
 type SuccessionRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// The leader in question, and its term. The leader may be the node that receives the request.
+	// The ID and term of the leader that the request is about. It may be the node that receives the
+	// request.
 	LeaderId      string `protobuf:"bytes,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	Term          uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1017,8 +1022,8 @@ type ProcessKeyedRequest struct {
 	// A process call. Its consumer is in a separate namespace from user-defined consumers. At feature
 	// level 1, its fingerprint identifies the request.
 	Call *InboxCall `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
-	// Identifies the request from feature level 2. The fingerprint is then compared only with older
-	// records.
+	// From feature level 2, this field identifies the request. The fingerprint is then compared only
+	// with records from before that level.
 	Identity []byte  `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
 	Caller   *Caller `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
 	// See Request.trace.
@@ -1143,7 +1148,7 @@ type ClockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix time in milliseconds.
 	WallMs int64 `protobuf:"varint,1,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
-	// See PeerHello.confirmed. Sharing it preserves the information if a node is lost.
+	// See PeerHello.confirmed. Nodes share these indexes so that they survive the loss of a node.
 	Confirmed     []*PeerConfirmed `protobuf:"bytes,2,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -58,8 +58,8 @@ type PeerClient interface {
 	Succession(ctx context.Context, in *SuccessionRequest, opts ...grpc.CallOption) (*SuccessionResponse, error)
 	// Status returns the unrestricted form of Cluster.Status. Release 0.1.0 does not implement it.
 	Status(ctx context.Context, in *PeerStatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
-	// SendArchive gives a follower archived messages that a snapshot refers to, before the snapshot
-	// is installed. It is safe to retry. Requires feature level 3.
+	// SendArchive sends a follower the archived messages that a snapshot refers to, before the
+	// snapshot is installed. It is safe to retry. Requires feature level 3.
 	SendArchive(ctx context.Context, in *SendArchiveRequest, opts ...grpc.CallOption) (*SendArchiveResponse, error)
 }
 
@@ -178,8 +178,8 @@ type PeerServer interface {
 	Succession(context.Context, *SuccessionRequest) (*SuccessionResponse, error)
 	// Status returns the unrestricted form of Cluster.Status. Release 0.1.0 does not implement it.
 	Status(context.Context, *PeerStatusRequest) (*StatusResponse, error)
-	// SendArchive gives a follower archived messages that a snapshot refers to, before the snapshot
-	// is installed. It is safe to retry. Requires feature level 3.
+	// SendArchive sends a follower the archived messages that a snapshot refers to, before the
+	// snapshot is installed. It is safe to retry. Requires feature level 3.
 	SendArchive(context.Context, *SendArchiveRequest) (*SendArchiveResponse, error)
 	mustEmbedUnimplementedPeerServer()
 }

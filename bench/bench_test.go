@@ -99,7 +99,7 @@ func TestWaitForSuccessIsNotBlockedByHangingRequest(t *testing.T) {
 		}))
 		require.Equal(t, time.Second, time.Since(begin))
 		err := waitForSuccess(t.Context(), func(context.Context, int64) error { return errors.New("no leader") })
-		require.ErrorContains(t, err, "no write succeeds")
+		require.ErrorContains(t, err, "no write succeeded before the timeout")
 	})
 }
 

@@ -96,7 +96,7 @@ func (c *cluster) waitReady(ctx context.Context) error {
 	for i := range c.clients {
 		if err := waitForSuccess(ctx, func(ctx context.Context, _ int64) error { return c.put(ctx, int64(i)) }); err != nil {
 			log, _ := os.ReadFile(c.nodes[0].log) // best effort: only for the error message
-			return fmt.Errorf("%w; the log of a node ends with\n%s", err, log[max(0, len(log)-2000):])
+			return fmt.Errorf("%w; end of a node's log:\n%s", err, log[max(0, len(log)-2000):])
 		}
 	}
 	return nil
@@ -122,7 +122,7 @@ func (c *cluster) leader(ctx context.Context) (*node, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, errors.New("no node leads")
+			return nil, errors.New("there is no leader")
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

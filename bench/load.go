@@ -95,7 +95,7 @@ func (o outcome) percentile(part float64) time.Duration {
 // waitForSuccess starts a new request every retryDelay, without waiting for earlier ones, until one
 // succeeds. This keeps a client's retry backoff from counting against its cluster.
 func waitForSuccess(ctx context.Context, request func(ctx context.Context, i int64) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, errors.New("no write succeeds"))
+	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, errors.New("no write succeeded before the timeout"))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()

@@ -21,7 +21,7 @@ var systems = []system{
 		httpPut: etcdHTTPPut},
 }
 
-var errNotReady = errors.New("it isn't ready")
+var errNotReady = errors.New("the node is not ready")
 
 // largeKey returns key i of the large dataset.
 func largeKey(i int64) string { return fmt.Sprintf(prefix+"%010d", i) }

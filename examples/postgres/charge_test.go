@@ -28,7 +28,7 @@ func startDatabase(t testing.TB) *pgxpool.Pool {
 	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/pg_ctl")
 	require.NoError(t, err)
 	if len(found) == 0 {
-		t.Skip("SKIPPED: there is no PostgreSQL server here; on Debian: apt-get install postgresql")
+		t.Skip("SKIPPED: PostgreSQL is not installed; on Debian, run apt-get install postgresql")
 	}
 	dir, err := os.MkdirTemp("", "kvonce-postgres-") // the postgres user cannot access t.TempDir
 	require.NoError(t, err)

@@ -91,7 +91,7 @@ func Processes(troubles []string) history.Verdict {
 		f.add(Trouble, "", nil, "%s", t)
 	}
 	if f.total > 0 {
-		return f.verdict("the logs of the nodes, and whether they came back")
+		return f.verdict("checked the node logs and that all nodes recovered")
 	}
-	return f.verdict("no panic, no data race, no fatal error in any log; all nodes came back")
+	return f.verdict("no panic, data race or fatal error in any log; all nodes recovered")
 }

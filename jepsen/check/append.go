@@ -102,12 +102,12 @@ func (l *list) checkElements() {
 		op := l.writes[element]
 		switch {
 		case op == nil:
-			l.add(NeverSent, l.key, nil, "element %q at %d was never appended", element, i+1)
+			l.add(NeverSent, l.key, nil, "element %q at position %d was never appended", element, i+1)
 		case l.position[element] > 0:
-			l.add(DuplicateEffect, l.key, []uint64{op.ID}, "element %q stands at %d and at %d", element, l.position[element], i+1)
+			l.add(DuplicateEffect, l.key, []uint64{op.ID}, "element %q appears at positions %d and %d", element, l.position[element], i+1)
 			continue
 		case op.Outcome == history.Failed:
-			l.add(FailedButExecuted, l.key, []uint64{op.ID}, "element %q stands at %d, but append %d was reported as never executed", element, i+1, op.ID)
+			l.add(FailedButExecuted, l.key, []uint64{op.ID}, "element %q is at position %d, but append %d was reported as never executed", element, i+1, op.ID)
 		}
 		l.position[element] = i + 1
 	}
@@ -137,11 +137,11 @@ func (l *list) checkAcknowledged(op *history.Operation, position int) {
 		return
 	}
 	if op.Number != 0 && op.Number != int64(position) {
-		l.add(WrongAnswer, l.key, []uint64{op.ID}, "append %d of %q got %d, but stands at %d", op.ID, op.Argument, op.Number, position)
+		l.add(WrongAnswer, l.key, []uint64{op.ID}, "append %d of %q returned position %d, but the element is at %d", op.ID, op.Argument, op.Number, position)
 	}
 	for _, a := range op.Attempts {
 		if a.Outcome == history.Applied && a.Number != 0 && a.Number != int64(position) {
-			l.add(WrongAnswer, l.key, []uint64{op.ID}, "a copy of append %d of %q got %d, but stands at %d", op.ID, op.Argument, a.Number, position)
+			l.add(WrongAnswer, l.key, []uint64{op.ID}, "an attempt of append %d of %q returned position %d, but the element is at %d", op.ID, op.Argument, a.Number, position)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func (l *list) checkAcknowledged(op *history.Operation, position int) {
 func (l *list) checkLost(op *history.Operation) {
 	for _, read := range l.reads {
 		if linearizable(read) && read.Start > op.End && isPrefix(read.Answer, l.order) {
-			l.add(LostWrite, l.key, []uint64{op.ID, read.ID}, "append %d of %q was acknowledged at %v, but read %d doesn't have it", op.ID, op.Argument, runTime(op.End), read.ID)
+			l.add(LostWrite, l.key, []uint64{op.ID, read.ID}, "append %d of %q was acknowledged at %v, but is missing from read %d", op.ID, op.Argument, runTime(op.End), read.ID)
 			return
 		}
 	}
@@ -182,10 +182,10 @@ func (l *list) reportNonPrefix(read *history.Operation) {
 		op := l.writes[element]
 		switch {
 		case op == nil:
-			l.add(NeverSent, l.key, []uint64{read.ID}, "read %d has element %q at %d, which was never appended", read.ID, element, i+1)
+			l.add(NeverSent, l.key, []uint64{read.ID}, "read %d has element %q at position %d, which was never appended", read.ID, element, i+1)
 			return
 		case seen[element]:
-			l.add(DuplicateEffect, l.key, []uint64{read.ID, op.ID}, "read %d has element %q twice, again at %d", read.ID, element, i+1)
+			l.add(DuplicateEffect, l.key, []uint64{read.ID, op.ID}, "read %d has a duplicate of element %q at position %d", read.ID, element, i+1)
 			return
 		case op.Outcome == history.Failed:
 			l.add(FailedButExecuted, l.key, []uint64{read.ID, op.ID}, "read %d has element %q of append %d, which was reported as never executed", read.ID, element, op.ID)
@@ -193,5 +193,5 @@ func (l *list) reportNonPrefix(read *history.Operation) {
 		}
 		seen[element] = true
 	}
-	l.add(NonPrefixRead, l.key, []uint64{read.ID}, "read %d of %d elements is no beginning of the final list of %d", read.ID, listLength(read.Answer), listLength(l.order))
+	l.add(NonPrefixRead, l.key, []uint64{read.ID}, "read %d of %d elements is not a prefix of the final list of %d", read.ID, listLength(read.Answer), listLength(l.order))
 }

@@ -102,7 +102,7 @@ func TestAppendDetectsViolations(t *testing.T) {
 			op.Attempts = []history.Attempt{{Outcome: history.Applied, Number: 1, End: 20}, {Outcome: history.Applied, Number: 2, End: 25}}
 		}), listed(3, "a", 50, 60)}},
 		{name: "stale read", kinds: []string{check.StaleRead}, ops: []history.Operation{a, b, listed(3, "a", 41, 45), listed(4, "a,b", 50, 60)}},
-		{name: "read goes back", kinds: []string{check.StaleRead}, ops: []history.Operation{with(a, unknown), listed(2, "a", 20, 30), listed(3, "", 31, 35), listed(4, "a", 50, 60)}},
+		{name: "read regresses", kinds: []string{check.StaleRead}, ops: []history.Operation{with(a, unknown), listed(2, "a", 20, 30), listed(3, "", 31, 35), listed(4, "a", 50, 60)}},
 		{name: "read before sent", kinds: []string{check.ReadBeforeSent}, ops: []history.Operation{a, listed(3, "a", 1, 9), listed(4, "a", 50, 60)}},
 		{name: "non-prefix read", kinds: []string{check.NonPrefixRead}, ops: []history.Operation{appended(1, "a", 1, 10, 45), appended(2, "b", 2, 10, 45), listed(3, "b", 41, 45), listed(4, "a,b", 50, 60)}},
 		{name: "non-prefix serializable read", kinds: []string{check.NonPrefixRead}, ops: []history.Operation{a, b, with(listed(3, "b", 50, 55), serializable), listed(4, "a,b", 50, 60)}},

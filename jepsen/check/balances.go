@@ -20,7 +20,7 @@ func parseBalances(text string) (balances, error) {
 		name, balance, ok := strings.Cut(account, "=")
 		n, err := strconv.ParseInt(balance, 10, 64)
 		if !ok || err != nil {
-			return nil, fmt.Errorf("%q is no balance", account)
+			return nil, fmt.Errorf("invalid balance %q", account)
 		}
 		all[name] = n
 	}
@@ -69,11 +69,11 @@ func newTransfer(op *history.Operation) (*transfer, error) {
 	from, to, _ := strings.Cut(accounts, ">")
 	n, err := strconv.ParseInt(amount, 10, 64)
 	if err != nil || n < 1 || from == to {
-		return nil, fmt.Errorf("%q is no transfer", op.Argument)
+		return nil, fmt.Errorf("invalid transfer %q", op.Argument)
 	}
 	since, err := strconv.ParseUint(op.Expect, 10, 64)
 	if err != nil {
-		return nil, fmt.Errorf("%q is no revision", op.Expect)
+		return nil, fmt.Errorf("invalid revision %q", op.Expect)
 	}
 	return &transfer{op: op, from: from, to: to, amount: n, since: since}, nil
 }

@@ -24,15 +24,15 @@ const (
 	ReadBeforeSent = "read before sent"
 	// WrongAnswer means that a response does not match the request's effect, or differs between two
 	// attempts of the request.
-	WrongAnswer = "wrong stored answer"
+	WrongAnswer = "wrong stored response"
 	// RepeatedAnswer means that two increments returned the same counter value.
-	RepeatedAnswer = "repeated answer"
+	RepeatedAnswer = "repeated counter value"
 	// StaleRead means that a read missed a write that had been acknowledged or observed before the
 	// read began.
 	StaleRead = "stale read"
 	// WentBack means that a local read returned older state than the same node had returned
 	// earlier.
-	WentBack = "node went back"
+	WentBack = "node index decreased"
 	// NonPrefixRead means that a read returned a list that is not a prefix of the final list.
 	NonPrefixRead = "non-prefix read"
 	// TornRead means that a scan returned a state that never existed.
@@ -54,7 +54,7 @@ const (
 	// keys had changed.
 	ConditionDenied = "condition denied"
 	// ContradictedVerdict means that a request was reported both as applied and as not applied.
-	ContradictedVerdict = "contradicted verdict"
+	ContradictedVerdict = "contradictory outcomes"
 	// DoubleCharge means that a payment was charged twice.
 	DoubleCharge = "double charge"
 	// LostPayment means that a payment was never charged although its message was acknowledged.
@@ -71,9 +71,9 @@ const (
 	ReadyTooEarly = "ready too early"
 	// LoserAccepted means that a consumer completed or abandoned a payment after another consumer
 	// had taken it over.
-	LoserAccepted = "loser accepted"
+	LoserAccepted = "stale worker accepted"
 	// LookedNew means that a finished message was processed again within its retention.
-	LookedNew = "finished message looked new"
+	LookedNew = "finished message treated as new"
 	// ResultLost means that a result was reported as expired within its retention.
 	ResultLost = "result expired early"
 	// Resurrected means that a record or result was returned after it had been replaced or had
@@ -92,12 +92,12 @@ const (
 	WriteGap = "write gap"
 	// CallerFailed means that a write failed or had an unknown outcome in a window in which every
 	// write must succeed.
-	CallerFailed = "caller got an error"
+	CallerFailed = "unexpected client error"
 	// Deposed means that a leader was replaced while its process was still running.
-	Deposed = "deposed though it lived"
+	Deposed = "live leader deposed"
 	// LateSuccessor means that after a leader's process exited, the followers waited for a timeout
 	// instead of electing a new leader promptly.
-	LateSuccessor = "late successor"
+	LateSuccessor = "slow failover"
 	// Trouble means that a node's log or exit status shows a failure, such as a panic.
 	Trouble = "process"
 )
@@ -144,7 +144,7 @@ func (f *findings) verdict(format string, args ...any) history.Verdict {
 	v := history.Verdict{Checker: f.checker, Result: history.Pass, Text: fmt.Sprintf(format, args...), Violations: f.violations}
 	if len(f.undecidedReasons) > 0 {
 		v.Result = history.Undecided
-		v.Text += "; undecided: " + strings.Join(f.undecidedReasons[:min(len(f.undecidedReasons), maxReasons)], "; ")
+		v.Text += "; inconclusive: " + strings.Join(f.undecidedReasons[:min(len(f.undecidedReasons), maxReasons)], "; ")
 		if more := len(f.undecidedReasons) - maxReasons; more > 0 {
 			v.Text += fmt.Sprintf("; and %d more", more)
 		}

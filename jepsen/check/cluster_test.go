@@ -68,7 +68,7 @@ func TestLivenessDetectsUnavailability(t *testing.T) {
 		result  history.Result
 	}{
 		"steady":                               {ops: steady(90, 140), windows: []check.Window{window}, result: history.Pass},
-		"no window":                            {ops: steady(90, 140), result: history.Undecided},
+		"no time window to check":              {ops: steady(90, 140), result: history.Undecided},
 		"nothing tried":                        {ops: steady(90, 100), windows: []check.Window{window}, result: history.Undecided},
 		"recovers too late":                    {ops: append(append(steady(80, 100), with(put(1, "a", 101*second, 0), unknown)), steady(117, 140)...), windows: []check.Window{window}, kinds: []string{check.NoRecovery, check.WriteGap}, result: history.Fail},
 		"never recovers":                       {ops: []history.Operation{with(put(1, "a", 101*second, 0), unknown), with(got(2, "a", 101*second, 0), unknown)}, windows: []check.Window{window}, kinds: []string{check.NoRecovery, check.WriteGap}, result: history.Fail},
@@ -143,12 +143,12 @@ func TestVacuousReportsMissingActivity(t *testing.T) {
 	unconfirmed := append(eventsWithFault()[:3:3], eventsWithFault()[4:]...)
 	unhealed := append(eventsWithFault()[:6:6], history.Event{At: 30 * second, Type: history.Note})
 	for text, v := range map[string]history.Verdict{
-		"1 applied put, not 2":                         check.Vacuous(ops, nil, check.Expect{Applied: map[history.Kind]int{history.Put: 2}}),
-		"0 applied transfer, not 1":                    check.Vacuous([]history.Operation{denied(1, 1, 1, "a>b:7")}, nil, check.Expect{Applied: map[history.Kind]int{history.Transfer: 1}}),
-		"1 leader changes, not 2":                      check.Vacuous(ops, eventsWithFault(), check.Expect{LeaderChanges: 2}),
-		"0 replayed answers, not 1":                    check.Vacuous(ops[1:], eventsWithFault(), check.Expect{Replayed: 1}),
-		"1 restores, not 2":                            check.Vacuous(ops, eventsWithFault(), check.Expect{Restores: 2}),
-		"1 exits, not 2":                               check.Vacuous(ops, eventsWithFault(), check.Expect{Kills: 2}),
+		"1 applied put, expected at least 2":           check.Vacuous(ops, nil, check.Expect{Applied: map[history.Kind]int{history.Put: 2}}),
+		"0 applied transfer, expected at least 1":      check.Vacuous([]history.Operation{denied(1, 1, 1, "a>b:7")}, nil, check.Expect{Applied: map[history.Kind]int{history.Transfer: 1}}),
+		"1 leader changes, expected at least 2":        check.Vacuous(ops, eventsWithFault(), check.Expect{LeaderChanges: 2}),
+		"0 replayed responses, expected at least 1":    check.Vacuous(ops[1:], eventsWithFault(), check.Expect{Replayed: 1}),
+		"1 restores, expected at least 2":              check.Vacuous(ops, eventsWithFault(), check.Expect{Restores: 2}),
+		"1 exits, expected at least 2":                 check.Vacuous(ops, eventsWithFault(), check.Expect{Kills: 2}),
 		"no fault was injected":                        check.Vacuous(ops, nil, check.Expect{FaultWindows: true}),
 		"fault cut was not confirmed":                  check.Vacuous(ops, unconfirmed, check.Expect{FaultWindows: true}),
 		"nothing was applied during":                   check.Vacuous(ops[1:], eventsWithFault(), check.Expect{FaultWindows: true}),

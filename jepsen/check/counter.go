@@ -46,7 +46,7 @@ func newCounter(f *findings, key string, ops []*history.Operation) *counter {
 	c := &counter{findings: f, key: key, final: finalRead(ops)}
 	for _, op := range ops {
 		if op.Kind == history.Increment && op.Argument != "" && op.Argument != "1" {
-			f.undecided("increment %d of %s is by %s, not by 1", op.ID, key, op.Argument)
+			f.undecided("increment %d of %s has delta %s, expected 1", op.ID, key, op.Argument)
 		}
 		switch {
 		case op.Kind == history.Count:
@@ -85,7 +85,7 @@ func (c *counter) checkAttempts() {
 	for _, op := range c.acked {
 		for _, a := range op.Attempts {
 			if a.Outcome == history.Applied && a.Number != 0 && a.Number != op.Number {
-				c.add(WrongAnswer, c.key, []uint64{op.ID}, "copies of increment %d got %d and %d", op.ID, op.Number, a.Number)
+				c.add(WrongAnswer, c.key, []uint64{op.ID}, "attempts of increment %d returned %d and %d", op.ID, op.Number, a.Number)
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func (c *counter) checkRepeated() {
 	first := map[int64]*history.Operation{}
 	for _, op := range c.acked {
 		if other := first[op.Number]; other != nil {
-			c.add(RepeatedAnswer, c.key, []uint64{other.ID, op.ID}, "increments %d and %d both got %d", other.ID, op.ID, op.Number)
+			c.add(RepeatedAnswer, c.key, []uint64{other.ID, op.ID}, "increments %d and %d both returned %d", other.ID, op.ID, op.Number)
 			continue
 		}
 		first[op.Number] = op
@@ -131,27 +131,27 @@ type gap struct {
 func (c *counter) checkGaps(sorted []step) {
 	gaps := c.gaps(sorted)
 	if len(gaps) > len(c.unresolved) {
-		c.reportGap(gaps[len(c.unresolved)], "more values are missing than the %d increments without an answer explain", len(c.unresolved))
+		c.reportGap(gaps[len(c.unresolved)], "more values are missing than the %d increments without a response can explain", len(c.unresolved))
 		return
 	}
 	slices.SortStableFunc(c.unresolved, func(a, b *history.Operation) int { return cmp.Compare(a.Start, b.Start) })
 	for i, g := range gaps {
 		if c.unresolved[i].Start > g.seenBy.End {
-			c.reportGap(g, "fewer than %d increments without an answer were sent before operation %d ended at %d", i+1, g.seenBy.ID, g.seenBy.End)
+			c.reportGap(g, "fewer than %d increments without a response were sent before operation %d ended at %d", i+1, g.seenBy.ID, g.seenBy.End)
 			return
 		}
 	}
 	if c.final != nil && len(gaps) < c.knownApplied {
-		c.add(LostWrite, c.key, []uint64{c.final.ID}, "%d increments were applied without a known answer, but only %d values are left for them", c.knownApplied, len(gaps))
+		c.add(LostWrite, c.key, []uint64{c.final.ID}, "%d increments were applied without a known response, but only %d values are left for them", c.knownApplied, len(gaps))
 	}
 }
 
 // reportGap records a violation for a value that no increment explains. The cause is either a
 // duplicate effect or a failed increment that was executed.
 func (c *counter) reportGap(g gap, why string, args ...any) {
-	text := fmt.Sprintf("nobody got %d as an answer: ", g.value) + fmt.Sprintf(why, args...)
+	text := fmt.Sprintf("no increment returned %d: ", g.value) + fmt.Sprintf(why, args...)
 	if len(c.failed) > 0 {
-		text += fmt.Sprintf("; or one of %d that failed was executed", len(c.failed))
+		text += fmt.Sprintf("; or one of the %d failed increments was executed", len(c.failed))
 	}
 	c.add(DuplicateEffect, c.key, append([]uint64{g.seenBy.ID}, c.failed...), "%s", text)
 }

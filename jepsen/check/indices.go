@@ -30,7 +30,7 @@ func Indices(ops []history.Operation) history.Verdict {
 	slices.SortStableFunc(writesByEnd, func(a, b *history.Operation) int { return cmp.Compare(a.End, b.End) })
 	f.checkIndexOrder(byStart, writesByEnd)
 	if len(byStart) < 2 {
-		f.undecided("%d answers with an index", len(byStart))
+		f.undecided("%d responses with an index", len(byStart))
 	}
 	return f.verdict("%d writes and %d reads with an index", len(writesByEnd), reads)
 }

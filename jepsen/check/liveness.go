@@ -36,7 +36,7 @@ const minTriesPerKind = 5
 func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 	f := &findings{checker: "liveness"}
 	if len(windows) == 0 {
-		f.undecided("no window")
+		f.undecided("no time window to check")
 	}
 	var longest time.Duration
 	for _, w := range windows {
@@ -53,7 +53,7 @@ func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 			f.checkNoFailedWrites(ops, w)
 		}
 	}
-	return f.verdict("%d windows, at most %v without an acknowledged write where that is bounded", len(windows), longest.Round(time.Millisecond))
+	return f.verdict("%d time windows; longest gap between acknowledged writes in windows with a limit: %v", len(windows), longest.Round(time.Millisecond))
 }
 
 // lastTime returns the latest time in the history.
@@ -121,12 +121,12 @@ func (a *recoveryStats) add(op *history.Operation) {
 func (f *findings) checkRecovery(w Window, class string, a *recoveryStats) {
 	switch {
 	case a.tries == 0:
-		f.undecided("%s: no %s was tried", w.Name, class)
+		f.undecided("%s: no %s was attempted", w.Name, class)
 	case a.tries < a.minTries:
 	case a.success == forever:
-		f.add(NoRecovery, "", nil, "%s: none of %d operations of the sort %s from %v on was applied", w.Name, a.tries, class, runTime(w.From))
+		f.add(NoRecovery, "", nil, "%s: none of %d operations of type %s was applied after %v", w.Name, a.tries, class, runTime(w.From))
 	case a.success-a.first > int64(w.Recovery):
-		f.add(NoRecovery, "", nil, "%s: the first %s was applied %v after the first try, not %v", w.Name, class, time.Duration(a.success-a.first), w.Recovery)
+		f.add(NoRecovery, "", nil, "%s: the first %s was applied %v after the first attempt; the limit is %v", w.Name, class, time.Duration(a.success-a.first), w.Recovery)
 	}
 }
 
@@ -135,7 +135,7 @@ func (f *findings) checkRecovery(w Window, class string, a *recoveryStats) {
 func (f *findings) checkNoFailedWrites(ops []history.Operation, w Window) {
 	for i := range ops { // writes that ended after the window are ignored
 		if op := &ops[i]; op.Kind.Writes() && op.Start >= w.From && op.Start <= w.To && op.End <= w.To && !executed(op) {
-			f.add(CallerFailed, op.Key, []uint64{op.ID}, "%s: a caller was told %s (%s)", w.Name, op.Outcome, op.Code)
+			f.add(CallerFailed, op.Key, []uint64{op.ID}, "%s: a client got the outcome %s (%s)", w.Name, op.Outcome, op.Code)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func (f *findings) checkWriteGaps(ops []history.Operation, w Window) (longest ti
 		}
 	}
 	if !tried || w.To <= w.From {
-		f.undecided("%s: no write was tried", w.Name)
+		f.undecided("%s: no write was attempted", w.Name)
 		return 0
 	}
 	slices.SortFunc(times, cmp.Compare[int64])
@@ -164,7 +164,7 @@ func (f *findings) checkWriteGaps(ops []history.Operation, w Window) (longest ti
 		gap := time.Duration(times[i] - times[i-1])
 		longest = max(longest, gap)
 		if gap > w.Gap {
-			f.add(WriteGap, "", nil, "%s: no write was acknowledged for %v from %v on; %v are allowed", w.Name, gap, runTime(times[i-1]), w.Gap)
+			f.add(WriteGap, "", nil, "%s: no write was acknowledged for %v, starting at %v; the limit is %v", w.Name, gap, runTime(times[i-1]), w.Gap)
 		}
 	}
 	return longest

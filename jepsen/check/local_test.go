@@ -32,13 +32,13 @@ func TestLocalDetectsNodeStateGoingBackward(t *testing.T) {
 			{name: "another node is behind", ops: []history.Operation{first, servedBy("n2", 5, localRead(2, 30, 40))}},
 			{name: "at the same time", ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 15, 40))}},
 			{name: "back", kinds: back, ops: []history.Operation{first, servedBy("n1", 6, localRead(2, 30, 40))}},
-			{name: "back after a write", kinds: back, ops: []history.Operation{servedBy("n1", 7, put(1, "a", 10, 20)), servedBy("n1", 6, localRead(2, 30, 40))}},
-			{name: "back, and forward again", kinds: back, ops: []history.Operation{first, servedBy("n1", 6, localRead(2, 30, 40)), servedBy("n1", 8, localRead(3, 50, 60))}},
+			{name: "decreases after a write", kinds: back, ops: []history.Operation{servedBy("n1", 7, put(1, "a", 10, 20)), servedBy("n1", 6, localRead(2, 30, 40))}},
+			{name: "decreases, then increases", kinds: back, ops: []history.Operation{first, servedBy("n1", 6, localRead(2, 30, 40)), servedBy("n1", 8, localRead(3, 50, 60))}},
 		}},
 		"two processes": {restarted, []historyCase{
 			{name: "the second one begins behind", ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 50, 60))}},
-			{name: "the first one goes back", kinds: back, ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 30, 40))}},
-			{name: "the second one goes back", kinds: back, ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 50, 60)), servedBy("n1", 4, localRead(3, 70, 80))}},
+			{name: "the first one regresses", kinds: back, ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 30, 40))}},
+			{name: "the second one regresses", kinds: back, ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 50, 60)), servedBy("n1", 4, localRead(3, 70, 80))}},
 			{name: "read that overlaps the restart", ops: []history.Operation{first, servedBy("n1", 5, localRead(2, 30, 60))}},
 		}},
 	} {

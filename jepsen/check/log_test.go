@@ -75,7 +75,7 @@ func TestIndicesDetectsViolations(t *testing.T) {
 		{name: "concurrent in any order", ops: []history.Operation{atIndex(put(1, "a", 10, 30), 6), atIndex(put(2, "b", 20, 40), 5)}},
 		{name: "unknown and serializable", ops: []history.Operation{atIndex(put(1, "a", 10, 20), 5), atIndex(with(put(2, "b", 30, 0), unknown), 4), atIndex(with(got(3, "", 30, 40), serializable), 4), atIndex(put(4, "c", 30, 40), 6)}},
 		{name: "nothing to compare", ops: []history.Operation{put(1, "a", 10, 20)}, result: history.Undecided},
-		{name: "index goes back", kinds: []string{check.IndexOrder}, ops: []history.Operation{atIndex(put(1, "a", 10, 20), 5), atIndex(put(2, "b", 30, 40), 4)}},
+		{name: "index decreases", kinds: []string{check.IndexOrder}, ops: []history.Operation{atIndex(put(1, "a", 10, 20), 5), atIndex(put(2, "b", 30, 40), 4)}},
 		{name: "index twice", kinds: []string{check.IndexOrder}, ops: []history.Operation{atIndex(put(1, "a", 10, 20), 5), atIndex(put(2, "b", 30, 40), 5)}},
 		{name: "stale read", kinds: []string{check.StaleRead}, ops: []history.Operation{atIndex(put(1, "a", 10, 20), 5), atIndex(got(2, "", 30, 40), 4)}},
 	}, check.Indices)

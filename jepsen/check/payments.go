@@ -81,17 +81,17 @@ func (p *payment) classify(op *history.Operation) {
 // checkCharges checks that the payment was charged once and is recorded as completed.
 func (p *payment) checkCharges() {
 	if p.settled == nil {
-		p.undecided("nobody looked what became of %s", p.key)
+		p.undecided("the final state of %s was not read", p.key)
 		return
 	}
 	charges, ids := p.charged+int(p.settled.Number), []uint64{p.settled.ID}
 	switch {
 	case charges > 1:
-		p.add(DoubleCharge, p.key, ids, "money was taken %d times", charges)
+		p.add(DoubleCharge, p.key, ids, "the customer was charged %d times", charges)
 	case charges == 0:
-		p.add(LostPayment, p.key, ids, "no money was taken; the message is %q", p.settled.Code)
+		p.add(LostPayment, p.key, ids, "the customer was not charged, but the message is %q", p.settled.Code)
 	case p.settled.Code != "completed":
-		p.add(ChargeWithoutRecord, p.key, ids, "money was taken; the message is %q", p.settled.Code)
+		p.add(ChargeWithoutRecord, p.key, ids, "the customer was charged, but the message is %q", p.settled.Code)
 	}
 }
 
@@ -100,11 +100,11 @@ func (p *payment) checkCharges() {
 func (p *payment) checkGrants() {
 	for i, g := range p.granted {
 		if i > 0 && g.Number == p.granted[i-1].Number {
-			p.add(FenceReused, p.key, []uint64{p.granted[i-1].ID, g.ID}, "two grants have fence %d", g.Number)
+			p.add(FenceReused, p.key, []uint64{p.granted[i-1].ID, g.ID}, "two grants have fencing token %d", g.Number)
 		}
 		for _, op := range p.ended {
 			if op.Number < g.Number && g.End < op.Start {
-				p.add(LoserAccepted, p.key, []uint64{g.ID, op.ID}, "%s under fence %d was accepted after fence %d had been given", op.Kind, op.Number, g.Number)
+				p.add(LoserAccepted, p.key, []uint64{g.ID, op.ID}, "%s with fencing token %d was accepted after token %d had been issued", op.Kind, op.Number, g.Number)
 			}
 		}
 	}
@@ -116,7 +116,7 @@ func (p *payment) checkUncertain() {
 		for _, g := range p.granted {
 			between := func(r *history.Operation) bool { return r.End > u.End && r.Start < g.End }
 			if g.Start > u.End && !slices.ContainsFunc(p.resolved, between) {
-				p.add(ReRun, p.key, []uint64{u.ID, g.ID}, "it was uncertain at %v and granted at %v", runTime(u.End), runTime(g.End))
+				p.add(ReRun, p.key, []uint64{u.ID, g.ID}, "the message was uncertain at %v, but was granted again at %v", runTime(u.End), runTime(g.End))
 				return
 			}
 		}

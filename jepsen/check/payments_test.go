@@ -51,7 +51,7 @@ func TestPaymentsDetectsViolations(t *testing.T) {
 	})
 	runCases(t, []historyCase{
 		{name: "too little activity", ops: []history.Operation{settled("completed", 0)}, result: history.Undecided},
-		{name: "in the cluster and outside", kinds: []string{check.DoubleCharge}, ops: []history.Operation{settled("completed", 1)}},
+		{name: "in the cluster and external", kinds: []string{check.DoubleCharge}, ops: []history.Operation{settled("completed", 1)}},
 	}, func(ops []history.Operation) history.Verdict {
 		return check.Payments(ops, []history.Event{{Type: history.Charged, Text: "p"}})
 	})

@@ -57,7 +57,7 @@ func TestRedeliveriesDetectsViolations(t *testing.T) {
 	lost, resurrected := []string{check.ResultLost}, []string{check.Resurrected}
 	noResponse := with(processed(2), unknown)
 	runCases(t, []historyCase{
-		{name: "whole life",
+		{name: "full lifecycle",
 			ops: ops{short, processed(2), duplicate(5, 2), withoutResult(13), processed(23), duplicate(24, 23)}},
 		{name: "kept beyond its retention", ops: ops{short, processed(2), duplicate(99, 2)}},
 		{name: "duplicate of a delivery without a response", ops: ops{noResponse, duplicate(5, 2)}},

@@ -101,7 +101,7 @@ func (r *register) check() {
 	}
 	switch r.search(r.calls) {
 	case porcupine.Unknown:
-		r.undecided("no answer in time for register %s with %d operations", r.key, len(r.calls))
+		r.undecided("the check timed out for register %s with %d operations", r.key, len(r.calls))
 	case porcupine.Illegal:
 		r.reportIllegal()
 	}
@@ -138,10 +138,10 @@ func (r *register) checkSources() (found bool) {
 // can be determined.
 func (r *register) reportIllegal() {
 	culprit, ids := r.culprit(), []uint64(nil)
-	text := fmt.Sprintf("no order explains the answers of %d operations", len(r.calls))
+	text := fmt.Sprintf("no sequential order explains the responses of %d operations", len(r.calls))
 	if culprit != nil {
 		ids = []uint64{culprit.ID}
-		text += fmt.Sprintf("; until %s %d answered at %v there is one", culprit.Kind, culprit.ID, runTime(culprit.End))
+		text += fmt.Sprintf("; the history is linearizable until %s %d returned at %v", culprit.Kind, culprit.ID, runTime(culprit.End))
 	}
 	r.add(NotLinearizable, r.key, ids, "%s", text)
 }

@@ -55,7 +55,7 @@ func TestRegisterDetectsViolations(t *testing.T) {
 		{name: "never read after the last put", ops: []history.Operation{a, got(3, "a", 21, 29), b}, result: history.Undecided},
 		{name: "scanned key is skipped", ops: []history.Operation{a, with(scanned(3, "r", 21, 29), func(op *history.Operation) { op.Key = "" })}},
 		{name: "stale read", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, b, got(3, "a", 41, 50)}},
-		{name: "read goes back", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, with(put(2, "b", 15, 0), unknown), got(3, "b", 21, 30), got(4, "a", 31, 40)}},
+		{name: "read regresses", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, with(put(2, "b", 15, 0), unknown), got(3, "b", 21, 30), got(4, "a", 31, 40)}},
 		{name: "read before sent", kinds: []string{check.NotLinearizable}, ops: []history.Operation{got(3, "a", 1, 5), with(a, unknown)}},
 		{name: "lost", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, got(3, "", 41, 50)}},
 		{name: "cas without its value", kinds: []string{check.NotLinearizable}, ops: []history.Operation{a, b, cas(3, "a", "c", 41, 50)}},

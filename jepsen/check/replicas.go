@@ -36,7 +36,7 @@ func Replicas(events []history.Event) history.Verdict {
 		}
 	}
 	if compared == 0 {
-		f.undecided("no two nodes were seen at one index")
+		f.undecided("no two nodes were sampled at the same index")
 	}
 	return f.verdict("%d digests, %d pairs compared", samples, compared)
 }

@@ -149,7 +149,7 @@ func (s *set) checkStates() {
 		small, large := bySize[i-1], bySize[i]
 		for _, key := range small.keys {
 			if !large.has[key] {
-				s.add(TornRead, s.prefix, []uint64{small.op.ID, large.op.ID}, "scan %d has key %q, which scan %d lacks, though that has as many keys or more", small.op.ID, key, large.op.ID)
+				s.add(TornRead, s.prefix, []uint64{small.op.ID, large.op.ID}, "scan %d has key %q, which is missing from scan %d although that scan has at least as many keys", small.op.ID, key, large.op.ID)
 				break
 			}
 		}
@@ -166,7 +166,7 @@ func (s *set) checkMonotonic(bySize []scanResult) {
 		}
 		for _, large := range bySize[i+1:] {
 			if large.op.End < small.op.Start && len(large.has) > len(small.has) {
-				s.add(StaleRead, s.prefix, []uint64{small.op.ID, large.op.ID}, "scan %d began after scan %d had ended, but has %d keys, not %d", small.op.ID, large.op.ID, len(small.has), len(large.has))
+				s.add(StaleRead, s.prefix, []uint64{small.op.ID, large.op.ID}, "scan %d began after scan %d had ended, but has %d keys, fewer than %d", small.op.ID, large.op.ID, len(small.has), len(large.has))
 				break
 			}
 		}

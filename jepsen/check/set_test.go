@@ -35,7 +35,7 @@ func TestSetDetectsViolations(t *testing.T) {
 		{name: "no final scan", ops: []history.Operation{a, b, scanned(3, "s/a", 21, 35)}, result: history.Undecided},
 		{name: "lost", kinds: []string{check.LostWrite}, ops: []history.Operation{a, b, scanned(4, "s/b", 50, 60)}},
 		{name: "stale", kinds: []string{check.StaleRead}, ops: []history.Operation{a, b, scanned(3, "s/a", 41, 45), scanned(4, "s/a,s/b", 50, 60)}},
-		{name: "goes back", kinds: []string{check.StaleRead}, ops: []history.Operation{with(a, unknown), scanned(2, "s/a", 21, 25), scanned(3, "", 26, 27), scanned(4, "s/a", 50, 60)}},
+		{name: "scan regresses", kinds: []string{check.StaleRead}, ops: []history.Operation{with(a, unknown), scanned(2, "s/a", 21, 25), scanned(3, "", 26, 27), scanned(4, "s/a", 50, 60)}},
 		{name: "torn", kinds: []string{check.TornRead}, ops: []history.Operation{added(1, "s/a", 10, 40), added(2, "s/b", 10, 40), scanned(3, "s/a", 21, 25), scanned(5, "s/b", 21, 25), scanned(4, "s/a,s/b", 50, 60)}},
 		{name: "never sent", kinds: []string{check.NeverSent}, ops: []history.Operation{a, scanned(4, "s/a,s/x", 50, 60)}},
 		{name: "failed but executed", kinds: []string{check.FailedButExecuted}, ops: []history.Operation{a, with(b, failed), scanned(4, "s/a,s/b", 50, 60)}},

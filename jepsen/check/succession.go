@@ -23,18 +23,18 @@ func Succession(events []history.Event, heartbeat time.Duration) history.Verdict
 		last, next := leaders[i-1], leaders[i]
 		faultAt, exited := findFatalFault(events, last, next)
 		if !exited {
-			f.add(Deposed, "", nil, "%s led term %d and lived when %s led term %d at %v", last.Node, last.Term, next.Node, next.Term, runTime(next.At))
+			f.add(Deposed, "", nil, "%s was the leader of term %d and still running when %s became the leader of term %d at %v", last.Node, last.Term, next.Node, next.Term, runTime(next.At))
 			continue
 		}
 		took = append(took, time.Duration(next.At-faultAt).Round(time.Millisecond))
 	}
 	slices.Sort(took)
 	if len(took) < minSuccessions {
-		f.undecided("%d leaders have ended, not %d", len(took), minSuccessions)
+		f.undecided("%d leaders exited, expected at least %d", len(took), minSuccessions)
 	} else if median := took[len(took)/2]; median > heartbeat/2 {
-		f.add(LateSuccessor, "", nil, "half of the leaders that ended had no successor for %v, and nodes wait for %v when they know nothing", median, heartbeat)
+		f.add(LateSuccessor, "", nil, "the median failover took %v, more than half of the heartbeat timeout (%v)", median, heartbeat)
 	}
-	return f.verdict("%d terms; successors of leaders that ended were seen after %v", len(leaders), took)
+	return f.verdict("%d terms; failover times after a leader exited: %v", len(leaders), took)
 }
 
 // leadersByTerm returns the first Leader event of each term, in term order.

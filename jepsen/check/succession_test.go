@@ -36,13 +36,13 @@ func TestSuccessionDetectsSlowFailoverAndDeposedLeaders(t *testing.T) {
 		result history.Result
 		kinds  []string
 	}{
-		"at once":                 {kills(4, second/10), history.Pass, nil},
-		"one by time-outs":        {append(kills(4, second/10), kills(5, 5*second)[13:]...), history.Pass, nil},
-		"all by time-outs":        {kills(4, 5*second), history.Fail, []string{check.LateSuccessor}},
-		"too few":                 {kills(3, second/10), history.Undecided, nil},
-		"one term unseen":         {slices.Delete(kills(6, second/10), 11, 12), history.Pass, nil},
-		"deposed during a fault":  {deposed, history.Fail, []string{check.Deposed}},
-		"deposed without a fault": {append(kills(4, second/10), history.Event{Type: history.Leader, Node: "n1", Term: 6, At: 49 * second}), history.Fail, []string{check.Deposed}},
+		"fast failover":            {kills(4, second/10), history.Pass, nil},
+		"one failover by timeout":  {append(kills(4, second/10), kills(5, 5*second)[13:]...), history.Pass, nil},
+		"all failovers by timeout": {kills(4, 5*second), history.Fail, []string{check.LateSuccessor}},
+		"too few":                  {kills(3, second/10), history.Undecided, nil},
+		"one term unseen":          {slices.Delete(kills(6, second/10), 11, 12), history.Pass, nil},
+		"deposed during a fault":   {deposed, history.Fail, []string{check.Deposed}},
+		"deposed without a fault":  {append(kills(4, second/10), history.Event{Type: history.Leader, Node: "n1", Term: 6, At: 49 * second}), history.Fail, []string{check.Deposed}},
 	} {
 		v := check.Succession(c.events, heartbeat)
 		require.Equal(t, c.result, v.Result, "%s: %+v", name, v)

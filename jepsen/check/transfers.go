@@ -53,7 +53,7 @@ func Transfers(ops []history.Operation) history.Verdict {
 	case ran == 0 && b.tried > 0:
 		b.undecided("none of %d transfers ran", b.tried)
 	}
-	return b.verdict("%d transfers and %d reads of a sum of %d", ran, b.reads, b.balances.sum())
+	return b.verdict("%d transfers and %d reads, total balance %d", ran, b.reads, b.balances.sum())
 }
 
 // bank holds the state of the replay of transfers.
@@ -188,16 +188,16 @@ func (b *bank) replayUnresolved(op *history.Operation, seen, wrong balances) bal
 // report records the most specific violation for a read that does not match the replayed balances.
 func (b *bank) report(op *history.Operation, seen, wrong balances) {
 	if seen.sum() != b.balances.sum() {
-		b.add(SumChanged, op.Key, []uint64{op.ID}, "read %d has the sum %d, not %d: %s", op.ID, seen.sum(), b.balances.sum(), op.Answer)
+		b.add(SumChanged, op.Key, []uint64{op.ID}, "read %d has a total balance of %d, expected %d: %s", op.ID, seen.sum(), b.balances.sum(), op.Answer)
 		return
 	}
 	for _, t := range slices.Backward(b.done) {
 		switch {
 		case t.op.Revision > b.last && t.explainsAll(wrong, -1):
-			b.add(LostWrite, op.Key, []uint64{t.op.ID, op.ID}, "transfer %d of %s ran at revision %d, but read %d of revision %d doesn't show it", t.op.ID, t.op.Argument, t.op.Revision, op.ID, op.Revision)
+			b.add(LostWrite, op.Key, []uint64{t.op.ID, op.ID}, "transfer %d of %s ran at revision %d, but is missing from read %d at revision %d", t.op.ID, t.op.Argument, t.op.Revision, op.ID, op.Revision)
 			return
 		case t.explainsAll(wrong, 1):
-			b.add(DuplicateEffect, op.Key, []uint64{t.op.ID, op.ID}, "read %d shows transfer %d of %s once more", op.ID, t.op.ID, t.op.Argument)
+			b.add(DuplicateEffect, op.Key, []uint64{t.op.ID, op.ID}, "read %d shows transfer %d of %s applied again", op.ID, t.op.ID, t.op.Argument)
 			return
 		}
 	}
@@ -207,5 +207,5 @@ func (b *bank) report(op *history.Operation, seen, wrong balances) {
 			return
 		}
 	}
-	b.add(WrongBalance, op.Key, []uint64{op.ID}, "read %d has %s; the transfers leave %v", op.ID, op.Answer, b.balances)
+	b.add(WrongBalance, op.Key, []uint64{op.ID}, "read %d returned %s, but the transfers result in %v", op.ID, op.Answer, b.balances)
 }

@@ -51,7 +51,7 @@ func TestTransfersDetectsViolations(t *testing.T) {
 		{name: "no balances", ops: []history.Operation{opened, opened, balances(3, "a=x")}, result: history.Undecided},
 		{name: "lost", kinds: []string{check.LostWrite}, ops: []history.Operation{opened, seven, balances(3, "a=50,b=50,c=0")}},
 		{name: "twice", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, seven, balances(3, "a=36,b=64,c=0")}},
-		{name: "once more, later", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, seven, balances(3, "a=43,b=57,c=0"), balances(4, "a=36,b=64,c=0")}},
+		{name: "applied again later", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, seven, balances(3, "a=43,b=57,c=0"), balances(4, "a=36,b=64,c=0")}},
 		{name: "unknown twice", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{opened, with(seven, unknownRevision), balances(3, "a=43,b=57,c=0"), balances(4, "a=36,b=64,c=0")}},
 		{name: "unknown seen after an account had changed", kinds: []string{check.WrongBalance}, ops: []history.Operation{opened, with(seven, unknownRevision), moved(3, 1, "b>c:1"), balances(4, "a=50,b=49,c=1"), balances(5, "a=43,b=56,c=1")}},
 		{name: "failed but executed", kinds: []string{check.FailedButExecuted}, ops: []history.Operation{opened, with(seven, failed), balances(3, "a=43,b=57,c=0")}},

@@ -53,24 +53,24 @@ func Vacuous(ops []history.Operation, events []history.Event, expect Expect) his
 		f.needAtLeast("applied "+string(kind), kinds[kind], expect.Applied[kind])
 	}
 	f.needAtLeast("leader changes", leaderChanges(events), expect.LeaderChanges)
-	f.needAtLeast("replayed answers", replays, expect.Replayed)
+	f.needAtLeast("replayed responses", replays, expect.Replayed)
 	f.needAtLeast("restores", countEvents(events, history.Restored), expect.Restores)
 	f.needAtLeast("exits", countEvents(events, history.Exited), expect.Kills)
 	f.needAtLeast("nodes with archived records", countEvents(events, history.Archived), expect.Archived)
 	for _, text := range expect.Notes {
 		noted := func(e history.Event) bool { return e.Type == history.Note && e.Text == text }
-		f.needAtLeast("times "+text, boolToInt(slices.ContainsFunc(events, noted)), 1)
+		f.needAtLeast("occurrences of "+text, boolToInt(slices.ContainsFunc(events, noted)), 1)
 	}
 	if expect.FaultWindows {
 		f.checkFaultWindows(ops, events)
 	}
-	return f.verdict("%d operations, %d events, %d leader changes, %d replayed answers", len(ops), len(events), leaderChanges(events), replays)
+	return f.verdict("%d operations, %d events, %d leader changes, %d replayed responses", len(ops), len(events), leaderChanges(events), replays)
 }
 
 // needAtLeast marks the verdict as undecided if the count n is below the given minimum.
 func (f *findings) needAtLeast(what string, n, least int) {
 	if n < least {
-		f.undecided("%d %s, not %d", n, what, least)
+		f.undecided("%d %s, expected at least %d", n, what, least)
 	}
 }
 
@@ -147,7 +147,7 @@ func (f *findings) checkFaultWindows(ops []history.Operation, events []history.E
 		}
 	}
 	if short > shortFaultsTotal && !worked {
-		f.undecided("nothing was applied during any of the short faults, which lasted %v together", time.Duration(short))
+		f.undecided("nothing was applied during any of the short faults, which lasted %v in total", time.Duration(short))
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 const (
 	EventLost        = "event lost"
 	EventRepeated    = "event repeated"
-	EventInvented    = "event invented"
+	EventInvented    = "spurious event"
 	EventsReordered  = "events reordered"
 	TransactionSplit = "transaction split"
 	WrongListing     = "wrong listing"
@@ -21,7 +21,7 @@ const (
 	WrongReset = "wrong reset"
 	// WatchWentBack means that a watcher received a revision lower than it had already reached, or
 	// lower than a write acknowledged before the watch started.
-	WatchWentBack = "watch went back"
+	WatchWentBack = "watch revision decreased"
 	// WatchStuck means that a watcher did not catch up once the cluster was healthy.
 	WatchStuck = "watcher stuck"
 	// WatchFailed means that a watch returned an error instead of resuming.
@@ -107,10 +107,10 @@ func (c *watchCheck) watch(op *history.Operation) {
 	c.ranges = append(c.ranges, w.covered)
 	c.resets += boolToInt(op.Watch.Gone)
 	if !slices.Contains(watchEndings, op.Code) || op.Watch.Gone && !op.Watch.NoReset {
-		w.report(WatchFailed, "", "it ended with an error: %s", cmp.Or(op.Code, "the history is gone"))
+		w.report(WatchFailed, "", "the watch failed: %s", cmp.Or(op.Code, "the history is gone"))
 	}
 	if target := op.Watch.Target; w.covered.upTo < target {
-		w.report(WatchStuck, "", "it stayed at revision %d and did not reach %d", w.covered.upTo, target)
+		w.report(WatchStuck, "", "the watch stalled at revision %d and did not reach %d", w.covered.upTo, target)
 	} else if target > 0 {
 		c.caughtUp++
 	}
@@ -123,7 +123,7 @@ func (w *watcher) report(kind, key, format string, args ...any) {
 func (w *watcher) listingBatch(b history.Batch) {
 	if b.Reset {
 		if w.started && w.op.Watch.NoReset {
-			w.report(WrongReset, "", "it was reset at %v, but had requested an error instead", runTime(b.At))
+			w.report(WrongReset, "", "the watch was reset at %v, but had requested an error instead", runTime(b.At))
 		}
 		w.resets += boolToInt(w.started)
 		w.partial = &listing{op: w.op}
@@ -148,7 +148,7 @@ func (w *watcher) startAt(revision uint64) {
 		}
 	}
 	if revision < minRevision {
-		w.report(WatchWentBack, "", "it started at revision %d after revision %d was known", revision, minRevision)
+		w.report(WatchWentBack, "", "the watch started at revision %d after revision %d was known", revision, minRevision)
 	}
 	w.ranges = append(w.ranges, w.covered)
 	w.covered, w.started = revisionRange{w.op, revision, revision}, true
@@ -156,7 +156,7 @@ func (w *watcher) startAt(revision uint64) {
 
 func (w *watcher) changeBatch(b history.Batch) {
 	if b.Reset || w.partial != nil || !w.started && w.op.Watch.Listing {
-		w.report(WrongReset, "", "changes arrived at %v in place of a listing", runTime(b.At))
+		w.report(WrongReset, "", "changes arrived at %v instead of a listing", runTime(b.At))
 		w.partial = nil
 	}
 	if b.More {

@@ -39,7 +39,7 @@ func (b Backend) resolve() Backend {
 // programs but lack the permission to use them.
 var NetnsMissing = sync.OnceValue(func() string {
 	if os.Geteuid() != 0 {
-		return "network namespaces need root"
+		return "network namespaces require root"
 	}
 	for _, probe := range []string{
 		"mount --bind /run /run", // ip does this to name a namespace
@@ -101,9 +101,9 @@ func (c *Config) applyDefaults() error {
 	c.Backend = c.Backend.resolve()
 	switch {
 	case c.Dir == "":
-		return errors.New("cluster: no folder")
+		return errors.New("cluster: no directory is configured")
 	case c.Backend != Netns && c.Backend != Loopback:
-		return fmt.Errorf("cluster: there is no back end %q", c.Backend)
+		return fmt.Errorf("cluster: unknown backend %q", c.Backend)
 	}
 	return nil
 }

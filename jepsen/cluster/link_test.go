@@ -43,12 +43,12 @@ func TestConfirmDetectsMisconfiguredLinks(t *testing.T) {
 	setLinks(t, c, cluster.Link{Cut: true}, only("n1", "n2"))
 	require.NoError(t, c.Confirm(within(t, waitTimeout)), "n2 still reaches n1")
 	ip(t, "-n", name, "neigh", "del", host(c.Node("n2")), "dev", "e0")
-	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n2: something passes")
+	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n2: the link is not blocked")
 	require.NoError(t, c.Heal(within(t, waitTimeout)), "Heal succeeds even if the cut was already removed")
 	require.NoError(t, c.Confirm(within(t, waitTimeout)))
 
 	ip(t, "-n", name, "neigh", "replace", host(c.Node("n3")), "lladdr", "02:00:00:00:00:99", "dev", "e0", "nud", "permanent")
-	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n3: nothing passes")
+	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n3: the link is blocked")
 }
 
 // Packet loss, resets and bandwidth limits take effect, and Confirm can distinguish them from a
@@ -73,7 +73,7 @@ func TestNetnsInjectsLossResetsAndBandwidthLimits(t *testing.T) {
 	require.Error(t, c.Limit(ctx, "n4", 1))
 	require.NoError(t, c.Confirm(ctx))
 	require.NoError(t, exec.Command("tc", "qdisc", "del", "dev", "kvj"+c.RunID()+"n1", "root").Run())
-	require.ErrorContains(t, c.Confirm(ctx), "bytes pass in", "the node's inbound limit was removed")
+	require.ErrorContains(t, c.Confirm(ctx), "expected it to take at least", "the node's inbound limit was removed")
 	require.NoError(t, c.Limit(ctx, "n1", 50_000))
 	require.NoError(t, c.Heal(ctx))
 	require.NoError(t, c.Confirm(ctx))

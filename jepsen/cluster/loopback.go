@@ -97,10 +97,10 @@ func (n *loopback) between(p pair) []*proxy.Proxy {
 
 func (n *loopback) supports(l Link) error {
 	if l.Loss > 0 {
-		return fmt.Errorf("cluster: a loss of packets on the loopback: %w", errors.ErrUnsupported)
+		return fmt.Errorf("cluster: packet loss on loopback: %w", errors.ErrUnsupported)
 	}
 	if l.Refuse {
-		return fmt.Errorf("cluster: a port that refuses on the loopback: %w", errors.ErrUnsupported)
+		return fmt.Errorf("cluster: rejecting connections on loopback: %w", errors.ErrUnsupported)
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func (n *loopback) limit(_ context.Context, i, bytesPerSecond int) (err error) {
 func (n *loopback) confirm(ctx context.Context, p pair, l Link) error {
 	holds := func(x *proxy.Proxy) bool { return x.Holding(proxy.ToTarget) }
 	if l.Hold != "" && !slices.ContainsFunc(n.between(p), holds) {
-		return fmt.Errorf("nothing is held back that carries %q", l.Hold)
+		return fmt.Errorf("no traffic that contains %q is being held", l.Hold)
 	}
 	err := n.confirmDirection(ctx, p, proxy.ToTarget, l)
 	return errors.Join(err, n.confirmDirection(ctx, pair{p.to, p.from}, proxy.ToClient, l))
@@ -184,7 +184,7 @@ func (n *loopback) confirmDirection(ctx context.Context, p pair, d proxy.Directi
 		case !cut && !closed:
 			return errBlocked
 		case !cut && time.Since(began) < l.Delay:
-			return fmt.Errorf("it takes %v, not %v", time.Since(began), l.Delay)
+			return fmt.Errorf("the measured delay is %v, expected at least %v", time.Since(began), l.Delay)
 		}
 	}
 	return nil

@@ -46,7 +46,7 @@ func (n *Node) RoundTrip(ctx context.Context) (time.Duration, error) {
 func (n *Node) ConfirmRate(ctx context.Context, bytesPerSecond int) error {
 	rate, err := n.rate(ctx)
 	if err == nil && rate > float64(bytesPerSecond) {
-		err = fmt.Errorf("%.0f bytes a second come from %s, more than %d", rate, n.ID(), bytesPerSecond)
+		err = fmt.Errorf("received %.0f bytes/s from %s, above the limit of %d", rate, n.ID(), bytesPerSecond)
 	}
 	return err
 }
@@ -129,9 +129,9 @@ func (n *netns) saturate(ctx context.Context, p pair, bytesPerSecond int) error 
 	minDuration := time.Duration(float64(received-limitBurst) / float64(bytesPerSecond) * float64(time.Second))
 	switch {
 	case minDuration <= 0:
-		return fmt.Errorf("only %d bytes pass", received)
+		return fmt.Errorf("only %d bytes were received", received)
 	case last < minDuration:
-		return fmt.Errorf("%d bytes pass in %v, not in %v at least", received, last, minDuration)
+		return fmt.Errorf("received %d bytes in %v, expected it to take at least %v", received, last, minDuration)
 	}
 	return nil
 }

@@ -115,7 +115,7 @@ func runCommand(ctx context.Context, input, name string, args ...string) error {
 
 func (n *netns) supports(l Link) error {
 	if l.Delay+l.Jitter > 0 || l.Hold != "" {
-		return fmt.Errorf("cluster: a delay between namespaces: %w", errors.ErrUnsupported)
+		return fmt.Errorf("cluster: delay between namespaces: %w", errors.ErrUnsupported)
 	}
 	return nil
 }

@@ -29,8 +29,8 @@ const (
 
 // errNotBlocked and errBlocked report a link that does not behave as configured.
 var (
-	errNotBlocked = errors.New("something passes")
-	errBlocked    = errors.New("nothing passes")
+	errNotBlocked = errors.New("the link is not blocked")
+	errBlocked    = errors.New("the link is blocked")
 )
 
 // confirm probes one direction of a link. It uses datagrams, so the result depends on neither the
@@ -53,7 +53,7 @@ func (n *netns) confirm(ctx context.Context, p pair, l Link) error {
 	case l.Loss >= minLoss:
 		lost := 1 - float64(countArrivals(in, out, lossProbes))/lossProbes
 		if lost < l.Loss/2 || lost > (1+l.Loss)/2 {
-			return fmt.Errorf("of %d packets %.0f %% are lost, not %.0f %%", lossProbes, 100*lost, 100*l.Loss)
+			return fmt.Errorf("sent %d packets and lost %.0f%%, expected %.0f%%", lossProbes, 100*lost, 100*l.Loss)
 		}
 		return nil
 	case !anyArrives(ctx, in, out, healthyProbes):

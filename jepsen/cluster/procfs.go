@@ -78,7 +78,7 @@ func killAll(ctx context.Context, variable string) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return fmt.Errorf("processes %v don't end: %w", remaining, context.Cause(ctx))
+			return fmt.Errorf("processes %v did not exit: %w", remaining, context.Cause(ctx))
 		}
 	}
 }

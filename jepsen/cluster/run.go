@@ -104,7 +104,7 @@ func readRun(name string) (*run, error) {
 		return nil, fmt.Errorf("cluster: %s: %w", name, err)
 	}
 	if r.ID == "" || r.file() != name || r.Dir == "" {
-		return nil, fmt.Errorf("cluster: %s doesn't describe a run", name)
+		return nil, fmt.Errorf("cluster: %s is not a valid run record", name)
 	}
 	return r, nil
 }
@@ -155,7 +155,7 @@ func (r *run) pickSubnet(active []*run) error {
 			return nil
 		}
 	}
-	return errors.New("cluster: no addresses are free")
+	return errors.New("cluster: no free addresses")
 }
 
 // inUse reports whether address is in the network of an existing interface. Loopback addresses are

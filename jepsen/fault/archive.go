@@ -53,7 +53,7 @@ func thenPowerCut(f Fault) Fault {
 func awaitArchive(ctx context.Context, _ *Env, n *cluster.Node) error {
 	err := Until(ctx, healTimeout, func(ctx context.Context) error {
 		if !n.HasArchived(ctx) {
-			return fmt.Errorf("%s has archived nothing within %v", n.ID(), healTimeout)
+			return fmt.Errorf("%s archived nothing within %v", n.ID(), healTimeout)
 		}
 		return nil
 	})

@@ -44,7 +44,7 @@ func clockFault(name string, who chooser, shifts []Shift) Fault {
 					return err
 				}
 				if s := shifts[i%len(shifts)]; !s.Explains(least, most, time.Since(began)) {
-					return fmt.Errorf("the clock of %s is ahead by %v to %v, which isn't %v", n.ID(), least, most, s)
+					return fmt.Errorf("the clock offset of %s is between %v and %v, expected %v", n.ID(), least, most, s)
 				}
 			}
 			return nil

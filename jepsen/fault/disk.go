@@ -16,7 +16,7 @@ import (
 )
 
 // ErrNoDisk means that the cluster was started without simulated disks.
-var ErrNoDisk = errors.New("the nodes have no disks of their own")
+var ErrNoDisk = errors.New("the nodes have no simulated disks")
 
 // StallTimeout is how long a disk write may take before the node exits. It applies to nodes with
 // simulated disks.
@@ -40,7 +40,7 @@ func diskFault(name string, who chooser, on, off func(*lossfs.FS)) Fault {
 				off(d)
 			}
 			if exit, ended := n.Exit(); ended && exit.Code != 11 {
-				return misbehaviour("%s has a broken disk and exited with %d, not 11", n.ID(), exit.Code)
+				return misbehaviour("%s has a failed disk and exited with %d, expected 11", n.ID(), exit.Code)
 			}
 			return restartIfExited(ctx, e, n)
 		}),
@@ -73,7 +73,7 @@ func restartIfExited(ctx context.Context, e *Env, n *cluster.Node) error {
 // only for nodes whose data is intact.
 func checkNoFalseCorruption(n *cluster.Node) error {
 	if exit, ended := n.Exit(); ended && exit.Code == 10 {
-		return misbehaviour("%s exited with 10 though its data are sound", n.ID())
+		return misbehaviour("%s exited with 10 although its data is intact", n.ID())
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func HungDisk() Fault {
 	f.Least = hangDuration
 	f.Confirm = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		if n := e.Cluster.Leader(ctx); n == nil || n == nodes[0] {
-			return fmt.Errorf("nobody leads in the place of %s", nodes[0].ID())
+			return fmt.Errorf("no leader has replaced %s", nodes[0].ID())
 		}
 		return nil
 	}
@@ -120,7 +120,7 @@ func HungDisk() Fault {
 		}
 		e.Disks[nodes[0].ID()].DelaySync(0)
 		if _, err := nodes[0].Wait(ctx); err != nil {
-			return misbehaviour("%s hasn't ended though its disk hung: %v", nodes[0].ID(), err)
+			return misbehaviour("%s did not exit although its disk stalled: %v", nodes[0].ID(), err)
 		}
 		return heal(ctx, e, nodes)
 	}

@@ -146,7 +146,7 @@ func waitReady(ctx context.Context, e *Env) error {
 	defer cancel()
 	_, err := e.Cluster.WaitReady(ready)
 	if err != nil && ctx.Err() == nil {
-		return misbehaviour("nothing is broken for %v, and the cluster isn't whole: %v", readyTimeout, err)
+		return misbehaviour("the cluster did not recover within %v after the faults were healed: %v", readyTimeout, err)
 	}
 	return err
 }
@@ -159,7 +159,7 @@ func (f Fault) confirmAndHold(ctx context.Context, e *Env, targets []*cluster.No
 	case errors.As(err, &violation):
 		return err
 	case err != nil:
-		e.Recorder.Event(history.Event{Type: history.Note, Text: f.Name + " isn't confirmed: " + err.Error()})
+		e.Recorder.Event(history.Event{Type: history.Note, Text: f.Name + " was not confirmed: " + err.Error()})
 	default:
 		event.Type = history.FaultConfirmed
 		e.Recorder.Event(event)
@@ -206,13 +206,13 @@ func Leader(ctx context.Context, e *Env) (nodes []*cluster.Node, err error) {
 	err = Until(ctx, confirmTimeout, func(ctx context.Context) error {
 		n := e.Cluster.Leader(ctx)
 		if n == nil {
-			return errors.New("nobody leads")
+			return errors.New("there is no leader")
 		}
 		nodes = []*cluster.Node{n}
 		return nil
 	})
 	if err != nil && context.Cause(ctx) == nil {
-		err = misbehaviour("nobody leads for %v though nothing is broken", confirmTimeout)
+		err = misbehaviour("there was no leader for %v although no fault was active", confirmTimeout)
 	}
 	return nodes, err
 }
@@ -230,7 +230,7 @@ func Follower(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 		}
 	}
 	if len(others) == 0 {
-		return nil, errors.New("nobody follows")
+		return nil, errors.New("there is no follower")
 	}
 	return []*cluster.Node{others[e.Random.IntN(len(others))]}, nil
 }

@@ -43,7 +43,7 @@ func Empty(who chooser) Fault {
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			if confirmExited(ctx, e, n) != nil {
-				return misbehaviour("an emptied node goes on")
+				return misbehaviour("a wiped node is still running")
 			}
 			e.Retired[n.ID()] = true
 			return nil
@@ -57,7 +57,7 @@ func checkRefusedToStart(e *Env, n *cluster.Node) error {
 	exit, _ := n.Exit()
 	e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
 	if exit.Code != 10 {
-		return misbehaviour("%s must not start with this folder, and exits with %d, not 10", n.ID(), exit.Code)
+		return misbehaviour("%s must reject this data directory, but exited with %d instead of 10", n.ID(), exit.Code)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func updateAddress(ctx context.Context, e *Env, n *cluster.Node) error {
 		return leader[0].UpdateMember(ctx, n)
 	})
 	if err != nil {
-		return misbehaviour("%s is at %s, and the leader doesn't believe it: %v", n.ID(), n.RaftAddress(), err)
+		return misbehaviour("%s moved to %s, but the leader did not record the new address: %v", n.ID(), n.RaftAddress(), err)
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ func updateAddress(ctx context.Context, e *Env, n *cluster.Node) error {
 func waitAddresses(ctx context.Context, e *Env) error {
 	err := Until(ctx, readyTimeout, func(ctx context.Context) error { return checkAddresses(ctx, e) })
 	if err != nil {
-		return misbehaviour("all nodes serve, and %v later the membership still says where they were: %v", readyTimeout, err)
+		return misbehaviour("all nodes are serving, but %v later the membership still lists their old addresses: %v", readyTimeout, err)
 	}
 	return nil
 }
@@ -73,12 +73,12 @@ func checkAddresses(ctx context.Context, e *Env) (err error) {
 	for _, n := range e.Members() {
 		list := all[n.ID()].GetMembers()
 		if len(list) != len(e.Members()) {
-			err = errors.Join(err, fmt.Errorf("%s knows of %d members", n.ID(), len(list)))
+			err = errors.Join(err, fmt.Errorf("%s lists %d members", n.ID(), len(list)))
 		}
 		for _, m := range list {
 			o := e.Cluster.Node(m.GetId())
 			if m.GetRaftAddress() != o.RaftAddress() || m.GetClientAddress() != o.ClientAddress() {
-				err = errors.Join(err, fmt.Errorf("%s seeks %s at %s and %s, not at %s and %s",
+				err = errors.Join(err, fmt.Errorf("%s lists %s at %s and %s, expected %s and %s",
 					n.ID(), m.GetId(), m.GetRaftAddress(), m.GetClientAddress(), o.RaftAddress(), o.ClientAddress()))
 			}
 		}

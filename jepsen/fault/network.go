@@ -144,7 +144,7 @@ func connectionFault(name string, change func(*proxy.Proxy) error, affected func
 	}
 	f.Confirm = func(_ context.Context, _ *Env, nodes []*cluster.Node) error {
 		if count(nodes) == before {
-			return fmt.Errorf("%s has struck nobody", name)
+			return fmt.Errorf("%s affected no connection", name)
 		}
 		return nil
 	}
@@ -172,7 +172,7 @@ func SlowClients(delay, jitter time.Duration) Fault {
 	}, func(ctx context.Context, n *cluster.Node) error {
 		took, err := n.RoundTrip(ctx)
 		if err == nil && took < 2*delay {
-			err = fmt.Errorf("%s answers after %v, not after %v", n.ID(), took, 2*delay)
+			err = fmt.Errorf("%s responded after %v, expected at least %v", n.ID(), took, 2*delay)
 		}
 		return err
 	})

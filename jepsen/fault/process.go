@@ -55,7 +55,7 @@ func Kill(who chooser) Fault {
 // confirmExited returns nil if the node has exited.
 func confirmExited(_ context.Context, _ *Env, n *cluster.Node) error {
 	if _, ended := n.Exit(); !ended {
-		return fmt.Errorf("%s runs", n.ID())
+		return fmt.Errorf("%s is still running", n.ID())
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func stop(ctx context.Context, e *Env, n *cluster.Node) error {
 	}
 	e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
 	if exit.Code != 0 {
-		return misbehaviour("%s was asked to stop and exited with %d", n.ID(), exit.Code)
+		return misbehaviour("%s exited with %d on graceful shutdown", n.ID(), exit.Code)
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func Pause(who chooser) Fault {
 		Inject: each(func(ctx context.Context, _ *Env, n *cluster.Node) error { return n.Pause(ctx) }),
 		Confirm: each(func(_ context.Context, _ *Env, n *cluster.Node) error {
 			if !n.Stopped() {
-				return fmt.Errorf("%s isn't paused", n.ID())
+				return fmt.Errorf("%s is not paused", n.ID())
 			}
 			return nil
 		}),

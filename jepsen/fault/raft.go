@@ -66,7 +66,7 @@ func compactPast(ctx context.Context, e *Env, behind *cluster.Node, last uint64)
 		}
 		s, err := n.Details(ctx)
 		if err == nil && (s.GetSnapshotIndex() <= last || s.GetLastLogIndex() > 0 && s.GetFirstLogIndex() <= last+1) {
-			err = fmt.Errorf("%s still has what %s lacks", n.ID(), behind.ID())
+			err = fmt.Errorf("%s has not yet compacted the log entries that %s is missing", n.ID(), behind.ID())
 		}
 		return err
 	})(ctx, e, e.Members())

@@ -34,7 +34,7 @@ func LowCPU(who chooser, share float64) Fault {
 				}
 				workload.Sleep(ctx, 7*time.Millisecond)
 			}
-			return fmt.Errorf("%s is never held up", n.ID())
+			return fmt.Errorf("%s was never throttled", n.ID())
 		}),
 		Heal: func(context.Context, *Env, []*cluster.Node) error {
 			for _, unthrottle := range unthrottles {

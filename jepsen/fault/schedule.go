@@ -39,7 +39,7 @@ func (e *Env) next(name string) (step Step, wanted bool, err error) {
 		return step, false, nil
 	}
 	if again := e.Again[i]; again.Fault != name {
-		return step, false, fmt.Errorf("step %d of the schedule is %q, and the scenario makes %q", step.Number, again.Fault, name)
+		return step, false, fmt.Errorf("step %d of the schedule is %q, but the scenario generated %q", step.Number, again.Fault, name)
 	}
 	step.Seed = e.Again[i].Seed
 	return step, true, nil

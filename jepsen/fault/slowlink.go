@@ -37,12 +37,12 @@ func SlowLink(bytesPerSecond int) Fault {
 		err = Until(ctx, catchUpTimeout, func(ctx context.Context) error {
 			s, err := nodes[0].Status(ctx)
 			if err == nil && s.GetAppliedIndex() < missed {
-				err = fmt.Errorf("it has applied entry %d of %d", s.GetAppliedIndex(), missed)
+				err = fmt.Errorf("the node has applied entry %d of %d", s.GetAppliedIndex(), missed)
 			}
 			return err
 		})
 		if err != nil && ctx.Err() == nil {
-			return misbehaviour("%s doesn't catch up within %v over %d bytes per second: %v", nodes[0].ID(), catchUpTimeout, bytesPerSecond, err)
+			return misbehaviour("%s did not catch up within %v at %d bytes/s: %v", nodes[0].ID(), catchUpTimeout, bytesPerSecond, err)
 		}
 		return err
 	}

@@ -27,7 +27,7 @@ func Stranger(stranger *cluster.Node) Fault {
 			err := Until(ctx, confirmTimeout, func(ctx context.Context) error {
 				s, err := stranger.Status(ctx)
 				if err == nil && !s.GetReady() {
-					err = fmt.Errorf("%s isn't ready", stranger.ID())
+					err = fmt.Errorf("%s is not ready", stranger.ID())
 				}
 				return err
 			})

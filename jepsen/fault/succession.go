@@ -85,7 +85,7 @@ func KillUnequal() Fault {
 			return err
 		}
 		if confirmErr = nil; has.GetLastLogIndex() >= lacks {
-			confirmErr = fmt.Errorf("%s wasn't behind: it had entry %d", behind.ID(), lacks)
+			confirmErr = fmt.Errorf("%s was not behind: it had entry %d", behind.ID(), lacks)
 			return nil
 		}
 		return awaitSuccessor(ctx, e, behind)
@@ -102,9 +102,9 @@ func awaitSuccessor(ctx context.Context, e *Env, behind *cluster.Node) error {
 	return Until(ctx, successorTimeout, func(ctx context.Context) error {
 		switch next := e.Cluster.Leader(ctx); next {
 		case nil:
-			return errors.New("nobody leads")
+			return errors.New("there is no leader")
 		case behind:
-			return misbehaviour("%s leads, which lacked what was acknowledged", behind.ID())
+			return misbehaviour("%s became the leader although it was missing acknowledged writes", behind.ID())
 		}
 		return nil
 	})

@@ -23,7 +23,7 @@ func ExchangeLate(name, binary string, who chooser) Fault {
 	f.Confirm = each(func(ctx context.Context, _ *Env, n *cluster.Node) error {
 		s, err := n.Details(ctx)
 		if err == nil && s.GetRestores() < 2 { // the first restore happens at startup
-			err = fmt.Errorf("%s has taken no snapshot of another node", n.ID())
+			err = fmt.Errorf("%s has not installed a snapshot from another node", n.ID())
 		}
 		return err
 	})
@@ -59,7 +59,7 @@ func TooOld(binary string, who chooser) Fault {
 				return err
 			}
 			if err := Until(ctx, healTimeout, func(ctx context.Context) error { return confirmExited(ctx, e, n) }); err != nil {
-				return misbehaviour("%s goes on with the data of a newer version: %v", n.ID(), err)
+				return misbehaviour("%s kept running with the data of a newer version: %v", n.ID(), err)
 			}
 			if err := checkRefusedToStart(e, n); err != nil {
 				return err
@@ -91,7 +91,7 @@ func compactPastStopped(ctx context.Context, e *Env, stopped *cluster.Node) erro
 func Lead(who chooser) Fault {
 	leads := func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		if leader := e.Cluster.Leader(ctx); leader != nodes[0] {
-			return fmt.Errorf("%s doesn't lead", nodes[0].ID())
+			return fmt.Errorf("%s is not the leader", nodes[0].ID())
 		}
 		return nil
 	}

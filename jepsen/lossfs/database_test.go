@@ -18,7 +18,7 @@ func TestPowerCutDiscardsUnsyncedTransactions(t *testing.T) {
 	d := open(t, path, database)
 	for _, key := range []string{"a", "b"} {
 		require.Equal(t, "ok", d.do("put", key, "synced"))
-		require.Equal(t, "synced", d.do("get", key), "a page that is mapped shows what was written")
+		require.Equal(t, "synced", d.do("get", key), "a mapped page reflects the write")
 	}
 	d.kill()
 	require.NoError(t, v.PowerCut(nil))

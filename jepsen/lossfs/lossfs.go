@@ -38,7 +38,7 @@ import (
 )
 
 // ErrNoFUSE means that FUSE is unavailable, or that this process is not permitted to use it.
-var ErrNoFUSE = errors.New("lossfs: FUSE can't be used here")
+var ErrNoFUSE = errors.New("lossfs: FUSE is not available")
 
 // ErrBusy means that processes were still using the file system when it was unmounted. It is
 // unmounted anyway, and operations on their open files fail.

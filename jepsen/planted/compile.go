@@ -37,7 +37,7 @@ func Compile(ctx context.Context, faults ...*Fault) error {
 	var all error
 	for _, f := range faults {
 		if err := f.compile(root, loaded); err != nil {
-			all = errors.Join(all, fmt.Errorf("planted fault %s doesn't compile: %w", f.Name, err))
+			all = errors.Join(all, fmt.Errorf("planted fault %s does not compile: %w", f.Name, err))
 		}
 	}
 	return all
@@ -131,7 +131,7 @@ func (i importer) Import(path string) (*types.Package, error) {
 		return p == nil
 	}, nil)
 	if p == nil {
-		return nil, fmt.Errorf("%s isn't among what %s depends on without the fault", path, i.pkg.PkgPath)
+		return nil, fmt.Errorf("%s is not a dependency of %s without the fault", path, i.pkg.PkgPath)
 	}
 	if checked := i.checked[p]; checked != nil {
 		return checked, nil

@@ -23,7 +23,7 @@ func parseEdit(file, text string) (edit, error) {
 		case '+':
 			e.new += rest
 		default:
-			return e, fmt.Errorf("a line of an edit of %s begins with neither a space nor - nor +: %q", file, line)
+			return e, fmt.Errorf("a line in an edit of %s does not start with a space, - or +: %q", file, line)
 		}
 	}
 	if e.old == e.new {
@@ -37,7 +37,7 @@ func parseEdit(file, text string) (edit, error) {
 func (e edit) apply(text string) (string, error) {
 	if e.old == "" {
 		if text != "" {
-			return "", fmt.Errorf("an edit adds %s, which is there", e.file)
+			return "", fmt.Errorf("an edit adds %s, which already exists", e.file)
 		}
 		return e.new, nil
 	}

@@ -92,7 +92,7 @@ func parse(name string, text []byte) (*Fault, error) {
 		f.edits = append(f.edits, e)
 	}
 	if len(f.edits) == 0 {
-		return nil, errors.New("it has no edits")
+		return nil, errors.New("the file has no edits")
 	}
 	return f, nil
 }
@@ -118,12 +118,12 @@ func parseFields(text string, into map[string]*string) error {
 		if field := into[name]; field != nil {
 			*field = value
 		} else if name != "" {
-			return fmt.Errorf("nobody knows what %q says", strings.TrimSpace(line))
+			return fmt.Errorf("unknown header line %q", strings.TrimSpace(line))
 		}
 	}
 	for name, field := range into {
 		if *field == "" {
-			return fmt.Errorf("it lacks %q", name+": ")
+			return fmt.Errorf("missing header %q", name+": ")
 		}
 	}
 	return nil

@@ -45,11 +45,11 @@ func TestParseRejectsIncompleteFaults(t *testing.T) {
 	_, err := parse("f", []byte(head+edit))
 	require.NoError(t, err)
 	for text, want := range map[string]string{
-		"caught by: kill-leader\n" + edit: `it lacks "breaks: "`,
-		"breaks: all\n" + edit:            `it lacks "caught by: "`,
-		"cause: a\n" + head + edit:        `nobody knows what "cause: a" says`,
-		head:                              "it has no edits",
-		head + "-- a.go --\n-x\nx\n":      "begins with neither",
+		"caught by: kill-leader\n" + edit: `missing header "breaks: "`,
+		"breaks: all\n" + edit:            `missing header "caught by: "`,
+		"cause: a\n" + head + edit:        `unknown header line "cause: a"`,
+		head:                              "the file has no edits",
+		head + "-- a.go --\n-x\nx\n":      "does not start with",
 		head + "-- a.go --\n x\n":         "changes nothing",
 		head + "-- a.go --\n":             "changes nothing",
 	} {
@@ -68,7 +68,7 @@ func TestEditReplacesUniqueLines(t *testing.T) {
 		{name: "lines not found", edit: "-b\n+d\n", text: source, err: "f has these lines 0 times, not once; adapt the fault to the source:\nb\n"},
 		{name: "lines found twice", edit: "-a\n+d\n", text: source, err: "f has these lines 2 times"},
 		{name: "a new file", edit: "+a\n", want: "a\n"},
-		{name: "a new file that already exists", edit: "+a\n", text: source, err: "an edit adds f, which is there"},
+		{name: "a new file that already exists", edit: "+a\n", text: source, err: "an edit adds f, which already exists"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			e, err := parseEdit("f", c.edit)
@@ -102,9 +102,9 @@ func TestCompileReportsFaultsThatDoNotBuild(t *testing.T) {
 		faults = append(faults, f)
 	}
 	err := Compile(t.Context(), faults...)
-	require.ErrorContains(t, err, "planted fault lacks-a-name doesn't compile: ")
+	require.ErrorContains(t, err, "planted fault lacks-a-name does not compile: ")
 	require.ErrorContains(t, err, "undefined: missing")
-	require.ErrorContains(t, err, "planted fault no-go doesn't compile: ")
-	require.ErrorContains(t, err, "planted fault lacks-another-name doesn't compile: ")
+	require.ErrorContains(t, err, "planted fault no-go does not compile: ")
+	require.ErrorContains(t, err, "planted fault lacks-another-name does not compile: ")
 	require.NotContains(t, err.Error(), "planted fault fits")
 }

@@ -19,7 +19,7 @@ func sample() *report.Run {
 		Command: "go run ./cmd/jepsen run -scenario kill-leader -seed 18446744073709551615 -backend netns -seconds 25",
 		Commit:  "0123456789abcdef0123456789abcdef01234567", Machine: "linux/amd64, 2 cores, 8 GiB",
 		Verdicts: []history.Verdict{
-			{Checker: "exactly-once", Result: history.Pass, Text: "2,411 appends; each took effect at most once."},
+			{Checker: "exactly-once", Result: history.Pass, Text: "2,411 appends; each was applied at most once."},
 			{Checker: "linearizable", Result: history.Pass, Text: "8 keys, 3,012 operations."},
 			{Checker: "lost writes on power cut", Result: history.Skipped, Text: "FUSE is missing."},
 		},
@@ -43,7 +43,7 @@ func events() []history.Event {
 		{At: at(11.3), Type: history.FaultConfirmed, Fault: "pause leader", Node: "n2"},
 		{At: at(12), Type: history.Leader, Node: "n3", Term: 4},
 		{At: at(13.5), Type: history.FaultHealed, Fault: "pause leader", Node: "n2"},
-		{At: at(16), Type: history.FaultInjected, Fault: "isolate-one-way-in", Node: "n3", Text: "drops what comes in"},
+		{At: at(16), Type: history.FaultInjected, Fault: "isolate-one-way-in", Node: "n3", Text: "drops inbound traffic"},
 		{At: at(17.2), Type: history.FaultConfirmed, Fault: "isolate-one-way-in", Node: "n3"},
 		{At: at(17.4), Type: history.Leader, Node: "n1", Term: 6},
 		{At: at(21), Type: history.FaultInjected, Fault: "disk full", Node: "n2"},
@@ -83,10 +83,10 @@ func broken() *report.Run {
 		{Node: "n2", Outcome: history.Applied, Number: 63, Index: 900, Term: 3, Start: r.Operations[500].Start + second, End: r.Operations[500].Start + second + second/50},
 	}
 	r.Verdicts[0] = history.Verdict{
-		Checker: "exactly-once", Result: history.Fail, Text: "2,411 appends; two took effect twice.",
+		Checker: "exactly-once", Result: history.Fail, Text: "2,411 appends; two were applied twice.",
 		Violations: []history.Violation{
-			{Kind: "duplicate effect", Key: "k4", Text: "element 7.500 stands twice in the list", Operations: []uint64{501, 1501}},
-			{Kind: "duplicate effect", Key: "k5", Text: "element 7.1501 stands twice in the list", Operations: []uint64{1502, 999999}},
+			{Kind: "duplicate effect", Key: "k4", Text: "element 7.500 appears twice in the list", Operations: []uint64{501, 1501}},
+			{Kind: "duplicate effect", Key: "k5", Text: "element 7.1501 appears twice in the list", Operations: []uint64{1502, 999999}},
 		},
 	}
 	return r

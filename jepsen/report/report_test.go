@@ -104,7 +104,7 @@ func TestPageHeadingShowsResultAndReason(t *testing.T) {
 		require.Equal(t, want, heading(t, page))
 	}
 	_, page := write(t, broken())
-	require.Equal(t, "fail: exactly-once: duplicate effect k4: element 7.500 stands twice in the list", heading(t, page))
+	require.Equal(t, "fail: exactly-once: duplicate effect k4: element 7.500 appears twice in the list", heading(t, page))
 }
 
 func TestPageShowsRunDetails(t *testing.T) {

@@ -92,7 +92,7 @@ func checkLostMessagesAbsent(ctx context.Context, n *cluster.Node) error {
 		err := fault.Eventually(ctx, "look up a message on "+n.ID(), func(ctx context.Context) error {
 			_, err := c.Inbox().Message(ctx, lostConsumer, lostKey(i), client.Serializable())
 			if err == nil {
-				return &fault.Misbehaviour{Text: fmt.Sprintf("it has %s from the lost history", lostKey(i))}
+				return &fault.Misbehaviour{Text: fmt.Sprintf("the cluster has %s from the lost history", lostKey(i))}
 			} else if errors.Is(err, client.ErrNotFound) {
 				return nil
 			}

@@ -82,7 +82,7 @@ func replaceAll(ctx context.Context, r *Run) error {
 		if err := fault.Until(ctx, settleTimeout, func(context.Context) error { return checkExitedPermanently(old) }); err != nil {
 			return &fault.Misbehaviour{Text: err.Error()}
 		}
-		r.Recorder.Event(history.Event{Type: history.Exited, Node: old.ID(), Text: "it was removed"})
+		r.Recorder.Event(history.Event{Type: history.Exited, Node: old.ID(), Text: "removed from the cluster"})
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func replaceAll(ctx context.Context, r *Run) error {
 // forbids a restart.
 func checkExitedPermanently(n *cluster.Node) error {
 	if exit, exited := n.Exit(); !exited || exit.Code != 10 {
-		return fmt.Errorf("%s was removed, and goes on or would come back (exit code %d)", n.ID(), exit.Code)
+		return fmt.Errorf("%s was removed, but is still running or would be restarted (exit code %d)", n.ID(), exit.Code)
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func (r *Run) replace(ctx context.Context, old, replacement *cluster.Node) error
 		return err
 	}
 	delete(r.Retired, replacement.ID())
-	r.Recorder.Event(history.Event{Type: history.Started, Node: replacement.ID(), Text: "takes the place of " + old.ID()})
+	r.Recorder.Event(history.Event{Type: history.Started, Node: replacement.ID(), Text: "replaces " + old.ID()})
 	err = changeMembers(ctx,
 		func(ctx context.Context) error { return c.AddMember(ctx, replacement.ID(), replacement.RaftAddress()) },
 		func(ctx context.Context) error { return c.PromoteMember(ctx, replacement.ID()) },
@@ -128,7 +128,7 @@ func (r *Run) replace(ctx context.Context, old, replacement *cluster.Node) error
 func changeMembers(ctx context.Context, changes ...func(context.Context) error) error {
 	for _, change := range changes {
 		if err := fault.Until(ctx, 20*time.Second, change); err != nil {
-			return &fault.Misbehaviour{Text: "the members can't be changed: " + err.Error()}
+			return &fault.Misbehaviour{Text: "the membership change failed: " + err.Error()}
 		}
 	}
 	return nil

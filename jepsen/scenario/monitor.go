@@ -115,7 +115,7 @@ func recordDigests(ctx context.Context, e *fault.Env) error {
 		}
 		workload.Sleep(ctx, 50*time.Millisecond)
 	}
-	return &fault.Misbehaviour{Text: "the nodes don't come to the same entry"}
+	return &fault.Misbehaviour{Text: "the nodes did not converge on the same log index"}
 }
 
 // usage returns the resource usage of each running node.
@@ -142,7 +142,7 @@ func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usag
 		after, err := m.usage(ctx)
 		for id, u := range after {
 			if u.Files > base.Files+moreFiles || u.Goroutines > base.Goroutines+moreGoroutines {
-				err = errors.Join(err, fmt.Errorf("%s holds %+v when all is over, %+v at the start", id, u, base))
+				err = errors.Join(err, fmt.Errorf("%s uses %+v at the end of the run, compared with %+v at the start", id, u, base))
 			}
 		}
 		return err

@@ -74,7 +74,7 @@ func (r *Run) rebuildFrom(ctx context.Context, survivor *cluster.Node) error {
 	if err := survivor.Start(); err != nil {
 		return err
 	}
-	r.Recorder.Event(history.Event{Type: history.Started, Node: survivor.ID(), Text: "goes on alone"})
+	r.Recorder.Event(history.Event{Type: history.Started, Node: survivor.ID(), Text: "recovered as a single-node cluster"})
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (r *Run) rebuildFrom(ctx context.Context, survivor *cluster.Node) error {
 		if err := errors.Join(os.RemoveAll(n.DataDir()), n.Start()); err != nil {
 			return err
 		}
-		r.Recorder.Event(history.Event{Type: history.Started, Node: n.ID(), Text: "joins with an empty folder"})
+		r.Recorder.Event(history.Event{Type: history.Started, Node: n.ID(), Text: "joins with an empty data directory"})
 		err := changeMembers(ctx,
 			func(ctx context.Context) error { return c.AddMember(ctx, n.ID(), n.RaftAddress()) },
 			func(ctx context.Context) error { return c.PromoteMember(ctx, n.ID()) })
@@ -133,7 +133,7 @@ func loseAll(ctx context.Context, r *Run) error {
 		}
 		out, err := exec.CommandContext(ctx, r.Today, "restore", file, "--id", n.ID(), "--data-dir", n.DataDir(), "--initial-cluster", strings.Join(list, ",")).CombinedOutput()
 		if err != nil {
-			return &fault.Misbehaviour{Text: fmt.Sprintf("the backup can't be restored: %v: %s", err, out)}
+			return &fault.Misbehaviour{Text: fmt.Sprintf("failed to restore the backup: %v: %s", err, out)}
 		}
 		if err := n.Start(); err != nil {
 			return err
@@ -197,7 +197,7 @@ func (r *Run) recover(ctx context.Context, n *cluster.Node, flags ...string) (st
 	}
 	out, err := exec.CommandContext(ctx, r.Today, append([]string{"recover", "--data-dir", n.DataDir()}, flags...)...).CombinedOutput()
 	if err != nil {
-		return "", &fault.Misbehaviour{Text: fmt.Sprintf("%s can't be recovered: %v: %s", n.ID(), err, out)}
+		return "", &fault.Misbehaviour{Text: fmt.Sprintf("failed to recover %s: %v: %s", n.ID(), err, out)}
 	}
 	return string(out), nil
 }

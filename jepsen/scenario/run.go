@@ -343,7 +343,7 @@ func (m *harness) settle(ctx context.Context) error {
 		return err
 	}
 	if _, err := m.cluster.WaitReady(ctx); err != nil {
-		m.violations = append(m.violations, "the cluster doesn't come back: "+err.Error())
+		m.violations = append(m.violations, "the cluster did not recover: "+err.Error())
 	}
 	return nil
 }

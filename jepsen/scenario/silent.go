@@ -51,8 +51,8 @@ func cutOffAndBack(ctx context.Context, r *Run) error {
 		return err
 	})
 	if err != nil {
-		return &fault.Misbehaviour{Text: fmt.Sprintf("%s was cut off, has been back for %v, and passes no write on: %v", follower[0].ID(), forwardTimeout, err)}
+		return &fault.Misbehaviour{Text: fmt.Sprintf("%s has been reconnected for %v, but does not forward writes: %v", follower[0].ID(), forwardTimeout, err)}
 	}
-	r.Recorder.Event(history.Event{Type: history.Note, Text: fmt.Sprintf("%s passes writes on %v after it is back", follower[0].ID(), time.Since(began).Round(time.Millisecond))})
+	r.Recorder.Event(history.Event{Type: history.Note, Text: fmt.Sprintf("%s forwarded a write %v after it was reconnected", follower[0].ID(), time.Since(began).Round(time.Millisecond))})
 	return nil
 }

@@ -45,6 +45,6 @@ func change(t testing.TB, field string, v reflect.Value) {
 	case reflect.Slice:
 		v.Set(reflect.Append(v.Slice3(0, v.Len(), v.Len()), reflect.Zero(v.Type().Elem())))
 	default:
-		t.Fatalf("field %s is of kind %v: say here how it changes", field, v.Kind())
+		t.Fatalf("field %s has unsupported kind %v; add a case that changes its value", field, v.Kind())
 	}
 }

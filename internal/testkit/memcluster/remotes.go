@@ -24,7 +24,7 @@ func (r *remotes) at(address, port string) (*replica.Replica, *service.Service, 
 			return m.Replica, m.Service, nil
 		}
 	}
-	return nil, nil, errors.New("no node there")
+	return nil, nil, errors.New("no node at this address")
 }
 
 // ReadIndex implements replica.Remotes.
@@ -68,7 +68,7 @@ func (r *remotes) Clock(_ context.Context, id string) (time.Time, error) {
 func (r *remotes) Succession(ctx context.Context, id, leader string, term uint64) (*kvoncev1.SuccessionResponse, error) {
 	k, _, err := r.at(id, "")
 	if err != nil || r.c.Starting.Load() && id == leader {
-		return nil, errors.New("it doesn't answer calls")
+		return nil, errors.New("the node is not responding")
 	}
 	return k.Succession(ctx, leader, term), nil
 }

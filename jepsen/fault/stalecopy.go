@@ -37,9 +37,9 @@ func OlderCopy(who chooser) Fault {
 		}),
 		Confirm: each(func(_ context.Context, _ *Env, n *cluster.Node) error {
 			if exit, ended := n.Exit(); !ended {
-				return fmt.Errorf("%s runs", n.ID())
+				return fmt.Errorf("%s is still running", n.ID())
 			} else if exit.Code != 10 {
-				return misbehaviour("%s has an older copy of its data and ends with %v", n.ID(), exit)
+				return misbehaviour("%s has an outdated copy of its data and exited with %v", n.ID(), exit)
 			}
 			return nil
 		}),
@@ -49,9 +49,9 @@ func OlderCopy(who chooser) Fault {
 			}
 			var violation error
 			if !refusesToStart(ctx, n) {
-				violation = errors.Join(misbehaviour("%s takes part with an older copy of its data", n.ID()), kill(ctx, e, n))
+				violation = errors.Join(misbehaviour("%s rejoined with an outdated copy of its data", n.ID()), kill(ctx, e, n))
 			}
-			e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "refused an older copy of its data"})
+			e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "rejected an outdated copy of its data"})
 			raft := filepath.Join(n.DataDir(), "raft")
 			return errors.Join(violation, os.RemoveAll(raft), os.Rename(savedDataDir(n), raft), syncDir(n.DataDir()), start(ctx, e, n))
 		}),
@@ -66,9 +66,9 @@ func refusesToStart(ctx context.Context, n *cluster.Node) bool {
 			return nil
 		}
 		if s, err := n.Status(ctx); err != nil || !s.GetReady() {
-			return fmt.Errorf("%s neither serves nor refuses: %w", n.ID(), err)
+			return fmt.Errorf("%s neither became ready nor exited: %w", n.ID(), err)
 		}
-		return misbehaviour("%s serves", n.ID())
+		return misbehaviour("%s is serving requests", n.ID())
 	}) == nil
 }
 

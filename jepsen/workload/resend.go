@@ -10,17 +10,17 @@ import (
 
 // ErrForgotten means that a node executed a request but discarded the response before the client
 // acknowledged it.
-var ErrForgotten = errors.New("an answer is gone")
+var ErrForgotten = errors.New("a stored response was discarded")
 
 // Ask sends a new request to all nodes until its outcome is known. The cluster retains the last few
 // responses, for Again.
 func (c *Copier) Ask(ctx context.Context) error {
 	if c.id == 0 && !c.register(ctx, 0) {
-		return fmt.Errorf("%s isn't registered", c.Process)
+		return fmt.Errorf("%s is not registered", c.Process)
 	}
 	c.step(ctx)
 	if c.id == 0 {
-		return fmt.Errorf("%s got no answer", c.Process)
+		return fmt.Errorf("%s got no response", c.Process)
 	}
 	return nil
 }
@@ -29,7 +29,7 @@ func (c *Copier) Ask(ctx context.Context) error {
 // node replayed all of them. A checker later verifies that they match the original responses.
 func (c *Copier) Again(ctx context.Context, node string) error {
 	if len(c.sent) == 0 {
-		return fmt.Errorf("%s has asked nothing", c.Process)
+		return fmt.Errorf("%s has sent no request", c.Process)
 	}
 	for i := max(len(c.sent)-ackLag, 0); i < len(c.sent); i++ {
 		op := c.operation(uint64(i) + 1)
@@ -41,9 +41,9 @@ func (c *Copier) Again(ctx context.Context, node string) error {
 		switch {
 		case a.Replayed && a.Code == "":
 		case a.Outcome == history.Applied && a.Code != "":
-			return fmt.Errorf("%w: %s says %s to request %d of %s", ErrForgotten, node, a.Code, i+1, c.Process)
+			return fmt.Errorf("%w: %s returned %s for request %d of %s", ErrForgotten, node, a.Code, i+1, c.Process)
 		default:
-			return fmt.Errorf("%s doesn't repeat its answer to request %d of %s (%s %s)", node, i+1, c.Process, a.Outcome, a.Code)
+			return fmt.Errorf("%s did not replay its response to request %d of %s (%s %s)", node, i+1, c.Process, a.Outcome, a.Code)
 		}
 	}
 	return nil

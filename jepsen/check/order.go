@@ -74,5 +74,5 @@ func (c contradiction) kind(final *history.Operation) string {
 func (c contradiction) report(f *findings, final *history.Operation) {
 	early, late := c.early.op, c.late.op
 	f.add(c.kind(final), early.Key, []uint64{early.ID, late.ID},
-		"%s %d began at %v, after %s %d had ended at %v, but stands before it", early.Kind, early.ID, runTime(early.Start), late.Kind, late.ID, runTime(late.End))
+		"%s %d began at %v, after %s %d had ended at %v, but is ordered before it", early.Kind, early.ID, runTime(early.Start), late.Kind, late.ID, runTime(late.End))
 }

@@ -56,11 +56,11 @@ func addInDoubt(ctx context.Context, r *Run) error {
 			return err
 		}
 		if i == 0 && outcome == client.Applied { // later on, an earlier attempt may have applied it
-			return &fault.Misbehaviour{Text: "a change was called applied while no follower answered"}
+			return &fault.Misbehaviour{Text: "a membership change was reported as applied while no follower responded"}
 		}
 		committedLate = fault.Until(ctx, 3*time.Second, func(ctx context.Context) error { return isMember(ctx, r.Cluster, joiner) }) == nil
 		if committedLate && outcome == client.NotApplied {
-			return &fault.Misbehaviour{Text: "a change was called not applied, and " + joiner.ID() + " is a member"}
+			return &fault.Misbehaviour{Text: "a membership change was reported as not applied, but " + joiner.ID() + " is a member"}
 		}
 		if !committedLate { // a node waiting to join is not ready, which would block the next fault
 			if _, err := joiner.Kill(ctx); err != nil {
@@ -69,7 +69,7 @@ func addInDoubt(ctx context.Context, r *Run) error {
 		}
 	}
 	if !committedLate {
-		return errors.New("no change was made after its caller had given up")
+		return errors.New("no membership change committed after its caller had timed out")
 	}
 	delete(r.Retired, joiner.ID())
 	return nil
@@ -104,11 +104,11 @@ func pauseFollowers(joiner *cluster.Node, meanwhile func(ctx context.Context, le
 func isMember(ctx context.Context, c *cluster.Cluster, n *cluster.Node) error {
 	leader := c.Leader(ctx)
 	if leader == nil {
-		return errors.New("nobody leads")
+		return errors.New("there is no leader")
 	}
 	s, err := leader.Status(ctx)
 	if err == nil && !slices.ContainsFunc(s.GetMembers(), func(m *kvoncev1.Member) bool { return m.GetId() == n.ID() }) {
-		err = errors.New("it isn't a member")
+		err = errors.New("the node is not a member")
 	}
 	return err
 }

@@ -48,7 +48,7 @@ func (r *Run) toggleAuth(ctx context.Context) error {
 		Confirm: func(ctx context.Context, _ *fault.Env, _ []*cluster.Node) error {
 			for id, s := range r.Cluster.Survey(ctx) { // Survey sends no token
 				if !s.GetRestricted() {
-					return fmt.Errorf("%s lets everybody in", id)
+					return fmt.Errorf("%s accepts unauthenticated requests", id)
 				}
 			}
 			return r.checkReplayed(ctx)

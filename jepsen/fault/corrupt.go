@@ -86,7 +86,7 @@ func damage(name string, who chooser, pick func(*Env, []File) File, corrupt func
 			if exit, ended := n.Exit(); !ended || exit.Code != 10 || !known {
 				return nil
 			}
-			e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "refused its damaged " + filepath.Base(file.name)})
+			e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "rejected its corrupt " + filepath.Base(file.name)})
 			return errors.Join(write(file.name, file.contents), start(ctx, e, n))
 		}),
 	}
@@ -102,14 +102,14 @@ type savedFile struct {
 // or become ready.
 func refusesOrServes(ctx context.Context, e *Env, n *cluster.Node, file string) error {
 	if exit, ended := n.Exit(); ended && exit.Code != 10 {
-		return misbehaviour("%s has a damaged %s and ends with %v", n.ID(), filepath.Base(file), exit)
+		return misbehaviour("%s has a corrupt %s and exited with %v", n.ID(), filepath.Base(file), exit)
 	} else if ended {
 		return nil
 	}
 	if s, err := n.Status(ctx); err != nil || !s.GetReady() {
-		return fmt.Errorf("%s neither serves nor refuses: %w", n.ID(), err)
+		return fmt.Errorf("%s neither became ready nor exited: %w", n.ID(), err)
 	}
-	e.Recorder.Event(history.Event{Type: history.Note, Node: n.ID(), Text: "serves with " + filepath.Base(file) + " damaged"})
+	e.Recorder.Event(history.Event{Type: history.Note, Node: n.ID(), Text: "is serving although " + filepath.Base(file) + " is corrupt"})
 	return nil
 }
 

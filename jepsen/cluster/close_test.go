@@ -169,10 +169,10 @@ func TestConcurrentRunsAreIsolated(t *testing.T) {
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	for text, c := range map[string]cluster.Config{
-		"nodes":   {Nodes: 10, Dir: t.TempDir(), Binary: "b"},
-		"folder":  {Binary: "b"},
-		"path":    {Dir: t.TempDir()},
-		"backend": {Dir: "d", Binary: "b", Backend: "x"},
+		"nodes":     {Nodes: 10, Dir: t.TempDir(), Binary: "b"},
+		"directory": {Binary: "b"},
+		"path":      {Dir: t.TempDir()},
+		"backend":   {Dir: "d", Binary: "b", Backend: "x"},
 	} {
 		_, err := cluster.New(c)
 		require.ErrorContains(t, err, text)

@@ -21,9 +21,9 @@ type Basis struct {
 	Heartbeat time.Duration `json:"heartbeat,omitempty"`
 	// Steady requires flat memory and disk use; see the function Steady.
 	Steady bool `json:"steady,omitempty"`
-	// Troubles lists process failures that no client operation reveals, such as a panic in a node's
-	// log.
-	Troubles []string `json:"troubles,omitempty"`
+	// ProcessFailures lists process failures that no client operation reveals, such as a panic in a
+	// node's log.
+	ProcessFailures []string `json:"troubles,omitempty"`
 }
 
 // All runs every checker that applies to the history. A checker runs even if the history has only
@@ -70,7 +70,7 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 		verdicts = append(verdicts, Succession(events, b.Heartbeat))
 	}
 	traffic := slices.DeleteFunc(slices.Clone(ops), isBackground)
-	return append(verdicts, Liveness(traffic, b.Windows), Vacuous(traffic, events, b.Expect), Processes(b.Troubles))
+	return append(verdicts, Liveness(traffic, b.Windows), Vacuous(traffic, events, b.Expect), Processes(b.ProcessFailures))
 }
 
 // isBackground reports whether an operation belongs to the watch or lock workload. Those operations
@@ -88,7 +88,7 @@ func isBackground(op history.Operation) bool {
 func Processes(troubles []string) history.Verdict {
 	f := &findings{checker: "processes"}
 	for _, t := range troubles {
-		f.add(Trouble, "", nil, "%s", t)
+		f.add(ProcessFailure, "", nil, "%s", t)
 	}
 	if f.total > 0 {
 		return f.verdict("checked the node logs and that all nodes recovered")

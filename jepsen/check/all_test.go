@@ -42,7 +42,7 @@ func TestAllPassesOnlyWithReadsAndFullBasis(t *testing.T) {
 	require.Equal(t, history.Undecided, history.Worst(check.All(ops, events, check.Basis{})), "without windows")
 	for want, change := range map[history.Result]func(*check.Basis){
 		history.Undecided: func(b *check.Basis) { b.Expect.Kills = 1 },
-		history.Fail:      func(b *check.Basis) { b.Troubles = []string{"n1: panic: oh"} },
+		history.Fail:      func(b *check.Basis) { b.ProcessFailures = []string{"n1: panic: oh"} },
 	} {
 		changed := basis
 		change(&changed)

@@ -137,11 +137,11 @@ func (l *list) checkAcknowledged(op *history.Operation, position int) {
 		return
 	}
 	if op.Number != 0 && op.Number != int64(position) {
-		l.add(WrongAnswer, l.key, []uint64{op.ID}, "append %d of %q returned position %d, but the element is at %d", op.ID, op.Argument, op.Number, position)
+		l.add(WrongResponse, l.key, []uint64{op.ID}, "append %d of %q returned position %d, but the element is at %d", op.ID, op.Argument, op.Number, position)
 	}
 	for _, a := range op.Attempts {
 		if a.Outcome == history.Applied && a.Number != 0 && a.Number != int64(position) {
-			l.add(WrongAnswer, l.key, []uint64{op.ID}, "an attempt of append %d of %q returned position %d, but the element is at %d", op.ID, op.Argument, a.Number, position)
+			l.add(WrongResponse, l.key, []uint64{op.ID}, "an attempt of append %d of %q returned position %d, but the element is at %d", op.ID, op.Argument, a.Number, position)
 		}
 	}
 }

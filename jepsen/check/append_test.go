@@ -97,8 +97,8 @@ func TestAppendDetectsViolations(t *testing.T) {
 		{name: "never sent", kinds: []string{check.NeverSent}, ops: []history.Operation{a, listed(3, "a,x", 50, 60)}},
 		{name: "never sent, seen once", kinds: []string{check.NeverSent}, ops: []history.Operation{a, listed(2, "x", 1, 5), listed(3, "a", 50, 60)}},
 		{name: "element of another key", kinds: []string{check.NeverSent}, ops: []history.Operation{a, listed(3, "a,b", 50, 60), with(b, func(op *history.Operation) { op.Key = "other" }), with(listed(4, "", 35, 60), func(op *history.Operation) { op.Key = "other" })}},
-		{name: "wrong response", kinds: []string{check.WrongAnswer}, ops: []history.Operation{a, appended(2, "b", 3, 30, 40), listed(3, "a,b", 50, 60)}},
-		{name: "wrong response to one attempt", kinds: []string{check.WrongAnswer}, ops: []history.Operation{with(a, func(op *history.Operation) {
+		{name: "wrong response", kinds: []string{check.WrongResponse}, ops: []history.Operation{a, appended(2, "b", 3, 30, 40), listed(3, "a,b", 50, 60)}},
+		{name: "wrong response to one attempt", kinds: []string{check.WrongResponse}, ops: []history.Operation{with(a, func(op *history.Operation) {
 			op.Attempts = []history.Attempt{{Outcome: history.Applied, Number: 1, End: 20}, {Outcome: history.Applied, Number: 2, End: 25}}
 		}), listed(3, "a", 50, 60)}},
 		{name: "stale read", kinds: []string{check.StaleRead}, ops: []history.Operation{a, b, listed(3, "a", 41, 45), listed(4, "a,b", 50, 60)}},
@@ -143,7 +143,7 @@ var listMutations = map[string]func(w *simulator) (kind string){
 			return ""
 		}
 		op.Number, op.Attempts = op.Number+1, nil
-		return check.WrongAnswer
+		return check.WrongResponse
 	},
 	"remove an append": func(w *simulator) string {
 		op := pick(w, func(op *history.Operation) bool { return op.Kind == history.Append && w.effectTime[op.ID] > 0 })

@@ -22,17 +22,17 @@ const (
 	NeverSent = "never sent"
 	// ReadBeforeSent means that a read observed a write before that write was sent.
 	ReadBeforeSent = "read before sent"
-	// WrongAnswer means that a response does not match the request's effect, or differs between two
-	// attempts of the request.
-	WrongAnswer = "wrong stored response"
-	// RepeatedAnswer means that two increments returned the same counter value.
-	RepeatedAnswer = "repeated counter value"
+	// WrongResponse means that a response does not match the request's effect, or differs between
+	// two attempts of the request.
+	WrongResponse = "wrong stored response"
+	// RepeatedValue means that two increments returned the same counter value.
+	RepeatedValue = "repeated counter value"
 	// StaleRead means that a read missed a write that had been acknowledged or observed before the
 	// read began.
 	StaleRead = "stale read"
-	// WentBack means that a local read returned older state than the same node had returned
+	// IndexDecreased means that a local read returned older state than the same node had returned
 	// earlier.
-	WentBack = "node index decreased"
+	IndexDecreased = "node index decreased"
 	// NonPrefixRead means that a read returned a list that is not a prefix of the final list.
 	NonPrefixRead = "non-prefix read"
 	// TornRead means that a scan returned a state that never existed.
@@ -53,8 +53,8 @@ const (
 	// ConditionDenied means that a transaction's comparison failed although none of the compared
 	// keys had changed.
 	ConditionDenied = "condition denied"
-	// ContradictedVerdict means that a request was reported both as applied and as not applied.
-	ContradictedVerdict = "contradictory outcomes"
+	// ContradictoryOutcomes means that a request was reported both as applied and as not applied.
+	ContradictoryOutcomes = "contradictory outcomes"
 	// DoubleCharge means that a payment was charged twice.
 	DoubleCharge = "double charge"
 	// LostPayment means that a payment was never charged although its message was acknowledged.
@@ -69,11 +69,11 @@ const (
 	FenceDecreased = "fencing token decreased"
 	// ReadyTooEarly means that a node reported ready before it had caught up.
 	ReadyTooEarly = "ready too early"
-	// LoserAccepted means that a consumer completed or abandoned a payment after another consumer
-	// had taken it over.
-	LoserAccepted = "stale worker accepted"
-	// LookedNew means that a finished message was processed again within its retention.
-	LookedNew = "finished message treated as new"
+	// StaleWorkerAccepted means that a consumer completed or abandoned a payment after another
+	// consumer had taken it over.
+	StaleWorkerAccepted = "stale worker accepted"
+	// TreatedAsNew means that a finished message was processed again within its retention.
+	TreatedAsNew = "finished message treated as new"
 	// ResultLost means that a result was reported as expired within its retention.
 	ResultLost = "result expired early"
 	// Resurrected means that a record or result was returned after it had been replaced or had
@@ -95,11 +95,11 @@ const (
 	CallerFailed = "unexpected client error"
 	// Deposed means that a leader was replaced while its process was still running.
 	Deposed = "live leader deposed"
-	// LateSuccessor means that after a leader's process exited, the followers waited for a timeout
+	// SlowFailover means that after a leader's process exited, the followers waited for a timeout
 	// instead of electing a new leader promptly.
-	LateSuccessor = "slow failover"
-	// Trouble means that a node's log or exit status shows a failure, such as a panic.
-	Trouble = "process"
+	SlowFailover = "slow failover"
+	// ProcessFailure means that a node's log or exit status shows a failure, such as a panic.
+	ProcessFailure = "process"
 )
 
 const (

@@ -85,7 +85,7 @@ func (c *counter) checkAttempts() {
 	for _, op := range c.acked {
 		for _, a := range op.Attempts {
 			if a.Outcome == history.Applied && a.Number != 0 && a.Number != op.Number {
-				c.add(WrongAnswer, c.key, []uint64{op.ID}, "attempts of increment %d returned %d and %d", op.ID, op.Number, a.Number)
+				c.add(WrongResponse, c.key, []uint64{op.ID}, "attempts of increment %d returned %d and %d", op.ID, op.Number, a.Number)
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func (c *counter) checkRepeated() {
 	first := map[int64]*history.Operation{}
 	for _, op := range c.acked {
 		if other := first[op.Number]; other != nil {
-			c.add(RepeatedAnswer, c.key, []uint64{other.ID, op.ID}, "increments %d and %d both returned %d", other.ID, op.ID, op.Number)
+			c.add(RepeatedValue, c.key, []uint64{other.ID, op.ID}, "increments %d and %d both returned %d", other.ID, op.ID, op.Number)
 			continue
 		}
 		first[op.Number] = op

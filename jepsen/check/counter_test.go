@@ -38,8 +38,8 @@ func TestCounterDetectsViolations(t *testing.T) {
 		{name: "absurd value", kinds: []string{check.DuplicateEffect}, ops: []history.Operation{one, counted(2, 1<<40, 50, 60)}},
 		{name: "lost", kinds: []string{check.LostWrite}, ops: []history.Operation{one, two, counted(3, 1, 50, 60)}},
 		{name: "lost without a known response", kinds: []string{check.LostWrite}, ops: []history.Operation{one, incremented(2, 0, 30, 40), counted(3, 1, 50, 60)}},
-		{name: "repeated value", kinds: []string{check.RepeatedAnswer}, ops: []history.Operation{incremented(1, 1, 10, 35), incremented(2, 1, 30, 40), counted(3, 1, 50, 60)}},
-		{name: "wrong response to one attempt", kinds: []string{check.WrongAnswer}, ops: []history.Operation{with(one, func(op *history.Operation) {
+		{name: "repeated value", kinds: []string{check.RepeatedValue}, ops: []history.Operation{incremented(1, 1, 10, 35), incremented(2, 1, 30, 40), counted(3, 1, 50, 60)}},
+		{name: "wrong response to one attempt", kinds: []string{check.WrongResponse}, ops: []history.Operation{with(one, func(op *history.Operation) {
 			op.Attempts = []history.Attempt{{Outcome: history.Applied, Number: 2, End: 20}}
 		}), counted(3, 1, 50, 60)}},
 		{name: "stale read", kinds: []string{check.StaleRead}, ops: []history.Operation{one, two, counted(3, 1, 45, 47), counted(4, 2, 50, 60)}},
@@ -85,7 +85,7 @@ var counterMutations = map[string]func(w *simulator, once func(*history.Operatio
 			}
 			one.Number, one.Attempts = two.Number, nil
 			return true
-		}, check.RepeatedAnswer
+		}, check.RepeatedValue
 	},
 }
 

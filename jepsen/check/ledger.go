@@ -33,7 +33,7 @@ func (f *findings) committed(ops []history.Operation, kind history.Kind, ledger 
 		case applied && op.Outcome == history.Failed:
 			f.add(FailedButExecuted, op.Key, ids, "the write failed with %s, but was applied at revision %d", op.Code, revision)
 		case applied && op.Outcome == history.Applied && op.Code == "" && op.Revision != revision:
-			f.add(WrongAnswer, op.Key, ids, "the write was acknowledged at revision %d, but applied at %d", op.Revision, revision)
+			f.add(WrongResponse, op.Key, ids, "the write was acknowledged at revision %d, but applied at %d", op.Revision, revision)
 		}
 		if applied {
 			op.Revision = revision

@@ -22,8 +22,8 @@ type Window struct {
 	Recovery time.Duration `json:"recovery,omitempty"`
 	// Gap is the longest allowed time without an acknowledged write. Zero disables the check.
 	Gap time.Duration `json:"gap,omitempty"`
-	// Flawless requires that no write fails or has an unknown outcome.
-	Flawless bool `json:"flawless,omitempty"`
+	// NoErrors requires that no write fails or has an unknown outcome.
+	NoErrors bool `json:"flawless,omitempty"`
 }
 
 // minTriesPerKind is how often a kind of operation must have been tried before it is a violation
@@ -49,7 +49,7 @@ func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 		if w.Gap > 0 {
 			longest = max(longest, f.checkWriteGaps(ops, w))
 		}
-		if w.Flawless {
+		if w.NoErrors {
 			f.checkNoFailedWrites(ops, w)
 		}
 	}

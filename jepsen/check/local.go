@@ -58,7 +58,7 @@ func (f *findings) checkLocalReads(ops []*history.Operation, restarts []int64) {
 			}
 		}
 		if isLocalRead(op) && highest != nil && incarnation(highest.End) == incarnation(op.Start) && op.Index < highest.Index {
-			f.add(WentBack, op.Key, []uint64{op.ID, highest.ID}, "%s %d on %s began at %v and saw index %d, after the node had responded with index %d at %v",
+			f.add(IndexDecreased, op.Key, []uint64{op.ID, highest.ID}, "%s %d on %s began at %v and saw index %d, after the node had responded with index %d at %v",
 				op.Kind, op.ID, op.Node, runTime(op.Start), op.Index, highest.Index, runTime(highest.End))
 		}
 	}

@@ -21,7 +21,7 @@ func localRead(id uint64, from, to int64) history.Operation {
 // A node whose state goes backward is a violation. A node that only lags behind the others is not.
 func TestLocalDetectsNodeStateGoingBackward(t *testing.T) {
 	restarted := []history.Event{{Type: history.Exited, Node: "n1", At: 45}, {Type: history.Started, Node: "n1", At: 48}}
-	back := []string{check.WentBack}
+	back := []string{check.IndexDecreased}
 	first := servedBy("n1", 7, localRead(1, 10, 20))
 	for name, c := range map[string]struct {
 		events []history.Event

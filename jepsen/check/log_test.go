@@ -30,7 +30,7 @@ func requestWithAttempts(changes ...func(*history.Attempt)) history.Operation {
 
 // Answers detects violations of G3 and G4: no field of a stored response may ever change.
 func TestAnswersDetectsChangedResponses(t *testing.T) {
-	wrong, contradicted := []string{check.WrongAnswer}, []string{check.ContradictedVerdict}
+	wrong, contradicted := []string{check.WrongResponse}, []string{check.ContradictoryOutcomes}
 	same := func(*history.Attempt) {}
 	again := func(change func(*history.Operation)) []history.Operation {
 		return []history.Operation{requestWithAttempts(), with(requestWithAttempts(), func(op *history.Operation) { op.ID = 2; change(op) })}

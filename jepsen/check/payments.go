@@ -104,7 +104,7 @@ func (p *payment) checkGrants() {
 		}
 		for _, op := range p.ended {
 			if op.Number < g.Number && g.End < op.Start {
-				p.add(LoserAccepted, p.key, []uint64{g.ID, op.ID}, "%s with fencing token %d was accepted after token %d had been issued", op.Kind, op.Number, g.Number)
+				p.add(StaleWorkerAccepted, p.key, []uint64{g.ID, op.ID}, "%s with fencing token %d was accepted after token %d had been issued", op.Kind, op.Number, g.Number)
 			}
 		}
 	}

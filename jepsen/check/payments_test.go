@@ -43,8 +43,8 @@ func TestPaymentsDetectsViolations(t *testing.T) {
 		{name: "never charged", kinds: []string{check.LostPayment}, ops: []history.Operation{settled("completed", 0)}},
 		{name: "not recorded", kinds: []string{check.ChargeWithoutRecord}, ops: []history.Operation{settled("in_progress", 1)}},
 		{name: "fencing token reused", kinds: []string{check.FenceReused}, ops: []history.Operation{granted(1, 7), granted(3, 7), settled("completed", 1)}},
-		{name: "completed with a stale token", kinds: []string{check.LoserAccepted}, ops: []history.Operation{granted(1, 7), granted(2, 8), paymentOp(3, history.Complete, "processed", 7), settled("completed", 1)}},
-		{name: "abandoned with a stale token", kinds: []string{check.LoserAccepted}, ops: []history.Operation{granted(1, 7), granted(2, 8), paymentOp(3, history.Abandon, "abandoned", 7), settled("completed", 1)}},
+		{name: "completed with a stale token", kinds: []string{check.StaleWorkerAccepted}, ops: []history.Operation{granted(1, 7), granted(2, 8), paymentOp(3, history.Complete, "processed", 7), settled("completed", 1)}},
+		{name: "abandoned with a stale token", kinds: []string{check.StaleWorkerAccepted}, ops: []history.Operation{granted(1, 7), granted(2, 8), paymentOp(3, history.Abandon, "abandoned", 7), settled("completed", 1)}},
 		{name: "not resolved", kinds: []string{check.ReRun}, ops: []history.Operation{paymentOp(3, history.Begin, "uncertain", 7), with(resolved, failed), granted(5, 9), settled("completed", 1)}},
 	}, func(ops []history.Operation) history.Verdict {
 		return check.Payments(append(ops, conclusivePayment()...), nil)

@@ -108,20 +108,20 @@ func (m *message) check() {
 func (m *message) observe(op *history.Operation) {
 	i := slices.IndexFunc(m.deliveries, func(d *history.Operation) bool { return d.Argument == op.Answer })
 	if i < 0 || !op.Duplicate && m.deliveries[i] != op {
-		m.add(WrongAnswer, m.name, []uint64{op.ID}, "no delivery could have stored the result %q", op.Answer)
+		m.add(WrongResponse, m.name, []uint64{op.ID}, "no delivery could have stored the result %q", op.Answer)
 		return
 	}
 	if len(m.executions) > 0 {
 		last := m.executions[len(m.executions)-1]
 		if last.seen.Number == op.Number {
 			if last.seen.Answer != op.Answer {
-				m.add(WrongAnswer, m.name, ids(last.seen.ID, op.ID), "the result was %q and %q", last.seen.Answer, op.Answer)
+				m.add(WrongResponse, m.name, ids(last.seen.ID, op.ID), "the result was %q and %q", last.seen.Answer, op.Answer)
 			}
 			return
 		}
 		if !mayExpire(m.declared, ofRecords, last.origin.Start, op.End) {
 			age := time.Duration(op.End - last.origin.Start)
-			m.add(LookedNew, m.name, ids(last.seen.ID, op.ID), "processed again within %v", age)
+			m.add(TreatedAsNew, m.name, ids(last.seen.ID, op.ID), "processed again within %v", age)
 		}
 	}
 	m.executions = append(m.executions, execution{origin: m.deliveries[i], seen: op})

@@ -53,7 +53,7 @@ func conclusive() []history.Operation {
 func TestRedeliveriesDetectsViolations(t *testing.T) {
 	type ops = []history.Operation
 	short, long := declared(1, 20, 10), declared(1, 500, 500)
-	lookedNew, wrong := []string{check.LookedNew}, []string{check.WrongAnswer}
+	lookedNew, wrong := []string{check.TreatedAsNew}, []string{check.WrongResponse}
 	lost, resurrected := []string{check.ResultLost}, []string{check.Resurrected}
 	noResponse := with(processed(2), unknown)
 	runCases(t, []historyCase{

@@ -68,7 +68,7 @@ func (a *requestState) observe(op *history.Operation, c history.Attempt) {
 	case a.outcome == "":
 		a.outcome, a.outcomeBy = c.Outcome, op.ID
 	case a.outcome != c.Outcome:
-		a.add(ContradictedVerdict, op.Key, ids(a.outcomeBy, op.ID), "client %d sequence %d was reported as %s, and later as %s (%s)", op.Client, op.Sequence, a.outcome, c.Outcome, c.Code)
+		a.add(ContradictoryOutcomes, op.Key, ids(a.outcomeBy, op.ID), "client %d sequence %d was reported as %s, and later as %s (%s)", op.Client, op.Sequence, a.outcome, c.Outcome, c.Code)
 	}
 	if c.Outcome != history.Applied || c.Code != "" {
 		return
@@ -78,7 +78,7 @@ func (a *requestState) observe(op *history.Operation, c history.Attempt) {
 		return
 	}
 	if diff := difference(a.response, &c); diff != "" {
-		a.add(WrongAnswer, op.Key, ids(a.responseBy, op.ID), "client %d sequence %d got two different responses: %s", op.Client, op.Sequence, diff)
+		a.add(WrongResponse, op.Key, ids(a.responseBy, op.ID), "client %d sequence %d got two different responses: %s", op.Client, op.Sequence, diff)
 	}
 }
 

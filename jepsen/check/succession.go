@@ -32,7 +32,7 @@ func Succession(events []history.Event, heartbeat time.Duration) history.Verdict
 	if len(took) < minSuccessions {
 		f.undecided("%d leaders exited, expected at least %d", len(took), minSuccessions)
 	} else if median := took[len(took)/2]; median > heartbeat/2 {
-		f.add(LateSuccessor, "", nil, "the median failover took %v, more than half of the heartbeat timeout (%v)", median, heartbeat)
+		f.add(SlowFailover, "", nil, "the median failover took %v, more than half of the heartbeat timeout (%v)", median, heartbeat)
 	}
 	return f.verdict("%d terms; failover times after a leader exited: %v", len(leaders), took)
 }

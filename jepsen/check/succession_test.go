@@ -38,7 +38,7 @@ func TestSuccessionDetectsSlowFailoverAndDeposedLeaders(t *testing.T) {
 	}{
 		"fast failover":            {kills(4, second/10), history.Pass, nil},
 		"one failover by timeout":  {append(kills(4, second/10), kills(5, 5*second)[13:]...), history.Pass, nil},
-		"all failovers by timeout": {kills(4, 5*second), history.Fail, []string{check.LateSuccessor}},
+		"all failovers by timeout": {kills(4, 5*second), history.Fail, []string{check.SlowFailover}},
 		"too few":                  {kills(3, second/10), history.Undecided, nil},
 		"one term unseen":          {slices.Delete(kills(6, second/10), 11, 12), history.Pass, nil},
 		"deposed during a fault":   {deposed, history.Fail, []string{check.Deposed}},

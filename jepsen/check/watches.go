@@ -11,7 +11,7 @@ import (
 const (
 	EventLost        = "event lost"
 	EventRepeated    = "event repeated"
-	EventInvented    = "spurious event"
+	SpuriousEvent    = "spurious event"
 	EventsReordered  = "events reordered"
 	TransactionSplit = "transaction split"
 	WrongListing     = "wrong listing"
@@ -19,9 +19,9 @@ const (
 	// WrongReset means a listing without a reset, a reset without a listing, or a reset that the
 	// watcher had opted out of.
 	WrongReset = "wrong reset"
-	// WatchWentBack means that a watcher received a revision lower than it had already reached, or
-	// lower than a write acknowledged before the watch started.
-	WatchWentBack = "watch revision decreased"
+	// WatchRevisionDecreased means that a watcher received a revision lower than it had already
+	// reached, or lower than a write acknowledged before the watch started.
+	WatchRevisionDecreased = "watch revision decreased"
 	// WatchStuck means that a watcher did not catch up once the cluster was healthy.
 	WatchStuck = "watcher stuck"
 	// WatchFailed means that a watch returned an error instead of resuming.
@@ -148,7 +148,7 @@ func (w *watcher) startAt(revision uint64) {
 		}
 	}
 	if revision < minRevision {
-		w.report(WatchWentBack, "", "the watch started at revision %d after revision %d was known", revision, minRevision)
+		w.report(WatchRevisionDecreased, "", "the watch started at revision %d after revision %d was known", revision, minRevision)
 	}
 	w.ranges = append(w.ranges, w.covered)
 	w.covered, w.started = revisionRange{w.op, revision, revision}, true
@@ -166,7 +166,7 @@ func (w *watcher) changeBatch(b history.Batch) {
 		w.startAt(b.Revision) // the first batch only reports the start
 	}
 	if b.Revision < w.covered.upTo {
-		w.report(WatchWentBack, "", "revision %d follows revision %d", b.Revision, w.covered.upTo)
+		w.report(WatchRevisionDecreased, "", "revision %d follows revision %d", b.Revision, w.covered.upTo)
 	}
 	unwatched := func(e history.KeyEvent) bool { return !w.op.Watch.Contains(e.Key) }
 	want := slices.DeleteFunc(slices.Clone(w.log.between(w.covered.upTo, b.Revision)), unwatched)
@@ -211,7 +211,7 @@ func (w *watcher) explain(b history.Batch, want []history.KeyEvent) {
 	for i, e := range b.Events {
 		switch {
 		case !w.log.contains(e) || !w.op.Watch.Contains(e.Key):
-			report(EventInvented, e)
+			report(SpuriousEvent, e)
 		case e.Revision <= w.covered.upTo || slices.Contains(b.Events[:i], e):
 			report(EventRepeated, e)
 		case e.Revision > b.Revision:

@@ -110,13 +110,13 @@ func TestWatchesFindViolations(t *testing.T) {
 		"swapped revisions":         {check.EventsReordered, func(_ *watchRun, b []history.Batch) { slices.Reverse(b[1].Events) }},
 		"swapped in a transaction":  {check.EventsReordered, func(_ *watchRun, b []history.Batch) { slices.Reverse(b[0].Events) }},
 		"half a transaction":        {check.TransactionSplit, func(_ *watchRun, b []history.Batch) { b[0].Events = b[0].Events[:1] }},
-		"wrong value":               {check.EventInvented, func(_ *watchRun, b []history.Batch) { b[0].Events[0].Value = "x" }},
-		"write that never applied":  {check.EventInvented, func(_ *watchRun, b []history.Batch) { b[4].Events = []history.KeyEvent{putEvent("c", "5", 8, 8, 1)} }},
-		"key outside the range":     {check.EventInvented, func(r *watchRun, _ []history.Batch) { r.second.End = "b" }},
-		"TTL reported as a delete":  {check.EventInvented, func(_ *watchRun, b []history.Batch) { b[3].Events[0].Type = history.KeyDeleted }},
+		"wrong value":               {check.SpuriousEvent, func(_ *watchRun, b []history.Batch) { b[0].Events[0].Value = "x" }},
+		"write that never applied":  {check.SpuriousEvent, func(_ *watchRun, b []history.Batch) { b[4].Events = []history.KeyEvent{putEvent("c", "5", 8, 8, 1)} }},
+		"key outside the range":     {check.SpuriousEvent, func(r *watchRun, _ []history.Batch) { r.second.End = "b" }},
+		"TTL reported as a delete":  {check.SpuriousEvent, func(_ *watchRun, b []history.Batch) { b[3].Events[0].Type = history.KeyDeleted }},
 		"expiry at two revisions":   {check.WatchersDisagree, func(_ *watchRun, b []history.Batch) { b[3].Events[0].Revision = 6 }},
-		"revision decreases":        {check.WatchWentBack, func(_ *watchRun, b []history.Batch) { b[4].Revision = 6 }},
-		"stale listing":             {check.WatchWentBack, func(r *watchRun, _ []history.Batch) { r.lister.Batches[1].Revision = 3 }},
+		"revision decreases":        {check.WatchRevisionDecreased, func(_ *watchRun, b []history.Batch) { b[4].Revision = 6 }},
+		"stale listing":             {check.WatchRevisionDecreased, func(r *watchRun, _ []history.Batch) { r.lister.Batches[1].Revision = 3 }},
 		"listing lacks a key":       {check.WrongListing, func(r *watchRun, _ []history.Batch) { r.lister.Batches[0].Events = nil }},
 		"listing has a removed key": {check.WrongListing, func(r *watchRun, b []history.Batch) { r.lister.Batches[1].Events = b[1].Events[1:] }},
 		"listing without a reset":   {check.WrongReset, func(r *watchRun, _ []history.Batch) { r.lister.Batches[0].Reset = false }},
@@ -126,7 +126,7 @@ func TestWatchesFindViolations(t *testing.T) {
 		"error":                     {check.WatchFailed, func(r *watchRun, _ []history.Batch) { r.code = "UNAVAILABLE" }},
 		"lost write":                {check.LostWrite, func(r *watchRun, _ []history.Batch) { delete(r.ledger, "w6") }},
 		"failed write applied":      {check.FailedButExecuted, func(r *watchRun, _ []history.Batch) { r.writes[1].Outcome = history.Failed }},
-		"wrong revision":            {check.WrongAnswer, func(r *watchRun, _ []history.Batch) { r.writes[0].Revision = 1 }},
+		"wrong revision":            {check.WrongResponse, func(r *watchRun, _ []history.Batch) { r.writes[0].Revision = 1 }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newWatchRun()

@@ -88,7 +88,7 @@ func TestRequestsWithDroppedResponsesApplyOnce(t *testing.T) {
 		}
 		dropped := func() (sum int64) {
 			for _, n := range c.Nodes() {
-				sum += n.ClientProxy().Stats().Struck
+				sum += n.ClientProxy().Stats().Dropped
 			}
 			return sum
 		}

@@ -15,11 +15,11 @@ const portStep = 1000
 type Move struct {
 	// Clients also changes the client port.
 	Clients bool
-	// Untold starts the node without the current addresses of its peers, so it knows only those
-	// that it last stored.
-	Untold bool
-	// Astray makes the node advertise a Raft address on which nothing listens.
-	Astray bool
+	// WithoutPeers starts the node without the current addresses of its peers, so it knows only
+	// those that it last stored.
+	WithoutPeers bool
+	// WrongAddress makes the node advertise a Raft address on which nothing listens.
+	WrongAddress bool
 }
 
 // placement holds a node's latest Move and the offsets of its ports from their initial values.
@@ -58,7 +58,7 @@ func (n *Node) withAddresses(args []string) (list []string) {
 	current := n.placement.Load()
 	for _, arg := range args {
 		switch name, _, _ := strings.Cut(arg, "="); {
-		case name == "--initial-cluster" && current.Untold:
+		case name == "--initial-cluster" && current.WithoutPeers:
 		case name == "--initial-cluster":
 			list = append(list, n.bootstrapFlag())
 		case name == "--listen-client":
@@ -70,7 +70,7 @@ func (n *Node) withAddresses(args []string) (list []string) {
 		}
 	}
 	switch {
-	case current.Astray:
+	case current.WrongAddress:
 		list = append(list, "--advertise-raft="+shiftPort(n.RaftAddress(), 1))
 	case current.raft > 0: // otherwise the node would advertise its previous address
 		list = append(list, "--advertise-raft="+n.RaftAddress())

@@ -62,12 +62,12 @@ func (n *Node) Binary() string { return n.binary.Load().(string) }
 // SetBinary sets the kvnode binary for the node's next start, for example to change its version.
 func (n *Node) SetBinary(path string) { n.binary.Store(path) }
 
-// SetAlone makes the node bootstrap a single-node cluster if its data directory is empty at its
-// next start.
-func (n *Node) SetAlone() { n.standalone.Store(true) }
+// SetStandalone makes the node bootstrap a single-node cluster if its data directory is empty at
+// its next start.
+func (n *Node) SetStandalone() { n.standalone.Store(true) }
 
-// Alone reports whether SetAlone was called.
-func (n *Node) Alone() bool { return n.standalone.Load() }
+// Standalone reports whether SetStandalone was called.
+func (n *Node) Standalone() bool { return n.standalone.Load() }
 
 // SetJoins makes the node wait to be added to a cluster if its data directory is empty at its next
 // start.

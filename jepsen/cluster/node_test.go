@@ -82,7 +82,7 @@ func TestSetBinaryAppliesAtNextStart(t *testing.T) {
 	})
 }
 
-// A joining node waits to be added. After SetAlone, a node bootstraps a single-node cluster
+// A joining node waits to be added. After SetStandalone, a node bootstraps a single-node cluster
 // instead.
 func TestLateNodeJoinsOrBootstrapsOwnCluster(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
@@ -96,7 +96,7 @@ func TestLateNodeJoinsOrBootstrapsOwnCluster(t *testing.T) {
 		require.Eventually(t, func() bool { return k.AddMember(ctx, joins.ID(), joins.RaftAddress()) == nil }, waitTimeout, 50*time.Millisecond)
 		_, err := c.WaitReady(ctx)
 		require.NoError(t, err)
-		alone.SetAlone()
+		alone.SetStandalone()
 		require.NoError(t, alone.Start())
 		require.Eventually(t, func() bool {
 			s, err := alone.Status(ctx)

@@ -12,8 +12,8 @@ import (
 
 // Move stops nodes simultaneously and restarts them at new addresses, following the procedure in
 // the manual. how returns the move for the i-th chosen node. The membership must pick up the new
-// addresses automatically. Only for a move that is marked Astray is the address updated manually,
-// as an operator would do.
+// addresses automatically. Only for a move that is marked WrongAddress is the address updated
+// manually, as an operator would do.
 func Move(who chooser, how func(i int) cluster.Move) Fault {
 	return Forever(Fault{
 		Name: "move", Stops: true, Choose: who,
@@ -28,7 +28,7 @@ func Move(who chooser, how func(i int) cluster.Move) Fault {
 				return err
 			}
 			for i, n := range nodes {
-				if how(i).Astray {
+				if how(i).WrongAddress {
 					if err := updateAddress(ctx, e, n); err != nil {
 						return err
 					}

@@ -156,7 +156,7 @@ func connectionFault(name string, change func(*proxy.Proxy) error, affected func
 func DropAnswers(probability float64) Fault {
 	return connectionFault("drop-answers", func(p *proxy.Proxy) error {
 		return p.Set(proxy.ToClient, proxy.Flow{Drop: probability})
-	}, func(s proxy.Stats) int64 { return s.Struck })
+	}, func(s proxy.Stats) int64 { return s.Dropped })
 }
 
 // ResetClients resets all client connections.

@@ -45,9 +45,9 @@ func (e *Env) next(name string) (step Step, wanted bool, err error) {
 	return step, true, nil
 }
 
-// GoesOn reports whether a time-limited scenario should inject more faults. A replay ignores until
-// and continues to its last step, however long that takes.
-func (e *Env) GoesOn(until time.Time) bool {
+// ShouldContinue reports whether a time-limited scenario should inject more faults. A replay
+// ignores until and continues to its last step, however long that takes.
+func (e *Env) ShouldContinue(until time.Time) bool {
 	if e.Again == nil {
 		return time.Now().Before(until)
 	}

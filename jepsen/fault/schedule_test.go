@@ -27,7 +27,7 @@ func TestScheduleReplayIsDeterministic(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			require.NoError(t, randomDrawFault(name, extraDraws, drawn).For(t.Context(), &own, 0))
 		}
-		require.Equal(t, again == nil, own.GoesOn(time.Now().Add(time.Minute)))
+		require.Equal(t, again == nil, own.ShouldContinue(time.Now().Add(time.Minute)))
 		return drawn
 	}
 	first := run(1, nil, 1)

@@ -20,7 +20,7 @@ func Stranger(stranger *cluster.Node) Fault {
 			return slices.DeleteFunc(e.Cluster.Nodes(), func(n *cluster.Node) bool { return n == stranger }), nil
 		},
 		Inject: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
-			stranger.SetAlone()
+			stranger.SetStandalone()
 			if err := stranger.Start(); err != nil {
 				return err
 			}

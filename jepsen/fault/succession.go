@@ -13,9 +13,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Estrange makes a running leader refuse new connections from some followers. The first lost of
-// these followers also lose their existing connections, and the next others keep them.
-func Estrange(lost, others int) Fault {
+// RejectFollowers makes a running leader refuse new connections from some followers. The first lost
+// of these followers also lose their existing connections, and the next others keep them.
+func RejectFollowers(lost, others int) Fault {
 	f := linkFault(fmt.Sprintf("estrange %d+%d", lost, others), followers, cluster.Link{}, nil)
 	f.Inject = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 		leader, err := Leader(ctx, e)

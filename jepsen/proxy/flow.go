@@ -71,8 +71,8 @@ func (d *flowControl) set(f Flow) {
 type Stats struct {
 	// Reset counts the open connections that were reset.
 	Reset int64
-	// Passed and Swallowed count the forwarded and the discarded bytes, indexed by Direction.
-	Passed, Swallowed [2]int64
-	// Struck counts the connections dropped by Flow.Drop.
-	Struck int64
+	// Passed and Discarded count the forwarded and the discarded bytes, indexed by Direction.
+	Passed, Discarded [2]int64
+	// Dropped counts the connections dropped by Flow.Drop.
+	Dropped int64
 }

@@ -224,10 +224,10 @@ func TestCutDiscardsDataAndResetsAffectedConnections(t *testing.T) {
 			late := connect(t, p)
 			late.send("lost")
 			c.send("lost")
-			require.Eventually(t, func() bool { return p.Open() == 3 && p.Stats().Swallowed[way] == 4 }, waitTimeout, time.Millisecond)
+			require.Eventually(t, func() bool { return p.Open() == 3 && p.Stats().Discarded[way] == 4 }, waitTimeout, time.Millisecond)
 			c.expectNothing()
 			late.expectNothing()
-			require.EqualValues(t, 4, p.Stats().Swallowed[way], "the connection opened during the cut never reached the target")
+			require.EqualValues(t, 4, p.Stats().Discarded[way], "the connection opened during the cut never reached the target")
 			p.Heal()
 			c.expectReset()
 			late.expectReset()
@@ -281,8 +281,8 @@ func TestDropLosesResponseButDeliversRequest(t *testing.T) {
 	c.expectReset()
 	s := p.Stats()
 	require.EqualValues(t, len("hellorequest"), s.Passed[proxy.ToTarget])
-	require.EqualValues(t, len("request"), s.Swallowed[proxy.ToClient])
-	require.EqualValues(t, 1, s.Struck)
+	require.EqualValues(t, len("request"), s.Discarded[proxy.ToClient])
+	require.EqualValues(t, 1, s.Dropped)
 	p.Heal()
 	connect(t, p).expectEcho()
 }
@@ -296,10 +296,10 @@ func TestDropRateMatchesProbability(t *testing.T) {
 	}
 	allResponded := func() bool {
 		s := p.Stats()
-		return s.Passed[proxy.ToClient]+s.Swallowed[proxy.ToClient] == int64(100*len("request"))
+		return s.Passed[proxy.ToClient]+s.Discarded[proxy.ToClient] == int64(100*len("request"))
 	}
 	require.Eventually(t, allResponded, waitTimeout, time.Millisecond)
-	require.InDelta(t, 50, p.Stats().Struck, 25)
+	require.InDelta(t, 50, p.Stats().Dropped, 25)
 }
 
 func TestUnreachableTargetResetsConnection(t *testing.T) {

@@ -91,7 +91,7 @@ func (f *pump) holds(p chunk) bool {
 // discard drops a chunk. If the chunk is the end of the stream, the peer finds out when the cut
 // ends.
 func (f *pump) discard(p chunk) {
-	f.conn.proxy.count(func(s *Stats) { s.Swallowed[f.direction] += int64(len(p.bytes)) })
+	f.conn.proxy.count(func(s *Stats) { s.Discarded[f.direction] += int64(len(p.bytes)) })
 }
 
 // wait blocks for d, or until the setting changes.
@@ -111,7 +111,7 @@ func (f *pump) wait(d time.Duration) error {
 func (f *pump) emit(p chunk) (last bool, err error) {
 	if !f.dropping && rand.Float64() < f.setting.Drop {
 		f.dropping, f.resetAt = true, time.Now().Add(dropWindow)
-		f.conn.proxy.count(func(s *Stats) { s.Struck++ })
+		f.conn.proxy.count(func(s *Stats) { s.Dropped++ })
 	}
 	switch {
 	case f.dropping:

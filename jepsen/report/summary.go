@@ -17,9 +17,9 @@ type Summary struct {
 	// scenario cannot run.
 	Reason  string
 	Seconds float64
-	// Folder is the run's directory, relative to the overview page. It is empty if there is none,
+	// Dir is the run's directory, relative to the overview page. It is empty if there is none,
 	// as for a skipped scenario.
-	Folder string
+	Dir string
 	// Repeated marks an undecided run that was retried. The run is listed, but does not affect the
 	// overall result.
 	Repeated bool
@@ -28,7 +28,7 @@ type Summary struct {
 // Summary returns the run's row for the overview page. The argument dir is the run's directory,
 // relative to that page.
 func (r *Run) Summary(dir string) Summary {
-	s := Summary{Name: r.Name, Scenario: r.Scenario, Result: r.Result(), Reason: r.About, Seconds: r.Seconds, Folder: dir}
+	s := Summary{Name: r.Name, Scenario: r.Scenario, Result: r.Result(), Reason: r.About, Seconds: r.Seconds, Dir: dir}
 	if s.Result != history.Pass || s.Reason == "" {
 		s.Reason = r.reason()
 	}

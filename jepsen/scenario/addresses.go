@@ -33,6 +33,6 @@ func moveAll(ctx context.Context, r *Run) error {
 	return During(500*time.Millisecond, 0,
 		move(nodes[0], cluster.Move{Clients: true}),
 		move(nodes[1], cluster.Move{Clients: true}),
-		move(nodes[2], cluster.Move{Astray: true}), // clients need at least one of their initial addresses
-		fault.Move(fault.Everyone, func(i int) cluster.Move { return cluster.Move{Untold: i > 0} }))(ctx, r)
+		move(nodes[2], cluster.Move{WrongAddress: true}), // clients need at least one of their initial addresses
+		fault.Move(fault.Everyone, func(i int) cluster.Move { return cluster.Move{WithoutPeers: i > 0} }))(ctx, r)
 }

@@ -56,7 +56,7 @@ func rollingReplacement() *Scenario {
 		Steps:     replaceAll,
 		Expect:    check.Expect{Applied: common, Restores: 3, Kills: 3, Archived: 3},
 		Gap:       5 * time.Second,
-		Flawless:  true,
+		NoErrors:  true,
 	}
 }
 

@@ -49,7 +49,7 @@ func (m *harness) monitor(ctx context.Context) {
 		}
 		all := m.cluster.Survey(ctx)
 		for id, s := range all {
-			if len(s.GetIncarnation()) == 0 || m.cluster.Node(id).Alone() {
+			if len(s.GetIncarnation()) == 0 || m.cluster.Node(id).Standalone() {
 				delete(all, id) // not a member of this cluster
 				continue
 			}

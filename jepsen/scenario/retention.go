@@ -40,7 +40,7 @@ func Retention(d time.Duration, nodes int) *Scenario {
 		Rate:         150,
 		NoBackground: true, // its ledgers grow
 		Steps: func(ctx context.Context, r *Run) error {
-			for until := time.Now().Add(d); r.GoesOn(until) && ctx.Err() == nil; {
+			for until := time.Now().Add(d); r.ShouldContinue(until) && ctx.Err() == nil; {
 				// Transfer leadership first, or it would stay with the node that is never killed.
 				if err := During(2*time.Second, 0, fault.Lead(anyButFirst), fault.Kill(anyButFirst))(ctx, r); err != nil {
 					return err

@@ -169,8 +169,8 @@ func (m *harness) runFaults(ctx, traffic context.Context, halt func(), side *bac
 	run.background = side
 	pool := &workload.Pool{Recorder: m.recorder, Seed: m.options.Seed, Workers: cmp.Or(m.scenario.Workers, 4), Rate: cmp.Or(m.scenario.Rate, 100),
 		Open: m.open, Nodes: len(m.cluster.Founders())}
-	if m.scenario.Flawless {
-		pool.Patience = m.scenario.Gap
+	if m.scenario.NoErrors {
+		pool.WriteTimeout = m.scenario.Gap
 	}
 	workloads := append(m.scenario.Workloads(run), workload.CopyCounters(m.scenario.Copiers+m.scenario.Idlers+m.scenario.Askers))
 	done := make(chan error, 1)
@@ -389,8 +389,8 @@ func (m *harness) unmount() (err error) {
 func (m *harness) basis() check.Basis {
 	windows := []check.Window{{Name: "after the last fault", From: m.healedAt, Recovery: recoveryTimeout}}
 	if m.scenario.Gap > 0 {
-		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficStart, To: m.trafficEnd, Gap: m.scenario.Gap, Flawless: m.scenario.Flawless})
+		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficStart, To: m.trafficEnd, Gap: m.scenario.Gap, NoErrors: m.scenario.NoErrors})
 	}
-	return check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, Troubles: m.violations,
+	return check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, ProcessFailures: m.violations,
 		Steady: m.scenario.Steady}
 }

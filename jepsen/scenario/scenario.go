@@ -63,9 +63,9 @@ type Scenario struct {
 	// Gap is the longest allowed time without an acknowledged write while the traffic runs; 0 means
 	// no limit.
 	Gap time.Duration
-	// Flawless requires that no write fails or has an unknown outcome when callers wait for up to
+	// NoErrors requires that no write fails or has an unknown outcome when callers wait for up to
 	// Gap, which must be set.
-	Flawless bool
+	NoErrors bool
 	// Heartbeat, if not zero, sets the nodes' heartbeat and election timeouts. The run then checks
 	// that a leader whose process has exited is replaced without waiting for that timeout, and that
 	// no other elections occur.

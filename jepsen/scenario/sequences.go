@@ -52,7 +52,7 @@ func (o *operator) run(ctx context.Context, d time.Duration) error {
 	}
 	outage, blackout := o.episode("outage", o.outage), o.episode("blackout", blackout)
 	burst := o.episode("large-responses", largeResponses)
-	for until := time.Now().Add(d); o.GoesOn(until) && ctx.Err() == nil; {
+	for until := time.Now().Add(d); o.ShouldContinue(until) && ctx.Err() == nil; {
 		if err := pick(o.Random, outage, outage, outage, outage, outage, blackout, burst).For(ctx, o.Env, 0); err != nil {
 			return err
 		}

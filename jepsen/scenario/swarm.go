@@ -26,7 +26,7 @@ func Swarm(d time.Duration, nodes int, network cluster.Backend) *Scenario {
 		Steps: func(ctx context.Context, r *Run) error {
 			until := time.Now().Add(d)
 			chosen := chooseFaults(r)
-			for i := 0; r.GoesOn(until) && ctx.Err() == nil; i++ {
+			for i := 0; r.ShouldContinue(until) && ctx.Err() == nil; i++ {
 				if err := fault.Supervise(ctx, r.Env); err != nil {
 					return err
 				}

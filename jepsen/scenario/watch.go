@@ -24,7 +24,7 @@ func (m *harness) watchReadiness(ctx context.Context, n *cluster.Node) {
 	for ; ctx.Err() == nil; workload.Sleep(ctx, pollInterval) {
 		now := m.recorder.Now()
 		if current := n.State().Starts; current != starts {
-			starts, since, pending = current, polled, n.Binary() == m.options.Binary && !n.Alone()
+			starts, since, pending = current, polled, n.Binary() == m.options.Binary && !n.Standalone()
 		}
 		polled = now
 		if !pending || !n.Running() {

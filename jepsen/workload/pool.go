@@ -21,9 +21,9 @@ type Pool struct {
 	// Rate is the maximum number of operations per second for each workload, across all its
 	// workers.
 	Rate int
-	// Patience is how long a caller waits for a write before it treats the outcome as unknown. The
-	// default is 500 ms.
-	Patience time.Duration
+	// WriteTimeout is how long a caller waits for a write before it treats the outcome as unknown.
+	// The default is 500 ms.
+	WriteTimeout time.Duration
 	// Open opens a client. pinned is the index of the only node that the client may use, or -1 for
 	// all nodes.
 	Open func(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error)
@@ -63,7 +63,7 @@ func (p *Pool) worker(ctx context.Context, i, j int, l Workload) (*Worker, error
 	if err != nil {
 		return nil, err
 	}
-	w := &Worker{Process: fmt.Sprintf("%c%c", 'a'+i, 'a'+j), Client: c, Recorder: p.Recorder, writeTimeout: cmp.Or(p.Patience, callTimeout),
+	w := &Worker{Process: fmt.Sprintf("%c%c", 'a'+i, 'a'+j), Client: c, Recorder: p.Recorder, writeTimeout: cmp.Or(p.WriteTimeout, callTimeout),
 		Random: rand.New(rand.NewPCG(p.Seed, uint64(i*100+j)))}
 	p.workers = append(p.workers, w)
 	return w, nil

@@ -12,7 +12,7 @@ import (
 
 const (
 	// callTimeout is how long a caller waits before it treats an outcome as unknown, unless
-	// Pool.Patience is set.
+	// Pool.WriteTimeout is set.
 	callTimeout = 500 * time.Millisecond
 	// resolveTimeout is how long the caller then keeps waiting for the outcome of that request.
 	resolveTimeout = 6 * time.Second

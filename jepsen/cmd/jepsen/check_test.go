@@ -28,7 +28,7 @@ func TestCheckCommandUsesSavedBasis(t *testing.T) {
 	}{
 		"valid":              {check.Basis{Windows: windows}, 0},
 		"vacuous":            {check.Basis{Windows: windows, Expect: check.Expect{FaultWindows: true}}, exitUnknown},
-		"panic":              {check.Basis{Windows: windows, Troubles: []string{"panic: oh"}}, exitFail},
+		"panic":              {check.Basis{Windows: windows, ProcessFailures: []string{"panic: oh"}}, exitFail},
 		"liveness violation": {check.Basis{Windows: []check.Window{{Name: "all", Recovery: 1}}}, exitFail},
 		"empty basis":        {check.Basis{}, exitUnknown},
 	} {

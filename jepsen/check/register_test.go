@@ -142,7 +142,7 @@ func (w *simulator) compareAndWrite(op history.Operation, value *string, present
 // that was overwritten long before.
 func TestRegisterDetectsStaleReadInRandomHistories(t *testing.T) {
 	broken := 0
-	for seed := range uint64(slow.Cases(1000)) {
+	for seed := range uint64(slow.Cases(t, 1000)) {
 		w := newSimulator(seed)
 		w.failed = 0
 		registerRun(w, 25)
@@ -156,5 +156,5 @@ func TestRegisterDetectsStaleReadInRandomHistories(t *testing.T) {
 		w.ops = append(w.ops, put(901, "new", w.now+1000, w.now+1001), got(902, old.Argument, w.now+1002, w.now+1003))
 		require.Equal(t, []string{check.NotLinearizable}, kinds(registers(w.ops)), "seed %d\n%s", seed, describe(w.ops))
 	}
-	require.Greater(t, broken, slow.Cases(800))
+	require.Greater(t, broken, slow.Cases(t, 800))
 }

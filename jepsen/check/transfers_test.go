@@ -210,7 +210,7 @@ func bankRun(w *simulator, steps int, times func() int) []history.Operation {
 // A correct bank passes, however many outcomes are unknown. A bank that loses, repeats or wrongly
 // rejects a single transfer always fails.
 func TestTransfersDetectsOneWrongTransferInRandomHistories(t *testing.T) {
-	for seed := range uint64(slow.Cases(1000)) {
+	for seed := range uint64(slow.Cases(t, 1000)) {
 		w := newSimulator(seed)
 		w.unknown = 0.3
 		v := check.Transfers(bankRun(w, 60, func() int { return 1 }))

@@ -3,26 +3,63 @@
 package slow
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
-// Variable is the environment variable that enables slow tests.
-const Variable = "KVONCE_SLOW_TESTS"
+const (
+	// Variable is the environment variable that enables slow tests.
+	Variable = "KVONCE_SLOW_TESTS"
+	// ListVariable names a file to which a quick run appends the directory and name of each test
+	// that it skipped or shortened. CI then runs only those tests again.
+	ListVariable = "KVONCE_SLOW_LIST"
+)
 
 // Test marks a test as slow. It skips the test unless slow tests are enabled.
 func Test(t testing.TB) {
 	t.Helper()
-	if os.Getenv(Variable) == "" {
+	if !Enabled(t) {
 		t.Skip("slow: it runs when " + Variable + " is set")
 	}
 }
 
-// Cases returns how many of its n random cases a test should run: all if slow tests are enabled,
-// and 10% otherwise.
-func Cases(n int) int {
-	if os.Getenv(Variable) == "" {
+// Cases returns how many of its n random cases a test runs: all of them if slow tests are enabled,
+// and otherwise a tenth.
+func Cases(t testing.TB, n int) int {
+	t.Helper()
+	if !Enabled(t) {
 		return n / 10
 	}
 	return n
+}
+
+// Enabled reports whether a test should do its full work. If not, the test is added to the list
+// that ListVariable names.
+func Enabled(t testing.TB) bool {
+	t.Helper()
+	if os.Getenv(Variable) != "" {
+		return true
+	}
+	if list := os.Getenv(ListVariable); list != "" {
+		appendToList(t, list)
+	}
+	return false
+}
+
+// packageDir is read before any test can change the working directory.
+var packageDir, errPackageDir = filepath.Abs(".")
+
+func appendToList(t testing.TB, list string) {
+	require.NoError(t, errPackageDir)
+	f, err := os.OpenFile(list, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	require.NoError(t, err)
+	name, _, _ := strings.Cut(t.Name(), "/")
+	_, err = fmt.Fprintln(f, name, packageDir) // a single append, so concurrent lines do not mix
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
 }

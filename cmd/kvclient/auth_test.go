@@ -167,7 +167,7 @@ func TestAuthStatusOnReleasedNodes(t *testing.T) {
 			require.NoError(t, err)
 			run := newConsole(t, startOneNode(t, localcluster.Config{Binary: programs.Node})...)
 			require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
-			if version == released.V010 {
+			if released.Levels[version] < 2 {
 				return // it has no authentication
 			}
 			run(exitOK, "auth enable --save-token root.token")

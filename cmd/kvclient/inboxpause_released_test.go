@@ -29,9 +29,11 @@ func TestDataFromOlderReleasesCanStartPaused(t *testing.T) {
 			c, stop := clustertest.StartUntil(t, localcluster.Config{Binary: programs.Node, Nodes: 2, Flags: clustertest.Steady()})
 			u, n, backup := newInboxUser(t, c, ""), c.Nodes()[0], filepath.Join(dir, "backup")
 			u.cli(exitOK, "inbox process payments old")
-			require.Contains(t, u.run("", "inbox", "pause", "--all").stderr, "upgrade all members")
+			if released.Levels[version] < 3 {
+				require.Contains(t, u.run("", "inbox", "pause", "--all").stderr, "upgrade all members")
+			}
 			require.Contains(t, u.cli(exitOK, "inbox consumers").stdout, "payments")
-			hasBackups := version != released.V010
+			hasBackups := released.Levels[version] >= 2
 			if hasBackups {
 				u.cli(exitOK, "snapshot save "+backup)
 			}

@@ -9,21 +9,31 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
 // Versions lists the released commits, oldest first. Every later version must stay compatible with
 // programs written for them and with the data that they wrote.
-var Versions = []string{V010, V020}
+var Versions = []string{V010, V020, V030}
 
-// The commits of releases 0.1.0 and 0.2.0.
+// The commits of the releases.
 const (
 	V010 = "33c85a4ea18947c337944dff8638c568ac7a1340"
 	V020 = "5007505b6215aecf203d02640576d1edf722d266"
+	V030 = "7d1fbb7f7185ed02f6f174bc0aba36f97c934dbb"
 )
 
 // Levels maps each of Versions to the highest feature level that it supports.
-var Levels = map[string]uint32{V010: 1, V020: 2}
+var Levels = map[string]uint32{V010: 1, V020: 2, V030: 3}
+
+// Numbers maps each of Versions to its version number.
+var Numbers = map[string]string{V010: "0.1.0", V020: "0.2.0", V030: "0.3.0"}
+
+// Supporting returns the releases that support a feature level, oldest first.
+func Supporting(level uint32) []string {
+	return slices.DeleteFunc(slices.Clone(Versions), func(version string) bool { return Levels[version] < level })
+}
 
 // ErrNoHistory means that a released commit is unavailable, as in a shallow clone or a source
 // archive.
@@ -47,10 +57,29 @@ func Build(ctx context.Context, version, dir string, flags ...string) (p Program
 		return Programs{}, err
 	}
 	p = Programs{Node: filepath.Join(dir, "kvnode"), Client: filepath.Join(dir, "kvclient")}
-	// With -trimpath, the build cache is reused even though the source directory differs each time.
-	args := append([]string{"build", "-C", source, "-trimpath", "-o", dir + string(filepath.Separator)}, flags...)
-	_, err = run(ctx, "go", append(args, "./cmd/kvnode", "./cmd/kvclient")...)
-	return p, err
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return Programs{}, err
+	}
+	for _, path := range []string{p.Node, p.Client} {
+		if err := link(ctx, source, path, flags); err != nil {
+			return Programs{}, err
+		}
+	}
+	return p, nil
+}
+
+// link builds the command that path is named after. It copies the binary out of "go run", which,
+// unlike "go build", keeps it in the build cache for other tests. With -trimpath, the cache is
+// reused even though the source directory differs each time.
+func link(ctx context.Context, source, path string, flags []string) error {
+	args := slices.Concat([]string{"run", "-C", source, "-trimpath", "-exec", `sh -c 'cp -f "$0" "$DESTINATION"'`},
+		flags, []string{"./cmd/" + filepath.Base(path)})
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Env = append(os.Environ(), "DESTINATION="+path)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w: %s", filepath.Base(path), err, out)
+	}
+	return nil
 }
 
 // Source extracts a version's source code into the empty directory dir.

@@ -2,13 +2,21 @@ package released
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
+
+func TestEveryReleaseHasANumberAndALevel(t *testing.T) {
+	require.ElementsMatch(t, Versions, slices.Collect(maps.Keys(Numbers)))
+	require.Equal(t, Versions, Supporting(1))
+	require.Equal(t, Versions[1:], Supporting(2))
+}
 
 func TestSourceExtractsEveryRelease(t *testing.T) {
 	for _, version := range Versions {

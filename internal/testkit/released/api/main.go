@@ -36,9 +36,9 @@ func run(ctx context.Context) error {
 			return err
 		}
 		if breaks := breakingChanges(old, current); len(breaks) > 0 {
-			return fmt.Errorf("incompatible API changes since %s:\n%s", version, strings.Join(breaks, "\n"))
+			return fmt.Errorf("incompatible API changes since %s:\n%s", released.Numbers[version], strings.Join(breaks, "\n"))
 		}
-		fmt.Printf("%d packages are compatible with %s\n", len(old.Packages), version)
+		fmt.Printf("%d packages are compatible with %s\n", len(old.Packages), released.Numbers[version])
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func load(ctx context.Context, dir string) (*apidiff.Module, error) {
 		}
 	}
 	if len(m.Packages) == 0 {
-		return nil, fmt.Errorf("there are no packages in %s", dir)
+		return nil, fmt.Errorf("no public packages in %s", dir)
 	}
 	return m, nil
 }

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 func forEachRelease(t *testing.T, test func(t *testing.T, version string)) {
 	slow.Test(t)
 	for _, version := range released.Versions {
-		t.Run(version[:7], func(t *testing.T) { test(t, version) })
+		t.Run(released.Numbers[version], func(t *testing.T) { test(t, version) })
 	}
 }
 

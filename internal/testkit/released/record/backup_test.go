@@ -18,8 +18,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// withBackups lists the releases that support backups, which excludes 0.1.0.
-var withBackups = released.Versions[1:]
+// withBackups lists the releases that support backups, which came with feature level 2.
+var withBackups = released.Supporting(2)
 
 func TestReleasedBackupMatchesReplayedLog(t *testing.T) {
 	forEachVersion(t, withBackups, func(t *testing.T, data string, s *recordedState) {
@@ -37,15 +37,26 @@ func TestReleasedBackupMatchesReplayedLog(t *testing.T) {
 
 func TestReleasedBackupCanBeRestored(t *testing.T) {
 	slow.Test(t)
-	forEachVersion(t, withBackups, func(t *testing.T, data string, s *recordedState) {
-		dir := filepath.Join(data, "restored")
-		restore := exec.Command(clustertest.Build(t), "restore", filepath.Join(data, backupFile), "--id=n1",
-			"--data-dir="+dir, "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+2))
-		restore.Env = slices.DeleteFunc(os.Environ(), isKvonceEnv)
-		out, err := restore.CombinedOutput()
-		require.NoError(t, err, "%s", out)
-		n := startCurrent(t, dir)
-		n.tokens = s.Tokens
-		requireSameResponses(t, n, s, "revision") // a restore advances the current revision
-	})
+	for _, version := range withBackups {
+		forEachVersion(t, []string{version}, func(t *testing.T, data string, s *recordedState) {
+			n := startCurrent(t, restore(t, data))
+			n.tokens = s.Tokens
+			if slices.Contains(withLevel3, version) {
+				requireLevel3Restored(t, n)
+			}
+			// A restore advances the current revision.
+			requireSameResponses(t, n, withoutEphemeralKeys(t, s.Responses), "revision")
+		})
+	}
+}
+
+// restore restores the recorded backup and returns the new data directory.
+func restore(t *testing.T, data string) string {
+	dir := filepath.Join(data, "restored")
+	cmd := exec.Command(clustertest.Build(t), "restore", filepath.Join(data, backupFile), "--id=n1",
+		"--data-dir="+dir, "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+2))
+	cmd.Env = slices.DeleteFunc(os.Environ(), isKvonceEnv)
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return dir
 }

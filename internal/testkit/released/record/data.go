@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -24,12 +25,12 @@ type recordedState struct {
 	// log.
 	Snapshot state `json:"snapshot"`
 	Last     state `json:"last"`
-	// Answered and Lost are the original results of two labeled increments by a client with a
+	// Received and Lost are the original results of two labeled increments by a client with a
 	// journal. The client never received the second one.
-	Answered int64 `json:"answered"`
+	Received int64 `json:"answered"`
 	Lost     int64 `json:"lost"`
-	// Answers holds the responses to reads and to retries of idempotent writes.
-	Answers []exchange `json:"answers"`
+	// Responses holds the results of reads and of retries of idempotent writes.
+	Responses []exchange `json:"answers"`
 	// Tokens are those of the recorded cluster, by user. Release 0.1.0 has no users.
 	Tokens map[string]string `json:"tokens,omitempty"`
 }
@@ -65,7 +66,13 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 		return nil, err
 	}
 	s = &recordedState{Lost: lostDelta, Tokens: n.tokens}
-	if s.Answered, err = n.createInterruptedJournal(ctx, filepath.Join(dir, "journal")); err != nil {
+	if s.Received, err = n.createInterruptedJournal(ctx, filepath.Join(dir, "journal")); err != nil {
+		return nil, err
+	}
+	if err := n.await(ctx, "GET /metrics", hasArchived); err != nil {
+		return nil, err
+	}
+	if err := n.createEphemeralKeys(ctx); err != nil {
 		return nil, err
 	}
 	if err := n.snapshot(ctx, s); err != nil {
@@ -74,12 +81,12 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 	if _, err := n.do(ctx, step{Request: "kvclient incr " + labelLost}); err != nil {
 		return nil, err
 	}
-	for _, r := range slices.Concat(reads, userReads, retries()) {
+	for _, r := range slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, retries()) {
 		a, err := n.do(ctx, r)
 		if err != nil {
 			return nil, err
 		}
-		s.Answers = append(s.Answers, exchange{r, a})
+		s.Responses = append(s.Responses, exchange{r, a})
 	}
 	if _, err := n.must(ctx, step{Request: "kvclient snapshot save " + filepath.Join(dir, backupFile)}); err != nil {
 		return nil, err
@@ -88,10 +95,15 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 	return s, err
 }
 
+var archivedRecords = regexp.MustCompile(`(?m)^kvonce_archive_records [1-9]`)
+
+// hasArchived reports whether the node has moved messages to its archive.
+func hasArchived(metrics result) bool { return archivedRecords.MatchString(metrics.Text) }
+
 // retries returns the session's writes that have an Idempotency-Key. Repeating them returns the
 // original responses.
 func retries() []step {
-	return slices.DeleteFunc(slices.Concat(session, levelTwo, authenticated), func(s step) bool { return s.Key == "" })
+	return slices.DeleteFunc(slices.Concat(session, levelTwo, levelThree, authenticated), func(s step) bool { return s.Key == "" })
 }
 
 // createTombstone lets a client write and then go silent, and waits until it has expired.

@@ -22,10 +22,10 @@ import (
 
 // File names in the directory of a recorded version.
 const (
-	promisesFile = "promises.txt"
-	stateFile    = "said.json"
-	dataFile     = "data.zip"
-	backupFile   = "backup" // within dataFile
+	interfaceFile = "interface.txt"
+	stateFile     = "state.json"
+	dataFile      = "data.zip"
+	backupFile    = "backup" // within dataFile
 )
 
 // recordDir returns the directory of a version's records, relative to this package.
@@ -112,7 +112,7 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	if err := n.await(ctx, "GET /metrics", atCurrentLevel); err != nil {
 		return err
 	}
-	promises, err := n.publicInterface(ctx)
+	items, err := n.publicInterface(ctx)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 		return err
 	}
 	return errors.Join(n.stop(), pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644),
-		os.WriteFile(filepath.Join(out, promisesFile), []byte(strings.Join(promises, "\n")+"\n"), 0o644))
+		os.WriteFile(filepath.Join(out, interfaceFile), []byte(strings.Join(items, "\n")+"\n"), 0o644))
 }
 
 // atCurrentLevel reports whether the feature level has risen. Release 0.2.0 is ready before that.

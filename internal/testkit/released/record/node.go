@@ -46,6 +46,7 @@ func start(ctx context.Context, programs released.Programs, dir string) (*node, 
 	raft := freeport.Address(port + 2)
 	n.env = append(slices.DeleteFunc(os.Environ(), isKvonceEnv), "KVNODE_ID=n1", "KVNODE_DATA_DIR="+dir, "KVNODE_INITIAL_CLUSTER=n1="+raft, "KVNODE_LISTEN_RAFT="+raft,
 		"KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
+		"KVNODE_ARCHIVE_RECORDS=4", // so that the session's few messages are archived
 		"KVCLIENT_ENDPOINTS="+n.clients, "KVCLIENT_OUTPUT=json", "KVCLIENT_TIMEOUT=1m")
 	inner, cancel := context.WithCancel(ctx)
 	n.terminate = cancel
@@ -81,7 +82,7 @@ func (n *node) stop() error {
 	<-n.exited
 	n.release()
 	if !strings.Contains(n.log.String(), "msg=stopped") {
-		return fmt.Errorf("the node didn't stop as it should:\n%s", &n.log)
+		return fmt.Errorf("the node did not stop cleanly:\n%s", &n.log)
 	}
 	return nil
 }
@@ -166,7 +167,7 @@ func (n *node) await(ctx context.Context, request string, good func(result) bool
 		select {
 		case <-tick.C:
 		case <-n.exited:
-			return errors.New("the node has ended")
+			return errors.New("the node has exited")
 		case <-ctx.Done():
 			return errors.Join(context.Cause(ctx), err, fmt.Errorf("%s: %d %s", request, a.Code, a.Text))
 		}

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
@@ -50,7 +49,7 @@ func forEachRelease(t *testing.T, f func(t *testing.T, data string, s *recordedS
 
 func forEachVersion(t *testing.T, versions []string, f func(t *testing.T, data string, s *recordedState)) {
 	for _, version := range versions {
-		t.Run(version, func(t *testing.T) {
+		t.Run(released.Numbers[version], func(t *testing.T) {
 			text, err := os.ReadFile(filepath.Join(recordDir(version), stateFile))
 			require.NoError(t, err)
 			var s recordedState
@@ -70,10 +69,10 @@ func TestReleasedInterfacesStillExist(t *testing.T) {
 	now, err := startCurrent(t, clustertest.TempDir(t)).publicInterface(within(t))
 	require.NoError(t, err)
 	for _, version := range released.Versions {
-		text, err := os.ReadFile(filepath.Join(recordDir(version), promisesFile))
+		text, err := os.ReadFile(filepath.Join(recordDir(version), interfaceFile))
 		require.NoError(t, err)
 		was := strings.Split(strings.TrimSpace(string(text)), "\n")
-		require.Empty(t, missing(was, now), "programs, scripts and dashboards that were written for %s may need this", version)
+		require.Empty(t, missing(was, now), "missing from the public interface of release %s", released.Numbers[version])
 	}
 }
 
@@ -86,14 +85,7 @@ func missing(was, now []string) []string {
 // recorded final digest.
 func TestReleasedSnapshotAndLogMatchRecordedDigests(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
-		snapshots, err := filepath.Glob(filepath.Join(data, "node", "raft", "snapshots", fmt.Sprintf("*-%d-*", s.Snapshot.Applied), "state.bin"))
-		require.NoError(t, err)
-		require.Len(t, snapshots, 1)
-		f, err := os.Open(snapshots[0])
-		require.NoError(t, err)
-		defer func() { require.NoError(t, f.Close()) }()
-		state, err := fsm.ReadSnapshot(f)
-		require.NoError(t, err)
+		state, _ := openSnapshot(t, data, s)
 		require.Equal(t, s.Snapshot.Applied, state.Index())
 		require.Equal(t, s.Snapshot.Digest, fmt.Sprintf("%016x", state.Digest()))
 
@@ -117,7 +109,7 @@ func TestCurrentNodeServesReleasedData(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		n := startCurrent(t, filepath.Join(data, "node"))
 		n.tokens = s.Tokens
-		requireSameResponses(t, n, s)
+		requireSameResponses(t, n, s.Responses)
 		state, err := n.state(within(t))
 		require.NoError(t, err)
 		require.Equal(t, s.Last.Tombstones, state.Tombstones)
@@ -126,10 +118,10 @@ func TestCurrentNodeServesReleasedData(t *testing.T) {
 }
 
 // requireSameResponses repeats the recorded requests twice, which shows that they change nothing.
-func requireSameResponses(t *testing.T, n *node, s *recordedState, ignored ...string) {
+func requireSameResponses(t *testing.T, n *node, recorded []exchange, ignored ...string) {
 	t.Helper()
 	for range 2 {
-		for _, e := range s.Answers {
+		for _, e := range recorded {
 			a, err := n.do(within(t), e.step)
 			require.NoError(t, err)
 			require.Equal(t, e.Code, a.Code, "%s: %s", e.Request, a.Text)
@@ -153,7 +145,7 @@ func TestCurrentClientResumesReleasedJournal(t *testing.T) {
 		defer func() { require.NoError(t, c.Close(ctx)) }()
 		first, err := c.Labeled(labelReceived).Increment(ctx, labelReceived, 1)
 		require.NoError(t, err)
-		require.Equal(t, s.Answered, first.Value)
+		require.Equal(t, s.Received, first.Value)
 		second, err := c.Labeled(labelLost).Increment(ctx, labelLost, lostDelta)
 		require.NoError(t, err)
 		require.Equal(t, s.Lost, second.Value)

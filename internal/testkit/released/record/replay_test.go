@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -28,6 +32,28 @@ func openLog(t *testing.T, data string) raft.LogStore {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, bolt.Close()) })
 	return raftguard.NewCheckedLog(bolt, nil)
+}
+
+// openSnapshot loads the recorded snapshot and connects it to the recorded archive, which is empty
+// below feature level 3.
+func openSnapshot(t *testing.T, data string, s *recordedState) (*fsm.State, archive.Store) {
+	t.Helper()
+	pattern := filepath.Join(data, "node", "raft", "snapshots", fmt.Sprintf("*-%d-*", s.Snapshot.Applied), "state.bin")
+	snapshots, err := filepath.Glob(pattern)
+	require.NoError(t, err)
+	require.Len(t, snapshots, 1)
+	content, err := os.ReadFile(snapshots[0])
+	require.NoError(t, err)
+	state, err := fsm.ReadLocalSnapshot(bytes.NewReader(content))
+	require.NoError(t, err)
+
+	dir, err := datadir.Open(filepath.Join(data, "node"), "", "")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, errors.Join(dir.CloseStores(), dir.Close())) })
+	store, err := dir.OpenArchive(archive.Options{})
+	require.NoError(t, err)
+	state.UseArchive(store)
+	return state, store
 }
 
 // replay applies the entries that follow the state, up to and including last.

@@ -105,3 +105,40 @@ var levelTwo = []step{
 	{Request: "kvclient user delete bruno"},
 	{Request: "kvnode config check"},
 }
+
+// levelThree exercises the features that release 0.3.0 added (feature level 3).
+var levelThree = []step{
+	{Request: "kvclient settings set inbox_memory_bytes=1GiB inbox_consumer_records=5000 ephemeral_keys_per_client=50"},
+	{Request: "PUT /v1/inbox/consumer/mail", Input: `{"retention_ms":7200000,"redelivery_horizon_ms":3600000}`},
+	{Request: "PUT /v1/inbox/consumer/mail", Input: `{"retention_ms":1800000}`},
+	{Request: "kvclient role set dashboard --monitor"},
+	{Request: "POST /v1/inbox/begin/mail/failing", Input: `{"owner":"g","external":true,"span_ms":86400000}`},
+	{Request: "POST /v1/inbox/release/mail/failing", Input: `{"fence":7,"reason":"timed out"}`},
+	{Request: "POST /v1/inbox/begin/mail/readmitted", Input: `{"owner":"h"}`},
+	{Request: "POST /v1/inbox/abandon/mail/readmitted", Input: `{"fence":8,"give_up":true,"reason":"no such address"}`},
+	{Request: "kvclient inbox retry mail readmitted"},
+	{Request: "kvclient inbox retry mail readmitted"},
+	{Request: "kvclient inbox pause --all"},
+	{Request: "kvclient inbox resume --all"},
+	{Request: "kvclient inbox pause mail"},
+	{Request: "POST /v1/inbox/process/mail/paused", Input: `{}`},
+	{Request: "kvclient once report monday -- true"},
+	{Request: "kvclient once report monday -- false"},
+	{Request: "kvclient lock deploy -- true"},
+	{Request: "kvclient holder deploy"},
+	{Request: "kvclient put greeting late --fence deploy#00000000000000000001"},
+	{Request: "kvclient watch greeting --after 0 --count 1"},
+	{Request: "kvclient list --values --consistent"},
+	{Request: "GET /v1/clients"},
+}
+
+// levelThreeReads return the state created by levelThree. The last two are duplicates of archived
+// messages, which return the original results.
+var levelThreeReads = []step{
+	{Request: "kvclient inbox get mail failing"},
+	{Request: "kvclient inbox get mail readmitted"},
+	{Request: "kvclient inbox get report monday"},
+	{Request: "kvclient inbox consumer mail"},
+	{Request: "kvclient inbox process payments done --body USD"},
+	{Request: "POST /v1/inbox/process/payments/second", Input: `{"entity":"alice","sequence":2}`},
+}

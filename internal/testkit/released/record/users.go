@@ -9,14 +9,14 @@ import (
 // administrator is the default user of a step once authentication is enabled.
 const administrator = "root"
 
-// authenticated runs with authentication enabled. It includes the commands whose effect changes at
-// feature level 3, so that the recorded digests pin their effect at level 2.
+// authenticated runs with authentication enabled. It includes the commands whose effect depends on
+// the feature level, so that the recorded digests pin it for each release.
 var authenticated = []step{
 	{Request: "POST /v1/incr/orders/count", Key: "own-key", User: "anna"},
 	{Request: "POST /v1/incr/orders/count", Key: "own-key"},
 	{Request: "kvclient inbox process payments private", User: "anna", Input: `{"then":[{"get":{"key":"orders/count"}}]}`},
 	{Request: "PUT /v1/inbox/consumer/refunds", Input: `{"retention_ms":7200000,"redelivery_horizon_ms":3600000}`},
-	{Request: "PUT /v1/inbox/consumer/refunds", Input: `{"retention_ms":1800000}`},
+	{Request: "PUT /v1/inbox/consumer/refunds", Input: `{"retention_ms":5400000}`},
 	{Request: "kvclient settings set http_key_retention_ms=43200000"},
 }
 

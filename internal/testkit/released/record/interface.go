@@ -44,7 +44,7 @@ func (n *node) sessionResponses(ctx context.Context) (list []string, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	for _, s := range slices.Concat(session, reads, levelTwo) {
+	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads) {
 		a, err := n.do(ctx, s)
 		if err != nil {
 			return nil, err

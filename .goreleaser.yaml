@@ -2,14 +2,19 @@
 version: 2
 project_name: kvonce
 
+# Published packages take their version from the tag, so it must match that of the programs.
+before:
+  hooks:
+    - sh -c '{{ .IsSnapshot }} || go run ./cmd/kvclient version | grep -Fx "kvclient {{ .Version }}"'
+
 builds:
   - &program
     id: kvnode
     main: ./cmd/kvnode
     binary: kvnode
     env: [CGO_ENABLED=0]
-    flags: [-trimpath, -buildvcs=true]
-    ldflags: [-s -w] # the version comes from the embedded build information
+    flags: [-trimpath]
+    ldflags: [-s -w]
     mod_timestamp: "{{ .CommitTimestamp }}"
     goos: [linux, darwin]
     goarch: [amd64, arm64]
@@ -18,10 +23,10 @@ builds:
     main: ./cmd/kvclient
     binary: kvclient
 
-# The commit time precedes the hash so that package managers sort snapshots by age. The next patch
-# version makes them sort after the last release.
+# The commit time precedes the hash so that package managers sort snapshots by age. In deb and rpm,
+# "-dev" becomes "~dev", which sorts after the last release and before the next.
 snapshot:
-  version_template: "{{ incpatch .Version }}-snapshot.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
+  version_template: "0.4.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
 
 archives:
   - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml]

@@ -4,12 +4,12 @@
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY . .
-# The build reads the version from the .git directory.
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     CGO_ENABLED=0 go build -trimpath -o /out/ ./cmd/kvnode ./cmd/kvclient
 RUN install -d -m 0700 /state/kvonce
 
 FROM scratch
+LABEL org.opencontainers.image.version="0.4.0-dev"
 COPY --from=build /out/ /usr/bin/
 COPY --from=build --chown=65532:65532 /state/ /var/lib/
 USER 65532:65532

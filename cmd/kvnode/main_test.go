@@ -158,7 +158,7 @@ func TestVersion(t *testing.T) {
 	for _, arg := range []string{"version", "--version"} {
 		code, stdout, _ := runMain(nil, arg)
 		require.Zero(t, code)
-		require.Regexp(t, `^kvnode (devel|v\S+) go1\.\S+ \w+/\w+\n$`, stdout)
+		require.Regexp(t, `^kvnode \d+\.\d+\.\d+(-dev)? go1\.\S+ \w+/\w+\n$`, stdout)
 	}
 }
 

@@ -75,7 +75,8 @@ func TestDebianPackage(t *testing.T) {
 		dpkg(append([]string{"--install"}, files...)...)
 	}
 
-	install("1.0.0")
+	install("1.0.0-dev.1800000000.gfffffff")
+	require.Contains(t, read("var/lib/dpkg/status"), "Version: 1.0.0~dev.1800000000.gfffffff\n", "~ sorts before the release")
 	require.Contains(t, read("etc/passwd"), "kvonce:")
 	require.Contains(t, read("usr/share/doc/kvonce/copyright"), "Apache License")
 	require.DirExists(t, filepath.Join(root, "var/lib/kvonce"))
@@ -85,7 +86,7 @@ func TestDebianPackage(t *testing.T) {
 
 	config := filepath.Join(root, "etc/kvonce/kvnode.yaml")
 	require.NoError(t, os.WriteFile(config, []byte("id: n2\n"), 0o600))
-	install("1.1.0")
+	install("1.0.0")
 	require.Equal(t, "id: n2\n", read("etc/kvonce/kvnode.yaml"))
 	dpkg("--remove", "kvonce")
 	require.Equal(t, "id: n2\n", read("etc/kvonce/kvnode.yaml"))

@@ -129,16 +129,15 @@ func TestSnapshotVersionsSortByCommitTime(t *testing.T) {
 		}
 	}
 	readYAML(t, "../.goreleaser.yaml", &file)
-	functions := template.FuncMap{"incpatch": func(string) string { return "0.2.1" }}
-	parsed, err := template.New("").Funcs(functions).Option("missingkey=error").Parse(file.Snapshot.Template)
+	parsed, err := template.New("").Option("missingkey=error").Parse(file.Snapshot.Template)
 	require.NoError(t, err)
 	version := func(seconds int, hash string) string {
 		var out strings.Builder
-		require.NoError(t, parsed.Execute(&out, map[string]any{"Version": "0.2.0", "CommitTimestamp": seconds, "ShortCommit": hash}))
+		require.NoError(t, parsed.Execute(&out, map[string]any{"CommitTimestamp": seconds, "ShortCommit": hash}))
 		return out.String()
 	}
 	// Numbers of equal length sort as text the same way as in dpkg and rpm.
 	older, newer := version(1_800_000_000, "fffffff"), version(1_800_000_001, "aaaaaaa")
 	require.Less(t, older, newer)
-	require.Regexp(t, `^0\.2\.1-`, older, "a snapshot is a prerelease of the next version")
+	require.Regexp(t, `^\d+\.\d+\.\d+-dev\.`, older, "a snapshot is a prerelease of the next version")
 }

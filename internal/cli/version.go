@@ -1,13 +1,8 @@
 package cli
 
-import "runtime/debug"
+// version is the product's version. The packages and SDKs repeat it in their own files, and
+// TestVersionIsTheSameEverywhere lists those.
+const version = "0.4.0-dev"
 
-// Version returns the version that go build recorded: the tag, a pseudo-version for an untagged
-// commit, or "devel" for a build without version control information.
-func Version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Version == "" || info.Main.Version == "(devel)" {
-		return "devel"
-	}
-	return info.Main.Version
-}
+// Version returns the version of kvnode and kvclient, which does not depend on how they were built.
+func Version() string { return version }

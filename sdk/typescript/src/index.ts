@@ -24,4 +24,5 @@ export type * from "./options.js";
 export type { Fetch } from "./request.js";
 export type { Stored } from "./result.js";
 export type { Compare, Integer, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
+export { VERSION } from "./version.js";
 export type { RangeOptions, WatchOptions } from "./watchoptions.js";

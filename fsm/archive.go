@@ -32,7 +32,7 @@ func (s *State) ArchivableBytes() uint64 {
 		return 0
 	}
 	_, bytes := s.inbox.Unarchived()
-	return bytes - min(bytes, s.inbox.FinishedBytesAt(s.time)) // an underflow would stall every node
+	return bytes - s.inbox.FinishedBytesAt(s.time)
 }
 
 // Archivable returns the finished messages that can move to the archive, oldest first.

@@ -1,5 +1,7 @@
 package inbox
 
+import "github.com/kvonce/kvonce/internal/inboxlimits"
+
 // Decision is the response to a call and its pending change, which [Inbox.Commit] applies.
 type Decision struct {
 	Answer Answer
@@ -267,7 +269,7 @@ func (x *call) checkExternal(r, next *Record, lease uint64) (Decision, bool) {
 
 // checkWindow rejects an idempotency window that is too short for any attempt.
 func (x *call) checkWindow(lease uint64) *Problem {
-	for _, minimum := range []uint64{2 * x.lim.MaxSkew, lease + x.lim.MaxSkew} {
+	for _, minimum := range inboxlimits.WindowMinimums(lease, x.lim.MaxSkew) {
 		if x.Span > 0 && x.Span < minimum {
 			return &Problem{SpanTooShort, minimum, "span_ms"}
 		}

@@ -28,10 +28,15 @@ type Inbox struct {
 	usages         cow.Index[consumerUsage]
 	scopes         [numScopes]Usage
 	finishedBytes  uint64
-	latest         struct{ since, bytes uint64 } // the last millisecond in which records were finished
-	retried        int                           // the number of dead letters with Retried set
-	cachedConsumer *Consumer                     // most recently used consumer, or nil
+	latest         finishedTotal
+	retried        int       // the number of dead letters with Retried set
+	cachedConsumer *Consumer // most recently used consumer, or nil
 }
+
+// finishedTotal is the size of the in-memory records that were finished in the last millisecond in
+// which any was. While that is the current cluster time, none of them can have expired or been
+// archived, so all replicas agree on the size. They must, because it can advance cluster time.
+type finishedTotal struct{ since, bytes uint64 }
 
 // older orders records by consumer, state and age. It is the order of the byState index. That index
 // omits records with a result, the common case, because the KindResult expiry queue already holds
@@ -171,7 +176,11 @@ func (b *Inbox) untrackRecord(r *Record) {
 	b.unindexRecord(r)
 }
 
+// unindexRecord removes r from everything that covers only the records in memory.
 func (b *Inbox) unindexRecord(r *Record) {
+	if r.State.finished() && r.Since == b.latest.since {
+		b.latest.bytes -= r.size()
+	}
 	if !r.hasResult() {
 		b.byState.Remove(r)
 	}

@@ -31,6 +31,11 @@ func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran
 	if d.Problem != nil {
 		return d, false
 	}
+	if r := d.Change.record; r != nil {
+		if old, ok := b.records.Get(&r.Key); ok && old.State.finished() {
+			panic("a call replaced a finished record, which the archive requires to be immutable")
+		}
+	}
 	b.Commit(&d.Change)
 	return d, d.Run && d.Answer.Status == Processed
 }
@@ -66,7 +71,7 @@ func reload(t require.TestingT, b *Inbox) *Inbox {
 // checkInvariants recomputes all derived indexes and totals from the records and compares them with
 // the inbox's.
 func checkInvariants(t require.TestingT, b *Inbox) {
-	var sum, size uint64
+	var sum, size, latest uint64
 	var waits []expiryItem
 	var byState []*Record
 	used := map[ConsumerKey]bool{}
@@ -78,6 +83,9 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		require.True(t, r.valid(), "%+v", r)
 		byState = append(byState, r)
 		size, used[r.ConsumerKey] = size+r.size(), true
+		if r.State.finished() && r.Since >= b.latest.since {
+			latest += r.size()
+		}
 		if w := r.expiry(); w.kind != 0 {
 			waits = append(waits, w)
 		}
@@ -106,6 +114,7 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 	})
 	require.Equal(t, retried, b.retried, "retried dead letters")
 	require.Equal(t, size, b.bytes, "bytes")
+	require.Equal(t, latest, b.latest.bytes, "bytes finished in the latest millisecond")
 	checkLists(t, b, byState)
 	checkExpiryQueues(t, b, waits)
 	checkConsumerCounts(t, b)

@@ -25,10 +25,11 @@ type Limits struct {
 	Lease, MaxLease uint64
 	// MaxSkew is the maximum assumed difference between the wall clocks of two leaders.
 	MaxSkew uint64
-	// TrackFailures enables Failures and LastError in records, and Failures, MaybeSent and
-	// SameSequence in responses. Replicas below feature level 3 cannot decode them. It also rejects
-	// a takeover with an invalid idempotency window, which would otherwise make the message
-	// uncertain.
+	// TrackFailures selects the rules of feature level 3, which do more than its name suggests:
+	//   - Records get Failures and LastError, and responses get Failures, MaybeSent and
+	//     SameSequence. Replicas below that level cannot decode them.
+	//   - A takeover with an invalid idempotency window is rejected. Below that level it makes the
+	//     message uncertain.
 	TrackFailures bool
 }
 

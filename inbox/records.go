@@ -6,22 +6,23 @@ import (
 	"errors"
 
 	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/inboxlimits"
 )
 
 // Limits fixed by the log and snapshot formats. Settings may impose lower ones.
 const (
 	// MaxConsumerBytes is the maximum length of a consumer name.
-	MaxConsumerBytes = 1024
+	MaxConsumerBytes = inboxlimits.ConsumerBytes
 	// MaxMessageKeyBytes is the maximum length of a message key or entity name.
-	MaxMessageKeyBytes = 4096
+	MaxMessageKeyBytes = inboxlimits.MessageKeyBytes
 	// MaxFingerprintBytes is the maximum length of a fingerprint, enough for SHA-512.
-	MaxFingerprintBytes = 64
+	MaxFingerprintBytes = inboxlimits.FingerprintBytes
 	// MaxLabelBytes is the maximum length of a correlation ID, reason or redrive key.
-	MaxLabelBytes = 1024
+	MaxLabelBytes = inboxlimits.LabelBytes
 	// MaxBlobBytes is the maximum size of a result, stored response or payload.
 	MaxBlobBytes = 8 << 20
 	// MaxSpan is the maximum retention, lease or idempotency window in milliseconds (100 years).
-	MaxSpan = 100 * 365 * 24 * 3600 * 1000
+	MaxSpan = inboxlimits.DurationMs
 	// MaxTime is the maximum timestamp in milliseconds. Adding a duration to it cannot overflow.
 	MaxTime = 1 << 62
 	// Overhead is the number of bytes added to each record for quota accounting.

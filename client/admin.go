@@ -123,7 +123,7 @@ func (c *Client) changeMembers(ctx context.Context, op string, change func(conte
 		case ctx.Err() != nil || c.ctx.Err() != nil || code != codes.FailedPrecondition && code != codes.Unavailable:
 			return changeError(ctx, op, err, sent)
 		}
-		c.sleep(ctx, c.config.timing.reconnect.delay(n))
+		c.sleep(ctx, c.config.timing.reconnect.Delay(n))
 	}
 }
 

@@ -61,7 +61,7 @@ func (c *Client) nextReconnectDelay() time.Duration {
 	if n < immediateAttempts {
 		return 0
 	}
-	return c.config.timing.reconnect.delay(n - immediateAttempts)
+	return c.config.timing.reconnect.Delay(n - immediateAttempts)
 }
 
 // recordConnError records why a round of connection attempts failed.

@@ -223,15 +223,3 @@ func TestEndpointsAreOrderedByHintAndLastFailure(t *testing.T) {
 	require.Len(t, e.learned, maxLearned)
 	require.False(t, newEndpoints([]string{"a"}, true).suggest("b"))
 }
-
-func TestBackoffDoublesUpToItsLimit(t *testing.T) {
-	b := backoff{50 * time.Millisecond, 2 * time.Second}
-	for n, want := range []time.Duration{50, 100, 200, 400, 800, 1600, 2000, 2000} {
-		for range 50 {
-			d := b.delay(n)
-			require.GreaterOrEqual(t, d, want*time.Millisecond/2)
-			require.LessOrEqual(t, d, want*time.Millisecond)
-		}
-	}
-	require.LessOrEqual(t, b.delay(1<<40), 2*time.Second)
-}

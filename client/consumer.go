@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -25,7 +26,7 @@ type Consumer struct {
 	// maxAttempts is 0 for no limit. maxAttemptsSet distinguishes that choice from the default.
 	maxAttempts    uint64
 	maxAttemptsSet bool
-	backoff        backoff
+	backoff        backoff.Policy
 	// holdsMessages is set under Run, which retries in process instead of through the broker.
 	holdsMessages bool
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be

@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/backoff"
 )
 
 // DefaultMaxAttempts is the attempt limit of [Consumer.Run]. With the default backoff, a message
 // that always fails is dead-lettered after 7 to 14 minutes.
 const DefaultMaxAttempts = 20
 
-var defaultBackoff = backoff{time.Second, time.Minute}
+var defaultBackoff = backoff.New(time.Second, time.Minute)
 
 // ConsumerOption configures a [Consumer].
 type ConsumerOption func(*Consumer)
@@ -74,7 +76,7 @@ func WithBackoff(initial, limit time.Duration) ConsumerOption {
 			c.invalid = fmt.Errorf("invalid WithBackoff(%v, %v): need 0 < initial <= limit", initial, limit)
 			return
 		}
-		c.backoff = backoff{initial, limit}
+		c.backoff = backoff.New(initial, limit)
 	}
 }
 

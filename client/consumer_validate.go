@@ -5,20 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/kvonce/kvonce/internal/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Fixed limits of the protocol. The client checks them itself, because a node's INVALID_ARGUMENT
-// does not show whether the message, the consumer or the transaction is at fault.
-const (
-	maxConsumerBytes    = 1024
-	maxMessageKeyBytes  = 4096
-	maxFingerprintBytes = 64
-	maxLabelBytes       = 1024
-	maxDurationMs       = 100 * 365 * 24 * 3600 * 1000
-	maxPayloadSetting   = 1 << 20
-)
+// The client checks the inbox's fixed limits itself, because a node's INVALID_ARGUMENT does not
+// show whether the message, the consumer or the transaction is at fault.
 
 func invalidOption(op, message string) *Error {
 	return &Error{Op: op, Code: CodeInvalidOption, Outcome: NotApplied, Message: message}
@@ -29,10 +23,10 @@ func (c *Consumer) validate(op string) error {
 	switch {
 	case c.invalid != nil:
 		return invalidOption(op, c.invalid.Error())
-	case c.name == "" || len(c.name) > maxConsumerBytes:
+	case c.name == "" || len(c.name) > inboxlimits.ConsumerBytes:
 		return invalidOption(op, fmt.Sprintf("the consumer name has %d bytes; it must have 1 to %d",
-			len(c.name), maxConsumerBytes))
-	case max(c.lease, c.idempotencyWindow) > maxDurationMs:
+			len(c.name), inboxlimits.ConsumerBytes))
+	case max(c.lease, c.idempotencyWindow) > inboxlimits.DurationMs:
 		return invalidOption(op, "WithLease and WithExternal accept at most 100 years")
 	}
 	return nil
@@ -41,12 +35,12 @@ func (c *Consumer) validate(op string) error {
 // validateFingerprint returns a configuration error: the program chooses the format of
 // fingerprints, so if one is too long, all are.
 func (m *Message) validateFingerprint() error {
-	if len(m.Fingerprint) <= maxFingerprintBytes {
+	if len(m.Fingerprint) <= inboxlimits.FingerprintBytes {
 		return nil
 	}
 	return invalidOption("handle", fmt.Sprintf(
 		"message %q: Message.Fingerprint has %d bytes, but the limit is %d; use a shorter hash",
-		sanitizeText(m.Key), len(m.Fingerprint), maxFingerprintBytes))
+		sanitizeText(m.Key), len(m.Fingerprint), inboxlimits.FingerprintBytes))
 }
 
 // validate returns an error that matches ErrInvalid if no consumer could process the message.
@@ -54,9 +48,9 @@ func (m *Message) validate() error {
 	switch {
 	case m.Key == "":
 		return invalidField("handle", "the message has no key")
-	case len(m.Key) > maxMessageKeyBytes:
+	case len(m.Key) > inboxlimits.MessageKeyBytes:
 		return messageFieldTooLong("key", m.Key)
-	case len(m.Entity) > maxMessageKeyBytes:
+	case len(m.Entity) > inboxlimits.MessageKeyBytes:
 		return messageFieldTooLong("entity", m.Entity)
 	case m.Entity == "" && m.Sequence != 0:
 		return invalidField("handle", "the message has a sequence number but no entity")
@@ -66,8 +60,9 @@ func (m *Message) validate() error {
 
 func messageFieldTooLong(field, value string) error {
 	return &Error{Op: "handle", Code: wireCode(kvoncev1.Code_KEY_TOO_LONG), Outcome: NotApplied,
-		Limit: maxMessageKeyBytes, Cause: ErrInvalid,
-		Message: fmt.Sprintf("the message %s has %d bytes, but the limit is %d", field, len(value), maxMessageKeyBytes)}
+		Limit: inboxlimits.MessageKeyBytes, Cause: ErrInvalid,
+		Message: fmt.Sprintf("the message %s has %d bytes, but the limit is %d",
+			field, len(value), inboxlimits.MessageKeyBytes)}
 }
 
 // forRun validates the consumer and returns a copy with the retry policy of Run.
@@ -117,7 +112,8 @@ func (c *Consumer) checkSettings(settings []*kvoncev1.SettingInfo) error {
 		return invalidOption("run", c.leaseTooLong(limit))
 	}
 	lease, skew := cmp.Or(c.lease, values["inbox_lease_ms"]), values["max_clock_skew_ms"]
-	if minimum := skew + max(skew, lease); c.idempotencyWindow > 0 && c.idempotencyWindow < minimum {
+	minimum := slices.Max(inboxlimits.WindowMinimums(lease, skew))
+	if c.idempotencyWindow > 0 && c.idempotencyWindow < minimum {
 		return invalidOption("run", fmt.Sprintf("WithExternal(%v) is too short: the lease and max_clock_skew_ms require %v",
 			between(0, c.idempotencyWindow), between(0, minimum)))
 	}

@@ -180,7 +180,7 @@ func (e *engine) updateLifecycle() {
 func (e *engine) retryWithBackoff(c *call, s *stream, now time.Time) {
 	due := time.Time{}
 	if s == nil || !s.retired {
-		due = now.Add(e.config.timing.refused.delay(c.backoffs))
+		due = now.Add(e.config.timing.refused.Delay(c.backoffs))
 		c.backoffs++
 	}
 	if after := c.refusal.GetRetryAfterMs(); after > 0 {

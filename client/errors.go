@@ -160,6 +160,7 @@ type Error struct {
 	Message    string        // human-readable details; match on Code instead
 	RetryAfter time.Duration // the delay that the cluster requested, or 0
 	Limit      uint64        // the limit that was exceeded, if Code has one
+	User       string        // with ErrNotAllowed: the user who was denied, if the node reports it
 	Meta       Meta          // the log entry that decided the failure, if any
 	Cause      error         // the underlying error, such as the context's cause, or nil
 
@@ -244,6 +245,7 @@ func contextError(ctx context.Context) error {
 func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error {
 	return &Error{
 		Op: c.op, Code: wireCode(r.GetCode()), Outcome: o, Message: r.GetMessage(), Limit: r.GetLimit(),
-		RetryAfter: time.Duration(r.GetRetryAfterMs()) * time.Millisecond, Meta: metaOf(node, r), paused: r.GetPaused(),
+		RetryAfter: time.Duration(r.GetRetryAfterMs()) * time.Millisecond, Meta: metaOf(node, r),
+		User: r.GetUser(), paused: r.GetPaused(),
 	}
 }

@@ -163,11 +163,15 @@ func (g *Grant) Attempt() uint64 { return g.attempt }
 //
 // Below feature level 3, it is true for every attempt after the first if the consumer has an
 // idempotency window.
-func (g *Grant) MaybeSent() bool {
+func (g *Grant) MaybeSent() bool { return g.maybeSentExcept(0) }
+
+// maybeSentExcept is MaybeSent for a caller that knows how many of the earlier grants sent nothing.
+// That matters only below feature level 3, where the cluster does not report it.
+func (g *Grant) maybeSentExcept(unsentGrants uint64) bool {
 	if g.tracked {
 		return g.maybeSent
 	}
-	return g.consumer.idempotencyWindow > 0 && g.attempt > 1
+	return g.consumer.idempotencyWindow > 0 && g.attempt > unsentGrants+1
 }
 
 // IdempotencyKey returns the key to send with every downstream request, for example in an

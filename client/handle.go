@@ -99,12 +99,7 @@ func isGiveUp(reason error) bool {
 //
 // The results are as for [Consumer.Process]. An error from h is wrapped in an [*Error].
 func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, error) {
-	t := c.newTask(m)
-	d := t.attempt(ctx, h)
-	for d.rerun {
-		c.client.sleep(ctx, d.delay)
-		d = t.attempt(ctx, h)
-	}
+	d := c.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
 		c.client.config.log.Error("consumer is misconfigured; the message was not consumed",
 			"consumer", c.name, "key", m.Key, "err", d.err)
@@ -116,6 +111,19 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 		}
 	}
 	return d.receipt, d.err
+}
+
+// handle validates the consumer and attempts the message, again after each lost race for a key.
+func (t *task) handle(ctx context.Context, h Handler) disposition {
+	if err := t.consumer.validate("handle"); err != nil {
+		return t.dispose(Receipt{}, err)
+	}
+	d := t.attempt(ctx, h)
+	for d.rerun {
+		t.consumer.client.sleep(ctx, d.delay)
+		d = t.attempt(ctx, h)
+	}
+	return d
 }
 
 func (d *disposition) reportTo(queue Delivery) error {

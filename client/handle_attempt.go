@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -28,9 +27,9 @@ type task struct {
 
 func (c *Consumer) newTask(m Message) *task { return &task{consumer: c, message: m} }
 
-// attempt runs h at most once and records the result.
+// attempt runs h at most once and records the result. The consumer must be valid.
 func (t *task) attempt(ctx context.Context, h Handler) disposition {
-	if err := cmp.Or(t.consumer.validate("handle"), t.message.validateFingerprint()); err != nil {
+	if err := t.message.validateFingerprint(); err != nil {
 		return t.dispose(Receipt{}, err)
 	}
 	if err := t.message.validate(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -16,7 +17,7 @@ const (
 )
 
 // pollBackoff is the backoff that Run uses while it waits for the cluster or another worker.
-var pollBackoff = backoff{50 * time.Millisecond, 5 * time.Second}
+var pollBackoff = backoff.New(50*time.Millisecond, 5*time.Second)
 
 // nextAction is what must happen to a message after an attempt.
 type nextAction uint8
@@ -91,7 +92,7 @@ func (t *task) dispose(r Receipt, err error) disposition {
 func (t *task) waitDelay(err error) time.Duration {
 	if t.consumer.holdsMessages {
 		t.waits++
-		return pollBackoff.delay(t.waits - 1)
+		return pollBackoff.Delay(t.waits - 1)
 	}
 	if e, ok := errors.AsType[*Error](err); ok {
 		return max(e.RetryAfter, retryAfter)

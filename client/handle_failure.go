@@ -10,11 +10,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // raceBackoff spreads out the reruns of handlers that compete for a key.
-var raceBackoff = backoff{2 * time.Millisecond, 500 * time.Millisecond}
+var raceBackoff = backoff.New(2*time.Millisecond, 500*time.Millisecond)
 
 // attemptFailure describes a handler run that did not complete its message.
 type attemptFailure struct {
@@ -171,14 +172,10 @@ func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disp
 
 // rejection returns the reason to reject the message permanently, or nil to retry it.
 func (t *task) rejection(g *Grant, f *attemptFailure) error {
-	maybeSent := g.maybeSent
-	if !g.tracked {
-		maybeSent = t.consumer.idempotencyWindow > 0 && g.attempt > t.unsentGrants+1
-	}
 	switch limit := t.consumer.maxAttempts; {
 	case isGiveUp(f.err):
 		return f.err
-	case f.counts() && limit > 0 && t.failures >= limit && !maybeSent:
+	case f.counts() && limit > 0 && t.failures >= limit && !g.maybeSentExcept(t.unsentGrants):
 		return fmt.Errorf("%w (limit %d): %w", ErrAttemptsExhausted, limit, f.err)
 	}
 	return nil
@@ -204,10 +201,10 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 	d := disposition{action: f.action, err: err, rerun: f.lostRace}
 	switch {
 	case f.lostRace:
-		d.delay = raceBackoff.delay(t.races)
+		d.delay = raceBackoff.Delay(t.races)
 		t.races++
 	case f.counts():
-		d.delay = t.consumer.backoff.delay(int(t.failures) - 1)
+		d.delay = t.consumer.backoff.Delay(int(t.failures) - 1)
 	default:
 		d.delay = t.waitDelay(err)
 	}

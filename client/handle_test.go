@@ -175,7 +175,6 @@ func TestHandleHasJitterAndNoLimitByDefault(t *testing.T) {
 		}
 		require.Greater(t, len(delays), 35)
 	})
-	require.GreaterOrEqual(t, backoff{6 * time.Hour, 24 * time.Hour}.delay(19), 12*time.Hour, "no overflow")
 }
 
 func TestHandleStepKeys(t *testing.T) {

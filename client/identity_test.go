@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -375,7 +376,7 @@ func TestOrderedClientKeepsWriteOrderUnderFaults(t *testing.T) {
 		return serve
 	}))
 	timing := defaultTiming()
-	timing.reconnect = backoff{time.Millisecond, 5 * time.Millisecond}
+	timing.reconnect = backoff.New(time.Millisecond, 5*time.Millisecond)
 	c := f.open(WithOrdered(), withTiming(timing))
 	require.NoError(t, c.put(testCtx(t), "warm"))
 	want := ""

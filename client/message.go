@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -50,10 +51,10 @@ func (m *Message) delivery() *kvoncev1.Delivery {
 	return &kvoncev1.Delivery{Fingerprint: m.fingerprint(), Entity: []byte(m.Entity), Sequence: m.Sequence, CorrelationId: sanitizeText(m.CorrelationID)}
 }
 
-// sanitizeText truncates text to maxLabelBytes and removes invalid UTF-8, so that protobuf and the
+// sanitizeText truncates text to fit a label and removes invalid UTF-8, so that protobuf and the
 // cluster accept it.
 func sanitizeText(text string) string {
-	return strings.ToValidUTF8(text[:min(len(text), maxLabelBytes)], "")
+	return strings.ToValidUTF8(text[:min(len(text), inboxlimits.LabelBytes)], "")
 }
 
 // payload returns the prefix of the body that is stored in a dead letter.
@@ -216,7 +217,7 @@ func (r *inboxResponse) receipt() Receipt {
 // their setting, but truncate what they receive.
 func (r *inboxResponse) payloadLimit() int {
 	if limit := r.result().PayloadLimit; limit != nil {
-		return int(min(*limit, maxPayloadSetting))
+		return int(min(*limit, inboxlimits.PayloadBytes))
 	}
-	return maxPayloadSetting
+	return inboxlimits.PayloadBytes
 }

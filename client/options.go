@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
+	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
@@ -70,8 +71,8 @@ type timing struct {
 	drain      time.Duration // wait for the last responses on a retired stream
 	leaderless time.Duration // how long to stay on a node that has no leader
 	check      time.Duration // interval between checks for an unresponsive node
-	reconnect  backoff
-	refused    backoff
+	reconnect  backoff.Policy
+	refused    backoff.Policy
 	maxRetry   time.Duration // cap on retry_after, in case capacity is freed sooner
 }
 
@@ -79,8 +80,8 @@ func defaultTiming() timing {
 	return timing{
 		welcome: 2 * time.Second, stagger: staggerDelay, silence: 2 * time.Second,
 		response: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
-		reconnect: backoff{30 * time.Millisecond, 500 * time.Millisecond},
-		refused:   backoff{10 * time.Millisecond, 250 * time.Millisecond},
+		reconnect: backoff.New(30*time.Millisecond, 500*time.Millisecond),
+		refused:   backoff.New(10*time.Millisecond, 250*time.Millisecond),
 		maxRetry:  10 * time.Second,
 	}
 }

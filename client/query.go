@@ -71,7 +71,7 @@ func firstSuccess[R any](ctx context.Context, c *Client, op string, final []code
 		if fatalRounds == maxFatalRounds {
 			break
 		}
-		c.sleep(ctx, c.config.timing.reconnect.delay(n))
+		c.sleep(ctx, c.config.timing.reconnect.Delay(n))
 	}
 	if c.ctx.Err() != nil {
 		last = ErrClosed

@@ -116,7 +116,7 @@ func (e *engine) updateIdentity(s *stream, f attempt, r *kvoncev1.Response) {
 func (e *engine) handleTouchResponse(r *kvoncev1.Response, now time.Time) {
 	e.touching = false
 	if r.GetCode() != kvoncev1.Code_OK {
-		e.nextTouch = now.Add(e.config.timing.refused.delay(20))
+		e.nextTouch = now.Add(e.config.timing.refused.Delay(20))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
@@ -16,14 +17,15 @@ import (
 // fakeRegistry is a minimal model of the cluster: the client registry's rules on top of a map of
 // keys. It is as strict as the real registry.
 type fakeRegistry struct {
-	mu            sync.Mutex
-	incarnation   []byte
-	replaced      []byte // incarnation of the cluster that this one replaced
-	last          *kvoncev1.Succession
-	window        uint64
-	responseQuota int
-	ttlMs         uint64
-	maxClients    int
+	mu              sync.Mutex
+	incarnation     []byte
+	replaced        []byte // incarnation of the cluster that this one replaced
+	last            *kvoncev1.Succession
+	window          uint64
+	responseQuota   int
+	responsePadding int // bytes added to each stored response
+	ttlMs           uint64
+	maxClients      int
 
 	index, revision, lastID uint64
 	keys                    map[string][]byte
@@ -163,6 +165,7 @@ func (g *fakeRegistry) request(id uint64, verifier string, seq uint64, p *kvonce
 	}
 	g.ran[fakeRequest{id, seq}]++
 	out := g.run(cmd)
+	out.Message += strings.Repeat(" ", g.responsePadding)
 	c.responses[seq] = &storedResponse{fingerprint, out, false}
 	return proto.CloneOf(out)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -388,7 +389,7 @@ func TestIncrementsApplyOnceUnderFaults(t *testing.T) {
 		return serve
 	})
 	timing := defaultTiming()
-	timing.reconnect = backoff{time.Millisecond, 5 * time.Millisecond}
+	timing.reconnect = backoff.New(time.Millisecond, 5*time.Millisecond)
 	c := f.open(withTiming(timing))
 	const callers, each = 8, 40
 	var group sync.WaitGroup

@@ -40,7 +40,7 @@ func (c *Consumer) Run(ctx context.Context, source Source, h Handler, options ..
 		return err
 	}
 	if source == nil || h == nil {
-		return invalidRunArgument("the source and the handler must not be nil")
+		return invalidOption("run", "the source and the handler must not be nil")
 	}
 	consumer, err := c.forRun(ctx)
 	if err != nil {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/backoff"
 )
 
 // brokerCallTimeout bounds one Ack, Release or DeadLetter call.
 const brokerCallTimeout = 30 * time.Second
 
-var deadLetterBackoff = backoff{time.Second, 30 * time.Second}
+var deadLetterBackoff = backoff.New(time.Second, 30*time.Second)
 
 // admit adds a received message to the pending set, and starts processing it if no earlier message
 // must finish first.
@@ -122,7 +124,7 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 			return true
 		}
 		r.log.warn("failed to publish a dead letter; keeping the message", "key", sanitizeText(p.Message.Key), "err", err)
-		if !r.sleep(p, deadLetterBackoff.delay(failures)) {
+		if !r.sleep(p, deadLetterBackoff.Delay(failures)) {
 			break
 		}
 	}

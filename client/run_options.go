@@ -26,7 +26,8 @@ func WithMaxPending(n int) RunOption { return func(c *runConfig) { c.maxPending 
 
 // WithMaxPendingBytes is like [WithMaxPending] for the total size of the messages. The default is
 // 64 MiB. Sizes are unknown until messages arrive, so the total can exceed the limit by one batch
-// of at most [WithConcurrency] messages.
+// of at most [WithConcurrency] messages. The broker adapters keep a second copy of each body for
+// the dead-letter target, so the messages use about twice this much memory.
 func WithMaxPendingBytes(n int) RunOption { return func(c *runConfig) { c.maxPendingBytes = n } }
 
 // WithDrainTimeout sets how long running handlers may continue after [Consumer.Run] is cancelled,
@@ -40,18 +41,14 @@ func newRunConfig(options []RunOption) (runConfig, error) {
 	}
 	switch {
 	case c.concurrency < 1:
-		return c, invalidRunArgument("WithConcurrency(%d) must be at least 1", c.concurrency)
+		return c, invalidOption("run", fmt.Sprintf("WithConcurrency(%d) must be at least 1", c.concurrency))
 	case c.maxPending < 1:
-		return c, invalidRunArgument("WithMaxPending(%d) must be at least 1", c.maxPending)
+		return c, invalidOption("run", fmt.Sprintf("WithMaxPending(%d) must be at least 1", c.maxPending))
 	case c.maxPendingBytes < 1:
-		return c, invalidRunArgument("WithMaxPendingBytes(%d) must be at least 1", c.maxPendingBytes)
+		return c, invalidOption("run", fmt.Sprintf("WithMaxPendingBytes(%d) must be at least 1", c.maxPendingBytes))
 	case c.drainTimeout < 0:
-		return c, invalidRunArgument("WithDrainTimeout(%v) must not be negative", c.drainTimeout)
+		return c, invalidOption("run", fmt.Sprintf("WithDrainTimeout(%v) must not be negative", c.drainTimeout))
 	}
 	c.concurrency = min(c.concurrency, c.maxPending, MaxWaiting)
 	return c, nil
-}
-
-func invalidRunArgument(format string, args ...any) error {
-	return &Error{Op: "run", Code: CodeInvalidOption, Outcome: NotApplied, Message: fmt.Sprintf(format, args...)}
 }

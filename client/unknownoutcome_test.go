@@ -249,22 +249,36 @@ func TestMaxUnresolvedBlocksNewWrites(t *testing.T) {
 	})
 }
 
-// Responses stored beyond the first outstanding sequence number use up the cluster's response
-// quota. Once the client acknowledges them, they are discarded and later writes succeed.
+// While the first request is unresolved, the cluster stores all later responses. The client
+// acknowledges them when they reach ackThresholdBytes, so that they never fill a larger quota.
 func TestAcknowledgedResponsesFreeTheQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.registry.responseQuota = 2000
+		f.registry.responseQuota, f.registry.responsePadding = 2*ackThresholdBytes, ackThresholdBytes/4
 		f.setScript(ignoreFirst)
 		c := f.open()
 		u := requireUnknown(t, put(c, "a"))
-		for range 10 { // more than the quota, which fits 8 unacknowledged responses
-			if err := c.put(within(t, 100*time.Millisecond), "b"); err != nil {
-				require.ErrorIs(t, err, ErrAnswersFull)
-				require.Equal(t, NotApplied, OutcomeOf(err))
-			}
+		for range 24 { // the quota fits 8 unacknowledged responses
+			require.NoError(t, c.put(within(t, 100*time.Millisecond), "b"))
 		}
 		_, err := u.Cancel(testCtx(t))
+		require.ErrorIs(t, err, ErrCancelled)
+	})
+}
+
+// Responses fill a quota below ackThresholdBytes, until the request before them is resolved.
+func TestResolvingTheFirstRequestFreesTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		f.registry.responseQuota, f.registry.responsePadding = 2000, 2000
+		f.setScript(ignoreFirst)
+		c := f.open()
+		u := requireUnknown(t, put(c, "a"))
+		require.NoError(t, c.put(testCtx(t), "b"))
+		err := c.put(within(t, 100*time.Millisecond), "b")
+		require.ErrorIs(t, err, ErrAnswersFull)
+		require.Equal(t, NotApplied, OutcomeOf(err))
+		_, err = u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
 		require.NoError(t, c.put(testCtx(t), "b"))
 	})

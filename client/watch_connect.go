@@ -34,7 +34,7 @@ func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 	connErr := errors.New("no node has responded")
 	for fatalRounds, historyRounds := 0, 0; ; {
 		if w.failures++; w.failures > immediateAttempts {
-			w.c.sleep(ctx, w.c.config.timing.reconnect.delay(w.failures-immediateAttempts-1))
+			w.c.sleep(ctx, w.c.config.timing.reconnect.Delay(w.failures-immediateAttempts-1))
 		}
 		if w.interrupted(ctx) {
 			return nil, w.interruption(ctx, connErr)

@@ -8,12 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kvonce/kvonce/internal/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
-
-// maxMessageKeyBytes is the inbox's limit for a message key.
-const maxMessageKeyBytes = 4096
 
 // serveWithKeyFunc deduplicates a request by the key that KeyFunc returns.
 func (h *handler) serveWithKeyFunc(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +45,7 @@ func customMessageKey(principal, key string) string {
 	if principal != "" || strings.HasSuffix(key, ",") {
 		key = "key " + joinWithLengths(principal, key)
 	}
-	if len(key) > maxMessageKeyBytes {
+	if len(key) > inboxlimits.MessageKeyBytes {
 		sum := sha256.Sum256([]byte(key))
 		key = "sha256 " + joinWithLengths(hex.EncodeToString(sum[:]))
 	}

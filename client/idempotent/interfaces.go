@@ -8,7 +8,7 @@ func (r *response) withInterfaces() http.ResponseWriter {
 	_, flushes := r.inner.(http.Flusher)
 	_, hijacks := r.inner.(http.Hijacker)
 	pusher, pushes := r.inner.(http.Pusher)
-	//lint:ignore SA1019 old handlers ask for it
+	//lint:ignore SA1019 older handlers still use http.CloseNotifier
 	notifier, notifies := r.inner.(http.CloseNotifier)
 	switch [...]bool{flushes, hijacks, pushes, notifies} {
 	case [...]bool{true, false, false, false}:

@@ -41,7 +41,7 @@ var handlers = map[string]http.HandlerFunc{
 		_, flushes := w.(http.Flusher)
 		_, hijacks := w.(http.Hijacker)
 		_, pushes := w.(http.Pusher)
-		//lint:ignore SA1019 old handlers ask for it
+		//lint:ignore SA1019 older handlers still use http.CloseNotifier
 		_, notifies := w.(http.CloseNotifier)
 		_, _ = io.WriteString(w, fmt.Sprint(flushes, hijacks, pushes, notifies))
 	},

@@ -126,9 +126,21 @@ func (a *app) showToken(token, user, file string, m client.Meta, err error) erro
 	return a.printResult("OK\n", fields{"id": id, "user": user}, m)
 }
 
-// deniedUser finds the user in a NOT_ALLOWED message. The protocol has no other way for callers
-// without the administer permission to learn their own name.
-var deniedUser = regexp.MustCompile(`(?s)^user (.+) needs `)
+// deniedMessage matches the NOT_ALLOWED message of nodes running 0.3.0 or older, which report the
+// user nowhere else.
+var deniedMessage = regexp.MustCompile(`(?s)^user (.+) needs `)
+
+// deniedUser returns the user whom a NOT_ALLOWED error names. This is how callers without the
+// administer permission learn their own name.
+func deniedUser(err error) string {
+	if denied, ok := errors.AsType[*client.Error](err); ok && denied.User != "" {
+		return denied.User
+	}
+	if m := deniedMessage.FindStringSubmatch(errorMessage(err)); m != nil {
+		return m[1]
+	}
+	return ""
+}
 
 // showAuthStatus derives the status from the response to a read of the access rules.
 func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
@@ -138,9 +150,7 @@ func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
 	case err == nil, errors.Is(err, client.ErrInvalid): // version 0.1.0 has no authentication
 		on, user = rules.GetEnabled(), a.caller.userIn(rules)
 	case errors.Is(err, client.ErrNotAllowed):
-		if m := deniedUser.FindStringSubmatch(errorMessage(err)); m != nil {
-			user = m[1]
-		}
+		user = deniedUser(err)
 	case !errors.Is(err, client.ErrUnauthenticated):
 		return err
 	case a.caller.hasToken() || a.caller.certificate != "":

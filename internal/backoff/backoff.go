@@ -1,20 +1,24 @@
-package client
+// Package backoff computes exponentially growing delays with jitter, so that callers do not all
+// retry at the same time.
+package backoff
 
 import (
 	"math/rand/v2"
 	"time"
 )
 
-// backoff computes exponentially growing delays with jitter, so that clients do not all retry at
-// the same time.
-type backoff struct{ base, limit time.Duration }
+// Policy is a sequence of retry delays.
+type Policy struct{ base, limit time.Duration }
 
-// delay returns the delay before attempt n, counted from 0. It is a random duration between d/2 and
-// d, where d is base doubled n times and capped at limit.
-func (b backoff) delay(n int) time.Duration {
-	d := b.limit
-	if n = max(n, 0); b.base <= b.limit>>n {
-		d = b.base << n
+// New returns the policy whose delays start at base and double up to limit.
+func New(base, limit time.Duration) Policy { return Policy{base, limit} }
+
+// Delay returns the delay before attempt n, counted from 0. It is a random duration between d/2 and
+// d, where d is the base doubled n times and capped at the limit.
+func (p Policy) Delay(n int) time.Duration {
+	d := p.limit
+	if n = max(n, 0); p.base <= p.limit>>n {
+		d = p.base << n
 	}
 	return d/2 + rand.N(d/2+1)
 }

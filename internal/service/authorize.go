@@ -24,7 +24,8 @@ import (
 // errUnauthenticated means that authentication is enabled and the credentials match no user.
 var errUnauthenticated = errors.New("authentication failed")
 
-// permissionError names a missing permission. kvclient parses its prefix, "user NAME needs".
+// permissionError names a missing permission. Version 0.3.0 of kvclient parses its prefix, "user
+// NAME needs".
 type permissionError struct {
 	user string
 	need access.Need

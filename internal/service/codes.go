@@ -178,8 +178,8 @@ func responseToError(err error) *kvoncev1.Response {
 		out.Code, out.Outcome, out.Limit = kvoncev1.Code_KEY_TOO_LONG, kvoncev1.Outcome_REFUSED, long.limit
 		return out
 	}
-	if _, ok := errors.AsType[*permissionError](err); ok {
-		out.Code, out.Outcome = kvoncev1.Code_NOT_ALLOWED, kvoncev1.Outcome_REFUSED
+	if denied, ok := errors.AsType[*permissionError](err); ok {
+		out.Code, out.Outcome, out.User = kvoncev1.Code_NOT_ALLOWED, kvoncev1.Outcome_REFUSED, denied.user
 		return out
 	}
 	if _, ok := errors.AsType[*levelError](err); ok {

@@ -133,3 +133,9 @@ func TestInboxFullNamesQuotaAndRemedy(t *testing.T) {
 func TestUnknownNameErrorNamesTheKindOfObject(t *testing.T) {
 	require.Equal(t, "no such role; see 'kvclient role list'", failureMessage(&fsm.Answer{Failure: fsm.NameUnknown, Detail: "role"}))
 }
+
+func TestDenialNamesTheUser(t *testing.T) {
+	out := responseToError(&permissionError{user: "anna"})
+	require.Equal(t, "anna", out.GetUser())
+	require.Regexp(t, "^user anna needs ", out.GetMessage(), "version 0.3.0 of kvclient parses this")
+}

@@ -140,9 +140,9 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 // Code is the reason for an outcome. Numbers are never reused.
 //
 // Codes 10-20 reject a request before it is proposed (REFUSED). Codes 30-31 report a failure after
-// the proposal (UNKNOWN). Codes 40-53 come from the client registry. Codes 70-84 report a failed
-// command and are stored as its response (NOT_APPLIED). Codes 90-97 come from the inbox, which
-// records nothing (NOT_APPLIED).
+// the proposal (UNKNOWN). Codes 40-53 come from the client registry. Codes 70-88 report a failed
+// command and are stored as its response (NOT_APPLIED). Code 89 ends a watch (REFUSED). Codes 90-97
+// come from the inbox, which records nothing (NOT_APPLIED).
 type Code int32
 
 const (
@@ -4358,6 +4358,9 @@ type Response struct {
 	// With INBOX_FULL: the consumer is paused, and no quota is exhausted. A pause has no code of its
 	// own, so that older clients also retry the message.
 	Paused bool `protobuf:"varint,13,opt,name=paused,proto3" json:"paused,omitempty"`
+	// With NOT_ALLOWED: the authenticated user who lacks the permission. Nodes running 0.3.0 or older
+	// name the user only in the message.
+	User string `protobuf:"bytes,14,opt,name=user,proto3" json:"user,omitempty"`
 	// Types that are valid to be assigned to Result:
 	//
 	//	*Response_Command
@@ -4487,6 +4490,13 @@ func (x *Response) GetPaused() bool {
 		return x.Paused
 	}
 	return false
+}
+
+func (x *Response) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
 }
 
 func (x *Response) GetResult() isResponse_Result {
@@ -9474,7 +9484,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\x12\x1b\n" +
-	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\"\xc9\x04\n" +
+	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\"\xdd\x04\n" +
 	"\bResponse\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12#\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12,\n" +
@@ -9489,7 +9499,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	" \x01(\x04R\rclusterTimeMs\x12+\n" +
 	"\x11expected_sequence\x18\v \x01(\x04R\x10expectedSequence\x12\x14\n" +
 	"\x05limit\x18\f \x01(\x04R\x05limit\x12\x16\n" +
-	"\x06paused\x18\r \x01(\bR\x06paused\x124\n" +
+	"\x06paused\x18\r \x01(\bR\x06paused\x12\x12\n" +
+	"\x04user\x18\x0e \x01(\tR\x04user\x124\n" +
 	"\acommand\x18\x14 \x01(\v2\x18.kvonce.v1.CommandResultH\x00R\acommand\x127\n" +
 	"\n" +
 	"registered\x18\x15 \x01(\v2\x15.kvonce.v1.RegisteredH\x00R\n" +

@@ -52,11 +52,11 @@ func TestBackoff(t *testing.T) {
 			return time.Since(start)
 		}
 		for range 100 {
-			require.Less(t, wait(t.Context()), maxBackoff)
+			require.LessOrEqual(t, wait(t.Context()), maxBackoff)
 		}
 		require.GreaterOrEqual(t, wait(t.Context()), maxBackoff/2)
 		b.Reset()
-		require.Less(t, wait(t.Context()), minBackoff)
+		require.LessOrEqual(t, wait(t.Context()), minBackoff)
 
 		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()

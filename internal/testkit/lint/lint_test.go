@@ -22,24 +22,26 @@ const module = "github.com/kvonce/kvonce/"
 // The test fails for an unlisted package, so every new package must be added here.
 var allowedImports = map[string][]string{
 	"registry":                            {"internal/canon", "internal/cow"},
-	"inbox":                               {"internal/canon", "internal/cow"},
-	"fsm":                                 {"registry", "inbox", "internal/access", "internal/canon", "internal/cow"},
+	"inbox":                               {"internal/canon", "internal/cow", "internal/inboxlimits"},
+	"fsm":                                 {"registry", "inbox", "internal/access", "internal/canon", "internal/cow", "internal/inboxlimits"},
 	"internal/access":                     {"internal/canon"},
 	"internal/audit":                      {"internal/writable"},
 	"internal/writable":                   {},
 	"internal/backup":                     {"fsm", "internal/durable", "inbox"},
 	"internal/canon":                      {},
 	"internal/canon/canontest":            {},
+	"internal/backoff":                    {},
+	"internal/inboxlimits":                {},
 	"internal/cow":                        {},
 	"transport":                           {"internal/access", "internal/multiplex", "internal/wire/protocodec", "transport/kvoncev1", "internal/logthrottle"},
 	"internal/watch":                      {"fsm"},
 	"internal/multiplex":                  {"internal/wire/protocodec", "transport/kvoncev1"},
 	"internal/wire/protocodec":            {},
 	"transport/kvoncev1":                  {},
-	"client":                              {"client/internal/journal", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
+	"client":                              {"client/internal/journal", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
 	"client/internal/journal":             {"internal/durable", "transport/kvoncev1"},
 	"client/clienttest":                   {"client"},
-	"client/idempotent":                   {"client", "internal/wire/accept", "internal/wire/idempotencykey", "internal/wire/kvjson", "internal/wire/problem"},
+	"client/idempotent":                   {"client", "internal/inboxlimits", "internal/wire/accept", "internal/wire/idempotencykey", "internal/wire/kvjson", "internal/wire/problem"},
 	"internal/raftguard":                  {"internal/durable"},
 	"internal/archive":                    {"inbox", "internal/canon", "internal/faultpoint"},
 	"internal/progress":                   {},
@@ -78,7 +80,7 @@ var allowedImports = map[string][]string{
 	"internal/testkit/released/api":       {"internal/testkit/released"},
 	"internal/testkit/released/record":    {"client", "fsm", "internal/testkit/freeport", "internal/testkit/released", "transport/kvoncev1"},
 	"internal/localcluster/clustertest":   {"internal/testkit/freeport", "internal/localcluster", "internal/testkit/testcache"},
-	"broker/internal/adapter":             {"client"},
+	"broker/internal/adapter":             {"client", "internal/backoff"},
 	"broker/internal/conformance":         {"broker/internal/adapter", "client", "internal/localcluster", "internal/localcluster/clustertest", "internal/testkit/lockedbuffer", "internal/testkit/slow", "jepsen/proxy", "transport/kvoncev1"},
 	"broker/kvkafka":                      {"broker/internal/adapter", "client"},
 	"broker/kvnats":                       {"broker/internal/adapter", "client"},
@@ -107,7 +109,7 @@ var allowedImports = map[string][]string{
 }
 
 // pure lists the packages that must be deterministic: their results depend only on their arguments.
-var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow"}
+var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow", "internal/inboxlimits"}
 
 // impure lists the packages that a pure package must not import directly.
 var impure = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "sync", "sync/atomic", "context", "log", "log/slog"}

@@ -1,0 +1,30 @@
+package lint
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
+)
+
+func TestFileMapsNameEverySourceFileOnce(t *testing.T) {
+	fileName := regexp.MustCompile("`(\\w+\\.go)`")
+	for _, dir := range []string{"client", "internal/replica"} {
+		var mapped, present []string
+		for _, m := range fileName.FindAllStringSubmatch(doctest.Read(t, dir+"/DESIGN.md"), -1) {
+			mapped = append(mapped, m[1])
+		}
+		entries, err := os.ReadDir(doctest.Path(t, dir))
+		require.NoError(t, err)
+		for _, e := range entries {
+			if strings.HasSuffix(e.Name(), ".go") && !strings.HasSuffix(e.Name(), "_test.go") {
+				present = append(present, e.Name())
+			}
+		}
+		require.ElementsMatch(t, present, mapped, "%s/DESIGN.md is out of date", dir)
+	}
+}

@@ -77,8 +77,8 @@ A node that exits is restarted, unless its exit code is 2 or 10. The delay doubl
 failures, up to 30s. Ctrl-C, SIGTERM or killing this process stops all nodes.
 
 --secure permanently switches a new or existing cluster to TLS, with certificates in certs/ in the
-data directory. In the directory that contains kvonce-data without --tls-ca, kvclient trusts that
-CA automatically, for these nodes only.
+data directory. If you run kvclient without --tls-ca in the directory that contains kvonce-data, it
+trusts that cluster's CA automatically, for these nodes only.
 
 Flags after -- apply to every node, as in -- --heartbeat-timeout 1s; see 'kvnode help'. Both kinds
 of flag have environment variables, such as KVNODE_BASE_PORT. Flags override the environment.

@@ -73,8 +73,11 @@ func (m *Main) warnOfSplit(s *datadir.Survivor) {
 		_, _ = fmt.Fprintln(m.Stderr, "warning: this node's cluster was already restored or recovered elsewhere; "+
 			"stop that cluster before you start this node")
 	}
+	if s.Alone {
+		return
+	}
 	old := cluster.FindOldNodes(context.Background(), s.OtherAddresses(), s.State.ClusterName(), s.Successor)
-	if len(old) > 0 && !s.Alone {
+	if len(old) > 0 {
 		_, _ = fmt.Fprintf(m.Stderr, "warning: other members appear to be running:\n  %s\n"+
 			"If they have a quorum, no recovery is needed. Otherwise stop them first.\n", strings.Join(old, "\n  "))
 	}

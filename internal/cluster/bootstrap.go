@@ -224,7 +224,7 @@ func (b *bootstrapper) join(p datadir.Peer, h *kvoncev1.PeerHello, decider bool)
 	m := membersOf(h.GetFolders())
 	if decider || m[b.own.ID] != b.own.Directory {
 		return nil, replica.Unrecoverable("node %s has an empty data directory, but %s has already started the cluster with its "+
-			"original one, so it must not vote again; remove the node and add it under a new id (kvclient member)", b.own.ID, p.ID)
+			"original one, so it must not vote again: %s", b.own.ID, p.ID, replica.Replace)
 	}
 	return m, nil
 }

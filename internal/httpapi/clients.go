@@ -18,15 +18,13 @@ func (a *api) listClients(w http.ResponseWriter, r *request) *problem.Details {
 	if r.invalid != nil {
 		return r.invalid
 	}
+	// The router has checked the permission, but possibly against outdated rules. ListClients checks
+	// it again once the state is loaded. If that fails, the router denies the caller's retry.
 	out, err := a.node.ListClients(r.Context(), query)
-	if err != nil { // the permission is already checked
+	if err != nil {
 		return reject(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())
 	}
-	clients := out.GetClients()
-	page := kvjson.Object{"clients": objects(clients, kvjson.Client)}
-	if out.GetMore() {
-		page["next"] = r.nextPageURL("after", strconv.FormatUint(clients[len(clients)-1].GetId(), 10))
-	}
-	writeJSON(w, page)
+	writePage(w, r, "clients", out.GetClients(), out.GetMore(), kvjson.Client,
+		func(c *kvoncev1.ClientInfo) string { return strconv.FormatUint(c.GetId(), 10) })
 	return nil
 }

@@ -15,7 +15,8 @@ const maxWaiting = 10
 
 // cluster reports the status of all members, and the messages that need an operator's attention.
 func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
-	stats, statuses := a.node.Stats(), a.node.Survey(r.Context())
+	stats, self := a.node.Stats(), a.node.Describe()
+	statuses := a.node.Survey(r.Context(), self)
 	leader := &kvoncev1.StatusResponse{}
 	var newest, replayed, duplicates uint64
 	for _, m := range statuses {
@@ -26,7 +27,6 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 			leader = m
 		}
 	}
-	self := a.node.Describe()
 	nodes := objects(statuses, func(m *kvoncev1.StatusResponse) kvjson.Object { return nodeJSON(m, newest, self.GetMembers()) })
 	writeJSON(w, kvjson.Object{
 		"cluster_name": self.GetClusterName(), "node": self.GetNodeId(), "loaded": stats.Loaded, "leader": leader.GetNodeId(),

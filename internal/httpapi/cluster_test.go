@@ -65,7 +65,7 @@ func TestClusterCountsEachDuplicateOnce(t *testing.T) {
 // oldMember is a node whose peer does not report duplicates.
 type oldMember struct{ stubNode }
 
-func (oldMember) Survey(context.Context) []*kvoncev1.StatusResponse {
+func (oldMember) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse {
 	return []*kvoncev1.StatusResponse{{Duplicates: 5, Replayed: 1}, {Replayed: 3}}
 }
 

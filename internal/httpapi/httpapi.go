@@ -27,9 +27,9 @@ type Node interface {
 	// ConsumerStats returns the per-consumer statistics that the caller may see.
 	ConsumerStats(context.Context) service.ConsumerStats
 	Describe() *kvoncev1.StatusResponse
-	// Survey returns the status that each member reports. For a member that does not respond, only
-	// the ID is set.
-	Survey(context.Context) []*kvoncev1.StatusResponse
+	// Survey returns the status that each member reports, given this node's own. For a member that
+	// does not respond, only the ID is set.
+	Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse
 	// Waiting returns up to limit messages that need an operator, if the caller may see them.
 	Waiting(ctx context.Context, limit int) []service.Waiting
 	// ListClients returns a page of the client registry. Its errors are gRPC statuses.

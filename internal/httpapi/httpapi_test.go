@@ -52,7 +52,7 @@ func (f stubNode) ListClients(context.Context, *kvoncev1.ListClientsRequest) (*k
 func (f stubNode) Waiting(context.Context, int) []service.Waiting {
 	return []service.Waiting{{Consumer: "payments", Message: "\xff", Reason: "conflict"}}
 }
-func (f stubNode) Survey(context.Context) []*kvoncev1.StatusResponse {
+func (f stubNode) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse {
 	return []*kvoncev1.StatusResponse{{NodeId: "n1", Role: "leader", Duplicates: 7,
 		Writes: &kvoncev1.Times{AtMost: []*kvoncev1.TimeBound{{Seconds: 0.5}}}}, {NodeId: "n2"}}
 }

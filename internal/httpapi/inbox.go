@@ -205,8 +205,8 @@ func (a *api) listMessages(w http.ResponseWriter, r *request) *problem.Details {
 	}
 	writePage(w, r, "messages", out.GetInbox().GetMessages(), out.GetMore(),
 		func(m *kvoncev1.MessageRecord) kvjson.Object { return kvjson.Message(m, now) },
-		func(m *kvoncev1.MessageRecord) cursor {
-			return cursor{strconv.FormatUint(m.GetSinceMs(), 10), string(m.GetMessageKey())}
+		func(m *kvoncev1.MessageRecord) string {
+			return cursor{strconv.FormatUint(m.GetSinceMs(), 10), string(m.GetMessageKey())}.String()
 		})
 	return nil
 }
@@ -228,8 +228,8 @@ func (a *api) listDeadLetters(w http.ResponseWriter, r *request) *problem.Detail
 	}
 	writePage(w, r, "dead_letters", out.GetInbox().GetDeadLetters(), out.GetMore(),
 		func(d *kvoncev1.DeadLetter) kvjson.Object { return kvjson.DeadLetter(d, now, payloads) },
-		func(d *kvoncev1.DeadLetter) cursor {
-			return cursor{hex.EncodeToString(d.GetFingerprint()), string(d.GetMessageKey())}
+		func(d *kvoncev1.DeadLetter) string {
+			return cursor{hex.EncodeToString(d.GetFingerprint()), string(d.GetMessageKey())}.String()
 		})
 	return nil
 }
@@ -242,7 +242,7 @@ func (a *api) listConsumers(w http.ResponseWriter, r *request) *problem.Details 
 		return p
 	}
 	writePage(w, r, "consumers", out.GetInbox().GetConsumers(), out.GetMore(), kvjson.Consumer,
-		func(c *kvoncev1.Consumer) cursor { return cursor{key: string(c.GetName())} })
+		func(c *kvoncev1.Consumer) string { return cursor{key: string(c.GetName())}.String() })
 	return nil
 }
 
@@ -272,10 +272,13 @@ func parseState(s string) (kvoncev1.MessageRecord_State, error) {
 }
 
 // writePage writes one page of a list, with the URL of the next page if there is one.
-func writePage[T any](w http.ResponseWriter, r *request, name string, list []T, more bool, toJSON func(T) kvjson.Object, cursorOf func(T) cursor) {
+func writePage[T any](
+	w http.ResponseWriter, r *request, name string, list []T, more bool,
+	toJSON func(T) kvjson.Object, cursorOf func(T) string,
+) {
 	page := kvjson.Object{name: objects(list, toJSON)}
 	if more && len(list) > 0 {
-		page["next"] = r.nextPageURL("after", cursorOf(list[len(list)-1]).String())
+		page["next"] = r.nextPageURL("after", cursorOf(list[len(list)-1]))
 	}
 	writeJSON(w, page)
 }

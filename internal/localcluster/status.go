@@ -161,7 +161,8 @@ func (c *Cluster) ready(all Survey) error {
 }
 
 // featureLevelPending reports whether the feature level is about to rise: all members respond, and
-// none of them is known to be limited to the current level.
+// none of them is known to be limited to the current level. Readiness does not cover this: a node
+// waits for the level only briefly at startup, and one that runs 0.2.0 does not wait at all.
 func (all Survey) featureLevelPending(leader *kvoncev1.StatusResponse) bool {
 	level := leader.GetFeatureLevel() // 0 if the leader does not report it
 	return level > 0 && !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {

@@ -14,11 +14,11 @@ import (
 // memberStatusTimeout bounds the wait for a member's status.
 const memberStatusTimeout = time.Second
 
-// Survey returns the status of every member. For an unresponsive member, only the ID is set.
-func (s *Service) Survey(ctx context.Context) []*kvoncev1.StatusResponse {
+// Survey returns the status of every member, given this node's own from [Service.Describe]. For an
+// unresponsive member, only the ID is set.
+func (s *Service) Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse {
 	ctx, cancel := context.WithTimeout(ctx, memberStatusTimeout)
 	defer cancel()
-	self := s.Describe()
 	all := make([]*kvoncev1.StatusResponse, len(self.GetMembers()))
 	var wg sync.WaitGroup
 	for i, m := range self.GetMembers() {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/access"
 )
 
@@ -21,11 +20,7 @@ func unknownToken(claim access.Claim, err error) bool {
 // catchUp waits briefly for the local state to include everything committed so far. If the leader
 // is unreachable, the caller continues with the state that this node has.
 func (q *requestHandler) catchUp(ctx context.Context) {
-	done := make(chan struct{})
-	q.replica.Read(func(*fsm.State, error) { close(done) })
-	select {
-	case <-done:
-	case <-ctx.Done():
-	case <-time.After(catchUpTimeout):
-	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	_, _ = q.replica.Newest(ctx)
 }

@@ -121,10 +121,10 @@ func TestParseTxnIgnoresByteOrderMarkAndWhitespace(t *testing.T) {
 
 func TestCanonicalNormalizesEquivalentJSON(t *testing.T) {
 	canonical := func(in string) string {
-		before := in
-		b, err := Canonical([]byte(in))
+		input := []byte(in)
+		b, err := Canonical(input)
 		require.NoError(t, err)
-		require.Equal(t, before, in)
+		require.Equal(t, in, string(input), "the input was modified")
 		return string(b)
 	}
 	want := `{"else":[{"increment":{"by":9007199254740993,"key":"é"}}],"then":[]}`

@@ -9,7 +9,7 @@ import { ago, count, duration, none, size } from "./format.js";
 import { letterReasons, letterStatus } from "./message.js";
 import { href } from "./route.js";
 import {
-  badge, banner, empty, hint, labelled, link, name, pageSize, pager, preview, searchForm, spaceHint, table,
+  badge, banner, empty, hint, labelled, link, messageLink, name, pageSize, pager, preview, searchForm, spaceHint, table,
 } from "./widgets.js";
 
 /** Each list is named after its field in Counts, which for messages is also their state. */
@@ -88,10 +88,6 @@ const tabs = (consumerName, counts, current) => h("nav", { class: "tabs", "aria-
     { href: href("consumer", { consumer: consumerName, list: id }), "aria-current": id === current && "page" },
     `${label} (${count(counts[id])})`)));
 
-/** @type {(consumerName: Bytes, item: object) => HTMLElement} */
-const messageLink = (consumerName, item) =>
-  link("message", { consumer: consumerName, key: bytesOf(item, "key") }, name(bytesOf(item, "key")));
-
 /** @type {(after: Bytes | undefined) => HTMLElement} */
 const nothing = (after) => empty(after ? "No more messages." : "No messages.");
 
@@ -100,7 +96,7 @@ async function messages(consumerName, state, after) {
   const page = /** @type {Page & {messages: Message[]}} */ (
     await get(pathTo("inbox/messages", consumerName), { state, after, limit: pageSize }));
   return [page.messages.length === 0 ? nothing(after) : table(page.messages, {
-    Message: (m) => messageLink(consumerName, m),
+    Message: (m) => messageLink(consumerName, bytesOf(m, "key")),
     Since: (m) => ago(m.age_ms),
     Attempts: (m) => count(m.attempts),
     Failures: (m) => count(m.failures),
@@ -114,7 +110,7 @@ async function letters(consumerName, after) {
   const page = /** @type {LetterPage} */ (
     await get(pathTo("inbox/dead-letters", consumerName), { after, limit: pageSize }));
   return [page.dead_letters.length === 0 ? nothing(after) : table(page.dead_letters, {
-    Message: (d) => messageLink(consumerName, d),
+    Message: (d) => messageLink(consumerName, bytesOf(d, "key")),
     Status: letterStatus,
     Reason: (d) => preview(letterReasons[d.reason]),
     Error: (d) => preview(d.text),

@@ -6,7 +6,9 @@ import { bytesOf, fromText, toLine, visible } from "./bytes.js";
 import { actionButton } from "./confirm.js";
 import { h } from "./dom.js";
 import { ago, count, duration, size } from "./format.js";
-import { badge, banner, block, empty, hint, labelled, link, name, pager, section, spaceHint } from "./widgets.js";
+import {
+  badge, banner, block, empty, hint, labelled, link, messageLink, name, pager, section, spaceHint,
+} from "./widgets.js";
 
 export const letterReasons = {
   key_conflict: "Another message already had this key",
@@ -99,7 +101,7 @@ function deadLetter(consumer, key, letter) {
       ["Status", letterStatus(letter)],
       ["Reason", letterReasons[letter.reason]],
       ["Error", letter.text && block(fromText(letter.text))],
-      ["Redriven as", redrivenAs && link("message", { consumer, key: redrivenAs }, name(redrivenAs))],
+      ["Redriven as", redrivenAs && messageLink(consumer, redrivenAs)],
       ["Deliveries", count(letter.count)],
       ["Last delivery", ago(letter.last_ms)],
       ["Fingerprint", letter.fingerprint && h("code", {}, letter.fingerprint)],

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { ago, compact, count, duration, latency, none, plural, size } from "./format.js";
 import { backups, healthReasons } from "./health.js";
 import { letterReasons } from "./message.js";
-import { badge, banner, hint, labelled, link, name, preview, section, table } from "./widgets.js";
+import { badge, banner, hint, labelled, link, messageLink, name, preview, section, table } from "./widgets.js";
 
 /** @type {View} */
 export const overview = {
@@ -67,7 +67,7 @@ function attention({ waiting, messages }) {
   // The element stays when it is empty, so that a refresh does not move the focus in later sections.
   return h("div", {}, waiting.length > 0 && section("Messages that need attention",
     table(waiting, {
-      Message: (m) => link("message", { consumer: bytesOf(m, "consumer"), key: bytesOf(m, "key") }, name(bytesOf(m, "key"))),
+      Message: (m) => messageLink(bytesOf(m, "consumer"), bytesOf(m, "key")),
       Consumer: (m) => link("consumer", { consumer: bytesOf(m, "consumer") }, name(bytesOf(m, "consumer"))),
       State: (m) => (m.reason ? badge("critical", "dead letter") : badge("warning", "uncertain")),
       Reason: (m) => preview(reasons.get(m.reason) ?? m.reason),

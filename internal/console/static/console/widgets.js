@@ -15,6 +15,9 @@ export const link = (view, query, ...content) => h("a", { href: href(view, query
 /** @type {(bytes: Bytes) => HTMLElement} */
 export const name = (bytes) => h("code", {}, toLine(bytes));
 
+/** @type {(consumer: Bytes, key: Bytes) => HTMLElement} */
+export const messageLink = (consumer, key) => link("message", { consumer, key }, name(key));
+
 /** @type {(bytes: Bytes) => Child} */
 export const block = (bytes) => (bytes ? h("pre", { tabindex: 0 }, toText(bytes)) : "(empty)");
 

@@ -16,6 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/watchdog"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -32,7 +33,7 @@ type app struct {
 	stdout *cli.Output
 	stderr io.Writer
 	// watchdog limits the time spent waiting for the cluster. It is nil until a command connects.
-	watchdog *watchdog
+	watchdog *watchdog.Watchdog
 
 	endpoints []string
 	tls       secure.Files
@@ -142,8 +143,8 @@ func (a *app) command(args []string) (*command, []string, error) {
 
 // withClient opens a client, runs f and closes the client, all within --timeout.
 func (a *app) withClient(ctx context.Context, f func(context.Context, *client.Client) error, more ...client.Option) error {
-	a.watchdog = newWatchdog(ctx, a.timeout)
-	defer a.watchdog.end()
+	a.watchdog = watchdog.New(ctx, a.timeout)
+	defer a.watchdog.End()
 	err := a.withNewClient(a.watchdog, f, more...)
 	var clientErr *client.Error
 	if len(more) == 0 && errors.As(err, &clientErr) && clientErr.Code == client.Code(kvoncev1.Code_INVALID.String()) {

@@ -271,18 +271,3 @@ func TestBinaryDataIsEncodedAsBase64(t *testing.T) {
 	require.Equal(t, "olá", quoted("olá"))
 	require.NotEqual(t, quoted("k\xff"), quoted(`"k\xff"`))
 }
-
-func TestDrillDetectsDuplicateLostAndUnknownWrites(t *testing.T) {
-	for _, c := range []struct {
-		r     drillResult
-		exact bool
-	}{
-		{drillResult{Initial: 5, Acknowledged: 10, Final: 15}, true},
-		{drillResult{Acknowledged: 10, Final: 11}, false}, // a duplicate
-		{drillResult{Acknowledged: 10, Final: 9}, false},  // a lost write
-		{drillResult{Acknowledged: 10, Final: 10, Unknown: 1}, false},
-	} {
-		c.r.evaluate()
-		require.Equal(t, c.exact, c.r.Exact, "%+v", c.r)
-	}
-}

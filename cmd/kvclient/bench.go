@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"slices"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/bench"
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
@@ -28,107 +30,123 @@ var benchCommands = []*command{
 	newBenchCommand("inbox", "Benchmark inbox messages that each write one key atomically.", "inbox"),
 }
 
-// benchOptions holds the flags of a bench command. Its requests field lists the request types to
-// send.
+// benchOptions holds the flags of a bench command.
 type benchOptions struct {
-	requests           []string
-	workers            int
-	ops, rate          uint64
-	duration, warmUp   time.Duration
-	keys               uint64
-	keySize, valueSize int
-	reads              int
-	under              string
-	keep, verbose      bool
-	read               readFlags
-	readOptions        []client.ReadOption
-	// idleTimeout is how long the cluster may be unresponsive.
-	idleTimeout time.Duration
+	bench.Options
+	verbose bool
+	read    readFlags
 }
 
 func newBenchCommand(name, summary string, requests ...string) *command {
 	return &command{
 		name: "bench " + name, summary: summary, examples: "kvclient bench " + name + " --workers 64 --duration 30s\n",
 		prepare: func(fs *pflag.FlagSet) runner {
-			o := benchOptions{requests: requests}
+			o := benchOptions{Options: bench.Options{Requests: requests}}
 			o.define(fs)
 			idleTimeout := idleTimeoutFlag(fs)
 			return func(ctx context.Context, a *app, _ []string) error {
-				o.idleTimeout = idleTimeout(a.timeout)
+				o.Timeout, o.IdleTimeout = a.timeout, idleTimeout(a.timeout)
 				if err := o.complete(fs); err != nil {
 					return err
 				}
-				return a.bench(ctx, o)
+				return a.bench(ctx, &o)
 			}
 		},
 	}
 }
 
-func (o *benchOptions) sends(request string) bool { return slices.Contains(o.requests, request) }
+func (a *app) bench(ctx context.Context, o *benchOptions) error {
+	b, err := bench.Open(ctx, a.opener("bench"), o.Options)
+	if inUse, ok := errors.AsType[*bench.PrefixInUseError](err); ok {
+		return usagef("--under: key %s already exists; choose an unused prefix, because bench deletes its keys",
+			quoted(inUse.Key))
+	} else if err != nil {
+		return err
+	}
+	a.hint("%s", o.plan())
+	err = b.Measure(ctx, benchReporter{a, o})
+	if closeErr := b.Close(err == nil); closeErr != nil {
+		return errors.Join(err, fmt.Errorf("cleanup failed (run 'kvclient delete --prefix %s'): %w", quoted(o.Under), closeErr))
+	}
+	return err
+}
+
+// plan describes the data that the benchmark writes and whether it is deleted afterwards.
+func (o *benchOptions) plan() string {
+	end := "will be deleted afterwards"
+	if o.Keep {
+		end = "will be kept"
+	}
+	text := fmt.Sprintf("writing keys under %s, which %s", quoted(o.Under), end)
+	if o.Sends("inbox") {
+		text += fmt.Sprintf("; messages of consumer %s expire after %v", quoted(bench.Consumer), bench.Retention)
+	}
+	return text
+}
 
 func (o *benchOptions) define(fs *pflag.FlagSet) {
-	fs.IntVar(&o.workers, "workers", 1, "number of concurrent requests, 1 to 10000")
-	fs.DurationVar(&o.duration, "duration", 10*time.Second, "how long to measure, unless --ops is given")
-	fs.Uint64Var(&o.ops, "ops", 0, "number of requests to measure; with --duration, stop at whichever comes first")
-	fs.DurationVar(&o.warmUp, "warm-up", time.Second, "how long to send requests before measuring")
-	fs.Uint64Var(&o.rate, "rate", 0, "requests per second, with latency measured from the scheduled time; 0 for no limit")
-	fs.Uint64Var(&o.keys, "keys", 10000, "number of distinct keys")
-	fs.IntVar(&o.keySize, "key-size", 32, "key `size` in bytes, including the --under prefix")
+	fs.IntVar(&o.Workers, "workers", 1, "number of concurrent requests, 1 to 10000")
+	fs.DurationVar(&o.Duration, "duration", 10*time.Second, "how long to measure, unless --ops is given")
+	fs.Uint64Var(&o.Ops, "ops", 0, "number of requests to measure; with --duration, stop at whichever comes first")
+	fs.DurationVar(&o.WarmUp, "warm-up", time.Second, "how long to send requests before measuring")
+	fs.Uint64Var(&o.Rate, "rate", 0, "requests per second, with latency measured from the scheduled time; 0 for no limit")
+	fs.Uint64Var(&o.Keys, "keys", 10000, "number of distinct keys")
+	fs.IntVar(&o.KeySize, "key-size", 32, "key `size` in bytes, including the --under prefix")
 	cli.Size(fs, "key-size")
-	if !o.sends("increment") {
-		fs.IntVar(&o.valueSize, "value-size", 100, "value `size`, such as 100 or 4KiB")
+	if !o.Sends("increment") {
+		fs.IntVar(&o.ValueSize, "value-size", 100, "value `size`, such as 100 or 4KiB")
 		cli.Size(fs, "value-size")
 	}
-	if o.sends("get") {
+	if o.Sends("get") {
 		o.read.define(fs)
 	}
-	if len(o.requests) > 1 {
-		fs.IntVar(&o.reads, "reads", 90, "percentage of requests that are reads")
+	if len(o.Requests) > 1 {
+		fs.IntVar(&o.Reads, "reads", 90, "percentage of requests that are reads")
 	}
-	fs.StringVar(&o.under, "under", "", "unused key `prefix` to write under; random by default")
-	fs.BoolVar(&o.keep, "keep", false, "do not delete the keys afterwards")
+	fs.StringVar(&o.Under, "under", "", "unused key `prefix` to write under; random by default")
+	fs.BoolVar(&o.Keep, "keep", false, "do not delete the keys afterwards")
 	fs.BoolVarP(&o.verbose, "verbose", "v", false, "show progress every second (always on in a terminal)")
 }
 
 // complete fills in defaults and validates the options before any request is sent.
 func (o *benchOptions) complete(fs *pflag.FlagSet) (err error) {
 	if fs.Changed("ops") && !fs.Changed("duration") {
-		o.duration = 0
+		o.Duration = 0
 	}
 	if !fs.Changed("under") {
-		o.under = "bench/" + rand.Text()[:8] + "/"
+		o.Under = "bench/" + rand.Text()[:8] + "/"
 	}
-	if o.sends("get") {
-		if o.readOptions, err = o.read.options(); err != nil {
+	if o.Sends("get") {
+		if o.ReadOptions, err = o.read.options(); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(checkLoad(o.workers, o.duration), o.checkRun(), o.checkData())
+	return cmp.Or(checkLoad(o.Workers, o.Duration), o.checkRun(), o.checkData())
 }
 
 func (o *benchOptions) checkRun() error {
 	switch {
-	case o.duration == 0 && o.ops == 0:
+	case o.Duration == 0 && o.Ops == 0:
 		return usagef("--duration or --ops must be greater than 0")
-	case o.warmUp < 0:
-		return usagef("--warm-up is %v, must not be negative", o.warmUp)
-	case o.reads < 0 || o.reads > 100:
-		return usagef("--reads is %d, must be 0 to 100", o.reads)
+	case o.WarmUp < 0:
+		return usagef("--warm-up is %v, must not be negative", o.WarmUp)
+	case o.Reads < 0 || o.Reads > 100:
+		return usagef("--reads is %d, must be 0 to 100", o.Reads)
 	}
 	return nil
 }
 
 func (o *benchOptions) checkData() error {
-	shortest := len(o.under) + len(number(max(o.keys, 1)-1))
+	shortest := len(o.Under) + len(number(max(o.Keys, 1)-1))
 	switch {
-	case o.under == "":
+	case o.Under == "":
 		return usagef("--under is empty; give an unused key prefix")
-	case o.keys == 0:
+	case o.Keys == 0:
 		return usagef("--keys is 0, must be at least 1")
-	case o.keySize < shortest || o.keySize > maxBenchKey:
-		return usagef("--key-size is %d, must be %d to %d for %d keys under %s", o.keySize, shortest, maxBenchKey, o.keys, quoted(o.under))
-	case o.valueSize < 0 || o.valueSize > client.MaxRequestBytes:
-		return usagef("--value-size is %d, must be 0 to %d", o.valueSize, client.MaxRequestBytes)
+	case o.KeySize < shortest || o.KeySize > maxBenchKey:
+		return usagef("--key-size is %d, must be %d to %d for %d keys under %s", o.KeySize, shortest, maxBenchKey, o.Keys, quoted(o.Under))
+	case o.ValueSize < 0 || o.ValueSize > client.MaxRequestBytes:
+		return usagef("--value-size is %d, must be 0 to %d", o.ValueSize, client.MaxRequestBytes)
 	}
 	return nil
 }

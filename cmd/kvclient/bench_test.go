@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/bench"
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
@@ -44,16 +45,18 @@ func TestBenchUsageErrorsSendNothing(t *testing.T) {
 
 // Scripts depend on the field names, so they must not change.
 func TestBenchResultInEachOutputFormat(t *testing.T) {
-	l := &load{took: 2 * time.Second, missed: 5}
+	var gets, puts bench.Tally
 	for n := range 1000 {
-		l.count(0, time.Duration(n+1)*time.Millisecond, nil)
+		gets.Succeeded.Add(time.Duration(n+1) * time.Millisecond)
 	}
-	l.count(1, time.Millisecond, nil)
-	l.count(1, 0, failure("put", "BUSY", client.NotApplied, ""))
-	l.count(1, 0, failure("put", client.CodeUnanswered, client.Unknown, ""))
-	l.count(1, 0, failure("put", client.CodeUnanswered, client.Unknown, ""))
-	b := &bench{benchOptions: benchOptions{requests: []string{"get", "put"}, under: "b/", rate: 10}}
-	plain, table, json := renderFormats(t, func(a *app) error { a.stderr = &strings.Builder{}; return b.show(a, l) })
+	puts.Succeeded.Add(time.Millisecond)
+	puts.Errors, puts.Unknown = map[client.Code]uint64{"BUSY": 1, client.CodeUnanswered: 2}, 2
+	measured := &bench.Result{Tallies: []bench.Tally{gets, puts}, Took: 2 * time.Second, Missed: 5}
+	o := &benchOptions{Options: bench.Options{Requests: []string{"get", "put"}, Under: "b/", Rate: 10}}
+	plain, table, json := renderFormats(t, func(a *app) error {
+		a.stderr = &strings.Builder{}
+		return benchReporter{a, o}.Result(measured)
+	})
 	require.Equal(t, table, plain)
 	require.Equal(t, `REQUEST     GET          PUT
 operations  1000         1

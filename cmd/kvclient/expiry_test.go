@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/drill"
 	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -40,7 +41,7 @@ func TestG10DrillWithExpiries(t *testing.T) {
 		require.NoError(t, cmd.Process.Signal(syscall.SIGCONT))
 	}
 	require.NoError(t, cmd.Wait(), errs.String())
-	var d drillResult
+	var d drill.Result
 	require.NoError(t, json.Unmarshal(out.Bytes(), &d), errs.String())
 	t.Logf("%+v", d)
 	require.True(t, d.Exact)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/watchdog"
 )
 
 // withEnv runs the program in this process. Unless env specifies otherwise, no node is reachable.
@@ -150,8 +151,8 @@ func (d slowReader) Write(p []byte) (int, error) { time.Sleep(time.Duration(d));
 // --timeout limits only the wait for the cluster, not the time spent blocked on writing output.
 func TestSlowOutputDoesNotCountTowardsTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := &app{stdout: &cli.Output{Writer: slowReader(7 * time.Second)}, watchdog: newWatchdog(t.Context(), 5*time.Second)}
-		defer a.watchdog.end()
+		a := &app{stdout: &cli.Output{Writer: slowReader(7 * time.Second)}, watchdog: watchdog.New(t.Context(), 5*time.Second)}
+		defer a.watchdog.End()
 		for range 4 {
 			time.Sleep(time.Second) // simulates waiting for the cluster
 			require.NoError(t, a.watchdog.Err())
@@ -164,18 +165,6 @@ func TestSlowOutputDoesNotCountTowardsTimeout(t *testing.T) {
 		synctest.Wait()
 		require.ErrorIs(t, context.Cause(a.watchdog), context.DeadlineExceeded)
 	})
-}
-
-// A drill stops when the cluster is unresponsive, and reports the outcomes so far.
-func TestDrillFailsAfterIdleTimeout(t *testing.T) {
-	c, err := client.Open(t.Context(), client.WithEndpoints(unreachableAddress))
-	require.NoError(t, err)
-	d := &drill{options: drillOptions{key: "n", workers: 3, duration: time.Hour, idleTimeout: 300 * time.Millisecond}, clients: []*client.Client{c}}
-	err = d.countWithTimeout(t.Context(), &app{stderr: io.Discard})
-	require.ErrorIs(t, err, client.ErrUnavailable)
-	require.ErrorContains(t, err, "no increment was acknowledged for 300ms")
-	require.Equal(t, client.NotApplied, client.OutcomeOf(err))
-	d.close(err)
 }
 
 // A value is printed byte for byte, except that a newline is added on a terminal so that the prompt

@@ -44,7 +44,7 @@ func (a *app) followHolder(ctx context.Context, name string) error {
 			if err != nil {
 				return err
 			}
-			a.watchdog.pause() // never resumed, because the timeout limits only the start
+			a.watchdog.Pause() // never resumed, because the timeout limits only the start
 			if err := a.printHolder(holder); err != nil || a.outputErr() != nil {
 				return err
 			}

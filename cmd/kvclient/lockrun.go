@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/watchdog"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -49,8 +50,8 @@ func (r *lockRun) acquire(ctx context.Context, c *client.Client) (*client.Lock, 
 		ctx, cancel = context.WithTimeout(ctx, r.wait)
 		defer cancel()
 	}
-	starting := newWatchdog(ctx, r.app.timeout)
-	defer starting.end()
+	starting := watchdog.New(ctx, r.app.timeout)
+	defer starting.End()
 	lock, err := c.TryLock(starting, r.name, options...)
 	switch {
 	case r.noWait:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/watchdog"
 )
 
 // job is one invocation of kvclient once. In the inbox, the job is a consumer and the run a
@@ -22,8 +23,8 @@ type job struct {
 
 // run does not use app.with, which applies --timeout to its whole callback and may call it twice.
 func (j *job) run(ctx context.Context) error {
-	starting := newWatchdog(ctx, j.app.timeout)
-	defer starting.end()
+	starting := watchdog.New(ctx, j.app.timeout)
+	defer starting.End()
 	c, err := j.app.open(starting, "kvclient once")
 	if err != nil {
 		return err

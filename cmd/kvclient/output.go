@@ -47,7 +47,7 @@ func wireKeyValue(kv client.KeyValue) *kvoncev1.KeyValue {
 // print writes to standard output. It pauses the watchdog, so time spent waiting for a slow reader
 // does not count towards --timeout.
 func (a *app) print(text string) {
-	defer a.watchdog.pause()()
+	defer a.watchdog.Pause()()
 	a.stdout.Printf("%s", text)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/drill"
 	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -231,7 +232,7 @@ func TestStatusDistinguishesDegradedFromUnavailable(t *testing.T) {
 
 // drillUnderKills runs a drill while repeatedly killing the leader, and returns the drill's result
 // and exit code.
-func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (drillResult, int) {
+func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (drill.Result, int) {
 	b := newBinary(t, c)
 	done := make(chan result, 1)
 	go func() { done <- b.run("", "drill", "--duration", seconds) }()
@@ -254,7 +255,7 @@ func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (dri
 	r := <-done
 	cancel()
 	require.NoError(t, <-killed)
-	var d drillResult
+	var d drill.Result
 	require.NoError(t, json.Unmarshal([]byte(r.stdout), &d), r.stderr)
 	return d, r.code
 }

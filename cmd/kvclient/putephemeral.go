@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/watchdog"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -18,8 +19,8 @@ func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl ti
 	if ttl = cmp.Or(ttl, defaultEphemeralTTL); ttl < time.Second {
 		return usagef("--ttl is %v, must be at least 1s with --ephemeral", ttl)
 	}
-	starting := newWatchdog(ctx, a.timeout)
-	defer starting.end()
+	starting := watchdog.New(ctx, a.timeout)
+	defer starting.End()
 	c, err := a.open(starting, "kvclient put --ephemeral", client.WithTTL(ttl))
 	if err != nil {
 		return err

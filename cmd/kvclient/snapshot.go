@@ -15,6 +15,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/durable"
 	report "github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/watchdog"
 )
 
 // codeDamaged is the error code for a corrupt or otherwise unusable backup.
@@ -51,14 +52,14 @@ var snapshotSaveCommand = &command{
 // timedReader applies the timeout to each read, but not to the time between reads.
 type timedReader struct {
 	io.Reader
-	watchdog *watchdog
+	watchdog *watchdog.Watchdog
 }
 
 // Read implements io.Reader.
 func (w *timedReader) Read(b []byte) (int, error) {
-	w.watchdog.renew()
+	w.watchdog.Renew()
 	n, err := w.Reader.Read(b)
-	w.watchdog.pause()
+	w.watchdog.Pause()
 	return n, err
 }
 

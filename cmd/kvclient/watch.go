@@ -93,7 +93,7 @@ func (a *app) watch(ctx context.Context, key string, f *watchFlags) error {
 			if err != nil {
 				return err
 			}
-			a.watchdog.pause() // never resumed, because the timeout limits only the start
+			a.watchdog.Pause() // never resumed, because the timeout limits only the start
 			last := f.count > 0 && takeChanges(&batch, &left)
 			if len(batch.Events) > 0 || batch.Listing || f.progress {
 				err = a.printBatch(batch)

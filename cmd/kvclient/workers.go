@@ -3,17 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/client"
 	"github.com/spf13/pflag"
-)
 
-// maxSharedClients is the maximum number of registered clients that the workers of bench or drill
-// share.
-const maxSharedClients = 4
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/clientpool"
+)
 
 // defaultIdleTimeout replaces the default --timeout under load. It is longer than a failover.
 const defaultIdleTimeout = time.Minute
@@ -41,30 +38,17 @@ func checkLoad(workers int, duration time.Duration) error {
 	return nil
 }
 
-// openClients opens the clients for a command that makes many requests at once.
-func (a *app) openClients(ctx context.Context, name string, workers int, more ...client.Option) (list []*client.Client, err error) {
-	for range min(workers, maxSharedClients) {
-		c, err := a.open(ctx, name, more...)
-		if err != nil {
-			closeAll(list, 0)
-			return nil, err
-		}
-		list = append(list, c)
-	}
-	return list, nil
+// opener returns a function that opens the clients of a command that makes many requests at once.
+func (a *app) opener(name string, more ...client.Option) clientpool.Opener {
+	return func(ctx context.Context) (*client.Client, error) { return a.open(ctx, name, more...) }
 }
 
-// closeAll closes the clients, waiting at most limit for their outstanding requests to be resolved.
-func closeAll(list []*client.Client, limit time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	for _, c := range list {
-		_ = c.Close(ctx) // outcomes are already known or reported; an unclosed client expires
+// showProgress writes a status line to standard error every second until stop is called. Unless
+// verbose is set, it does so only in a terminal.
+func (a *app) showProgress(verbose bool, line func(since time.Duration) string) (stop func()) {
+	if !verbose && !isTerminal(a.stderr) {
+		return func() {}
 	}
-}
-
-// progress writes a status line to w every second until stop is called.
-func progress(w io.Writer, line func(since time.Duration) string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var shown sync.WaitGroup
 	shown.Go(func() {
@@ -78,7 +62,7 @@ func progress(w io.Writer, line func(since time.Duration) string) (stop func()) 
 				return
 			}
 			since := time.Since(begin)
-			_, _ = fmt.Fprintf(w, "%3.0f s  %s\n", since.Seconds(), line(since)) // informational only
+			_, _ = fmt.Fprintf(a.stderr, "%3.0f s  %s\n", since.Seconds(), line(since)) // informational only
 		}
 	})
 	return func() { cancel(); shown.Wait() }

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"math"
@@ -17,19 +17,19 @@ func TestLatencyPercentilesMatchSortedValues(t *testing.T) {
 			return time.Duration(rapid.Int64Range(0, math.MaxInt64>>rapid.IntRange(10, 62).Draw(t, "shift")).Draw(t, "time"))
 		})
 		times := rapid.SliceOfN(magnitude, 1, 500).Draw(t, "times")
-		var l latencies
+		var l Latencies
 		var sum time.Duration
 		for _, d := range times {
-			l.add(d)
+			l.Add(d)
 			sum += d
 		}
 		slices.Sort(times)
-		require.Equal(t, times[0], l.min)
-		require.Equal(t, times[len(times)-1], l.max)
-		require.Equal(t, sum/time.Duration(len(times)), l.mean())
+		require.Equal(t, times[0], l.Min)
+		require.Equal(t, times[len(times)-1], l.Max)
+		require.Equal(t, sum/time.Duration(len(times)), l.Mean())
 		permille := rapid.Uint64Range(1, 1000).Draw(t, "permille")
 		exact := times[(len(times)*int(permille)+999)/1000-1]
-		got := l.percentile(permille)
+		got := l.Percentile(permille)
 		require.GreaterOrEqual(t, got, exact)
 		require.LessOrEqual(t, got, exact+exact/100)
 	})
@@ -46,7 +46,7 @@ func TestLatencyBucketsAreContiguous(t *testing.T) {
 }
 
 func TestEmptyLatencyHistogramReportsZero(t *testing.T) {
-	var l latencies
-	require.Zero(t, l.mean())
-	require.Zero(t, l.percentile(999))
+	var l Latencies
+	require.Zero(t, l.Mean())
+	require.Zero(t, l.Percentile(999))
 }

@@ -1,4 +1,4 @@
-package main
+package watchdog
 
 import (
 	"context"
@@ -13,14 +13,14 @@ import (
 // drill whose duration exceeds the idle timeout would never stop.
 func TestChildDeadlineSurvivesWatchdogRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatchdog(t.Context(), time.Minute)
-		defer w.end()
+		w := New(t.Context(), time.Minute)
+		defer w.End()
 		until, cancel := context.WithTimeout(w, time.Minute+time.Second)
 		defer cancel()
 		for range 61 {
 			require.NoError(t, until.Err())
 			time.Sleep(time.Second)
-			w.renew()
+			w.Renew()
 		}
 		synctest.Wait()
 		require.ErrorIs(t, until.Err(), context.DeadlineExceeded)

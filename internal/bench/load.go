@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"context"
@@ -28,19 +28,19 @@ type load struct {
 	taken atomic.Uint64
 
 	mu      sync.Mutex
-	tallies [2]tally // one per request type
+	tallies [2]Tally // one per request type
 	failed  error    // the first error
 	took    time.Duration
 	// missed counts scheduled requests that were never sent because all workers were busy.
 	missed uint64
 }
 
-// tally holds the results for one request type.
-type tally struct {
-	succeeded latencies
-	errors    map[client.Code]uint64
-	// unknown counts the errors whose outcome is unknown.
-	unknown uint64
+// Tally holds the results for one request type.
+type Tally struct {
+	Succeeded Latencies
+	Errors    map[client.Code]uint64
+	// Unknown counts the errors whose outcome is unknown.
+	Unknown uint64
 }
 
 // run generates the load and returns once all in-flight requests have finished. Cancelling until
@@ -123,18 +123,18 @@ func (l *load) count(kind int, latency time.Duration, err error) {
 	defer l.mu.Unlock()
 	t := &l.tallies[kind]
 	if err == nil {
-		t.succeeded.add(latency)
+		t.Succeeded.Add(latency)
 		return
 	}
 	if l.failed == nil {
 		l.failed = err
 	}
-	if t.errors == nil {
-		t.errors = map[client.Code]uint64{}
+	if t.Errors == nil {
+		t.Errors = map[client.Code]uint64{}
 	}
-	t.errors[codeOf(err)]++
+	t.Errors[codeOf(err)]++
 	if client.OutcomeOf(err) == client.Unknown {
-		t.unknown++
+		t.Unknown++
 	}
 }
 
@@ -150,7 +150,7 @@ func (l *load) counts() (succeeded, failed uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.tallies {
-		succeeded += l.tallies[i].succeeded.count
+		succeeded += l.tallies[i].Succeeded.Count
 		failed += l.tallies[i].failures()
 	}
 	return succeeded, failed
@@ -158,14 +158,14 @@ func (l *load) counts() (succeeded, failed uint64) {
 
 // outcome returns Unknown if the outcome of any request is unknown, and NotApplied otherwise.
 func (l *load) outcome() client.Outcome {
-	if l.tallies[0].unknown+l.tallies[1].unknown > 0 {
+	if l.tallies[0].Unknown+l.tallies[1].Unknown > 0 {
 		return client.Unknown
 	}
 	return client.NotApplied
 }
 
-func (t *tally) failures() (n uint64) {
-	for _, count := range t.errors {
+func (t *Tally) failures() (n uint64) {
+	for _, count := range t.Errors {
 		n += count
 	}
 	return n

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"math/bits"
@@ -12,21 +12,22 @@ const (
 	latencyBuckets = (64 - latencyBits) << latencyBits
 )
 
-// latencies is a fixed-size histogram of durations. The count, sum, minimum and maximum are exact.
-type latencies struct {
+// Latencies is a fixed-size histogram of durations. The count, sum, minimum and maximum are exact.
+type Latencies struct {
 	buckets  [latencyBuckets]uint64
-	count    uint64
+	Count    uint64
 	sum      time.Duration
-	min, max time.Duration
+	Min, Max time.Duration
 }
 
-func (l *latencies) add(d time.Duration) {
+// Add records a duration. A negative one counts as 0.
+func (l *Latencies) Add(d time.Duration) {
 	d = max(d, 0)
-	if l.count == 0 || d < l.min {
-		l.min = d
+	if l.Count == 0 || d < l.Min {
+		l.Min = d
 	}
-	l.max = max(l.max, d)
-	l.count++
+	l.Max = max(l.Max, d)
+	l.Count++
 	l.sum += d
 	l.buckets[latencyBucket(d)]++
 }
@@ -44,22 +45,23 @@ func bucketUpperBound(bucket int) time.Duration {
 	return time.Duration(bucket-scale<<latencyBits+1)<<scale - 1
 }
 
-func (l *latencies) mean() time.Duration {
-	if l.count == 0 {
+// Mean returns the average duration, or 0 if there is none.
+func (l *Latencies) Mean() time.Duration {
+	if l.Count == 0 {
 		return 0
 	}
-	return l.sum / time.Duration(l.count)
+	return l.sum / time.Duration(l.Count)
 }
 
-// percentile returns the latency at the given percentile, in thousandths, rounded up to its
+// Percentile returns the latency at the given percentile, in thousandths, rounded up to its
 // bucket's upper bound.
-func (l *latencies) percentile(permille uint64) time.Duration {
-	rank := (l.count*permille + 999) / 1000
+func (l *Latencies) Percentile(permille uint64) time.Duration {
+	rank := (l.Count*permille + 999) / 1000
 	for bucket, n := range l.buckets[:] {
 		if rank <= n {
-			return min(bucketUpperBound(bucket), l.max)
+			return min(bucketUpperBound(bucket), l.Max)
 		}
 		rank -= n
 	}
-	return l.max
+	return l.Max
 }

@@ -1,4 +1,5 @@
-package main
+// Package watchdog implements the --timeout of kvclient.
+package watchdog
 
 import (
 	"context"
@@ -8,9 +9,9 @@ import (
 	"time"
 )
 
-// watchdog is a context with a timeout that can be paused and renewed. It reports no deadline,
+// Watchdog is a context with a timeout that can be paused and renewed. It reports no deadline,
 // because a child context with a later deadline would then not start a timer of its own.
-type watchdog struct {
+type Watchdog struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	limit  time.Duration
@@ -31,15 +32,16 @@ func (t timeoutError) Is(target error) bool {
 	return target == context.Canceled || target == context.DeadlineExceeded
 }
 
-func newWatchdog(ctx context.Context, limit time.Duration) *watchdog {
-	w := &watchdog{limit: limit, deadline: time.Now().Add(limit)}
+// New starts a watchdog that cancels its context after limit.
+func New(ctx context.Context, limit time.Duration) *Watchdog {
+	w := &Watchdog{limit: limit, deadline: time.Now().Add(limit)}
 	w.Context, w.cancel = context.WithCancelCause(ctx)
 	w.timer = time.AfterFunc(limit, func() { w.cancel(timeoutError(limit)) })
 	return w
 }
 
-// pause stops the timer until resume is called. It does nothing on a nil watchdog.
-func (w *watchdog) pause() (resume func()) {
+// Pause stops the timer until resume is called. It does nothing on a nil watchdog.
+func (w *Watchdog) Pause() (resume func()) {
 	if w == nil || !w.timer.Stop() {
 		return func() {}
 	}
@@ -49,23 +51,24 @@ func (w *watchdog) pause() (resume func()) {
 	return func() { w.reset(left) }
 }
 
-// renew restarts the timeout.
-func (w *watchdog) renew() { w.reset(w.limit) }
+// Renew restarts the timeout.
+func (w *Watchdog) Renew() { w.reset(w.limit) }
 
-func (w *watchdog) reset(d time.Duration) {
+func (w *Watchdog) reset(d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.deadline = time.Now().Add(d)
 	w.timer.Reset(d)
 }
 
-// expired reports whether the timeout cancelled the context.
-func (w *watchdog) expired() bool {
+// Expired reports whether the timeout cancelled the context.
+func (w *Watchdog) Expired() bool {
 	_, over := errors.AsType[timeoutError](context.Cause(w))
 	return over
 }
 
-func (w *watchdog) end() {
+// End cancels the context and releases the timer.
+func (w *Watchdog) End() {
 	w.timer.Stop()
 	w.cancel(nil)
 }

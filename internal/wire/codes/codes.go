@@ -21,6 +21,9 @@ type Row struct {
 	// GRPC is the gRPC status that represents this code in the Cluster service, whose responses
 	// have no code field.
 	GRPC string
+	// Class is the name of the error class in the Python and TypeScript clients. If it is empty, the
+	// outcome and the HTTP status determine the class.
+	Class string
 }
 
 // Group is a set of codes that callers handle in a similar way.

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-//go:generate go test -run TestReference . -update-docs
+//go:generate go test -run TestReference|TestGeneratedLists . -update-docs
 
 func TestReference(t *testing.T) {
 	tmpl, err := template.ParseFiles("testdata/errors.md.tmpl")

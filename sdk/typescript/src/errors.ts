@@ -105,18 +105,21 @@ export class NotSent extends Error {
   override readonly name = "NotSent";
 }
 
+// Generated from internal/wire/codes/table.go by `go generate ./...`. Do not edit this list.
 const classByCode = new Map<string, typeof KvonceError>([
-  ["UNAUTHENTICATED", AuthError],
-  ["NOT_ALLOWED", AuthError],
   ["UNAVAILABLE", UnavailableError],
   ["TOO_MANY_WAITING", UnavailableError],
-  ["TLS_FAILED", UnavailableError],
-  ["UNEXPECTED_RESPONSE", UnavailableError],
+  ["ANSWER_GONE", ResultUnavailableError],
   ["CANCELLED", AbortError],
+  ["IDEMPOTENCY_KEY_REUSED", ConflictError],
+  ["UNAUTHENTICATED", AuthError],
+  ["NOT_ALLOWED", AuthError],
   ["IN_PROGRESS", InProgressError],
   ["CONFLICT", ConflictError],
-  ["IDEMPOTENCY_KEY_REUSED", ConflictError],
-  ["ANSWER_GONE", ResultUnavailableError],
+  ["UNCERTAIN", UncertainError],
+  ["FENCED", LeaseLostError],
+  ["TLS_FAILED", UnavailableError],
+  ["UNEXPECTED_RESPONSE", UnavailableError],
 ]);
 
 /** Creates an error of the class that matches its details. */

@@ -9,13 +9,16 @@ from . import _errors as errors
 from ._encoding import read
 from ._errors import Action, KvonceError, Outcome
 
+# Generated from internal/wire/codes/table.go by `go generate ./...`. Do not edit this list.
 _CLASSES: dict[str, type[KvonceError]] = {
     "ANSWER_GONE": errors.ResultUnavailableError,
-    "CONFLICT": errors.ConflictError,
-    "FENCED": errors.LeaseLostError,
     "IDEMPOTENCY_KEY_REUSED": errors.ConflictError,
+    "UNAUTHENTICATED": errors.AuthError,
+    "NOT_ALLOWED": errors.AuthError,
     "IN_PROGRESS": errors.InProgressError,
+    "CONFLICT": errors.ConflictError,
     "UNCERTAIN": errors.UncertainError,
+    "FENCED": errors.LeaseLostError,
 }
 _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
     400: errors.InvalidArgumentError,

@@ -101,7 +101,7 @@ func (c *command) help(fs *pflag.FlagSet) string {
 	var b strings.Builder
 	b.WriteString(c.description() + "\n\n" + c.synopsis())
 	own, global := splitFlags(fs)
-	if own.HasFlags() {
+	if own.HasAvailableFlags() {
 		fmt.Fprintf(&b, "\nFlags:\n%s", own.FlagUsagesWrapped(helpWidth))
 	}
 	return b.String() + globalHelp(global)

@@ -25,7 +25,14 @@ func (r *readFlags) defineConsistency(fs *pflag.FlagSet) {
 	cli.Enum(fs, "consistency", flagValues["--consistency"]...)
 }
 
+// define defines the flags of a command that lists no keys. It ignores --consistent, but must
+// accept it for compatibility.
 func (r *readFlags) define(fs *pflag.FlagSet) {
+	r.defineForListing(fs)
+	fs.Lookup("consistent").Hidden = true
+}
+
+func (r *readFlags) defineForListing(fs *pflag.FlagSet) {
 	r.defineConsistency(fs)
 	fs.DurationVar(&r.maxAge, "max-age", 0, "maximum staleness of a serializable read; 0 for no limit")
 	fs.BoolVar(&r.consistent, "consistent", false, "read all keys at one revision, however many there are")
@@ -55,7 +62,8 @@ var getCommand = &command{
 	examples: "kvclient get greeting\nkvclient get --prefix session/\nkvclient get greeting --consistency serializable -o json\n", minArgs: 1, maxArgs: 1,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r readFlags
-		r.define(fs)
+		r.defineForListing(fs)
+		fs.Lookup("consistent").Usage = "with --prefix, read all keys at one revision, however many there are"
 		prefix := fs.Bool("prefix", false, "print all keys that start with KEY, with their values")
 		return func(ctx context.Context, a *app, args []string) error {
 			if *prefix {
@@ -89,7 +97,7 @@ var listCommand = &command{
 	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n", minArgs: 0, maxArgs: 1,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r readFlags
-		r.define(fs)
+		r.defineForListing(fs)
 		values := fs.Bool("values", false, "also print the values")
 		limit := fs.Uint64("limit", 0, "maximum number of keys to list; 0 for all")
 		return func(ctx context.Context, a *app, args []string) error {

@@ -61,6 +61,9 @@ func commandReference(c *command) string {
 func flagTable(fs *pflag.FlagSet) string {
 	var rows [][]string
 	fs.VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
 		kind, usage := pflag.UnquoteUsage(f)
 		name, value := strings.TrimSpace("--"+f.Name+" "+kind), strings.Trim(f.DefValue, "[]")
 		if f.Shorthand != "" {

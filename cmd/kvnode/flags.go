@@ -86,7 +86,7 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&o.otlp, "otlp-endpoint", "",
 		"`URL` of an OpenTelemetry gRPC collector, such as http://127.0.0.1:4317, for requests that clients trace")
 	tuningFlags(fs, &c.Tuning)
-	cli.Size(fs, "batch-bytes", "snapshot-bytes")
+	cli.Size(fs, "batch-bytes", "snapshot-bytes", "watch-history-bytes")
 	cli.Enum(fs, "log-store", "wal", "boltdb")
 	cli.Enum(fs, "log-level", "debug", "info", "warn", "error")
 	cli.Enum(fs, "log-format", "text", "json")
@@ -108,7 +108,7 @@ func tuningFlags(fs *pflag.FlagSet, t *replica.Tuning) {
 	fs.Uint64Var(&t.SnapshotBytes, "snapshot-bytes", d.SnapshotBytes, "`size` of new log data that triggers a snapshot, at least 1MiB")
 	fs.Uint64Var(&t.SnapshotEntries, "snapshot-entries", d.SnapshotEntries, "`number` of new log entries that triggers a snapshot, at least 16")
 	fs.Uint64Var(&t.TrailingEntries, "trailing-entries", d.TrailingEntries, "`number` of log entries retained after a snapshot for lagging followers; may be 0")
-	fs.IntVar(&t.WatchHistoryBytes, "watch-history-bytes", d.WatchHistoryBytes, "`bytes` of recent key changes kept in memory for watches, 64 KiB to 1 GiB")
+	fs.IntVar(&t.WatchHistoryBytes, "watch-history-bytes", d.WatchHistoryBytes, "`size` of the recent key changes kept in memory for watches, 64KiB to 1GiB")
 	fs.Uint64Var(&t.ArchiveRecords, "archive-records", d.ArchiveRecords, "`number` of finished messages in memory that triggers moving them to disk, 1 to 100000")
 	fs.DurationVar(&t.DiskStallTimeout, "disk-stall-timeout", d.DiskStallTimeout, "exit with code 11 if a log write or an archive access takes longer than this, 1s to 10m")
 }

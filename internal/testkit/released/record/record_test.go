@@ -66,8 +66,10 @@ func forEachVersion(t *testing.T, versions []string, f func(t *testing.T, data s
 
 // Everything in a release's public interface still exists. Additions are allowed.
 func TestReleasedInterfacesStillExist(t *testing.T) {
-	now, err := startCurrent(t, clustertest.TempDir(t)).publicInterface(within(t))
+	n := startCurrent(t, clustertest.TempDir(t))
+	now, err := n.publicInterface(within(t))
 	require.NoError(t, err)
+	now = append(now, hiddenFlags(t, n, now)...)
 	for _, version := range released.Versions {
 		text, err := os.ReadFile(filepath.Join(recordDir(version), interfaceFile))
 		require.NoError(t, err)

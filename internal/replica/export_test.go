@@ -88,3 +88,11 @@ func (p twoPeers) Cluster() fsm.Incarnation { return p.cluster }
 func (twoPeers) Records() []fsm.Node {
 	return []fsm.Node{{ID: "x0", ClientAddress: "x0:1"}, {ID: "x1", ClientAddress: "x1:1"}}
 }
+
+// Demote makes a voter a non-voter.
+func (r *Replica) Demote(id string) error { return r.raft.DemoteVoter(raft.ServerID(id), 0, 0).Error() }
+
+// WithMembershipLock runs f while membership changes have to wait.
+func (r *Replica) WithMembershipLock(ctx context.Context, f func() error) error {
+	return r.withMembershipLock(ctx, f)
+}

@@ -125,20 +125,20 @@ func (r *Replica) appliedBy(ctx context.Context, address string) (uint64, error)
 // RemoveMember removes a node from the cluster. A quorum of the remaining voters must be
 // responding, or the cluster could no longer commit writes.
 func (r *Replica) RemoveMember(ctx context.Context, id string) error {
-	s, ok := r.memberByID(id)
-	if !ok {
-		if _, known := r.View().Node(id); !known {
-			return fmt.Errorf("node %q has never been a member", id)
-		}
-		return nil // an earlier attempt already removed it
-	}
-	if s.ID == r.config.ID {
+	if _, member := r.memberByID(id); member && id == string(r.config.ID) {
 		if err := r.HandOver(ctx); err != nil {
 			return fmt.Errorf("node %s is the leader and cannot transfer leadership: %w", id, err)
 		}
 		return ErrNotLeader
 	}
 	return r.withMembershipLock(ctx, func() error {
+		s, ok := r.memberByID(id) // under the lock, because a promotion may have made it a voter
+		if !ok {
+			if _, known := r.View().Node(id); !known {
+				return fmt.Errorf("node %q has never been a member", id)
+			}
+			return nil // an earlier attempt already removed it
+		}
 		if err := r.checkQuorumWithout(ctx, s); err != nil {
 			return fmt.Errorf("cannot remove node %s: %w", id, err)
 		}

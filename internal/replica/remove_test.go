@@ -3,6 +3,7 @@ package replica_test
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -29,5 +30,29 @@ func TestConcurrentRemovalsPreserveQuorum(t *testing.T) {
 		l = c.Leader()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 		require.Len(t, l.Members().Servers, 3)
+	})
+}
+
+// A removal is requested for a non-voter, but waits behind that node's promotion. By then the node
+// is a voter that the quorum depends on, because another voter is unreachable.
+func TestRemovalChecksQuorumAfterConcurrentPromotion(t *testing.T) {
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		promoted, unreachable := c.Others(l)[0], c.Others(l)[1]
+		require.NoError(t, l.Demote(promoted.ID))
+		c.Applied(promoted, l)
+		promotion, removal := make(chan error, 1), make(chan error, 1)
+		require.NoError(t, l.WithMembershipLock(t.Context(), func() error {
+			go func() { promotion <- l.PromoteMember(timeoutCtx(t), promoted.ID) }()
+			<-time.After(time.Second) // the promotion has seen the node catch up, and waits for the lock
+			go func() { removal <- l.RemoveMember(timeoutCtx(t), promoted.ID) }()
+			synctest.Wait()
+			c.Isolate(unreachable)
+			return nil
+		}))
+		require.NoError(t, <-promotion)
+		require.ErrorContains(t, <-removal, "would lose quorum")
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 	})
 }

@@ -29,7 +29,7 @@ func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 			seen = append(seen, name)
 		}
 	}
-	seen = append(seen, constants(t, module+"client.Code", module+"client/idempotent.ownCode", module+"internal/httpapi.ownCode")...)
+	seen = append(seen, constants(t, module+"client.Code", module+"client/idempotent.ownCode", module+"internal/httpapi.httpOnlyCode")...)
 	python, typescript := sdkCodes(t, "python/src/kvonce/*.py"), sdkCodes(t, "typescript/src/*.ts")
 	for _, code := range slices.Concat(python, typescript) {
 		if !slices.Contains(seen, code) {

@@ -107,3 +107,12 @@ func testDeniedDeadLetterFails(t *testing.T, f *fixture) {
 	}
 	require.NoError(t, e.Ownership.Err(), "a failed publish must not cost a redelivery")
 }
+
+// Operators' tools read these headers, so their names are part of the released interface.
+func TestDeadLetterHeaderNames(t *testing.T) {
+	m := amqp.Delivery{Exchange: "shop", RoutingKey: "orders", Expiration: "1000", UserId: "anna", Headers: amqp.Table{"CC": "audit"}}
+	require.Equal(t, amqp.Table{
+		"kvonce-reason": "bad payment", "kvonce-consumer": "debits", "kvonce-exchange": "shop", "kvonce-routing-key": "orders",
+		"kvonce-expiration": "1000", "kvonce-user-id": "anna", "kvonce-cc": "audit",
+	}, (&deadLetterQueue{consumer: "debits"}).annotations(m, errPoison))
+}

@@ -63,7 +63,7 @@ func TestFIFODeadLettersDeduplicateOnlyRetries(t *testing.T) {
 		batch := f.deliver(m, m, inGroup(""))
 		first := f.deadLetter(batch[0])
 		require.Equal(t, "alice", *first.MessageGroupId)
-		require.Equal(t, text("order-1"), first.MessageAttributes[originalIDAttribute])
+		require.Equal(t, text("order-1"), first.MessageAttributes["kvonce-deduplication-id"])
 		require.Equal(t, first, f.deadLetter(batch[0]))
 		require.NotEqual(t, first.MessageDeduplicationId, f.deadLetter(batch[1]).MessageDeduplicationId)
 		require.NotEmpty(t, f.deadLetter(batch[2]).MessageGroupId, "a FIFO queue requires it")

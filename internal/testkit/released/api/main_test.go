@@ -1,12 +1,19 @@
 package main
 
 import (
+	"errors"
+	"go/types"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/exp/apidiff"
+
+	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // module writes and loads a module with one public package, which contains source, and one internal
@@ -37,6 +44,23 @@ func TestBreakingChangesAreDetected(t *testing.T) {
 		require.Equal(t, want, breakingChanges(was, module(t, today)))
 	}
 	require.Equal(t, []string{"example.com/m/p: removed"}, breakingChanges(was, &apidiff.Module{Path: was.Path}))
+}
+
+// The adapters are compared only while they are part of the main module and count as public.
+func TestBrokerAdaptersAreCompared(t *testing.T) {
+	slow.Test(t)
+	old, err := loadReleased(t.Context(), released.V030)
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	withoutAdapters := &apidiff.Module{Path: old.Path, Packages: slices.DeleteFunc(slices.Clone(old.Packages),
+		func(p *types.Package) bool { return strings.Contains(p.Path(), "/broker/") })}
+	var want []string
+	for _, adapter := range []string{"kvkafka", "kvnats", "kvrabbitmq", "kvsqs"} {
+		want = append(want, old.Path+"/broker/"+adapter+": removed")
+	}
+	require.ElementsMatch(t, want, breakingChanges(old, withoutAdapters))
 }
 
 func TestOnlyFeatureLevelMayIncrease(t *testing.T) {

@@ -161,8 +161,8 @@ func startDrivers(t *testing.T, sdks []sdk, c *cluster) (drivers []*driver) {
 }
 
 // runCases starts the cases as parallel subtests.
-func runCases(t *testing.T, c *cluster, drivers []*driver, released bool) {
-	for _, tc := range cases {
+func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase, released bool) {
+	for _, tc := range selected {
 		for _, d := range drivers {
 			if released && !tc.released || tc.cancels && !d.cancellable {
 				continue
@@ -179,7 +179,7 @@ func TestConformance(t *testing.T) {
 	sdks := enabledSDKs(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
 	drivers := startDrivers(t, sdks, c)
-	runCases(t, c, drivers, false)
+	runCases(t, c, drivers, cases, false)
 	t.Run("concurrent duplicates", func(t *testing.T) { testConcurrentDuplicates(t, c, drivers) })
 	t.Run("shared messages", func(t *testing.T) { testSharedMessages(t, c, drivers) })
 }

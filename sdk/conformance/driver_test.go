@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -28,27 +30,46 @@ type sdk struct {
 	name        string
 	command     []string
 	dir         string
+	env         []string
 	cancellable bool
 	// tracksSending is whether the SDK can tell that a timed-out attempt was still connecting, and
 	// so was never sent. JavaScript's fetch does not expose that.
 	tracksSending bool
 }
 
-// enabledSDKs returns the SDKs that the environment enables, and skips the test if there are none.
-func enabledSDKs(t *testing.T) (sdks []sdk) {
-	if python := os.Getenv(pythonVariable); python != "" {
-		script := doctest.Path(t, "sdk/python/tests/driver.py")
-		sdks = append(sdks,
-			sdk{name: "python-sync", command: []string{python, "-B", script, "sync"}, tracksSending: true},
-			sdk{name: "python-async", command: []string{python, "-B", script, "async"}, cancellable: true, tracksSending: true})
-	}
-	if dir := os.Getenv(nodeVariable); dir != "" {
-		// Node resolves the imports of --eval from the working directory, not from the source tree.
-		command := []string{"node", "--input-type=module", "--eval", doctest.Read(t, "sdk/typescript/test/driver.mjs")}
-		sdks = append(sdks, sdk{name: "typescript", command: command, dir: dir, cancellable: true})
-	}
-	if len(sdks) == 0 {
+// installation locates one version of the SDKs. A language is disabled if its field is empty.
+type installation struct {
+	python, nodeDir string
+	env             []string // additional environment variables
+	source          string   // the sdk directory of the same version, which has the drivers
+}
+
+// installed returns the SDKs that the environment enables, and skips the test if there are none.
+func installed(t *testing.T) installation {
+	in := installation{python: os.Getenv(pythonVariable), nodeDir: os.Getenv(nodeVariable), source: doctest.Path(t, "sdk")}
+	if in.python == "" && in.nodeDir == "" {
 		t.Skipf("set %s or %s, or run .ci/sdk", pythonVariable, nodeVariable)
+	}
+	return in
+}
+
+func enabledSDKs(t *testing.T) []sdk { return installed(t).sdks(t) }
+
+func (in installation) sdks(t *testing.T) (sdks []sdk) {
+	if in.python != "" {
+		command := func(mode string) []string {
+			return []string{in.python, "-B", filepath.Join(in.source, "python/tests/driver.py"), mode}
+		}
+		sdks = append(sdks,
+			sdk{name: "python-sync", command: command("sync"), env: in.env, tracksSending: true},
+			sdk{name: "python-async", command: command("async"), env: in.env, cancellable: true, tracksSending: true})
+	}
+	if in.nodeDir != "" {
+		script, err := os.ReadFile(filepath.Join(in.source, "typescript/test/driver.mjs"))
+		require.NoError(t, err)
+		// Node resolves the imports of --eval from the working directory, not from the source tree.
+		command := []string{"node", "--input-type=module", "--eval", string(script)}
+		sdks = append(sdks, sdk{name: "typescript", command: command, dir: in.nodeDir, cancellable: true})
 	}
 	return sdks
 }
@@ -71,7 +92,7 @@ func startDriver(t *testing.T, s sdk, caFile string) *driver {
 	d := &driver{sdk: s, exited: make(chan struct{})}
 	cmd := exec.Command(s.command[0], s.command[1:]...)
 	cmd.Dir, cmd.Stderr = s.dir, &d.stderr
-	cmd.Env = append(os.Environ(), "NODE_EXTRA_CA_CERTS="+caFile)
+	cmd.Env = slices.Concat(os.Environ(), s.env, []string{"NODE_EXTRA_CA_CERTS=" + caFile})
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
 	stdout, err := cmd.StdoutPipe()

@@ -133,7 +133,7 @@ func TestReleasedVersion(t *testing.T) {
 	drivers := startDrivers(t, sdks, c)
 	// The status comes from one node, which may be a lagging follower.
 	eventually(t, "the feature level matches the release", func() bool { return c.featureLevel(t) == released.Levels[released.V020] })
-	t.Run("cases", func(t *testing.T) { runCases(t, c, drivers, true) })
+	t.Run("cases", func(t *testing.T) { runCases(t, c, drivers, cases, true) })
 
 	h := newHistory(t, c, drivers)
 	h.extend(t)

@@ -1,0 +1,66 @@
+//go:build unix
+
+package conformance
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/released"
+)
+
+// withSDKs lists the releases that have SDKs, and the responses that all cases expect. Both came
+// with feature level 3.
+var withSDKs = released.Supporting(3)
+
+// crossVersionCases cover every route that the SDKs use, and wait for no lease or timeout.
+var crossVersionCases = []string{
+	"values", "list", "integers", "compare and swap", "transactions", "authentication", "idempotency key",
+	"watch listing then changes", "consistent listing", "once duplicates", "once conflict", "once exception", "once not sent",
+}
+
+// installRelease prepares a release's SDKs with the tools of in.
+func (in installation) installRelease(t *testing.T, version string) installation {
+	source := t.TempDir()
+	require.NoError(t, released.Source(t.Context(), version, source))
+	dir := filepath.Join(source, "sdk")
+	old := installation{python: in.python, env: []string{"PYTHONPATH=" + filepath.Join(dir, "python", "src")}, source: dir}
+	if in.nodeDir != "" {
+		old.nodeDir = filepath.Join(dir, "typescript") // a package can import itself by name
+		require.NoError(t, os.Symlink(filepath.Join(in.nodeDir, "node_modules"), filepath.Join(old.nodeDir, "node_modules")))
+		output, err := exec.Command(filepath.Join(old.nodeDir, "node_modules/.bin/tsc"), "--noCheck", "-p", old.nodeDir).CombinedOutput()
+		require.NoError(t, err, "%s", output)
+	}
+	return old
+}
+
+// Like TestConformance, this test is not parallel.
+func TestAcrossVersions(t *testing.T) {
+	current := installed(t)
+	for _, version := range withSDKs {
+		number, old := released.Numbers[version], current.installRelease(t, version)
+		t.Run("SDKs "+number+" with current nodes", func(t *testing.T) {
+			runCrossVersionCases(t, old.sdks(t), currentVersion(t))
+		})
+		t.Run("current SDKs with nodes "+number, func(t *testing.T) {
+			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
+			require.NoError(t, err)
+			runCrossVersionCases(t, current.sdks(t), programs)
+		})
+		// This comes last, because it edits the release's files.
+		t.Run("API of "+number, func(t *testing.T) { testAPIStillExists(t, version, old, current) })
+	}
+}
+
+func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) {
+	selected := slices.DeleteFunc(slices.Clone(cases), func(tc testCase) bool { return !slices.Contains(crossVersionCases, tc.name) })
+	require.Len(t, selected, len(crossVersionCases))
+	c := startCluster(t, programs, clustertest.Steady()...)
+	runCases(t, c, startDrivers(t, sdks, c), selected, false)
+}

@@ -1,0 +1,104 @@
+// Prints the public API of the installed package, one fact per line. sdk/conformance/README.md
+// describes the argument and the output.
+
+import { readdirSync, readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+
+import * as kvonce from "kvonce";
+import ts from "typescript";
+
+const dist = dirname(fileURLToPath(import.meta.resolve("kvonce")));
+const index = join(dist, "index.d.ts");
+// Types are compared by their spelling, so the standard library is not needed.
+const program = ts.createProgram([index], { module: ts.ModuleKind.NodeNext, noLib: true, types: [] });
+const checker = program.getTypeChecker();
+const printer = ts.createPrinter({ removeComments: true });
+const described = new Set();
+
+const spell = (node) =>
+  node ? printer.printNode(ts.EmitHint.Unspecified, node, node.getSourceFile()).replace(/\s+/g, " ") : "";
+
+/** Splits a union, so that a later version may accept more. */
+const alternatives = (type) => (type && ts.isUnionTypeNode(type) ? type.types : [type]).map(spell);
+
+const isOptional = (node) => Boolean(node.questionToken ?? node.dotDotDotToken);
+
+function isPublic(member) {
+  const hidden = ts.getCombinedModifierFlags(member) & ts.ModifierFlags.Private;
+  return !hidden && !(member.name && ts.isPrivateIdentifier(member.name));
+}
+
+/** Describes a declaration, and then those that it refers to, even if they are not exported. */
+function describeSymbol(reference) {
+  const symbol = reference.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(reference) : reference;
+  if (described.has(symbol) || symbol.flags & ts.SymbolFlags.TypeParameter) return;
+  described.add(symbol);
+  for (const declaration of symbol.declarations ?? []) {
+    describeDeclaration(symbol.name, declaration);
+    followReferences(declaration);
+  }
+}
+
+function followReferences(node) {
+  if (ts.isTypeReferenceNode(node) || ts.isExpressionWithTypeArguments(node)) {
+    const symbol = checker.getSymbolAtLocation(node.typeName ?? node.expression);
+    if (symbol) describeSymbol(symbol);
+  }
+  ts.forEachChild(node, followReferences);
+}
+
+function describeDeclaration(name, node) {
+  if (ts.isFunctionLike(node)) return describeFunction(name, node);
+  if (!node.members) return alternatives(node.type).forEach((type) => console.log(`${name} includes ${type}`));
+  for (const base of node.heritageClauses?.flatMap((clause) => clause.types) ?? []) {
+    console.log(`${name} extends ${spell(base)}`);
+  }
+  const members = node.members.filter(isPublic);
+  if (name.endsWith("Options")) {
+    const required = members.filter((member) => !isOptional(member)).map((member) => spell(member.name));
+    console.log(`${name} requires [${required.sort()}]`);
+  }
+  for (const member of members) {
+    const isStatic = ts.getCombinedModifierFlags(member) & ts.ModifierFlags.Static;
+    describeMember(`${isStatic ? "static " : ""}${name}.${spell(member.name) || "constructor"}`, member);
+  }
+}
+
+function describeMember(name, member) {
+  if (ts.isFunctionLike(member) && !ts.isAccessor(member)) describeFunction(name, member);
+  else if (isOptional(member)) alternatives(member.type).forEach((type) => console.log(`${name} may be ${type}`));
+  else console.log(`${name} is ${spell(member.type ?? member.initializer)}`);
+}
+
+function describeFunction(name, { parameters, typeParameters = [], type }) {
+  // The result tells overloads apart.
+  const signature = `${name}<${typeParameters.map(spell)}>: ${spell(type)}`;
+  console.log(`${signature} requires ${parameters.filter((p) => !isOptional(p)).length} arguments`);
+  for (const [position, parameter] of parameters.entries()) {
+    for (const type of alternatives(parameter.type)) console.log(`${signature} takes ${type} at position ${position}`);
+  }
+}
+
+/** Reports what a write throws when a node responds with this code. */
+async function describeError(code, status) {
+  const fetch = async () => Response.json({ code, outcome: "not_applied" }, { status });
+  const error = await new kvonce.Client({ endpoints: "http://127.0.0.1:1", fetch }).put("key", "value").catch((e) => e);
+  console.log(`${code} raises ${error.name} with ${error.code}, ${error.outcome}, ${error.status}`);
+}
+
+/** Lists the codes in the source, which include those that the client reports itself. */
+function describeCodes() {
+  for (const file of readdirSync(dist).filter((name) => name.endsWith(".js"))) {
+    const source = readFileSync(join(dist, file), "utf8");
+    for (const [, code] of source.matchAll(/"([A-Z][A-Z_]{4,})"/g)) console.log(`code ${code}`);
+  }
+}
+
+for (const name of Object.keys(kvonce)) console.log(`${name} is a value`);
+for (const symbol of checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(index)))) {
+  console.log(`${symbol.name} is exported`);
+  describeSymbol(symbol);
+}
+for (const [code, status] of Object.entries(JSON.parse(process.argv.at(-1)))) await describeError(code, status);
+describeCodes();

@@ -5,6 +5,7 @@ package scenario
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/check"
@@ -38,11 +39,14 @@ var common = atLeast(30, history.Append, history.List, history.Increment, histor
 
 // All returns the scenarios of the short test suite, in order.
 func All() []*Scenario {
-	return []*Scenario{
-		droppedResponses(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(), snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(),
-		clocks(), diskFaults(), damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(), upgrade(), upgradeFrom020(), stranger(), changeInDoubt(), succession(), recovery(),
+	return slices.Concat([]*Scenario{
+		droppedResponses(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(),
+		snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(), clocks(), diskFaults(),
+		damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(),
+	}, upgrades(), []*Scenario{
+		stranger(), changeInDoubt(), succession(), recovery(),
 		archiveDisks(), archiveDamage(), archiveTransfer(), watchResets(), pausedHolders(),
-	}
+	})
 }
 
 // Named returns the scenario with the given name, or nil if there is none.

@@ -17,9 +17,14 @@ import (
 
 // History notes that an upgrade scenario must record.
 const (
-	levelRisen = "the feature level has risen at all nodes"
-	oldRefused = "a node of the released version was refused, and let in with today's"
+	levelRisen   = "the feature level has risen at all nodes"
+	oldRefused   = "a node of the released version was refused, and let in with today's"
+	oldAccepted  = "a node of the released version joined, and was then upgraded"
+	level3Shared = "nodes of both versions archived messages and served a lock"
 )
+
+// archiveAndLocksLevel is the feature level that introduced the archive and locks.
+const archiveAndLocksLevel = 3
 
 // oldMembers returns the IDs of the members that run the released version.
 func (r *Run) oldMembers() (ids []string) {
@@ -46,6 +51,9 @@ func (r upgrading) checkLevelHeld(ctx context.Context) error {
 // checkOldMembersReported checks that the upgraded nodes correctly report which members hold back
 // the feature level.
 func (r upgrading) checkOldMembersReported(ctx context.Context) error {
+	if !r.raisesLevel() {
+		return nil
+	}
 	old := r.oldMembers()
 	for id, s := range r.Cluster.Survey(ctx) {
 		var named []string
@@ -59,6 +67,67 @@ func (r upgrading) checkOldMembersReported(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitLevel3InUse waits until every member of a mixed-version cluster has archived messages, and
+// the cluster has applied a new write under a lock. It does nothing if the release lacks these.
+func (r upgrading) awaitLevel3InUse(ctx context.Context) error {
+	old := len(r.oldMembers())
+	if r.oldLevel < archiveAndLocksLevel || old == 0 || old == len(r.Members()) {
+		return nil
+	}
+	since := r.Recorder.Now()
+	isNewLockedWrite := func(op history.Operation) bool {
+		return op.Kind == history.LockedWrite && op.Outcome == history.Applied && op.Start > since
+	}
+	err := fault.Eventually(ctx, "use the archive and locks with mixed versions", func(ctx context.Context) error {
+		for _, n := range r.Members() {
+			if !n.HasArchived(ctx) {
+				return fmt.Errorf("%s has archived no messages", n.ID())
+			}
+		}
+		if ops, _ := r.Recorder.History(); !slices.ContainsFunc(ops, isNewLockedWrite) {
+			return errors.New("no write under a lock was applied")
+		}
+		return nil
+	})
+	if err == nil {
+		r.Recorder.Event(history.Event{Type: history.Note, Text: level3Shared})
+	}
+	return err
+}
+
+// joinWithRelease checks that the cluster accepts n although it runs the released version, because
+// the feature level has not risen. It then upgrades n.
+func (r upgrading) joinWithRelease(ctx context.Context, n *cluster.Node) error {
+	c, err := r.Open(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close(ctx) }()
+	if err := r.join(ctx, c, n); err != nil {
+		return err
+	}
+	if err := r.awaitLevel3InUse(ctx); err != nil {
+		return err
+	}
+	// No replay is checked here: the asker's connection to n may still be backing off, because n
+	// was down for most of the run.
+	if err := fault.Exchange("upgrade", r.Today, fault.Only(n)).For(ctx, r.Env, mixedVersionTime); err != nil {
+		return err
+	}
+	r.Recorder.Event(history.Event{Type: history.Note, Text: oldAccepted})
+	return nil
+}
+
+// join starts n and adds it to the cluster.
+func (r *Run) join(ctx context.Context, c *client.Client, n *cluster.Node) error {
+	if err := n.Start(); err != nil {
+		return err
+	}
+	delete(r.Retired, n.ID())
+	r.Recorder.Event(history.Event{Type: history.Started, Node: n.ID()})
+	return changeMembers(ctx, func(ctx context.Context) error { return c.AddMember(ctx, n.ID(), n.RaftAddress()) })
 }
 
 // awaitLevelIncrease waits until all nodes have raised their feature level, which must happen
@@ -100,12 +169,7 @@ func (r *Run) joinAfterUpgrade(ctx context.Context, n *cluster.Node) error {
 		return err
 	}
 	n.SetBinary(r.Today)
-	if err := n.Start(); err != nil {
-		return err
-	}
-	delete(r.Retired, n.ID())
-	r.Recorder.Event(history.Event{Type: history.Started, Node: n.ID()})
-	if err := changeMembers(ctx, add); err != nil {
+	if err := r.join(ctx, c, n); err != nil {
 		return err
 	}
 	r.Recorder.Event(history.Event{Type: history.Note, Text: oldRefused})

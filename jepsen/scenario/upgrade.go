@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/cluster"
@@ -14,9 +15,14 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-func upgrade() *Scenario { return upgradeFrom("upgrade", released.V010) }
-
-func upgradeFrom020() *Scenario { return upgradeFrom("upgrade-0.2.0", released.V020) }
+// upgrades returns one scenario for each release. That of the oldest is named just "upgrade".
+func upgrades() (all []*Scenario) {
+	for _, version := range released.Versions {
+		all = append(all, upgradeFrom(version))
+	}
+	all[0].Name = "upgrade"
+	return all
+}
 
 // upgrading is a run whose nodes began with a release that supports feature levels up to oldLevel.
 type upgrading struct {
@@ -24,18 +30,28 @@ type upgrading struct {
 	oldLevel uint32
 }
 
-func upgradeFrom(name, version string) *Scenario {
+// raisesLevel reports whether the current version has a higher feature level than the release.
+func (r upgrading) raisesLevel() bool { return r.oldLevel < fsm.FeatureLevel }
+
+func upgradeFrom(version string) *Scenario {
+	from, number := upgrading{oldLevel: released.Levels[version]}, released.Numbers[version]
+	afterwards, notes, exits := "that release can still join", []string{oldAccepted}, 7
+	if from.raisesLevel() {
+		afterwards, notes = "the feature level then rises and excludes that release", []string{levelRisen, oldRefused}
+		exits = 8
+	}
+	if from.oldLevel >= archiveAndLocksLevel {
+		afterwards, notes = "both versions archive messages and grant locks; "+afterwards, append(notes, level3Shared)
+	}
 	return &Scenario{
-		Name: name,
-		About: "rolling upgrade from release " + version[:7] + " with one rollback; the feature level then rises " +
-			"and excludes that release; authentication is enabled, and earlier requests stay deduplicated",
+		Name: "upgrade-" + number,
+		About: "rolling upgrade from release " + number + " with one rollback; " + afterwards +
+			"; authentication is enabled, and earlier requests stay deduplicated",
 		Released: true, From: version, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
 		Workloads: func(r *Run) []workload.Workload { return append(allWorkloads(r), workload.Messages()) },
 		Workers:   2, Rate: 40, Copiers: 1, Askers: 1,
-		Steps: func(ctx context.Context, r *Run) error {
-			return rollingUpgrade(ctx, upgrading{r, released.Levels[version]})
-		},
-		Expect: check.Expect{Applied: common, Replayed: 50, LeaderChanges: 2, Restores: 2, Kills: 8, Notes: []string{levelRisen, oldRefused}, FaultWindows: true},
+		Steps:  func(ctx context.Context, r *Run) error { return rollingUpgrade(ctx, upgrading{r, from.oldLevel}) },
+		Expect: check.Expect{Applied: common, Replayed: 50, LeaderChanges: 2, Restores: 2, Kills: exits, Notes: notes, FaultWindows: true},
 		Gap:    10 * time.Second,
 	}
 }
@@ -60,6 +76,12 @@ func rollingUpgrade(ctx context.Context, r upgrading) error {
 		fault.Exchange("upgrade", r.Today, last))
 	if err != nil || len(r.oldMembers()) > 0 { // a replayed schedule may skip some upgrades
 		return err
+	}
+	if !r.raisesLevel() {
+		if err := r.toggleAuth(ctx); err != nil {
+			return err
+		}
+		return r.joinWithRelease(ctx, r.Cluster.Node("n4"))
 	}
 	if err := r.awaitLevelIncrease(ctx); err != nil {
 		return err
@@ -91,7 +113,7 @@ func (r upgrading) acrossVersions(ctx context.Context, faults ...fault.Fault) er
 			return errors.Join(confirm(ctx, e, nodes), r.checkReplayed(ctx), r.checkLevelHeld(ctx), r.checkOldMembersReported(ctx))
 		}
 		f.Heal = func(ctx context.Context, _ *fault.Env, _ []*cluster.Node) error {
-			return errors.Join(r.checkLevelHeld(ctx), r.recordDigestsWhileIdle(ctx))
+			return errors.Join(r.checkLevelHeld(ctx), r.awaitLevel3InUse(ctx), r.recordDigestsWhileIdle(ctx))
 		}
 		if err := f.For(ctx, r.Env, mixedVersionTime); err != nil {
 			return err

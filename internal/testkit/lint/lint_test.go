@@ -99,7 +99,7 @@ var allowedImports = map[string][]string{
 	"jepsen/workload":                     {"client", "transport/kvoncev1", "jepsen/history"},
 	"jepsen/payment":                      {"client", "jepsen/history", "jepsen/workload"},
 	"jepsen/fault":                        {"client", "internal/localcluster", "jepsen/cluster", "jepsen/history", "jepsen/lossfs", "jepsen/proxy", "jepsen/workload"},
-	"jepsen/scenario":                     {"internal/testkit/released", "client", "transport/kvoncev1", "jepsen/check", "jepsen/cluster", "jepsen/fault", "jepsen/history", "jepsen/lossfs", "jepsen/payment", "jepsen/proxy", "jepsen/workload"},
+	"jepsen/scenario":                     {"internal/testkit/released", "client", "fsm", "transport/kvoncev1", "jepsen/check", "jepsen/cluster", "jepsen/fault", "jepsen/history", "jepsen/lossfs", "jepsen/payment", "jepsen/proxy", "jepsen/workload"},
 	"jepsen/report":                       {"jepsen/check", "jepsen/history"},
 	"jepsen/cmd/jepsen":                   {"*"},
 	"jepsen/planted":                      {},

@@ -21,6 +21,7 @@ import (
 type worker struct {
 	*fixture
 	path, mode string
+	level      uint32 // the library's feature level
 }
 
 func buildWorker(t *testing.T, version string) string {
@@ -43,7 +44,7 @@ func TestReleasedClientsWorkWithCurrentNodes(t *testing.T) {
 		path := buildWorker(t, version)
 		cluster := clustertest.Start(t, localcluster.Config{Nodes: 1})
 		run := func(name, mode string, test func(*testing.T, worker)) {
-			t.Run(name+"/"+mode, func(t *testing.T) { test(t, worker{newFixture(t, cluster), path, mode}) })
+			t.Run(name+"/"+mode, func(t *testing.T) { test(t, worker{newFixture(t, cluster), path, mode, released.Levels[version]}) })
 		}
 		for _, mode := range []string{"transaction", "lease", "external"} {
 			run("pause", mode, testPause)
@@ -94,9 +95,13 @@ func testFailureCount(t *testing.T, w worker) {
 		func(context.Context, *client.Work) ([]byte, error) { return nil, failure })
 	require.ErrorIs(t, err, failure)
 	require.Regexp(t, "retry HANDLER_FAILED$", w.handle("key", "fail"))
-	require.Equal(t, failure.Error(), w.record("key").LastError)
+	lastError, failures := failure.Error(), 1
+	if w.level >= 3 { // older libraries do not report their failures
+		lastError, failures = "failed", 2
+	}
+	require.Equal(t, lastError, w.record("key").LastError)
 	require.Regexp(t, "ack$", w.handle("key", "succeed"))
-	require.EqualValues(t, 1, w.record("key").Failures)
+	require.EqualValues(t, failures, w.record("key").Failures)
 	require.Equal(t, "ack", w.handle("key", "succeed"))
 	w.requireAppliedOnce("key")
 }

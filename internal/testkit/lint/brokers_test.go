@@ -12,6 +12,7 @@ import (
 )
 
 func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
+	t.Parallel()
 	libraries := map[string]string{
 		"broker/kvkafka":    "github.com/twmb/",
 		"broker/kvnats":     "github.com/nats-io/",

@@ -1,15 +1,18 @@
 package lint
 
 import (
+	"go/ast"
 	"go/constant"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -18,6 +21,8 @@ import (
 // rows. That covers protocol codes, the statuses of unfinished messages, and the codes in the
 // source of the Go client, package idempotent, the HTTP API and the SDKs.
 func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	var seen []string
 	for number, name := range kvoncev1.Code_name {
 		if kvoncev1.Code(number) > kvoncev1.Code_OK {
@@ -67,7 +72,7 @@ func sdkCodes(t *testing.T, pattern string) (list []string) {
 
 // constants returns the values of all string constants whose type is one of names.
 func constants(t *testing.T, names ...string) (list []string) {
-	for _, p := range load(t) {
+	for _, p := range loadTypes(t, packagesWithCodes(t)...) {
 		for _, x := range p.TypesInfo.Types {
 			if x.Value != nil && slices.Contains(names, x.Type.String()) {
 				list = append(list, constant.StringVal(x.Value))
@@ -76,4 +81,28 @@ func constants(t *testing.T, names ...string) (list []string) {
 	}
 	require.NotEmpty(t, list)
 	return list
+}
+
+// packagesWithCodes returns the packages that may define an error code: those that can use the code
+// types and have a string literal in upper case. Only they need to be type-checked.
+func packagesWithCodes(t *testing.T) (names []string) {
+	upperCase := regexp.MustCompile(`^"[A-Z_]{3,}"$`)
+	for _, p := range load(t) {
+		name := strings.TrimPrefix(p.PkgPath, module)
+		if name != "client" && name != "internal/httpapi" && p.Imports[module+"client"] == nil {
+			continue
+		}
+		found := false
+		for _, f := range p.Syntax {
+			for n := range ast.Preorder(f) {
+				if literal, ok := n.(*ast.BasicLit); ok && upperCase.MatchString(literal.Value) {
+					found = true
+				}
+			}
+		}
+		if found {
+			names = append(names, name)
+		}
+	}
+	return names
 }

@@ -22,6 +22,7 @@ var (
 
 // Every Markdown link to another file or to a heading has an existing target.
 func TestMarkdownLinksResolve(t *testing.T) {
+	t.Parallel()
 	followed := 0
 	for _, page := range markdownFiles(t, "../../..") {
 		text, err := os.ReadFile(page)

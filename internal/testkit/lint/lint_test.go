@@ -55,6 +55,7 @@ var allowedImports = map[string][]string{
 	"internal/testkit/freeport":           {},
 	"internal/testkit/lockedbuffer":       {},
 	"internal/testkit/identitymodel":      {},
+	"internal/testkit/parallel":           {},
 	"internal/testkit/slow":               {},
 	"internal/testkit/doctest":            {},
 	"internal/testkit/testcache":          {},
@@ -118,22 +119,46 @@ var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/can
 // impure lists the packages that a pure package must not import directly.
 var impure = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "sync", "sync/atomic", "context", "log", "log/slog"}
 
-// loaded loads all packages of the module once, for all tests.
+// root is the module's directory.
+const root = "../../.."
+
+// syntaxMode loads what most tests need. Type checking the whole module would take several seconds.
+const syntaxMode = packages.NeedName | packages.NeedImports | packages.NeedSyntax | packages.NeedFiles
+
+// loaded parses all packages of the module once, for all tests.
 var loaded = sync.OnceValues(func() ([]*packages.Package, error) {
-	mode := packages.NeedName | packages.NeedImports | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo | packages.NeedFiles
-	return packages.Load(&packages.Config{Mode: mode, Dir: "../../.."}, "./...")
+	return packages.Load(&packages.Config{Mode: syntaxMode, Dir: root}, "./...")
 })
 
+// load returns all packages of the module, without types.
 func load(t *testing.T) []*packages.Package {
 	t.Helper()
-	testcache.DependsOn(t, "../../..")
 	pkgs, err := loaded()
-	require.NoError(t, err)
+	requireLoaded(t, pkgs, err)
 	require.Greater(t, len(pkgs), 8, "too few packages were loaded")
+	return pkgs
+}
+
+// loadTypes type-checks the named packages of the module.
+func loadTypes(t *testing.T, names ...string) []*packages.Package {
+	t.Helper()
+	var paths []string
+	for _, name := range names {
+		paths = append(paths, module+name)
+	}
+	pkgs, err := packages.Load(&packages.Config{Mode: syntaxMode | packages.NeedTypes | packages.NeedTypesInfo, Dir: root}, paths...)
+	requireLoaded(t, pkgs, err)
+	require.Len(t, pkgs, len(names))
+	return pkgs
+}
+
+func requireLoaded(t *testing.T, pkgs []*packages.Package, err error) {
+	t.Helper()
+	testcache.DependsOn(t, root)
+	require.NoError(t, err)
 	for _, p := range pkgs {
 		require.Empty(t, p.Errors, p.PkgPath)
 	}
-	return pkgs
 }
 
 func TestPackagesImportOnlyAllowedPackages(t *testing.T) {
@@ -157,12 +182,8 @@ func TestPackagesImportOnlyAllowedPackages(t *testing.T) {
 }
 
 func TestCorePackagesAreDeterministic(t *testing.T) {
-	seen := 0
-	for _, p := range load(t) {
-		if !slices.Contains(pure, strings.TrimPrefix(p.PkgPath, module)) {
-			continue
-		}
-		seen++
+	t.Parallel()
+	for _, p := range loadTypes(t, pure...) {
 		for path := range p.Imports {
 			if slices.Contains(impure, path) {
 				t.Errorf("%s imports %s", p.PkgPath, path)
@@ -177,7 +198,6 @@ func TestCorePackagesAreDeterministic(t *testing.T) {
 			})
 		}
 	}
-	require.Equal(t, len(pure), seen)
 }
 
 // impurity returns the nondeterministic construct that n represents, or "" if there is none.

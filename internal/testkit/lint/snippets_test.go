@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/tools/go/packages"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // Templates for compiling the Go examples in the docs. Each example is wrapped in its own function,
@@ -77,6 +79,8 @@ var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 
 // The Go examples in the docs compile. Unused variables are allowed.
 func TestDocExamplesCompile(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	source, found := header, 0
 	for _, page := range markdownFiles(t, "../../../docs") {
 		text, err := os.ReadFile(page)
@@ -91,7 +95,7 @@ func TestDocExamplesCompile(t *testing.T) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, "snippets.go", source, 0)
 	require.NoError(t, err)
-	compiler := types.Config{Importer: moduleImporter(load(t)), Error: func(err error) {
+	compiler := types.Config{Importer: importsOf(t, file), Error: func(err error) {
 		if !err.(types.Error).Soft {
 			t.Error(err)
 		}
@@ -99,17 +103,27 @@ func TestDocExamplesCompile(t *testing.T) {
 	_, _ = compiler.Check("snippets", files, []*ast.File{file}, nil)
 }
 
-// moduleImporter is a types.Importer for this module's packages and their direct imports.
-type moduleImporter []*packages.Package
+// importer is a types.Importer for packages that are already loaded.
+type importer map[string]*types.Package
 
-func (t moduleImporter) Import(path string) (*types.Package, error) {
-	for _, p := range t {
-		if p.PkgPath == path {
-			return p.Types, nil
-		}
-		if imported := p.Imports[path]; imported != nil {
-			return imported.Types, nil
-		}
+// importsOf loads the exported API of the packages that file imports.
+func importsOf(t *testing.T, file *ast.File) importer {
+	var paths []string
+	for _, spec := range file.Imports {
+		paths = append(paths, strings.Trim(spec.Path.Value, `"`))
 	}
-	return nil, fmt.Errorf("none of our packages imports %s", path)
+	pkgs, err := packages.Load(&packages.Config{Mode: packages.NeedName | packages.NeedTypes, Dir: root}, paths...)
+	requireLoaded(t, pkgs, err)
+	imported := importer{}
+	for _, p := range pkgs {
+		imported[p.PkgPath] = p.Types
+	}
+	return imported
+}
+
+func (i importer) Import(path string) (*types.Package, error) {
+	if p := i[path]; p != nil {
+		return p, nil
+	}
+	return nil, fmt.Errorf("%s was not loaded", path)
 }

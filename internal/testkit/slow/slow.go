@@ -33,7 +33,7 @@ func Test(t testing.TB) {
 func Cases(t testing.TB, n int) int {
 	t.Helper()
 	if !Enabled(t) {
-		return n / 10
+		return n / quickDivisor
 	}
 	return n
 }

@@ -108,6 +108,7 @@ func TestStatusReportsWhyNodeIsUnreachable(t *testing.T) {
 }
 
 func TestErrorsAsJSON(t *testing.T) {
+	t.Parallel()
 	r := kvclient("", "put", "a", "b", "-o", "json")
 	require.Equal(t, exitUnavailable, r.code)
 	var e struct {
@@ -134,6 +135,7 @@ func TestUsageErrorsAsJSON(t *testing.T) {
 }
 
 func TestFlagsMayPrecedeCommand(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{
 		"--timeout 1s put a b":         "UNAVAILABLE",
 		"--timeout 1s -o json incr a":  `"code":"UNAVAILABLE"`,

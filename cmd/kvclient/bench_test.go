@@ -16,6 +16,7 @@ import (
 )
 
 func TestBenchUsageErrorsSendNothing(t *testing.T) {
+	t.Parallel()
 	for line, want := range map[string]string{
 		"bench":                                 "requires a subcommand",
 		"bench fly":                             `unknown command "bench fly"`,

@@ -47,6 +47,7 @@ func TestCompletion(t *testing.T) {
 
 // This test runs the completion script in a real bash against the built binary.
 func TestCompletionInBash(t *testing.T) {
+	t.Parallel()
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)
 	dir := filepath.Dir(clustertest.BuildClient(t))

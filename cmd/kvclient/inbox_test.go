@@ -17,6 +17,7 @@ import (
 )
 
 func TestInboxUsageErrorsSendNothing(t *testing.T) {
+	t.Parallel()
 	for line, want := range map[string]string{
 		"inbox":                                            "requires a subcommand",
 		"inbox fly":                                        `unknown command "inbox fly"`,
@@ -47,6 +48,7 @@ func TestInboxUsageErrorsSendNothing(t *testing.T) {
 }
 
 func TestGroupHelpListsSubcommands(t *testing.T) {
+	t.Parallel()
 	for _, c := range slices.Concat(inboxCommands, benchCommands) {
 		group := kvclient("", "help", strings.Fields(c.name)[0]).stdout
 		require.Contains(t, group, "  "+c.name+" ")

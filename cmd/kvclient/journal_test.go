@@ -98,6 +98,7 @@ func TestUnreadableJournalGivesUnknownOutcome(t *testing.T) {
 }
 
 func TestLockedJournalGivesUnknownOutcome(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "journal")
 	c, err := client.Open(t.Context(), client.WithJournal(path), client.WithEndpoints(unreachableAddress))
 	require.NoError(t, err)

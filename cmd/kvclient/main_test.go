@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/parallel"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // unreachableAddress is an address that refuses connections. It is the local end of a connection
@@ -24,6 +26,9 @@ func TestMain(m *testing.M) {
 		log.Fatal(err)
 	}
 	unreachableAddress = conn.LocalAddr().String()
+	if os.Getenv(slow.Variable) == "" { // the slow tests start too many processes to overlap more
+		parallel.SetDefault(10)
+	}
 	code := clustertest.Main(m)
 	_, _ = conn.Close(), l.Close()
 	os.Exit(code)

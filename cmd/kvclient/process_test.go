@@ -113,8 +113,8 @@ func steps(t *testing.T) []step {
 		{"", []string{"put", ""}, 2, ""},
 		{"", []string{"get", "k", "--endpoints", "http://" + unreachableAddress}, 2, ""},
 		{"", []string{"get", "k", "--endpoints", "127.0.0.1:70000"}, 2, ""},
-		{"", []string{"get", "k", "--endpoints", unreachableAddress, "--timeout", "500ms"}, 5, ""},
-		{"", []string{"put", "k", "v", "--endpoints", unreachableAddress, "--timeout", "500ms"}, 5, ""},
+		{"", []string{"get", "k", "--endpoints", unreachableAddress, "--timeout", "100ms"}, 5, ""},
+		{"", []string{"put", "k", "v", "--endpoints", unreachableAddress, "--timeout", "100ms"}, 5, ""},
 		{"", []string{"get", "k", "--wrong"}, 2, ""},
 		{"", []string{"settings", "set", "max_value_bytes = 02097152"}, 0, "OK\n"},
 		{largeValue, []string{"put", "large", "-"}, 0, "OK\n"},
@@ -127,6 +127,7 @@ func steps(t *testing.T) []step {
 }
 
 func TestCommandsOnACluster(t *testing.T) {
+	t.Parallel()
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	built := newBinary(t, c)
 	require.Equal(t, result{exitOK, "OK\n", ""}, built.run("typed", "put", "built", "-"))
@@ -153,6 +154,7 @@ func TestCommandsOnACluster(t *testing.T) {
 		r := b.run("", "clients")
 		return r.code == exitOK && !strings.Contains(r.stdout, "kvclient")
 	}, oneShotTTL/2, 10*time.Millisecond, "one-shot clients close themselves")
+	b.checkRetryAfterLeaderKill(c)
 }
 
 // checkIncrementWithMinimum checks that a counter cannot drop below --min. It first waits for the

@@ -37,6 +37,7 @@ func (b *binary) checkBackupCommands() {
 }
 
 func TestSnapshotCommandErrors(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	name := filepath.Join(dir, "kvonce.backup")
 	r := kvclient("", "snapshot", "save", name, "--endpoints", unreachableAddress, "--timeout", "300ms")

@@ -43,6 +43,7 @@ func TestSyntaxErrorsShowUsageAndExamples(t *testing.T) {
 }
 
 func TestErrorsNameTheCommand(t *testing.T) {
+	t.Parallel()
 	require.Contains(t, kvclient("", "list").stderr, "kvclient: list: UNAVAILABLE")
 	require.Contains(t, kvclient("", "user", "set", "anna").stderr, "kvclient: user set: UNAVAILABLE")
 }

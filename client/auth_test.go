@@ -14,6 +14,7 @@ import (
 // A process that restarts with an invalid token cannot resolve its in-flight requests. They stay in
 // the journal for a later process with a valid token.
 func TestG4JournalKeepsUnresolvedWritesWhileTokenIsInvalid(t *testing.T) {
+	t.Parallel()
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Code_NOT_ALLOWED} {
 		t.Run(code.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -295,6 +296,7 @@ func (h *history) replaceCluster() {
 // and under one identity (G10), and reported outcomes are correct (G4). Once the cluster is
 // healthy, every request is resolved.
 func TestEngineGuaranteesHoldUnderRandomFaults(t *testing.T) {
+	slow.Property(t)
 	for _, ordered := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ordered=%v", ordered), func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {

@@ -44,6 +44,7 @@ func TestEphemeralKeyLastsUntilClose(t *testing.T) {
 }
 
 func TestEphemeralKeyReportedAsLostIsDeletedAfterOutage(t *testing.T) {
+	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c, link := f.overFaultyLink(WithTTL(ownerTTL * 4))
 		lifetime, id := f.putEphemeral(c, "abandoned"), c.ClientID()

@@ -15,6 +15,7 @@ import (
 var quickRetries = WithBackoff(time.Millisecond, time.Millisecond)
 
 func TestTaskExhaustsItsAttemptsAndIsReadmitted(t *testing.T) {
+	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		exhaust := func(mode string) {
 			runs := 0
@@ -103,6 +104,7 @@ func TestTaskDoesNotCountShutdownsOrOutages(t *testing.T) {
 }
 
 func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
+	t.Parallel()
 	for name, obstacle := range map[string]struct{ begin, end func(*inboxFixture) }{
 		"outage": {(*inboxFixture).stopServing, (*inboxFixture).serve},
 		"full key space": {

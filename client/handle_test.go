@@ -134,6 +134,7 @@ func TestHandleDeadLettersInvalidMessages(t *testing.T) {
 }
 
 func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
+	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		f.store("text", "abc")
 		f.set("inbox_lease_ms", 2000)
@@ -194,6 +195,7 @@ func TestHandleStepKeys(t *testing.T) {
 }
 
 func TestHandleHonoursThePayloadSetting(t *testing.T) {
+	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for _, limit := range []int{0, MaxPayloadBytes, 1 << 20} {
 			f.set("inbox_payload_bytes", uint64(limit))

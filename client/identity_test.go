@@ -319,6 +319,7 @@ func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 // If the only reachable node belongs to another cluster, the unreachable nodes may still come back.
 // Calls wait for them, and a call that times out reports ErrWrongCluster.
 func TestClientStaysWithItsClusterWhileItIsDown(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.nodes[2].wrong = true
@@ -346,6 +347,7 @@ func TestClientStaysWithItsClusterWhileItIsDown(t *testing.T) {
 // One endpoint that belongs to another cluster does not affect a client whose other endpoints are
 // correct.
 func TestClientToleratesOneEndpointOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	f := newFakeCluster(t, 3)
 	f.nodes[1].wrong = true
 	c := f.open(WithEndpoints(f.nodes[2].addr, f.nodes[0].addr, f.nodes[1].addr))

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -192,6 +193,7 @@ func (h *durableHistory) complete() bool {
 // The client crashes at random points, before and after journal writes, while its requests arrive
 // with arbitrary delays. Every label must take effect once and always return the same response.
 func TestJournalGuaranteesHoldUnderRandomCrashes(t *testing.T) {
+	slow.Property(t)
 	for _, ordered := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ordered=%v", ordered), func(t *testing.T) {
 			t.Parallel()

@@ -40,6 +40,7 @@ func TestLockIsGrantedInArrivalOrder(t *testing.T) {
 }
 
 func TestLockExcludesConcurrentHolders(t *testing.T) {
+	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		var workers sync.WaitGroup
 		for range 12 {
@@ -101,6 +102,7 @@ func TestTryLock(t *testing.T) {
 }
 
 func TestLockContextIsCancelledBeforeTheNextGrant(t *testing.T) {
+	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c, link := f.overFaultyLink()
 		holder := f.mustLock(c)
@@ -157,6 +159,7 @@ func TestLifetimeIsCancelledPromptlyAfterSystemSuspend(t *testing.T) {
 }
 
 func TestWaiterThatLostItsPlaceGetsNoLock(t *testing.T) {
+	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		holder := f.mustLock(f.Client)
 		c, link := f.overFaultyLink()
@@ -198,6 +201,7 @@ func TestFailedCallsLeaveNoKeyInTheQueue(t *testing.T) {
 }
 
 func TestLockRegistrationsAreClosed(t *testing.T) {
+	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c := f.another(WithJournal(filepath.Join(t.TempDir(), "journal")))
 		require.NoError(t, f.mustLock(c, LockTTL(MaxLockTTL)).Unlock(t.Context()))

@@ -14,10 +14,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/kvonce/kvonce/internal/testkit/parallel"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	parallel.SetDefault(10)
+	goleak.VerifyTestMain(m)
+}
 
 // action describes how a fake node handles a request.
 type action struct {

@@ -65,6 +65,7 @@ func TestReadOnlyClientFollowsARestoredCluster(t *testing.T) {
 // A journal follows its client to a restored cluster, in the same process or a later one. A
 // journaled response is not replayed if the restore lost its effect.
 func TestG10JournalFollowsARestoredCluster(t *testing.T) {
+	t.Parallel()
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
 	n, err := c.incr(testCtx(t), "kept")
@@ -109,6 +110,7 @@ func TestG10JournalFollowsARestoredCluster(t *testing.T) {
 // A write that never ran and whose caller has stopped waiting is not resent to a restored cluster.
 // It would duplicate the caller's own retry (G10).
 func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		c := f.open(WithJournal(journalPath(t)), WithMaxUnresolved(1))
@@ -135,6 +137,7 @@ func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 // A single restored node of version 0.2.0 claims to replace the cluster, although it will never
 // have a quorum.
 func TestClientIgnoresASuccessorWithoutALeader(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		c := f.open()

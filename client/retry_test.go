@@ -64,6 +64,7 @@ func TestRetryAfterLostResponseIsDeduplicated(t *testing.T) {
 
 // A write that is refused with a temporary code is retried.
 func TestRefusalsAreRetried(t *testing.T) {
+	t.Parallel()
 	for _, code := range []kvoncev1.Code{
 		kvoncev1.Code_BUSY, kvoncev1.Code_TRANSFERRING, kvoncev1.Code_NOT_READY, kvoncev1.Code_NOT_LEADER, kvoncev1.Code_SHUTTING_DOWN,
 		kvoncev1.Code_WINDOW_EXCEEDED, kvoncev1.Code_ANSWERS_FULL, kvoncev1.Code_OUT_OF_ORDER,
@@ -134,6 +135,7 @@ func TestCommittedFailureIsNotRetried(t *testing.T) {
 // A non-retryable refusal ends the call. The outcome is NotApplied if every attempt was refused,
 // and Unknown if an earlier attempt was lost.
 func TestNonRetryableRefusalEndsTheCall(t *testing.T) {
+	t.Parallel()
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Code_REQUEST_TOO_LARGE, kvoncev1.Code_INVALID, kvoncev1.Code_WRONG_SECRET} {
 		t.Run(code.String(), func(t *testing.T) {
 			f := newFakeCluster(t, 1)
@@ -192,6 +194,7 @@ func TestDiscardedResponseIsReportedAsApplied(t *testing.T) {
 // Every kind of call returns when its context is done, whatever state the cluster is in. The error
 // wraps the context's error, and the outcome is NotApplied unless a write may have run.
 func TestEveryCallReturnsWhenItsContextIsDone(t *testing.T) {
+	t.Parallel()
 	states := map[string]struct {
 		script script
 		silent bool
@@ -372,6 +375,7 @@ func TestResponseTimeoutGrowsWithBytesInFlight(t *testing.T) {
 // Every increment takes effect exactly once with many concurrent callers, while streams keep
 // breaking before or after a write is applied (G1).
 func TestIncrementsApplyOnceUnderFaults(t *testing.T) {
+	t.Parallel()
 	f := newFakeCluster(t, 3)
 	var n atomic.Int64
 	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
@@ -416,6 +420,7 @@ func TestIncrementsApplyOnceUnderFaults(t *testing.T) {
 // Writes make keepalives unnecessary. The client keeps its registration even if keepalives get no
 // response.
 func TestIdleClientSendsKeepalives(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.registry.ttlMs = 30_000

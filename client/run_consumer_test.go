@@ -27,6 +27,7 @@ func runUntilEmpty(t *testing.T, c *Consumer, source *fakeSource, h Handler) {
 }
 
 func TestRunAppliesDuplicatesOnceAfterAnOutage(t *testing.T) {
+	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		source := newFakeSource(t)
 		source.publish("m", 100, Envelope{})

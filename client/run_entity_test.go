@@ -10,6 +10,7 @@ import (
 )
 
 func TestRunHandlesAnEntityInArrivalOrder(t *testing.T) {
+	t.Parallel()
 	for mode, options := range allModes {
 		t.Run(mode, func(t *testing.T) {
 			withInbox(t, true, func(t *testing.T, f *inboxFixture) {

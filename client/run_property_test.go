@@ -11,13 +11,16 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // Under random failures, rebalances and restarts, every message is eventually acknowledged, never
 // before it is applied or dead-lettered, and never overtakes an earlier one with its order key.
 // The seed fixes the workload and the limits; goroutine scheduling adds further interleavings.
 func TestRunUnderRandomFaults(t *testing.T) {
-	for seed := range uint64(50) {
+	t.Parallel()
+	for seed := range uint64(slow.Cases(t, 50)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
 				m := newRunModel(f.fakeSource, seed)

@@ -51,30 +51,31 @@ func sendChunks(end error, chunks ...string) func(grpc.ServerStreamingServer[kvo
 // Snapshot tries the next node if one does not start the backup. A backup that fails midway returns
 // an error.
 func TestSnapshotSkipsUnavailableNodes(t *testing.T) {
+	t.Parallel()
 	hangs := func(stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
 		<-stream.Context().Done()
 		return stream.Context().Err()
 	}
 	refuses := sendChunks(status.Error(codes.Unavailable, "starting"))
 	broken := status.Error(codes.Internal, "the disk is gone")
-	for _, c := range []struct {
-		last error
-		want string
-	}{{nil, "one two"}, {broken, "one two"}} {
-		k, err := Open(t.Context(), WithEndpoints(startBackupNodes(t, hangs, refuses, sendChunks(c.last, "one ", "two"))...))
-		require.NoError(t, err)
-		s, err := k.Snapshot(testCtx(t))
-		require.NoError(t, err)
-		data, err := io.ReadAll(s)
-		require.Equal(t, c.want, string(data))
-		if c.last != nil {
-			require.ErrorContains(t, err, "the disk is gone")
-		} else {
+	for name, last := range map[string]error{"complete": nil, "fails midway": broken} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			k, err := Open(t.Context(), WithEndpoints(startBackupNodes(t, hangs, refuses, sendChunks(last, "one ", "two"))...))
 			require.NoError(t, err)
-		}
-		require.NoError(t, s.Close())
-		_, err = k.Snapshot(testCtx(t), KeysOnly())
-		require.ErrorIs(t, err, ErrInvalid)
-		require.NoError(t, k.Close(t.Context()))
+			s, err := k.Snapshot(testCtx(t))
+			require.NoError(t, err)
+			data, err := io.ReadAll(s)
+			require.Equal(t, "one two", string(data))
+			if last != nil {
+				require.ErrorContains(t, err, "the disk is gone")
+			} else {
+				require.NoError(t, err)
+			}
+			require.NoError(t, s.Close())
+			_, err = k.Snapshot(testCtx(t), KeysOnly())
+			require.ErrorIs(t, err, ErrInvalid)
+			require.NoError(t, k.Close(t.Context()))
+		})
 	}
 }

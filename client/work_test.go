@@ -27,6 +27,7 @@ func readModifyWrite(key string, meanwhile func(*Work)) Handler {
 }
 
 func TestWorkGetLosesNoUpdate(t *testing.T) {
+	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range localModes {
 			c := f.Consumer(mode, append(options, WithMaxAttempts(1))...)

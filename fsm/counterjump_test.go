@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/registry"
 )
 
@@ -32,6 +33,7 @@ func requireIncrease(t require.TestingT, before, after [3]uint64, by uint64) {
 }
 
 func TestCountersIncreaseAcrossAnySequenceOfRestores(t *testing.T) {
+	slow.Property(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		s, wall := newInitializedState(t, 0), uint64(year2026)
 		backups := []*State{s.Copy()}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // newLevel3World returns a world in which ephemeral keys and locks are available.
@@ -111,6 +113,7 @@ func drawKeyOp(t *rapid.T) Op {
 // Replaying the events on top of a listing reproduces every later listing. In addition, a replica
 // loaded from a snapshot, which has no stale index entries, behaves exactly like the original.
 func TestEventsReproduceTheState(t *testing.T) {
+	slow.Property(t)
 	rapid.Check(t, func(r *rapid.T) {
 		w := newLevel3World(t, Change{EphemeralKeys, 3}, Change{RemovalsPerEntry, 1})
 		owners := []*owner{w.newOwner(1, 5000), w.newOwner(2, 5000)}

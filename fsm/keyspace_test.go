@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // model is a reference implementation of the key space: a plain map that is cloned for each
@@ -118,6 +119,7 @@ func (m *model) requireEqual(t require.TestingT, s *State) {
 // TestKeySpaceMatchesMapModel runs the same transactions on a state and on a plain map while time
 // advances. Many keys are expired but not yet removed (G6).
 func TestKeySpaceMatchesMapModel(t *testing.T) {
+	slow.Property(t)
 	const budget = 3
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, Change{RemovalsPerEntry, budget})

@@ -157,6 +157,7 @@ func stateWithLowLimits(t testing.TB) *State {
 // Two replicas that apply the same log have the same state and responses, even though one is
 // periodically reloaded from its own snapshot and the other has live copies.
 func TestG6G7ReplicasStayEqualAcrossSnapshotsAndCopies(t *testing.T) {
+	slow.Property(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		a, b, h := stateWithLowLimits(t), stateWithLowLimits(t), &history{}
 		var copies []*State

@@ -2,10 +2,13 @@ package inbox
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // TestG1MessagesTakeEffectOnce simulates two workers that consume an at-least-once queue over a
@@ -14,21 +17,24 @@ import (
 // the real effects separately and checks the inbox's responses against them.
 func TestG1MessagesTakeEffectOnce(t *testing.T) {
 	seen := map[string]int{}
-	rapid.Check(t, func(t *rapid.T) {
-		for range 20 { // rare cases need many simulations
-			w := newSimulation(t, seen)
-			for range 100 {
-				w.step(t)
-				w.checkExternalEffectsAreTracked(t)
-			}
-			checkInvariants(t, w.b)
-			w.settle(t)
-		}
-	})
-	for _, want := range []string{"effect", "effect outside", "downstream knew the key", "fenced", "in progress", "uncertain", "stale",
-		"duplicate", "abandoned", "extended", "grant came too late", "resolved as applied", "resolved as not applied"} {
-		require.NotZero(t, seen[want], "the random deliveries never led to %q", want)
+	unseen := func() []string {
+		want := []string{"effect", "effect outside", "downstream knew the key", "fenced", "in progress", "uncertain", "stale",
+			"duplicate", "abandoned", "extended", "grant came too late", "resolved as applied", "resolved as not applied"}
+		return slices.DeleteFunc(want, func(name string) bool { return seen[name] > 0 })
 	}
+	slow.Cover(t, 1, unseen, func() {
+		rapid.Check(t, func(t *rapid.T) {
+			for range 20 { // rare cases need many simulations
+				w := newSimulation(t, seen)
+				for range 100 {
+					w.step(t)
+					w.checkExternalEffectsAreTracked(t)
+				}
+				checkInvariants(t, w.b)
+				w.settle(t)
+			}
+		})
+	})
 }
 
 // rollDie draws a uniformly distributed number in [0, sides). rapid's own ranges are biased toward

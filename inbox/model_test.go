@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // TestG1G3G4InboxMatchesReferenceModel sends random calls to the inbox and to a reference
@@ -12,7 +14,20 @@ import (
 // items.
 func TestG1G3G4InboxMatchesReferenceModel(t *testing.T) {
 	statuses, codes := map[Status]int{}, map[Code]int{}
-	for range 4 { // rapid.Check runs 100 cases each time
+	unseen := func() (names []string) {
+		for status, name := range statusNames {
+			if statuses[status] == 0 && status != CompareFailed && status != DeadMessage { // the script tests cover these two
+				names = append(names, name)
+			}
+		}
+		for _, code := range []Code{Invalid, Full, SpanTooShort, ClockBehind, NotFound, NotResolvable} {
+			if codes[code] == 0 {
+				names = append(names, codeNames[code])
+			}
+		}
+		return names
+	}
+	slow.Cover(t, 4, unseen, func() {
 		rapid.Check(t, func(t *rapid.T) {
 			w := &world{b: New(), o: &oracle{consumers: map[ConsumerKey]*Consumer{}}, lim: testLimits(), statuses: statuses, codes: codes}
 			w.lim.Records, w.lim.Entities, w.lim.Letters, w.lim.Consumers, w.lim.Retention = 5, 1, 1, 2, 70
@@ -22,15 +37,7 @@ func TestG1G3G4InboxMatchesReferenceModel(t *testing.T) {
 			}
 			checkInvariants(t, w.b)
 		})
-	}
-	for status, name := range statusNames {
-		if status != CompareFailed && status != DeadMessage { // covered by the script tests
-			require.NotZero(t, statuses[status], "the random calls never led to %q", name)
-		}
-	}
-	for _, code := range []Code{Invalid, Full, SpanTooShort, ClockBehind, NotFound, NotResolvable} {
-		require.NotZero(t, codes[code], "the random calls never led to %q", codeNames[code])
-	}
+	})
 }
 
 // world holds an inbox, its reference implementation and the simulated clocks.

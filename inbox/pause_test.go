@@ -5,11 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // A consumer is paused if and only if the most recent pause or resume call that applies to it was a
 // pause. Other calls have no effect on this.
 func TestLastPauseOrResumeWins(t *testing.T) {
+	slow.Property(t)
 	names := []string{"a", "b", "c"}
 	rapid.Check(t, func(t *rapid.T) {
 		b, paused := New(), map[string]bool{}

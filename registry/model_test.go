@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // TestG1G3G4RegistryMatchesReferenceModel sends random calls to the registry and to a reference
@@ -15,7 +16,15 @@ import (
 // that no request takes effect twice.
 func TestG1G3G4RegistryMatchesReferenceModel(t *testing.T) {
 	seen := map[Code]int{}
-	for range 8 { // rapid.Check runs 100 cases each time
+	unseen := func() (names []string) {
+		for code, name := range codeNames {
+			if seen[code] == 0 {
+				names = append(names, name)
+			}
+		}
+		return names
+	}
+	slow.Cover(t, 8, unseen, func() {
 		rapid.Check(t, func(t *rapid.T) {
 			w := &world{r: New(), o: &oracle{}, lim: testLimits(), term: 1, effects: map[responseKey]int{}, seen: seen}
 			w.lim.ClientAnswerBytes, w.lim.TotalAnswerBytes, w.lim.TombstoneSpan = 600, 1000, 60
@@ -24,10 +33,7 @@ func TestG1G3G4RegistryMatchesReferenceModel(t *testing.T) {
 			}
 			w.compareCopies(t)
 		})
-	}
-	for code := range codeNames {
-		require.NotZero(t, seen[code], "the random calls never led to %q", codeNames[code])
-	}
+	})
 }
 
 // rollDie draws a uniformly distributed number in [0, sides). rapid's own ranges are biased toward

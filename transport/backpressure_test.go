@@ -89,6 +89,7 @@ func TestResponseSizeIsAnUpperBound(t *testing.T) {
 // If a client stops reading while its outbox is full, the server closes the stream. The client sees
 // the error when it reads again.
 func TestSlowReaderIsDisconnected(t *testing.T) {
+	t.Parallel()
 	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) {
 		l.outboxBytes = 1 << 10

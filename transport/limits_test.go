@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -92,6 +93,7 @@ func TestUnfinishedMessagesStayWithinMemoryBudget(t *testing.T) {
 
 // Clients that share a connection can all send maximum-size messages concurrently.
 func TestConcurrentLargeMessagesSucceed(t *testing.T) {
+	slow.Test(t)
 	s, _ := serveTCP(t, 1, nil)
 	large := write(1)
 	large.GetWrite().Salt = make([]byte, MaxMessageBytes-100)
@@ -160,6 +162,7 @@ func requestOverBudget(t *testing.T, c *h2) (calls []uint32) {
 // If a client does not read its responses, the server closes the connection and stays within the
 // memory budget.
 func TestUnreadResponsesCloseConnection(t *testing.T) {
+	slow.Test(t)
 	_, address := serveTCP(t, 1<<20, func(l *limits) { l.stallTimeout = time.Second })
 	c := dialH2(t, address)
 	before := heap()

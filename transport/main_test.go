@@ -4,7 +4,12 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/kvonce/kvonce/internal/testkit/parallel"
 )
 
 // TestMain fails the tests if any of them leaks a goroutine.
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	parallel.SetDefault(10)
+	goleak.VerifyTestMain(m)
+}

@@ -45,6 +45,7 @@ func TestRaftTransportWorksOverStreamLayer(t *testing.T) {
 // If a sender hangs in the middle of a snapshot, the read timeout unblocks the receiver's main
 // loop.
 func TestStalledSnapshotSenderTimesOut(t *testing.T) {
+	t.Parallel()
 	near, far, to := raftTransports(t, StreamOptions{ReadTimeout: time.Second})
 	frozen, unfreeze := io.Pipe()
 	sent := make(chan error, 1)

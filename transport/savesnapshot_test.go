@@ -74,6 +74,7 @@ func endlessBackup() (b Backend, ended chan error) {
 }
 
 func TestBackupIsAbortedWhenClientStopsReading(t *testing.T) {
+	t.Parallel()
 	b, ended := endlessBackup()
 	s := serveTest(t, b, func(l *limits) { l.saveTimeout = time.Second })
 	stream := s.save(t)

@@ -174,6 +174,7 @@ func TestFingerprintFuncIgnoresIrrelevantDifferences(t *testing.T) {
 }
 
 func TestFingerprintFuncWithTheIdempotencyKeyHeader(t *testing.T) {
+	t.Parallel()
 	for _, noOlderProcess := range []bool{false, true} {
 		handled, m := &counter{}, webhooks(open(t))
 		m.KeyFunc, m.FingerprintFunc, m.NoOlderProcess = nil, eventType, noOlderProcess
@@ -207,6 +208,7 @@ func TestWebhookDuplicatesKeepTheirStatusWithoutTheBody(t *testing.T) {
 }
 
 func TestWebhookDuplicatesSucceedAfterTheResponseHasExpired(t *testing.T) {
+	t.Parallel()
 	handled, m := &counter{}, webhooks(open(t))
 	expireResponses(t, m)
 	h := m.Wrap(handled)
@@ -250,6 +252,7 @@ func connect(t *testing.T, options ...client.Option) *client.Client {
 }
 
 func TestWebhooksWithAuthentication(t *testing.T) {
+	t.Parallel()
 	address, stop := start()
 	t.Cleanup(stop)
 	anonymous := connect(t, client.WithEndpoints(address))

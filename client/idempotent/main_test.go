@@ -10,8 +10,9 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/node"
-	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
+	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/parallel"
 )
 
 // cluster is the client option for connecting to the shared test cluster.
@@ -28,12 +29,13 @@ func TestMain(m *testing.M) {
 	address, stop := start()
 	cluster = client.WithEndpoints(address)
 	os.Setenv(serviceClusterEnv, address)
+	parallel.SetDefault(10)
 	code := m.Run()
 	stop()
 	os.Exit(code)
 }
 
-// start starts a single-node cluster.
+// start starts a single-node cluster. It cannot lose its leader, so short timeouts are safe.
 func start() (address string, stop func()) {
 	dir, err := os.MkdirTemp("", "idempotent-")
 	if err != nil {
@@ -44,7 +46,7 @@ func start() (address string, stop func()) {
 		log.Fatal(err)
 	}
 	address, raft := freeport.Address(port+1), freeport.Address(port+2)
-	n, err := node.New(node.Config{ID: "n1", DataDir: filepath.Join(dir, "n1"), ClusterName: "test", Settings: fsm.DefaultSettings(), Tuning: replica.DefaultTuning(),
+	n, err := node.New(node.Config{ID: "n1", DataDir: filepath.Join(dir, "n1"), ClusterName: "test", Settings: fsm.DefaultSettings(), Tuning: memcluster.Tuning(),
 		ListenClient: address, ListenRaft: raft, ListenHTTP: freeport.Address(port + 3), InitialCluster: []node.Peer{{ID: "n1", RaftAddress: raft}}})
 	if err != nil {
 		log.Fatal(err)

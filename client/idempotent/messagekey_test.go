@@ -76,6 +76,7 @@ func TestRetryIsRecognizedAfterRoutesChange(t *testing.T) {
 
 // Bodies are compared in canonical form, even if an outer handler has already parsed them.
 func TestEquivalentBodiesHaveSameFingerprint(t *testing.T) {
+	t.Parallel()
 	form := func(boundary, amount string) (contentType, body string) {
 		var b bytes.Buffer
 		w := multipart.NewWriter(&b)
@@ -165,6 +166,7 @@ func TestDeduplicationIsCompatibleWithFirstRelease(t *testing.T) {
 // Results may expire before keys, and the reference to a request's legacy key is stored as a
 // result.
 func TestRequestIsNotRerunAfterLegacyReferenceExpires(t *testing.T) {
+	t.Parallel()
 	const service = "forgetful"
 	failing := &counter{}
 	keys := newMiddleware(t, service)

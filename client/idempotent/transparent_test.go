@@ -154,11 +154,13 @@ func newForm(t *testing.T, target, encoding string) *http.Request {
 // A handler behaves the same with and without the middleware, whichever ResponseWriter features it
 // uses and whatever outer handlers do.
 func TestMiddlewareIsTransparentToHandlers(t *testing.T) {
-	defer log.SetOutput(log.Writer())
+	previous := log.Writer()
+	t.Cleanup(func() { log.SetOutput(previous) })
 	log.SetOutput(t.Output()) // capture the logged panics
 	c := open(t)
 	for name, h := range handlers {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			wrap := func(service string) http.Handler {
 				m := idempotent.Middleware{Client: c, Service: "transparent " + name + service, Principal: func(r *http.Request) string { return r.FormValue("user") }}
 				return outer(m.Wrap(route(h)))
@@ -218,6 +220,7 @@ func exchange(t *testing.T, s *httptest.Server, encoding string) observedRespons
 // A retry gets the same response as the first attempt, including the effects of outer handlers, in
 // a content coding that it accepts.
 func TestReplayedResponseMatchesOriginal(t *testing.T) {
+	t.Parallel()
 	c := open(t)
 	for _, name := range []string{"nothing", "form", "body", "header", "stream", "trailers", "compressed", "no body"} {
 		m := idempotent.Middleware{Client: c, Service: "replayed " + name, Principal: func(*http.Request) string { return "" }}

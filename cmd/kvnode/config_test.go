@@ -67,7 +67,7 @@ func TestNetworkFlagsAreSavedInDataDir(t *testing.T) {
 		stdin, stop := io.Pipe()
 		defer stop.Close()
 		var log lockedbuffer.Buffer
-		m := &Main{Args: args, Stdin: stdin, Stdout: io.Discard, Stderr: &log}
+		m := &Main{Args: withFastElection(args), Stdin: stdin, Stdout: io.Discard, Stderr: &log}
 		ended := make(chan int, 1)
 		go func() { ended <- m.Run(t.Context()) }()
 		require.Eventually(t, func() bool {

@@ -56,9 +56,13 @@ func TestSampleConfigurationIsValid(t *testing.T) {
 	require.Zero(t, code, errs)
 }
 
-// The promtool tests pass, and they cover each alert both firing and not firing.
 func TestAlertRulesFireWhenExpected(t *testing.T) {
+	slow.Test(t)
 	promtool(t, "test", "rules", deploy+"alerts_test.yaml")
+}
+
+// The promtool tests cover each alert both firing and not firing.
+func TestEveryAlertRuleIsTested(t *testing.T) {
 	var rules struct {
 		Groups []struct{ Rules []struct{ Alert string } }
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -198,11 +199,10 @@ func TestQuickStartShowsNonDefaultEndpoints(t *testing.T) {
 
 // An in-process node serves HTTP, and stops when it reads "stop" or when its parent pipe closes.
 func TestNodeStopsWithItsParent(t *testing.T) {
-	clustertest.Exclusive(t)
 	for _, last := range []string{"stop\n", "nonsense\n", ""} {
 		base := freeport.Block(t)
 		pipe, parent := io.Pipe()
-		m := &Main{Args: nodeArgs(t.TempDir(), base), Stdin: pipe, Stdout: io.Discard, Stderr: t.Output()}
+		m := &Main{Args: withFastElection(nodeArgs(t.TempDir(), base)), Stdin: pipe, Stdout: io.Discard, Stderr: t.Output()}
 		ended := make(chan int, 1)
 		go func() { ended <- m.Run(context.Background()) }()
 		require.Eventually(t, func() bool { return readyz(base) == http.StatusOK }, clustertest.ReadyTimeout, 20*time.Millisecond)
@@ -213,6 +213,12 @@ func TestNodeStopsWithItsParent(t *testing.T) {
 		}
 		require.Zero(t, <-ended)
 	}
+}
+
+// withFastElection adds short Raft timeouts to args. They are safe for a single node, which cannot
+// lose its leadership.
+func withFastElection(args []string) []string {
+	return slices.Concat(args, []string{"--heartbeat-timeout=200ms", "--election-timeout=200ms", "--leader-lease-timeout=200ms"})
 }
 
 // nodeArgs returns the flags for a single-node cluster.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const (
@@ -138,6 +139,7 @@ func (f *fixture) requireNeverNew(n int) (intact bool) {
 }
 
 func TestCorruptFilesNeverMakeAMessageLookNew(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	f, _ := closedArchive(t)
 	healthy, random, noticed := f.fs, rand.New(rand.NewPCG(1, 2)), 0

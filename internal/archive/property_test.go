@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -17,25 +18,19 @@ import (
 
 // Nodes archive, clean up, lose power, transfer, restore and recover at random. None of it may
 // change a response, a digest or a backup, compared with a state that keeps everything in memory.
-func TestArchivingMatchesInMemoryState(t *testing.T) { simulate(t, 0, 8) }
-
-func TestArchivingMatchesInMemoryStateWithManySeeds(t *testing.T) {
-	slow.Test(t)
-	simulate(t, 8, 32)
-}
-
-func simulate(t *testing.T, from, to uint64) {
+func TestArchivingMatchesInMemoryState(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
-	for seed := from; seed < to && !t.Failed(); seed++ {
+	unseen := []string{"archived duplicate", "cleanup", "broken transfer", "install", "recover", "restore"}
+	full := slow.Enabled(t) // a quick run stops as soon as every event has occurred
+	for seed := uint64(0); seed < 32 && !t.Failed() && (full || len(unseen) > 0); seed++ {
 		t.Run("", func(t *testing.T) {
 			t.Logf("seed %d", seed)
 			newSimulation(t, seed, seen).run()
 		})
+		unseen = slices.DeleteFunc(unseen, func(event string) bool { return seen[event] > 0 })
 	}
-	for _, event := range []string{"archived duplicate", "cleanup", "broken transfer", "install", "recover", "restore"} {
-		require.Positive(t, seen[event], event)
-	}
+	require.Empty(t, unseen, "the simulations never led to these events")
 }
 
 var (

@@ -68,6 +68,7 @@ func (okServer) Call(context.Context, *kvoncev1.CallRequest) (*kvoncev1.CallResp
 // After a partition, the kernel's retransmission backoff on an existing connection grows to
 // minutes, whereas a new connection works immediately.
 func TestPartitionedConnectionIsReplaced(t *testing.T) {
+	t.Parallel()
 	encrypted := testKeys(t)
 	none, err := secure.Load(secure.Files{}, func() bool { return false }, nil)
 	require.NoError(t, err)

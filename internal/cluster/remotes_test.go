@@ -60,6 +60,7 @@ func (o manualDeadline) Err() error {
 // G4: a forwarded request that gets no response has an unknown outcome and is not resent. A request
 // that was never sent is refused.
 func TestG4RequestIsForwardedAtMostOnce(t *testing.T) {
+	t.Parallel()
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	leader, server := &hangingServer{received: make(chan struct{}, 2)}, grpc.NewServer()
@@ -120,6 +121,7 @@ func TestG4ForwardedRequestRejectedByPeerIsRefused(t *testing.T) {
 
 // If the leader's advertised address is unreachable, the error includes that address.
 func TestErrorNamesUnreachableAdvertisedAddress(t *testing.T) {
+	t.Parallel()
 	closed := freeport.Address(freeport.Block(t) + 1)
 	c := newConnPool((&Config{DialMap: func(string) string { return closed }, Keys: &secure.Keys{}}).dialClientPort)
 	_, err := c.ready(t.Context(), "kv1.example.org:4101")

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // timed is a test record: the key, a space, a letter that encodes the deadline, and a payload.
@@ -87,6 +89,7 @@ func requireValidTree(t require.TestingT, table *Ranges[timed]) {
 // TestRangesAgainstAMap applies random changes to a table and its copies, and compares each with a
 // map (G6).
 func TestRangesAgainstAMap(t *testing.T) {
+	slow.Property(t)
 	rapid.Check(t, func(t *rapid.T) {
 		type pair struct {
 			table *Ranges[timed]

@@ -58,6 +58,7 @@ func gatherOwnMetrics(t *testing.T) (families []*dto.MetricFamily) {
 
 // Raft creates a metric when its event first occurs, so only its source code lists them all.
 func TestEveryRaftMetricIsDocumented(t *testing.T) {
+	t.Parallel()
 	// A node never reaches this code: it applies entries in batches, and restores backups offline.
 	documented := []string{"fsm_apply", "fsm_store_config", "restore", "restoreUserSnapshot"}
 	for _, m := range regexp.MustCompile("(?m)^\\| `kvonce_raft_(\\w+)`").FindAllStringSubmatch(doctest.Read(t, metricsPage), -1) {

@@ -200,6 +200,7 @@ func loadOpenAPI(t *testing.T) *openapi3.T {
 // Every response from the handlers conforms to the OpenAPI document, and the handlers can produce
 // every documented response.
 func TestOpenAPIMatchesHandlers(t *testing.T) {
+	t.Parallel()
 	doc := loadOpenAPI(t)
 	var produced []string
 	for _, e := range slices.Concat(exchanges, withoutPermission(exchanges)) {

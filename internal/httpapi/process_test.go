@@ -64,6 +64,7 @@ func exchangeWithRetry(t *testing.T, method, target, headers, body string) (*htt
 
 // Each request goes to a different node than the previous one.
 func TestAnyNodeServesTheKeySpace(t *testing.T) {
+	t.Parallel()
 	c := clustertest.Start(t, localcluster.Config{})
 	nodes := c.Nodes()
 	tag := ""

@@ -13,6 +13,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
@@ -20,16 +21,19 @@ import (
 // The handlers accept a request body if and only if the OpenAPI schema allows it. Each field of
 // each request is in turn omitted, set to null, misspelled, given the wrong type and left empty.
 func TestRequestValidationMatchesOpenAPI(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	tried := 0
 	for _, b := range jsonBodies(t) {
 		for _, sample := range samples(b.schema) {
 			require.NoError(t, b.schema.Validate(sample))
 			require.Empty(t, b.validationError(t, sample), "%s %v", b.target, sample)
 			eachMutation(sample, func(what string, invalid bool, changed any) {
-				allowed := b.schema.Validate(changed) == nil
+				bySchema, byHandler := b.schema.Validate(changed), b.validationError(t, changed)
+				allowed := bySchema == nil
 				require.False(t, invalid && allowed, "%s: the document allows %s in %v", b.target, what, sample)
-				require.Equal(t, allowed, b.validationError(t, changed) == "", "%s: %s in %v: the schema reports %v, the handler %q",
-					b.target, what, sample, b.schema.Validate(changed), b.validationError(t, changed))
+				require.Equal(t, allowed, byHandler == "", "%s: %s in %v: the schema reports %v, the handler %q",
+					b.target, what, sample, bySchema, byHandler)
 				tried++
 			})
 		}
@@ -40,6 +44,7 @@ func TestRequestValidationMatchesOpenAPI(t *testing.T) {
 // The OpenAPI document lists every field that the handlers accept. The test gets the handlers' list
 // from the error for an unknown field.
 func TestOpenAPIListsEveryField(t *testing.T) {
+	t.Parallel()
 	for _, b := range jsonBodies(t) {
 		for _, sample := range samples(b.schema) {
 			sample.(map[string]any)["unknown"] = 1

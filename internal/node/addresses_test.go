@@ -42,6 +42,7 @@ func (c *netCluster) waitForAddresses() {
 // When all nodes restart at new addresses, they find each other, keep their data and record the new
 // addresses in the log.
 func TestAllNodesCanChangeAddress(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	for name, to := range map[string]func(c *netCluster, old []string) []string{
 		"new addresses": func(c *netCluster, _ []string) []string { return []string{c.address(), c.address(), c.address()} },
@@ -133,6 +134,7 @@ func TestUpdateMemberSetsAddress(t *testing.T) {
 // A node whose advertised address is unreachable reports this in its status, until an operator sets
 // the correct address.
 func TestNodeReportsUnreachableAdvertisedAddress(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -204,6 +206,7 @@ func TestNodesChangeAddressUnderLoad(t *testing.T) {
 
 // A node can change address even if its old address accepts connections but never responds.
 func TestAddressChangeWithUnresponsiveOldAddress(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)

@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/datadir"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -78,6 +79,7 @@ func (c *netCluster) requireInstalled(m *netNode, restores, n uint64) {
 }
 
 func TestArchiveSurvivesCatchUpJoinAndRecovery(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := archivingCluster(t, 3)
 	c.start(c.nodes...)
@@ -111,6 +113,7 @@ func TestArchiveSurvivesCatchUpJoinAndRecovery(t *testing.T) {
 }
 
 func TestArchiveSurvivesRestartAndRestore(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	old := archivingCluster(t, 1)
 	m := old.nodes[0]
@@ -176,6 +179,7 @@ func TestNewQuotasCanBeSetAtBootstrap(t *testing.T) {
 // The recovered node has the only copy, so corruption must be detected while other survivors still
 // exist.
 func TestRecoverRejectsACorruptArchive(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := archivingCluster(t, 1)
 	m := c.nodes[0]

@@ -189,6 +189,7 @@ func TestBugS11LeaderWithoutItsSnapshot(t *testing.T) {
 // snapshot with an empty state file stops the node, because the log before it may be gone. The
 // error explains how to recover.
 func TestBugK13EmptySnapshotBesideAGoodOne(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	for name, starts := range map[string]bool{"meta.json": true, "state.bin": false} {
 		t.Run(name, func(t *testing.T) {

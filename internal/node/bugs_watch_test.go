@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // An idle watch resumed from a revision that had long been compacted (etcd #8668).
@@ -28,6 +29,7 @@ func TestBugW1IdleWatchResumesAfterItsStartLeftTheHistory(t *testing.T) {
 
 // A slow watcher that shared its stream skipped compacted events without an error (etcd #17529).
 func TestBugW2SlowWatcherGetsAResetInsteadOfAGap(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)
 	k := c.open()
@@ -79,6 +81,7 @@ func TestBugW3DeleteAtTheStartOfTheHistory(t *testing.T) {
 
 // After a restart, a watch at the compacted revision missed one of its deletes (etcd #19179).
 func TestBugW4DeletesAroundASnapshotAndARestart(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)
 	k, m := c.open(), c.nodes[0]

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -29,6 +30,8 @@ const (
 // A node that is restored from a slightly outdated copy of its data directory has lost votes and
 // entries that other nodes rely on. Its peers detect this, even if only a follower is running.
 func TestG2OutdatedDataDirectoryIsRejected(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
@@ -87,6 +90,7 @@ func TestSecondProcessCannotOpenDataDirectory(t *testing.T) {
 // Entries that were compacted out of the log exist only in the newest snapshot. If either of its
 // files is corrupt, the node cannot fall back to an older snapshot.
 func TestNodeWithCorruptSnapshotDoesNotStart(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	for _, name := range []string{"state.bin", "meta.json"} {
 		t.Run(name, func(t *testing.T) {
@@ -139,6 +143,7 @@ func TestNodeWithLostSnapshotsDoesNotStart(t *testing.T) {
 }
 
 func TestNodeWithCorruptLogDoesNotStart(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	for store, file := range map[string]string{datadir.LogInBolt: boltFile, datadir.LogInWAL: "wal/00000000000000000001-0000000000000000.wal"} {
 		t.Run(store, func(t *testing.T) { testCorruptLog(t, store, file) })

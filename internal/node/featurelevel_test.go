@@ -10,11 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // When all nodes support a feature level, the cluster rises to it automatically, and older versions
 // can no longer open its data directories.
 func TestNewClusterReachesCurrentFeatureLevel(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)

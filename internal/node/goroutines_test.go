@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 var (
@@ -60,6 +61,7 @@ func runningGoroutines() (all [][]string) {
 // TestArchitectureListsEveryGoroutine compares the documented goroutines with those of a three-node
 // cluster that is serving a client.
 func TestArchitectureListsEveryGoroutine(t *testing.T) {
+	slow.Test(t)
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)

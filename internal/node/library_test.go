@@ -91,6 +91,7 @@ func TestTransferLeaderReturnsNewLeader(t *testing.T) {
 // After bootstrap, an --initial-cluster that differs from the membership logs a warning and does
 // not change the membership.
 func TestChangedInitialClusterLogsWarning(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	const warning = "--initial-cluster differs"
 	c := newNetCluster(t, 1)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -29,6 +30,7 @@ func restartAndWrite(t *testing.T, c *netCluster, store string, written int) {
 }
 
 func TestLogMigratesBetweenStores(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	for i, step := range []struct {

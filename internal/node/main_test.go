@@ -2,23 +2,20 @@ package node
 
 import (
 	"context"
-	"flag"
 	"os"
 	"testing"
+
+	"github.com/kvonce/kvonce/internal/testkit/parallel"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// defaultParallelism is the number of tests that run concurrently. They spend most of their time
-// waiting for elections and leases.
-const defaultParallelism = "10"
-
 func TestMain(m *testing.M) {
-	flag.Parse()
-	given := false
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
-	if !given {
-		if err := flag.Set("test.parallel", defaultParallelism); err != nil {
-			panic(err)
-		}
+	// The tests spend most of their time waiting for elections and leases. The slow ones also put
+	// their nodes under load, so fewer of them run at once.
+	if os.Getenv(slow.Variable) == "" {
+		parallel.SetDefault(16)
+	} else {
+		parallel.SetDefault(10)
 	}
 	os.Exit(m.Run())
 }

@@ -241,6 +241,7 @@ func TestG2WipedNodeCannotRejoin(t *testing.T) {
 }
 
 func TestLogSizeTriggersSnapshot(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]

@@ -9,6 +9,7 @@ import (
 )
 
 func TestNewClusterIsReadyOnlyAtTheCurrentFeatureLevel(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{1, 3} {
 		c := newNetCluster(t, size)
 		c.start(c.nodes...)

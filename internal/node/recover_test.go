@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -37,6 +38,7 @@ func survivors(t *testing.T, nodes int, store string) *netCluster {
 // One of three nodes survives and is recovered as a single-node cluster with all its data. The
 // others can rejoin with empty data directories; with their old ones they exit with an explanation.
 func TestRecoverFromOneOfThreeNodes(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	for _, store := range []string{datadir.LogInWAL, datadir.LogInBolt} {
 		t.Run(store, func(t *testing.T) {

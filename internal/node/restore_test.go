@@ -18,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -63,6 +64,7 @@ func (c *netCluster) restore(file []byte, token string) (s *fsm.State) {
 // A backup is taken during writes and restored into a cluster of a different size. When all
 // requests are retried there, each takes effect exactly once.
 func TestG1BackupUnderLoadPreservesDeduplication(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	old := newNetCluster(t, 1)
 	old.start(old.nodes...)
@@ -114,6 +116,7 @@ func TestG1BackupUnderLoadPreservesDeduplication(t *testing.T) {
 // A client switches to a restored cluster that replaces its own, but not to a copy restored under
 // another name.
 func TestG10ClientFollowsRestoredClusterButNotCopy(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	for _, name := range []string{"test", "copy"} {
 		t.Run(name, func(t *testing.T) { testClientOfTheOldCluster(t, name) })
@@ -150,6 +153,7 @@ func testClientOfTheOldCluster(t *testing.T, name string) {
 // Members of a restored cluster pin each other's directory ids, as in any cluster. A member that
 // lost its directory cannot rejoin by restoring the same backup.
 func TestG2WipedNodeCannotRejoinRestoredCluster(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	old := newNetCluster(t, 1)
 	old.start(old.nodes...)

@@ -80,6 +80,7 @@ func (c *netCluster) rejectionMessage(t *testing.T, r *kvoncev1.Request) (messag
 // A node that other hosts can reach in plaintext reports this in its status and log until TLS is
 // required.
 func TestNodeWarnsAboutPlaintextExposure(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 1)
@@ -111,6 +112,7 @@ func TestNodeWarnsAboutPlaintextExposure(t *testing.T) {
 
 // TLS does not restrict access, so the node warns until authentication is enabled.
 func TestNodeWarnsWhileAuthenticationIsDisabled(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
@@ -156,6 +158,7 @@ func (m *netNode) requireRejectsPlaintext(t *testing.T) {
 // Plaintext is never accepted: neither before the cluster has bootstrapped, nor after a crash while
 // require_tls is in log entries that the node cannot apply yet.
 func TestPlaintextIsRejectedFromStartup(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
@@ -192,6 +195,7 @@ func TestPlaintextIsRejectedFromStartup(t *testing.T) {
 // If the cluster requires TLS, a node that is restarted without its certificate rejects plaintext
 // clients. It works again once it has the certificate.
 func TestNodeWithoutCertificateRejectsPlaintext(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 1)

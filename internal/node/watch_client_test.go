@@ -16,6 +16,7 @@ import (
 )
 
 func TestWatchDeliversBatchesSpanningManyFrames(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := startForWatches(t, 1, 1<<20)
 	k, reader := c.open(), c.open()
@@ -109,6 +110,7 @@ func TestWatchWithAuthentication(t *testing.T) {
 }
 
 func TestWatchAcrossARestore(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)
 	m, k, reader := c.nodes[0], c.open().Unregistered(), c.open()

@@ -43,6 +43,7 @@ func (a *acks) Confirmed(term uint64, since time.Time, c raft.Configuration) boo
 // Raft's VerifyLeader succeeds on the response of a non-voter, although the only other voter is
 // unreachable and could be the leader of a new term. WaitConfirmed must not succeed (G5).
 func TestLeadershipCheckIgnoresNonVoters(t *testing.T) {
+	t.Parallel()
 	trs := inmem("a", "b", "n")
 	b, _ := newPeer(t, "b", trs[1]), newPeer(t, "n", trs[2])
 	tr := NewTransport(trs[0], "a")

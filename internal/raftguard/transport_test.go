@@ -123,6 +123,7 @@ func (j *jammedPipeline) Close() error                       { close(j.closed); 
 // Reproduces #612: after a rejected RPC, Raft stops reading the pipeline's responses, and the
 // sender blocks forever on the full pipeline.
 func TestTransportAvoidsPipelineDeadlock(t *testing.T) {
+	t.Parallel()
 	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		trs := inmem("a", "b")
 		b := newPeer(t, "b", trs[1])

@@ -9,11 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // The process may crash during or after the append that fills a segment, before the next segment is
 // added to the list.
 func TestWALAcceptsAppendsAfterCrashWithFullSegment(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	for name, c := range map[string]struct {
 		entries   uint64 // the last entry fills the segment
 		cut       int    // trailing bytes of the last append that were lost

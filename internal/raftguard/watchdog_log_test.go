@@ -189,6 +189,7 @@ func (s *sparse) DeleteRange(low, high uint64) error {
 // prefix after a conflict. An unguarded store deletes everything in one transaction, which blocks
 // appends.
 func TestChunkedDeleteRangeLeavesNoGapAfterCrash(t *testing.T) {
+	t.Parallel()
 	const first, last = 1000, 1000 + 3*deleteChunk + 10
 	for name, c := range map[string]struct {
 		low, high         uint64
@@ -228,7 +229,9 @@ func TestChunkedDeleteRangeLeavesNoGapAfterCrash(t *testing.T) {
 					continue
 				}
 				for i := uint64(first); i <= last; i++ {
-					require.Equal(t, i < c.low || i > c.high || c.nothing, s.has[i], i)
+					if want := i < c.low || i > c.high || c.nothing; s.has[i] != want {
+						t.Fatalf("entry %d is kept: %v, want %v", i, s.has[i], want)
+					}
 				}
 			}
 		})

@@ -78,6 +78,7 @@ func TestBugM11TransferToADeadNode(t *testing.T) {
 // When a link failed in one direction, an old leader's heartbeats prevented a successful election
 // (openraft #2080, #2083, hashicorp/raft #609, redpanda #30815).
 func TestBugM15OneWayCutStopsNobody(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		for i := range 6 {
 			l := c.Leader()
@@ -103,6 +104,7 @@ func TestBugM15OneWayCutStopsNobody(t *testing.T) {
 // In a ring where each node reaches only its two neighbors, every node sees a majority, but each
 // sees a different one.
 func TestBugM15MajoritiesRing(t *testing.T) {
+	t.Parallel()
 	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		for i, a := range c.Nodes {
@@ -139,6 +141,7 @@ func TestBugN5LeaderWithoutAQuorumStepsDown(t *testing.T) {
 
 // Client sessions were closed when their node installed a snapshot (camunda #3370).
 func TestBugC12ClientOfANodeThatGetsASnapshot(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()

@@ -19,6 +19,8 @@ import (
 // A new leader that did not commit an entry at the start of its term returned empty or stale reads
 // (redisraft #18, #19, #22).
 func TestBugD3FirstReadAfterRestartOfAll(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.SnapshotAll(l) // nodes restart from a state older than the writes below

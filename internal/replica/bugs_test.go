@@ -24,6 +24,7 @@ import (
 // Apache Ratis evicted responses from its retry cache under load, and missed the cache after a
 // leader change (RATIS-489, RATIS-160, RATIS-872).
 func TestBugR10AnswersOfManyClientsAreKept(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		const clients = 500
 		l := c.Leader()
@@ -65,6 +66,7 @@ func TestBugR18AnswersAcrossAnInstalledSnapshot(t *testing.T) {
 
 // An ArcadeDB leader skipped applying its own entry after the proposal timed out (arcadedb #4790).
 func TestBugR19TimedOutWriteIsTheSameOnAllNodes(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		unknown := 0
 		for round := range 20 {
@@ -157,6 +159,7 @@ func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
 // A leader that was stuck in an fsync was deposed, but still revoked leases that its successor had
 // kept alive (etcd #15247, #12528, #17425).
 func TestBugC1DeposedLeaderExpiresNobody(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		old := c.Leader()
 		me := Register(t, old, "alive", uint64(testTTL.Milliseconds()))

@@ -74,6 +74,7 @@ func TestLeaderIsElectedWhenAllClocksDiffer(t *testing.T) {
 }
 
 func TestLeaderWithSkewedClockTransfersLeadership(t *testing.T) {
+	t.Parallel()
 	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
 		wrong := c.Leader()
 		alsoWrong := c.Others(wrong)[0]

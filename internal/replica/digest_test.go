@@ -11,11 +11,14 @@ import (
 
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport"
 )
 
 // Under load, followers always lag behind the leader's newest entry.
 func TestDigestComparisonsCompleteUnderLoad(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	for _, down := range []int{0, 1} {
 		t.Run(fmt.Sprintf("%d down", down), func(t *testing.T) {
 			memcluster.Replay(t, 3, memcluster.Slowly, func(t *testing.T, c *memcluster.Cluster) {

@@ -66,6 +66,8 @@ func TestG7G9ClientExpiryIsUnaffectedByClockSkew(t *testing.T) {
 }
 
 func TestG9ClientSurvivesLeaderClockJumps(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
@@ -146,6 +148,8 @@ func TestG9ClusterTimeAdvancesWhileLeaderChangesEverySecond(t *testing.T) {
 
 // On an idle cluster, 20 times as many keys expire at once as a single entry can remove.
 func TestManyExpiredKeysAreRemovedPromptly(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		const each = 100

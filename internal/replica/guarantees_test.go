@@ -165,6 +165,7 @@ func TestG5PartitionedLeaderRejectsReads(t *testing.T) {
 }
 
 func TestG9NoMassExpiryWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		var clients []Client
@@ -204,6 +205,7 @@ func TestG7FollowersExpireTheSameClients(t *testing.T) {
 }
 
 func TestIdleClusterWritesNothing(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
@@ -239,6 +241,7 @@ func TestG6NodeWithDivergentStateStops(t *testing.T) {
 }
 
 func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
@@ -271,6 +274,7 @@ func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
 // A client that never acknowledges responses is rejected once it reaches its quota. Other clients
 // are unaffected, and the client recovers as soon as it acknowledges them.
 func TestG9UnacknowledgedResponsesAreLimitedPerClient(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		hoarder, other := Register(t, l, "hoarder", 0), Register(t, l, "other", 0)

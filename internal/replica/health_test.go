@@ -22,6 +22,7 @@ func ready(m *Node) bool {
 
 // Otherwise a load balancer that polls /readyz would remove nodes exactly when they are under load.
 func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
+	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()

@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport"
 )
 
 // The node stays down long enough for Raft's replication backoff to reach 10 s.
 func TestNodeCatchesUpImmediatelyAfterLongOutage(t *testing.T) {
+	slow.Test(t)
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
@@ -32,6 +34,7 @@ func TestNodeCatchesUpImmediatelyAfterLongOutage(t *testing.T) {
 
 // A node that crashes while receiving a snapshot is sent another as soon as it restarts.
 func TestInterruptedSnapshotIsResentWhenNodeRestarts(t *testing.T) {
+	t.Parallel()
 	slowly := func(m *Node) { m.Tuning.TrailingEntries, m.Snapshots = 1, newSlowStore(t) }
 	Replay(t, 3, slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

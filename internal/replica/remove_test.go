@@ -16,6 +16,7 @@ import (
 // One of four voters is down. Either of the two live followers can be removed, but removing both
 // would lose the quorum.
 func TestConcurrentRemovalsPreserveQuorum(t *testing.T) {
+	t.Parallel()
 	Replay(t, 4, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()

@@ -16,6 +16,7 @@ import (
 // Until a new member has caught up, its configuration predates its join and does not include it.
 // The node must not treat that as a removal, whether or not it can reach a leader.
 func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
+	t.Parallel()
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 1000 {

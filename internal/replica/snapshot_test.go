@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -74,6 +75,7 @@ func TestSnapshotIsTakenWhenReplayTimeExceedsLimit(t *testing.T) {
 }
 
 func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
+	t.Parallel()
 	for name, x := range map[string]struct {
 		replay, timeout time.Duration
 		want            bool
@@ -106,6 +108,8 @@ func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
 // A snapshot that does not fit on the disk is retried with backoff, and the node keeps serving
 // requests.
 func TestSnapshotOnFullDiskIsRetriedWithBackoff(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	full := &fullStore{}
 	Replay(t, 1, func(m *Node) {
 		m.Tuning.SnapshotEntries = 16

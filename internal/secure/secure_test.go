@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -180,20 +181,23 @@ func TestReloadRejectsCertificateForAnotherHost(t *testing.T) {
 }
 
 func TestCertificatesAreReloaded(t *testing.T) {
-	ours := authority(t)
-	f := ours("node")
-	k := keys(t, f, false)
-	before := k.current()
-	replace(t, f, ours("elsewhere"))
-	require.Eventually(t, func() bool { return k.current() != before }, testTimeout, 50*time.Millisecond)
-	require.Equal(t, "elsewhere", k.current().certificate.Leaf.Subject.CommonName)
+	synctest.Test(t, func(t *testing.T) {
+		ours := authority(t)
+		f := ours("node")
+		k := keys(t, f, false)
+		before := k.current()
+		replace(t, f, ours("elsewhere"))
+		require.Same(t, before, k.current(), "the files are checked only once per interval")
+		time.Sleep(reloadInterval)
+		require.Equal(t, "elsewhere", k.current().certificate.Leaf.Subject.CommonName)
 
-	good := k.current()
-	require.NoError(t, os.WriteFile(f.Key, []byte("half a key"), 0o600))
-	k.mu.Lock()
-	k.lastCheck = time.Time{}
-	k.mu.Unlock()
-	require.Same(t, good, k.current(), "the previous certificate stays in use")
+		good := k.current()
+		require.NoError(t, os.WriteFile(f.Key, []byte("half a key"), 0o600))
+		k.mu.Lock()
+		k.lastCheck = time.Time{}
+		k.mu.Unlock()
+		require.Same(t, good, k.current(), "the previous certificate stays in use")
+	})
 }
 
 func TestHTTPPortAcceptsTLSAndPlaintext(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // source feeds a hub from a real state machine, and keeps every event for comparison.
@@ -222,6 +223,7 @@ func TestPrefixIsSharedByTheWholeRange(t *testing.T) {
 }
 
 func TestBacklogIsBounded(t *testing.T) {
+	slow.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSource(t, 1<<30)
 		w := s.watch(Range{}, 0)

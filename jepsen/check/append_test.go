@@ -308,6 +308,7 @@ func longListHistory(n int) []history.Operation {
 
 // Checking the history of a long run takes little CPU time.
 func TestAppendChecksLongHistoryQuickly(t *testing.T) {
+	slow.Test(t)
 	ops := longListHistory(50_000)
 	start := cpuTime(t)
 	require.Equal(t, history.Pass, check.Append(ops).Result)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // If a change to kvonce breaks the patch of a planted fault, this test names the fault to update.
@@ -85,6 +87,7 @@ func TestEditReplacesUniqueLines(t *testing.T) {
 }
 
 func TestCompileReportsFaultsThatDoNotBuild(t *testing.T) {
+	slow.Test(t)
 	const (
 		added = "-- internal/wire/codes/added.go --\n+package codes\n+\n+const Added = 1\n"
 		user  = "-- client/added.go --\n+package client\n+\n+import \"github.com/kvonce/kvonce/internal/wire/codes\"\n+\n"

@@ -150,6 +150,7 @@ func TestChangingTargetAffectsOnlyNewConnections(t *testing.T) {
 }
 
 func TestDelayAddsLatency(t *testing.T) {
+	t.Parallel()
 	p := start(t, echo(t))
 	c := connect(t, p)
 	c.expectEcho()
@@ -167,6 +168,7 @@ func TestDelayAddsLatency(t *testing.T) {
 }
 
 func TestStallBuffersDataUntilHealed(t *testing.T) {
+	t.Parallel()
 	for _, way := range []proxy.Direction{proxy.ToTarget, proxy.ToClient} {
 		t.Run(way.String(), func(t *testing.T) {
 			p := start(t, echo(t))
@@ -214,6 +216,7 @@ func TestHoldStallsOnlyFirstMatchingConnection(t *testing.T) {
 }
 
 func TestCutDiscardsDataAndResetsAffectedConnections(t *testing.T) {
+	t.Parallel()
 	for _, way := range []proxy.Direction{proxy.ToTarget, proxy.ToClient} {
 		t.Run(way.String(), func(t *testing.T) {
 			p := start(t, echo(t))
@@ -261,6 +264,7 @@ func TestRefuseResetsOnlyNewConnections(t *testing.T) {
 }
 
 func TestBandwidthLimitSlowsTransfer(t *testing.T) {
+	t.Parallel()
 	p := start(t, echo(t))
 	c := connect(t, p)
 	require.NoError(t, p.Set(proxy.ToTarget, proxy.Flow{BytesPerSecond: 100_000}))

@@ -13,6 +13,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 	"github.com/kvonce/kvonce/jepsen/report"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // write saves a run and returns its directory and its HTML report.
@@ -171,6 +173,7 @@ func TestWriteRejectsNaN(t *testing.T) {
 // The report of an 8-hour run with many operations, faults and violations is small enough for a
 // browser.
 func TestPageSizeIsBoundedForLongRun(t *testing.T) {
+	slow.Test(t)
 	r := &report.Run{Seconds: 8 * 3600, Verdicts: []history.Verdict{{Checker: "c", Result: history.Fail}}}
 	for i := range uint64(20_000) {
 		at := int64(i) * 8 * 3600 * second / 20_000

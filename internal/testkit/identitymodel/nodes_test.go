@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // The node model has up to three founders (initial members) and one member that joins later. Raft
@@ -219,6 +221,7 @@ func TestNoAcknowledgedWriteIsLost(t *testing.T) {
 }
 
 func TestDisablingAnyNodeRuleViolatesSafety(t *testing.T) {
+	slow.Test(t)
 	for _, r := range []nodeRules{
 		{founders: 3, pinsFromState: true}, {founders: 3, noMeeting: true}, {founders: 3, foundersUnrecorded: true},
 	} {

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 func TestEveryReleaseHasANumberAndALevel(t *testing.T) {
@@ -19,6 +21,7 @@ func TestEveryReleaseHasANumberAndALevel(t *testing.T) {
 }
 
 func TestSourceExtractsEveryRelease(t *testing.T) {
+	slow.Test(t)
 	for _, version := range Versions {
 		dir := t.TempDir()
 		err := Source(t.Context(), version, dir)
@@ -33,6 +36,7 @@ func TestSourceExtractsEveryRelease(t *testing.T) {
 
 // In a shallow clone, the error explains how to fetch the history.
 func TestBuildInShallowCloneSuggestsUnshallow(t *testing.T) {
+	slow.Test(t)
 	top, err := run(t.Context(), "git", "rev-parse", "--show-toplevel")
 	if err != nil {
 		t.Skip("this is not a Git clone: ", err)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -65,7 +66,7 @@ func requireEncodes(t *testing.T, want, m proto.Message) {
 // with it.
 func TestCodecMatchesProtobufLibrary(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
-	for range 1000 {
+	for range slow.Cases(t, 1000) {
 		for _, m := range []proto.Message{&kvoncev1.SessionRequest{}, &kvoncev1.SessionResponse{}, &kvoncev1.StatusResponse{}, &kvoncev1.PeerHello{}} {
 			want := fill(r, m.ProtoReflect())
 			requireEncodes(t, m, m)

@@ -17,7 +17,7 @@ func respondsAfter(d time.Duration) func(context.Context, int64) error {
 	return func(context.Context, int64) error { time.Sleep(d); return nil }
 }
 
-func TestLoadKeepsItsRequestsInFlight(t *testing.T) {
+func TestLoadKeepsFixedNumberOfRequestsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		done, err := load{inFlight: 10, duration: time.Second}.run(t.Context(), respondsAfter(2*time.Millisecond))
 		require.NoError(t, err)
@@ -37,8 +37,8 @@ func TestLoadStopsAtRequestLimit(t *testing.T) {
 	require.EqualValues(t, 100*101/2, sum.Load(), "each request number must be used once")
 }
 
-// A failed request is retried, and the retries count toward its latency. A request that never
-// succeeds fails the load.
+// A failed request is retried, and the retries count toward its latency. If a request never
+// succeeds, the whole load run fails.
 func TestLoadRetriesFailedRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broken := errors.New("broken")

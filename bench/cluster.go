@@ -18,15 +18,15 @@ import (
 
 const (
 	nodes = 3
-	// clients is the number of clients over which a load's requests are spread.
+	// clients is the number of clients that share the requests of a load.
 	clients = 4
 )
 
 // system describes how to build, start and access one of the two compared stores.
 type system struct {
 	name string
-	// source is the server's main package. module is the directory of the Go module in which it is
-	// built, relative to the bench directory.
+	// source is the server's main package. module is the directory of the Go module that builds
+	// that package, relative to the bench directory.
 	module, source string
 	// flags returns the command-line flags of a node; nodes are numbered from 0. All other flags
 	// keep their defaults.
@@ -35,7 +35,7 @@ type system struct {
 	// httpPut builds a write request for the HTTP API, which listens on port(node, httpService).
 	httpPut     func(ctx context.Context, nodeURL, key string) (*http.Request, error)
 	httpService int
-	// retriesWrites is whether the client library retries a write that is in flight during a
+	// retriesWrites reports whether the client library retries a write that is in flight during a
 	// failover.
 	retriesWrites bool
 }
@@ -45,11 +45,11 @@ type store interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) error             // linearizable
 	putMany(ctx context.Context, first, count int64) error // writes keys with a common prefix in one transaction
-	deleteMany(ctx context.Context) error                  // deletes all keys from putMany in one request
+	deleteMany(ctx context.Context) error                  // deletes all keys that putMany wrote, in one request
 	isLeader(ctx context.Context, endpoint string) (bool, error)
 	checkReady(ctx context.Context, endpoint string) error // returns an error unless the node is ready
-	// watch calls started once the watch is established, and then calls received with the size of
-	// each batch of events, until ctx is done.
+	// watch runs until ctx is done. It calls the started callback once the watch is established,
+	// and then calls the received callback with the size of each batch of events.
 	watch(ctx context.Context, prefix string, started func(), received func(events int)) error
 	locker() (locker, error)
 	close()
@@ -65,7 +65,7 @@ type cluster struct {
 	clients   []store
 }
 
-// start starts the nodes and opens the clients. The caller must close the cluster even if start
+// start launches the nodes and opens the clients. The caller must close the cluster even if start
 // fails.
 func start(s system, binary string, firstPort int, e *encryption) (*cluster, error) {
 	port := func(node, service int) string { return freeport.Address(firstPort + node*10 + service) }
@@ -171,7 +171,7 @@ func startNode(binary string, flags []string, log string) (*node, error) {
 	}
 	cmd := exec.Command(binary, flags...)
 	cmd.Stdout, cmd.Stderr = f, f
-	cmd.Env = []string{} // no environment variable may change a default
+	cmd.Env = []string{} // Clear the environment, so that no variable overrides a default setting.
 	return &node{cmd: cmd, flags: flags, log: log}, errors.Join(cmd.Start(), f.Close())
 }
 

@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	// settleTime separates one failover from the next, so that clients have reconnected.
+	// settleTime is the pause between failovers, which gives the clients time to reconnect.
 	settleTime = time.Second
-	// gapMargin is how long the writer runs before the kill, and after writes have resumed.
+	// gapMargin is how long the writer runs before the leader is killed, and again after writes
+	// resume.
 	gapMargin = 200 * time.Millisecond
-	// attemptTimeout limits each write of a client that never retries automatically, such as
-	// etcd's, so that the client finds the new leader.
+	// attemptTimeout limits each write of a client that never retries automatically, such as the
+	// etcd client. The timeout lets that client find the new leader.
 	attemptTimeout = 100 * time.Millisecond
 )
 
-// failovers kills the leader repeatedly under one sequential writer, and reports percentiles of the
-// longest time between two acknowledged writes.
+// failovers kills the leader repeatedly while one client sends sequential writes. It reports
+// percentiles of the longest gap between two acknowledged writes.
 func failovers(name string, kills int, writer func(*cluster) requestFunc) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		var gaps outcome
@@ -43,7 +44,7 @@ func failovers(name string, kills int, writer func(*cluster) requestFunc) step {
 	}
 }
 
-// writeGap kills the leader once, and restarts it when writes have resumed.
+// writeGap kills the leader once, and restarts that node after writes have resumed.
 func (c *cluster) writeGap(ctx context.Context, write requestFunc) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
@@ -61,8 +62,9 @@ func (c *cluster) writeGap(ctx context.Context, write requestFunc) (time.Duratio
 	return gap, err
 }
 
-// longestGap sends writes one at a time and returns the longest latency, including retries. It
-// stops gapMargin after the first success of a write that was sent after the kill.
+// longestGap sends writes one at a time and returns the longest latency, including retries. Once a
+// write that was sent after the leader was killed succeeds, it continues for gapMargin and then
+// stops.
 func longestGap(ctx context.Context, write requestFunc, killed func() bool) (longest time.Duration, err error) {
 	var resumed time.Time
 	for i := int64(0); resumed.IsZero() || time.Since(resumed) < gapMargin; i++ {
@@ -83,7 +85,7 @@ func goWriter(c *cluster) requestFunc {
 	return c.bounded(func(ctx context.Context, i int64) error { return c.clients[0].put(ctx, key(i), value) })
 }
 
-// httpWriter stays with a node until a write fails, and then moves to the next one.
+// httpWriter sends writes to one node until a write fails, and then switches to the next node.
 func httpWriter(c *cluster) requestFunc {
 	connections, node := &http.Transport{}, 0
 	return c.bounded(func(ctx context.Context, i int64) error {
@@ -98,9 +100,9 @@ func httpWriter(c *cluster) requestFunc {
 	})
 }
 
-// bounded applies attemptTimeout to each write, unless the client retries automatically. Otherwise
-// a write that was lost with the leader would fail only after seconds, and inflate the failover
-// time.
+// bounded applies attemptTimeout to each write, unless the client retries automatically. Without
+// the timeout, a write that was lost when the leader died would take seconds to fail, which would
+// inflate the failover time.
 func (c *cluster) bounded(write requestFunc) requestFunc {
 	if c.retriesWrites {
 		return write

@@ -24,7 +24,8 @@ func httpWrites(duration time.Duration) step {
 		}
 		at := slices.Index(c.nodes, leader)
 		follower := (at + 1) % nodes
-		// The symmetric order cancels out the slowdown that comes with stored idempotency keys.
+		// Writes slow down as idempotency keys accumulate. Measuring in symmetric order cancels out
+		// that effect.
 		rates := map[int]float64{}
 		for _, node := range []int{at, follower, follower, at} {
 			rate, err := c.httpRate(ctx, node, duration)
@@ -51,7 +52,8 @@ func (c *cluster) httpRate(ctx context.Context, node int, duration time.Duration
 		}
 		return roundTrip(connections, request)
 	}
-	if _, err := (load{inFlight: httpConnections, duration: duration / 3}).run(ctx, put); err != nil { // connect
+	// Open the connections.
+	if _, err := (load{inFlight: httpConnections, duration: duration / 3}).run(ctx, put); err != nil {
 		return 0, err
 	}
 	done, err := load{inFlight: httpConnections, duration: duration}.run(ctx, put)
@@ -71,7 +73,8 @@ func roundTrip(connections *http.Transport, request *http.Request) error {
 	return err
 }
 
-// kvonceHTTPPut has an Idempotency-Key, like every write of the Python and TypeScript clients.
+// kvonceHTTPPut builds a write request with an Idempotency-Key header, which the Python and
+// TypeScript clients send with every write.
 func kvonceHTTPPut(ctx context.Context, node, key string) (*http.Request, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPut, node+"/v1/kv/"+key, bytes.NewReader(value))
 	if err == nil {

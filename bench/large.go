@@ -18,8 +18,8 @@ const (
 	prefix = "many/"
 	// probeInterval is the time between the writes that measure latency while a range is deleted.
 	probeInterval = 2 * time.Millisecond
-	// largeTimeout limits each part of a large-dataset round, which takes minutes on a busy
-	// machine.
+	// largeTimeout limits each part of a round with the large dataset. Such a round takes minutes
+	// on a busy machine.
 	largeTimeout = 10 * time.Minute
 )
 
@@ -109,8 +109,8 @@ func timeUntilSuccess(ctx context.Context, begin time.Time, request func(ctx con
 	return time.Since(begin), err
 }
 
-// maxWriteLatency sends writes while f runs and for a second before and after, and returns their
-// maximum latency.
+// maxWriteLatency sends writes from 1 s before f starts until 1 s after f returns. It returns the
+// maximum latency of those writes.
 func (c *cluster) maxWriteLatency(ctx context.Context, f func(context.Context) error) (worst time.Duration, err error) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -127,7 +127,8 @@ func (c *cluster) maxWriteLatency(ctx context.Context, f func(context.Context) e
 	wg.Go(func() {
 		// Let the writes start first.
 		time.Sleep(time.Second)
-		failed := retry(ctx, 0, func(ctx context.Context, _ int64) error { return f(ctx) }) // retry: etcd can time out
+		// Retry f, because etcd can time out.
+		failed := retry(ctx, 0, func(ctx context.Context, _ int64) error { return f(ctx) })
 		time.Sleep(time.Second)
 		done <- failed
 	})

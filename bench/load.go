@@ -33,12 +33,12 @@ type outcome struct {
 // requestFunc sends request number i.
 type requestFunc = func(ctx context.Context, i int64) error
 
-// run sends the requests. It fails if one of them hangs.
+// run sends the requests. It fails if any request hangs.
 func (l load) run(ctx context.Context, request requestFunc) (outcome, error) {
 	return l.runPerWorker(ctx, func(int) requestFunc { return request })
 }
 
-// runPerWorker is like run, but gives each worker its own way to send requests.
+// runPerWorker is like run, but gives each worker its own request function.
 func (l load) runPerWorker(ctx context.Context, requestOf func(worker int) requestFunc) (outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.duration+stallTimeout)
 	defer cancel()
@@ -66,8 +66,8 @@ func (l load) runPerWorker(ctx context.Context, requestOf func(worker int) reque
 	return done, err
 }
 
-// retry sends a request until it succeeds, as the kvonce client does automatically. The measured
-// latency therefore counts from the first attempt.
+// retry sends a request until it succeeds, as the kvonce client does automatically. Latency is
+// therefore measured from the first attempt.
 func retry(ctx context.Context, i int64, request func(ctx context.Context, i int64) error) error {
 	for {
 		err := request(ctx, i)
@@ -92,8 +92,8 @@ func (o outcome) percentile(part float64) time.Duration {
 	return o.latencies[int(math.Ceil(part*float64(len(o.latencies))))-1]
 }
 
-// waitForSuccess starts a new request every retryDelay, without waiting for earlier ones, until one
-// succeeds. This keeps a client's retry backoff from counting against its cluster.
+// waitForSuccess starts a new request every retryDelay until one succeeds. It does not wait for
+// earlier requests, so a client's retry backoff does not make its cluster look slower.
 func waitForSuccess(ctx context.Context, request func(ctx context.Context, i int64) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, errors.New("no write succeeded before the timeout"))
 	var wg sync.WaitGroup

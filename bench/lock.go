@@ -8,10 +8,10 @@ import (
 
 const lockContenders = 8
 
-// locker acquires the benchmark's lock and releases it at once.
+// locker acquires the benchmark's lock and releases it immediately.
 type locker = func(ctx context.Context) error
 
-// lockHandoffs has separate clients compete for one lock.
+// lockHandoffs returns a step in which separate clients compete for one lock.
 func lockHandoffs(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		var requests []requestFunc

@@ -75,7 +75,8 @@ type line struct {
 func (r results) lines() (lines []line) {
 	for _, x := range r {
 		l := line{x.name, x.unit, spreadOf(x.values[0]), spreadOf(x.values[1]), spreadOf(x.ratios())}
-		l.Ratio.Median = l.Kvonce.Median / l.Etcd.Median // must match the two printed medians
+		// The printed ratio must equal the quotient of the two printed medians.
+		l.Ratio.Median = l.Kvonce.Median / l.Etcd.Median
 		lines = append(lines, l)
 	}
 	return lines

@@ -17,7 +17,8 @@ const (
 	stallTimeout = time.Minute
 )
 
-// round starts a cluster of each system, runs each step on both in turn, and closes them.
+// round starts one cluster per system, runs each step on both clusters in turn, and then closes the
+// clusters.
 func round(ctx context.Context, steps []step, e *encryption, dir string, port int, r *results) (err error) {
 	var clusters []*cluster
 	defer func() {
@@ -45,7 +46,7 @@ func round(ctx context.Context, steps []step, e *encryption, dir string, port in
 	return nil
 }
 
-// step takes one measurement on a cluster and reports the results through add.
+// step takes one measurement on a cluster and reports the results through the add callback.
 type step func(ctx context.Context, c *cluster, add func(name, unit string, value float64)) error
 
 // encrypted returns the steps that are repeated over TLS, for comparison with plaintext.
@@ -64,7 +65,7 @@ func coordination(o options) []step {
 		watchThroughput(1, o.duration), watchThroughput(1000, o.duration), idleWatches(o.duration)}
 }
 
-// writeAllKeys writes every key once, so that later reads find it.
+// writeAllKeys writes every key once, so that later reads find existing keys.
 func writeAllKeys(ctx context.Context, c *cluster, _ func(string, string, float64)) error {
 	return writeKeys(ctx, c, keys)
 }

@@ -111,7 +111,7 @@ func (k kvonce) isLeader(ctx context.Context, endpoint string) (bool, error) {
 func (k kvonce) close() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = k.Close(ctx) // do not wait: the cluster is being stopped too
+	_ = k.Close(ctx) // The context is cancelled so that Close does not wait. The cluster is stopping anyway.
 }
 
 type etcd struct{ *clientv3.Client }
@@ -149,8 +149,8 @@ func (e etcd) deleteMany(ctx context.Context) error {
 	return err
 }
 
-// checkReady also fails before the node has joined its cluster, because etcd does not respond to
-// clients until then.
+// checkReady returns an error unless the node is ready. It also fails if the node has not joined
+// its cluster yet, because etcd does not respond to clients until then.
 func (e etcd) checkReady(ctx context.Context, endpoint string) error {
 	s, err := e.Status(ctx, endpoint)
 	if err == nil && s.Leader == 0 {
@@ -164,4 +164,4 @@ func (e etcd) isLeader(ctx context.Context, endpoint string) (bool, error) {
 	return err == nil && s.Leader == s.Header.MemberId, err
 }
 
-func (e etcd) close() { _ = e.Close() } // the cluster is being stopped too
+func (e etcd) close() { _ = e.Close() } // The error is irrelevant, because the cluster is stopping too.

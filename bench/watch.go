@@ -19,7 +19,8 @@ const (
 	idleWatchers = 10_000
 )
 
-// withWatchers runs f while n watchers, spread over the clients, report their events.
+// withWatchers runs f while n watchers are active. The watchers are spread over the clients and
+// report their events to the received callback.
 func (c *cluster) withWatchers(ctx context.Context, n int, prefix func(int) string, received func(events int), f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*stallTimeout)
 	defer cancel()
@@ -97,8 +98,8 @@ func watchLatency(duration time.Duration) step {
 	}
 }
 
-// idleWatches measures how much watchers of unchanging keys slow down writes. The baseline without
-// watchers is measured both before and after, which cancels out any drift.
+// idleWatches measures how much writes are slowed down by watchers whose keys never change. The
+// baseline without watchers is measured both before and after, which cancels out any drift.
 func idleWatches(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		rate := func(ctx context.Context, d time.Duration) (float64, error) {

@@ -50,8 +50,8 @@ func (c *Client) Settings(ctx context.Context) ([]*kvoncev1.SettingInfo, error) 
 	return r.GetSettings(), err
 }
 
-// TransferLeader transfers leadership to the voter id, or to the most up-to-date voter if id is
-// empty. It returns the new leader as reported by the old one.
+// TransferLeader transfers leadership to the voter with the given id, or to the most up-to-date
+// voter if id is empty. It returns the new leader as reported by the old leader.
 func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leader, error) {
 	leader, err := c.findLeader(ctx)
 	if err != nil {
@@ -66,8 +66,9 @@ func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 	return r.GetLeader(), nil
 }
 
-// AddMember adds a node started with --join as a non-voter; raftAddress is its Raft host:port. It
-// returns [ErrRefused] if the node does not match the arguments. It is idempotent.
+// AddMember adds a node to the cluster as a non-voter. The node must have been started with --join,
+// and raftAddress is its Raft host:port. AddMember returns [ErrRefused] if the node does not match
+// the arguments. It is idempotent.
 func (c *Client) AddMember(ctx context.Context, id, raftAddress string) error {
 	return c.changeMembers(ctx, "add member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
 		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress})
@@ -85,7 +86,8 @@ func (c *Client) UpdateMember(ctx context.Context, id, raftAddress string) error
 	})
 }
 
-// PromoteMember promotes a non-voter that has caught up to a voter. It is idempotent.
+// PromoteMember turns a non-voter into a voter. The non-voter must have caught up. PromoteMember is
+// idempotent.
 func (c *Client) PromoteMember(ctx context.Context, id string) error {
 	return c.changeMembers(ctx, "promote member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
 		_, err := n.PromoteMember(ctx, &kvoncev1.PromoteMemberRequest{NodeId: id})
@@ -166,7 +168,7 @@ func (c *Client) findLeader(ctx context.Context) (string, error) {
 }
 
 // isOtherCluster reports whether a node's incarnation (cluster ID) differs from the client's. If
-// so, it also asks the connection manager to verify which cluster the endpoints belong to.
+// so, it also makes the connection manager verify which cluster the endpoints belong to.
 func (c *Client) isOtherCluster(incarnation []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -42,8 +42,8 @@ func (o *fakeLeader) RemoveMember(ctx context.Context, _ *kvoncev1.RemoveMemberR
 	return &kvoncev1.RemoveMemberResponse{}, status.Error(code, "scripted")
 }
 
-// A membership change that was sent is reported as NotApplied only if a node confirmed that it had
-// no effect.
+// Once a membership change has been sent, it is reported as NotApplied only if a node confirmed
+// that the change had no effect.
 func TestG4MembershipChangeReportsItsOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		responses []codes.Code
@@ -61,7 +61,8 @@ func TestG4MembershipChangeReportsItsOutcome(t *testing.T) {
 		"no leader, then done":    {[]codes.Code{codes.FailedPrecondition, codes.OK}, Applied, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			// On real time, the deadline could interrupt a request and make its outcome unknown.
+			// Use virtual time. With a real clock, the deadline could interrupt a request and make
+			// its outcome unknown.
 			synctest.Test(t, func(t *testing.T) {
 				const address = "127.0.0.1:1"
 				listener, s := bufconn.Listen(1<<16), grpc.NewServer()

@@ -13,9 +13,9 @@ func (a *attemptTracker) send() { a.inFlight++ }
 func (a *attemptTracker) refuse() { a.inFlight-- }
 
 // lose records that an attempt's result is unknown, because its stream closed or the node could not
-// determine it.
+// determine the result.
 func (a *attemptTracker) lose() { a.inFlight, a.lost = a.inFlight-1, true }
 
-// noEffect reports whether the request has not been applied and never will be unless it is sent
-// again: every attempt was refused, or none was sent.
+// noEffect reports whether every attempt was refused or none was sent. In that case the request has
+// not been applied, and never will be unless it is sent again.
 func (a *attemptTracker) noEffect() bool { return a.inFlight == 0 && !a.lost }

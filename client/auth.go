@@ -21,9 +21,9 @@ func WithToken(token string) Option {
 	return func(c *config) { c.token = func() (string, error) { return token, nil } }
 }
 
-// WithTokenFile is like [WithToken], but reads the token from a file for each connection and when
-// the token expires. Surrounding white space and a UTF-8 byte order mark are ignored. A pipe is
-// read only once.
+// WithTokenFile is like [WithToken], but reads the token from a file. The file is read for each
+// connection, and again when the token expires. Surrounding white space and a UTF-8 byte order mark
+// are ignored. If the file is a pipe, it is read only once.
 func WithTokenFile(path string) Option {
 	read := func() (string, error) {
 		b, err := os.ReadFile(path)

@@ -44,8 +44,8 @@ func TestG4JournalKeepsUnresolvedWritesWhileTokenIsInvalid(t *testing.T) {
 	}
 }
 
-// If the token expires while the client runs and is then replaced, no write fails: neither one sent
-// on a previously authenticated stream, nor one whose response was lost.
+// If the token expires and is replaced while the client is running, no write fails. That includes a
+// write sent on a previously authenticated stream, and a write whose response was lost.
 func TestWritesSurviveTokenExpiryAndRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)

@@ -31,7 +31,8 @@ func (n denyingNode) serve(_ any, s grpc.ServerStream) error {
 	return n.err
 }
 
-// open returns a client that reaches the node in memory, whatever address it dials.
+// open returns a client that connects to the in-memory node, regardless of the address that it
+// dials.
 func (n denyingNode) open(t *testing.T, options ...Option) *Client {
 	port, s := bufconn.Listen(1<<16), grpc.NewServer(grpc.UnknownServiceHandler(n.serve))
 	go func() { _ = s.Serve(port) }()

@@ -12,9 +12,9 @@ import (
 
 // These tests reproduce bugs reported in other systems; see jepsen/BUGS.md.
 
-// A client acquired a lock but lost the response, and could not tell that it was the owner (curator
-// #3).
-func TestBugR25LockOwnerLearnsIt(t *testing.T) {
+// A client acquired a lock but lost the response, so it did not know that it owned the lock
+// (curator #3).
+func TestBugR25ClientLearnsThatItOwnsTheLock(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	f.registry.set("lock", "free")
 	f.setScript(once(isWrite, always(applyAndDisconnect)))
@@ -42,7 +42,7 @@ func TestBugR27RepeatedCreateSucceeds(t *testing.T) {
 }
 
 // A lost connection was reported as success (MongoDB 2.4.3, found by Jepsen).
-func TestBugR24LostAnswersAreNoSuccess(t *testing.T) {
+func TestBugR24LostResponseIsNotReportedAsSuccess(t *testing.T) {
 	for name, a := range map[string]action{"it ran": applyAndDisconnect, "it didn't run": disconnect, "applied, response lost on an open stream": loseResponse, "silence": ignore} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestBugR24LostAnswersAreNoSuccess(t *testing.T) {
 					sent := f.requests(func(r *kvoncev1.Request) bool {
 						return string(r.GetWrite().GetCommand().GetIncrement().GetKey()) == key
 					})
-					if OutcomeOf(err) == NotApplied { // there was no connection, so it was never sent
+					if OutcomeOf(err) == NotApplied { // There was no connection, so the write was never sent.
 						require.NotEqual(t, "a", key)
 						require.Empty(t, sent)
 						continue
@@ -67,10 +67,10 @@ func TestBugR24LostAnswersAreNoSuccess(t *testing.T) {
 	}
 }
 
-// After an error, a producer took a new identity and resent the failed batch and other in-flight
-// batches under it (redpanda #3039, librdkafka #4953). A write with an unknown outcome must never
-// be resent under another identity.
-func TestBugR3R4NothingIsSentUnderAnotherIdentity(t *testing.T) {
+// After an error, a producer switched to a new identity and used it to resend the failed batch and
+// other in-flight batches (redpanda #3039, librdkafka #4953). A write with an unknown outcome must
+// never be resent under another identity.
+func TestBugR3R4UnresolvedWriteIsNotResentUnderNewIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.setScript(writes(always(loseResponse)))
@@ -82,7 +82,7 @@ func TestBugR3R4NothingIsSentUnderAnotherIdentity(t *testing.T) {
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 2 }, testTimeout, time.Millisecond)
 		old := c.ClientID()
 		f.setScript(nil)
-		f.registry.wipe() // the cluster can no longer report their outcomes
+		f.registry.wipe() // The cluster can no longer report the outcomes of the writes.
 		f.restart()
 		for range 2 {
 			require.Equal(t, Unknown, OutcomeOf(<-failed))
@@ -100,7 +100,7 @@ func TestBugR3R4NothingIsSentUnderAnotherIdentity(t *testing.T) {
 func isIncrement(r *kvoncev1.Request) bool { return r.GetWrite().GetCommand().GetIncrement() != nil }
 
 // A single request timeout made a client close its session (go-zookeeper #133).
-func TestBugC9TimeoutClosesNothing(t *testing.T) {
+func TestBugC9RequestTimeoutDoesNotCloseTheSession(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
 	require.NoError(t, c.put(testCtx(t), "k"))
@@ -117,7 +117,7 @@ func TestBugC9TimeoutClosesNothing(t *testing.T) {
 }
 
 // Clients looped or hung after the servers lost their state (kazoo #42, hazelcast #17436, #21739).
-func TestBugC10LostStateIsAnErrorInTime(t *testing.T) {
+func TestBugC10ClientFailsPromptlyAfterClusterLosesState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.setScript(writes(always(loseResponse)))

@@ -28,7 +28,7 @@ const (
 const frameOverhead = 96
 
 // call is one request made by the application, or a registration or close request made by the
-// client itself. The engine owns it until done is closed.
+// client itself. The engine owns the call until its done channel is closed.
 type call struct {
 	kind    kind
 	op      string
@@ -36,7 +36,8 @@ type call struct {
 	read    *kvoncev1.Read
 	// conditional reports whether a failed comparison is returned as an error.
 	conditional bool
-	// fences is the number of leading lock checks, whose results are hidden from the caller.
+	// fences is the number of lock checks at the start of the command. Their results are hidden
+	// from the caller.
 	fences int
 	// size is the approximate size of one attempt in a frame, in bytes.
 	size int
@@ -56,10 +57,11 @@ type call struct {
 	seq      uint64
 	salt     []byte
 	// label is the journal label given to Client.Labeled, or empty. decision holds the cluster's
-	// final response until it is recorded in the journal; it is nil if the command has not run.
+	// final response until that response is recorded in the journal. decision is nil if the command
+	// has not run.
 	label    string
 	decision *kvoncev1.Response
-	// sent is when the first attempt was sent, or zero if none was.
+	// sent is the time at which the first attempt was sent, or zero if no attempt has been sent.
 	sent time.Time
 	// cluster, if not nil, is the only cluster incarnation that the call may be sent to. See
 	// newResend.
@@ -70,7 +72,7 @@ type call struct {
 	disowned bool
 	// cancelling reports that further attempts send a cancellation instead of the request.
 	cancelling bool
-	// reissues counts how often the call was moved to a new registration without having been
+	// reissues counts how often the call was moved to a new registration before it had been
 	// applied.
 	reissues int
 
@@ -87,8 +89,8 @@ type call struct {
 	index    int // heap index in the resend queue, or -1
 	due      time.Time
 
-	// secret is set for a registration. closeRequest is set for a close, and captures the window at
-	// the time the client was closed.
+	// secret is set for a registration request. closeRequest is set for a close request, and
+	// records the state of the request window at the time the client was closed.
 	secret       []byte
 	closeRequest *kvoncev1.Close
 }
@@ -97,8 +99,8 @@ func newCall(k kind, op string) *call {
 	return &call{kind: k, op: op, size: frameOverhead, done: make(chan struct{}), index: -1}
 }
 
-// newCommand returns a call with its own copy of the command. The command may be resent after the
-// caller has stopped waiting, and the caller may have reused its buffers by then.
+// newCommand returns a call with its own copy of the command. The copy is needed because the
+// command may be resent after the caller has stopped waiting and has reused its buffers.
 func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
 	c.command, c.conditional, c.fences = cloneCommand(cmd.pb), cmd.conditional, cmd.fences
@@ -158,7 +160,7 @@ func (c *call) storedBytes() int {
 	return responseOverhead + c.response.SizeVT()
 }
 
-// fail returns an error for the call that originates in the client, not in the cluster.
+// fail builds an error for a failure of the call that originates in the client, not in the cluster.
 func (c *call) fail(code Code, o Outcome, message string) *Error {
 	return &Error{Op: c.op, Code: code, Outcome: o, Message: message}
 }

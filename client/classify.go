@@ -25,11 +25,12 @@ const (
 	unknowable
 )
 
-// final reports whether the request has a final result, or one that can never be determined.
+// final reports whether the request has a final result, or whether its result can never be
+// determined.
 func (v responseClass) final() bool { return v >= appliedWithResponse }
 
-// classify interprets the response to a write, a cancellation or an unregistered command. An
-// unrecognized response gets the less certain class.
+// classify interprets the response to a write, a cancellation or an unregistered command. If the
+// response is not recognized, classify chooses the class that claims less certainty.
 func classify(r *kvoncev1.Response) responseClass {
 	switch r.GetOutcome() {
 	case kvoncev1.Outcome_APPLIED:

@@ -24,7 +24,7 @@ type Client struct {
 	goroutines sync.WaitGroup
 	closing    atomic.Bool
 	closed     chan struct{}
-	closeErr   error // valid once the closed channel is closed
+	closeErr   error // valid only after c.closed has been closed
 	// journal is nil unless WithJournal is used.
 	journal *journal.Journal
 	locks   lockClients
@@ -42,8 +42,9 @@ type Client struct {
 }
 
 // Open creates a client, which the caller must close. It fails if an option is invalid or the
-// journal cannot be opened. It waits for the cluster only with [WithEagerRegistration], and then
-// also fails if registration does. The context applies only to Open, not to the client.
+// journal cannot be opened. By default, Open does not wait for the cluster. With
+// [WithEagerRegistration] it does, and it also fails if the registration fails. The context applies
+// only to Open, not to the client.
 func Open(ctx context.Context, options ...Option) (*Client, error) {
 	config, err := configOf(options)
 	if err != nil {
@@ -102,8 +103,8 @@ func asError(err *Error) error {
 	return err
 }
 
-// ClientID returns the client's ID in the client registry. It returns 0 before the first write, and
-// after the client expires until the next write.
+// ClientID returns the client's ID in the client registry. It returns 0 before the first write.
+// After the client expires, it returns 0 again until the next write.
 func (c *Client) ClientID() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

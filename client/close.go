@@ -16,7 +16,7 @@ const maxCloseReserve = time.Second
 type UnresolvedError struct {
 	ClientID uint64 // the client that sent the writes
 	Unknown  int    // the number of writes that may have been applied, or still may be
-	Told     bool   // the cluster confirmed the close, so none of them can be applied later
+	Told     bool   // the cluster confirmed the close, so none of the writes can be applied later
 }
 
 // Error reports the number of unresolved writes.
@@ -24,17 +24,20 @@ func (e *UnresolvedError) Error() string {
 	return fmt.Sprintf("close: %d requests of client %d have an unknown outcome", e.Unknown, e.ClientID)
 }
 
-// Close fails unsent calls, waits for all sent writes to be resolved, and deregisters the client.
-// That deletes its ephemeral keys. It then releases its locks. Later calls fail with [ErrClosed]. A
-// second Close waits for the first and returns its result.
+// Close fails unsent calls, waits for all sent writes to be resolved, and deregisters the client,
+// which deletes the client's ephemeral keys. Close then releases the client's locks. Later calls
+// fail with [ErrClosed]. A second Close waits for the first and returns the same result.
 //
-// Close returns no later than when ctx is done. It returns an [*UnresolvedError] if outcomes are
+// Close returns when ctx is done, at the latest. It returns an [*UnresolvedError] if outcomes are
 // still unknown, or another error if deregistration failed; the client then expires after its TTL.
-// A client with a journal and unresolved writes stays registered for the next process to resume.
+// A client with a journal and unresolved writes stays registered, so that the next process can
+// resume the registration.
 func (c *Client) Close(ctx context.Context) error {
 	if c.closing.CompareAndSwap(false, true) {
 		c.closeErr = c.close(ctx)
-		c.closeLockClients(ctx) // last, so that writes through a lock finish while it is held
+		// Release the locks last, so that writes made through a lock finish while the lock is still
+		// held.
+		c.closeLockClients(ctx)
 		c.shutDown()
 		close(c.closed)
 		return c.closeErr // more informative than ctx.Err(), even if ctx is done
@@ -86,14 +89,15 @@ func (c *Client) awaitDrained(ctx context.Context) {
 // registration that should be closed.
 func (e *engine) deregister() (closeCall *call, unresolved *UnresolvedError) {
 	e.deregistering = true
-	e.failUnsent(CodeClosed, "") // releases of grants that arrived late
+	e.failUnsent(CodeClosed, "") // The unsent calls here are releases of grants that arrived late.
 	// A client with a journal stays registered while writes are unresolved, so that the next
 	// process can determine their outcomes.
 	stayRegistered := e.recorder != nil && (e.stopped != nil || e.id != nil && (e.id.resumed || e.id.window.unresolved > 0))
 	if id := e.id; id != nil && !id.ended && !stayRegistered {
 		closeCall = newCall(kindClose, "close")
-		// Unresolved makes the cluster keep a tombstone. A client with a journal always sets it,
-		// because the tombstone also detects an outdated copy of the journal.
+		// Setting the Unresolved field makes the cluster keep a tombstone. A client with a journal
+		// always sets the field, because the tombstone is also needed to detect an outdated copy of
+		// the journal.
 		closeCall.closeRequest = &kvoncev1.Close{FirstOutstanding: id.window.first, Unresolved: id.window.unresolved > 0 || e.recorder != nil}
 	}
 	if n := e.endCalls(); n > 0 {

@@ -74,7 +74,7 @@ func TestCloseWaitsForAbandonedWrites(t *testing.T) {
 }
 
 // If Close times out, it reports the unresolved writes to the caller and to the cluster, which
-// keeps their outcomes in a tombstone. Blocked calls return.
+// keeps their outcomes in a tombstone. Any calls that are still blocked then return.
 func TestCloseReportsUnresolvedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
@@ -189,7 +189,7 @@ func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
 	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
 	id := c.ClientID()
 	f.registry.expire()
-	go func() { _ = c.put(testCtx(t), "k") }() // makes the client notice that it has expired
+	go func() { _ = c.put(testCtx(t), "k") }() // This write makes the client notice that it has expired.
 	require.Eventually(t, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -11,24 +11,26 @@ import (
 // maxParallel limits the number of concurrent connection attempts.
 const maxParallel = 3
 
-// dialResult is the result of one connection attempt. The session is nil if it failed.
+// dialResult is the result of one connection attempt. Its session is nil if the attempt failed.
 type dialResult struct {
 	addr    string
 	session *session
 }
 
-// connector picks a session from one round of connection attempts and records why others failed.
+// connector picks a session from one round of connection attempts, and records why the other
+// attempts failed.
 type connector struct {
 	c     *Client
 	hello *kvoncev1.Hello
 	// Whether any endpoint failed in each of these ways.
 	wrongCluster, tlsMismatch, unreachable bool
-	// followed reports that the client switched to a restored cluster, so hello is out of date.
+	// followed reports that the client switched to a restored cluster, so the Hello message for
+	// this round is out of date.
 	followed bool
 	err      error
 }
 
-// connect returns a session, with the leader if possible.
+// connect opens a session, preferably to the leader.
 func (c *Client) connect(ctx context.Context) (*session, error) {
 	c.mu.Lock()
 	c.engine.verifyCluster = false
@@ -78,14 +80,16 @@ func (e *engine) roundFailed(k *connector) {
 		e.failUnsent(CodeUnavailable, "no connection: "+describeConnError(e.connErr.Error()))
 		return
 	}
-	if e.recorder == nil { // a journal keeps in-flight requests for its own cluster
+	// A client with a journal keeps its in-flight requests, so that its own cluster can resolve
+	// them later.
+	if e.recorder == nil {
 		e.dropIdentity()
 	}
 	e.failUnsent(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints and the journal, if any")
 }
 
-// pick returns the first session that does not redirect to another leader. The first redirect is
-// followed, and that follower is the fallback if the leader is unreachable.
+// pick returns the first session whose node does not redirect to another node. It follows the first
+// redirect, and falls back to the redirecting follower if the leader is unreachable.
 func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 	var follower *session
 	for d, err := range s.results(ctx) {
@@ -118,7 +122,7 @@ func (k *connector) redirect(x *session) string {
 	if addr == "" || e.inCooldown(addr, time.Now()) || !e.suggest(addr) {
 		return ""
 	}
-	e.hint = "" // the caller tries it immediately
+	e.hint = "" // Clear the hint, because the caller tries this address immediately.
 	return addr
 }
 
@@ -145,7 +149,8 @@ func (k *connector) record(ctx context.Context, addr string, err error) {
 		default:
 			k.unreachable = true
 		}
-		if !errors.Is(k.err, errWrongCluster) { // more informative than an unreachable endpoint
+		// Keep a wrong-cluster error, which is more informative than a connection failure.
+		if !errors.Is(k.err, errWrongCluster) {
 			k.err = err
 		}
 	}

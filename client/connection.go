@@ -50,7 +50,7 @@ func (c *Client) waitToReconnect() bool {
 }
 
 // immediateAttempts is the number of consecutive connection attempts that are made without backoff.
-// It is enough to follow a leader hint, even after a stale one.
+// It is high enough to follow a stale leader hint and then a correct one.
 const immediateAttempts = 3
 
 func (c *Client) nextReconnectDelay() time.Duration {

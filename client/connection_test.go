@@ -173,8 +173,8 @@ func TestReconnectBacksOff(t *testing.T) {
 	})
 }
 
-// After switching nodes, the client waits for the remaining responses on the old stream. A request
-// that is refused there is then known to have had no effect.
+// After switching nodes, the client waits for the remaining responses on the old stream. If one of
+// them is a refusal, the client knows that the request had no effect.
 func TestOldStreamIsDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)

@@ -35,8 +35,8 @@ func describeConnError(text string) string {
 	return before + reason
 }
 
-// isTLSMismatch reports whether client and node disagree about TLS, which no retry can fix. gRPC
-// exposes the reason only as text.
+// isTLSMismatch reports whether the client and the node have incompatible TLS settings, which no
+// retry can fix. It inspects the error text, because gRPC exposes the reason in no other way.
 func isTLSMismatch(err error) bool {
 	text := err.Error()
 	return strings.Contains(text, "authentication handshake failed: tls:") || strings.Contains(text, "x509:") ||

@@ -12,22 +12,25 @@ import (
 const maxResends = 8
 
 // Consumer deduplicates messages from an at-least-once queue. It records each message key in the
-// cluster's inbox atomically with the message's transaction, so any process detects a redelivery
-// within the retention period (see [Spans]). It is safe for concurrent use and needs no closing.
+// cluster's inbox atomically with the message's transaction, so any process can detect a redelivery
+// within the retention period (see [Spans]). It is safe for concurrent use and does not need to be
+// closed.
 //
-// Its calls are deduplicated by message key, so any process may repeat one. If a call's outcome is
-// unknown, repeat it.
+// Its calls are deduplicated by message key, so any process may safely repeat a call. If a call's
+// outcome is unknown, repeat the call.
 type Consumer struct {
 	client *Client
 	name   string
 	// exclusive makes Handle acquire a lease before it runs the handler.
 	exclusive, extended, external bool
 	lease, idempotencyWindow      uint64 // in milliseconds
-	// maxAttempts is 0 for no limit. maxAttemptsSet distinguishes that choice from the default.
+	// maxAttempts is 0 if there is no limit. maxAttemptsSet distinguishes an explicit 0 from the
+	// default.
 	maxAttempts    uint64
 	maxAttemptsSet bool
 	backoff        backoff.Policy
-	// holdsMessages is set under Run, which retries in process instead of through the broker.
+	// holdsMessages is set when the consumer is used by Run, which retries messages within the
+	// worker instead of returning them to the broker.
 	holdsMessages bool
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
@@ -35,8 +38,9 @@ type Consumer struct {
 	observe func(Decision) // set by WithObserver, or nil
 }
 
-// Consumer returns the consumer with the given name, of at most 1,024 bytes. All processes that
-// share a subscription must use the same name. Each consumer deduplicates independently.
+// Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
+// processes that share a subscription must use the same name. Each consumer deduplicates
+// independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff}
 	for _, o := range options {
@@ -83,8 +87,8 @@ func recordOf(options []RecordOption) (r record) {
 	return r
 }
 
-// RecordResult stores a result that is returned unchanged for every duplicate. By default, it and
-// the transaction's response may total 1 MiB.
+// RecordResult stores a result that is returned unchanged for every duplicate. By default, the
+// result and the transaction's response together must not exceed 1 MiB.
 func RecordResult(result []byte) RecordOption { return func(r *record) { r.result = result } }
 
 // RecordFailed completes the message even if a comparison fails, and applies the Else operations.
@@ -112,8 +116,8 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 	return resp, err
 }
 
-// logStale logs that a stale message was dropped, as a warning if the producer is probably at
-// fault.
+// logStale logs that a stale message was dropped. It uses the warning level if the producer is
+// probably at fault.
 func (c *Consumer) logStale(m *Message, sameSequence bool) {
 	log := c.client.config.log.With("consumer", c.name, "key", m.Key, "entity", m.Entity, "sequence", m.Sequence)
 	switch {
@@ -127,7 +131,7 @@ func (c *Consumer) logStale(m *Message, sameSequence bool) {
 }
 
 // attach adds a prefix of the message body to a new dead letter. A failure is only logged, because
-// the dead letter still has both fingerprints.
+// the dead letter still records the fingerprints of this message and of the original.
 func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	_, err := c.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
 		Fingerprint: m.fingerprint(), Payload: m.payload(limit), PayloadBytes: uint64(len(m.Body))}}})

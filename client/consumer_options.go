@@ -38,10 +38,13 @@ func WithExtension() ConsumerOption { return func(c *Consumer) { c.extended = tr
 // [Grant.IdempotencyKey] with every downstream request.
 //
 // While the window lasts, a message is retried with the same key after a crash, a cancellation or a
-// timeout, and under [Consumer.Run] after any other error too. It becomes uncertain if the window
-// may have elapsed, or if under [Consumer.Handle] the work fails in another way without [NotSent].
-// It then does not run again until an operator resolves it. Use a window of 0 if the downstream
-// system does not deduplicate: a message is then uncertain as soon as its first worker fails.
+// timeout. [Consumer.Run] also retries after any other error. With [Consumer.Handle], any other
+// error makes the message uncertain, unless the error is wrapped with [NotSent]. The message also
+// becomes uncertain if the window may have elapsed.
+//
+// An uncertain message does not run again until an operator resolves it. Use a window of 0 if the
+// downstream system does not deduplicate: a message is then uncertain as soon as its first worker
+// fails.
 func WithExternal(window time.Duration) ConsumerOption {
 	return func(c *Consumer) {
 		c.exclusive, c.external = true, true
@@ -53,10 +56,10 @@ func WithExternal(window time.Duration) ConsumerOption {
 // failed n times. 0 means no limit. The default is no limit for [Consumer.Handle] and
 // [DefaultMaxAttempts] for [Consumer.Run].
 //
-// Crashes, shutdowns, cluster outages and lost [Work.Get] races do not count. A message that may
-// have had an external side effect ignores the limit until its idempotency window closes. Below
-// feature level 3 the cluster does not count failures: Run counts in memory, and Handle counts the
-// grants of earlier deliveries.
+// Crashes, shutdowns, cluster outages and reruns caused by a [Work.Get] conflict do not count as
+// failures. If a message may have had an external side effect, the limit does not apply until its
+// idempotency window closes. Below feature level 3, the cluster does not count failures: Run counts
+// them in memory, and Handle counts the grants of earlier deliveries.
 func WithMaxAttempts(n int) ConsumerOption {
 	return func(c *Consumer) {
 		if n < 0 {
@@ -80,7 +83,8 @@ func WithBackoff(initial, limit time.Duration) ConsumerOption {
 	}
 }
 
-// milliseconds converts an option's duration. The error of an earlier option takes precedence.
+// milliseconds converts an option's duration to milliseconds. If an earlier option was invalid,
+// that error takes precedence.
 func (c *Consumer) milliseconds(what string, d time.Duration) (uint64, error) {
 	ms, err := milliseconds(what, d)
 	return ms, cmp.Or(c.invalid, err)

@@ -18,8 +18,8 @@ import (
 
 var payment = Message{Key: "order-9527/payment", Body: []byte("USD 100"), CorrelationID: "9527"}
 
-// afterLoss returns a script that applies the first write but loses its response, and calls then
-// before it serves the second write.
+// afterLoss returns a script that applies the first write but loses its response. The script runs
+// the given callback before it serves the second write.
 func afterLoss(then func()) script {
 	var n atomic.Int32
 	return writes(func() action {
@@ -90,7 +90,8 @@ func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 	require.Equal(t, 1, f.effects(txn))
 }
 
-// If every response to an inbox call is lost, the call fails with outcome Unknown after maxResends.
+// If every response to an inbox call is lost, the call is resent maxResends times and then fails
+// with outcome Unknown.
 func TestInboxCallIsUnknownWhenAllResponsesAreLost(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(writes(always(respondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED))))
@@ -150,8 +151,8 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 	})
 }
 
-// If a replayed grant has already expired, Begin releases it, so that the message does not become
-// uncertain, and requests a new one.
+// If a replayed grant has already expired, Begin releases it and requests a new one. The release
+// prevents the message from becoming uncertain.
 func TestBeginReleasesAnExpiredGrantAndRetries(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	var n atomic.Int32
@@ -199,7 +200,7 @@ func (c *Client) isClosing() bool {
 
 // A grant that arrives after its caller stopped waiting is released, even while the client is
 // closing. The message then does not have to wait for the lease to expire or for an operator.
-func TestGrantIsReleasedIfItArrivesAfterCallerLeft(t *testing.T) {
+func TestGrantIsReleasedIfItArrivesAfterCallerStopsWaiting(t *testing.T) {
 	for name, closes := range map[string]bool{"stays open": false, "closes": true} {
 		t.Run(name, func(t *testing.T) {
 			f, late := newFakeCluster(t, 1), make(chan struct{})
@@ -274,8 +275,8 @@ func TestGrantContextIsCancelledWhenHandleReturns(t *testing.T) {
 	require.ErrorIs(t, handlerCtx.Err(), context.Canceled)
 }
 
-// Recording a failure uses a short lease, so a worker that crashes at that point blocks the message
-// for seconds, not for the cluster's default lease.
+// The client takes only a short lease to record a failure. If the worker crashes at that point, the
+// message is blocked for a few seconds rather than for the duration of the cluster's default lease.
 func TestRecordingAFailureUsesAShortLease(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(writes(always(granted(1000, 6000))))
@@ -308,8 +309,8 @@ func TestDecisionsAreLoggedAndObservedWithoutPayloads(t *testing.T) {
 	require.NotContains(t, log.String(), "secret")
 }
 
-// If a program sets Entity but not Sequence, every message after the entity's first is dropped as
-// stale. The client warns about sequence 0 in that case only.
+// If a program sets Entity but not Sequence, each entity's first message is applied and all later
+// ones are dropped as stale. The client warns about sequence 0 only in that case.
 func TestStaleWithoutSequenceIsLogged(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	stale := granted(1000, 0)

@@ -32,8 +32,8 @@ func (c *Consumer) validate(op string) error {
 	return nil
 }
 
-// validateFingerprint returns a configuration error: the program chooses the format of
-// fingerprints, so if one is too long, all are.
+// validateFingerprint rejects an oversized fingerprint as a configuration error. The program
+// chooses the format of its fingerprints, so if one is too long, they all are.
 func (m *Message) validateFingerprint() error {
 	if len(m.Fingerprint) <= inboxlimits.FingerprintBytes {
 		return nil
@@ -83,7 +83,7 @@ func (c *Consumer) forRun(ctx context.Context) (*Consumer, error) {
 
 // preflight checks for configuration errors before Run receives a message, so that such an error
 // does not use up one of the message's delivery attempts. If the cluster cannot be queried now, the
-// first attempt at a message detects the error instead.
+// error is detected when the first message is attempted.
 func (c *Consumer) preflight(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -98,7 +98,7 @@ func (c *Consumer) preflight(ctx context.Context) error {
 	}
 	settings, err := c.client.Settings(ctx)
 	if err != nil {
-		return nil // workers do not need the permission to read settings
+		return nil // Skip the check, because workers are not required to have permission to read the settings.
 	}
 	return c.checkSettings(settings)
 }

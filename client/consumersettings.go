@@ -18,8 +18,8 @@ type Spans struct {
 	// same as Retention.
 	ResultRetention time.Duration
 	// RedeliveryHorizon is the queue's maximum redelivery delay. Retention and EntityRetention must
-	// exceed it. 0 keeps the horizon declared earlier, if any; [Inbox.ResetConsumer] clears it.
-	// Below feature level 3, repeat the horizon in every declaration.
+	// exceed it. A value of 0 keeps any previously declared horizon; use [Inbox.ResetConsumer] to
+	// clear it. Below feature level 3, repeat the horizon in every declaration.
 	RedeliveryHorizon time.Duration
 	// EntityRetention is how long an entity's last sequence number is stored. 0 means the same as
 	// Retention.
@@ -30,7 +30,8 @@ type Spans struct {
 type ConsumerSettings struct {
 	Name string
 	Spans
-	// Declared reports whether the retention periods were declared rather than defaulted.
+	// Declared reports whether the retention periods were set explicitly, rather than taken from
+	// the cluster's defaults.
 	Declared bool
 	// Paused reports whether the consumer is paused, individually or by [Inbox.PauseAll].
 	Paused bool

@@ -19,7 +19,8 @@ type DeadLetter struct {
 	// resolved (by an operator). Text is the worker's or operator's explanation.
 	Reason, Text  string
 	CorrelationID string
-	// Count is the number of deliveries; First and Last are their ages in cluster time.
+	// Count is the number of deliveries. First and Last are the ages of the first and last
+	// delivery, in cluster time.
 	Count       uint64
 	First, Last time.Duration
 	// Payload is the stored prefix of the body. PayloadBytes is the full length, or 0 if unknown.
@@ -27,7 +28,8 @@ type DeadLetter struct {
 	PayloadBytes uint64
 	// RedrivenAs is the new message key given to [Inbox.Redrive], or empty.
 	RedrivenAs string
-	// Retried reports that [Inbox.Retry] has readmitted the message, which has not completed yet.
+	// Retried reports that [Inbox.Retry] has allowed the message to run again, and that the message
+	// has not completed yet.
 	Retried bool
 }
 
@@ -72,7 +74,7 @@ type Redriven struct {
 	PayloadBytes uint64
 }
 
-// Redrive assigns a dead letter a new message key and returns its payload for the caller to
+// Redrive assigns a new message key to a dead letter, and returns the payload for the caller to
 // republish. requestKey is an idempotency key of at most 1,024 bytes of UTF-8: the same request
 // from any client returns the same response. If the outcome is unknown, repeat the call.
 //
@@ -92,12 +94,13 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	return Redriven{metaOf(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
 }
 
-// Retry readmits a rejected message under its original key and resets its failure count. It does
-// not deliver the message: the broker must redeliver it. The dead letter remains until the message
-// completes, and cannot be redriven meanwhile. Retry is idempotent and requires feature level 3.
+// Retry allows a rejected message to run again under its original key, and resets its failure
+// count. It does not deliver the message: the broker must redeliver it. The dead letter remains
+// until the message completes, and cannot be redriven in the meantime. Retry is idempotent and
+// requires feature level 3.
 //
 // It returns [ErrRefused] if the dead letter was redriven or its reason is not "rejected", and
-// [ErrNotFound] if it does not exist.
+// [ErrNotFound] if the dead letter does not exist.
 func (x Inbox) Retry(ctx context.Context, d DeadLetter) (Meta, error) {
 	m := d.call()
 	m.Kind = &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: d.Fingerprint}}

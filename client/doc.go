@@ -10,8 +10,8 @@
 //   - Do not repeat a failed write unless its outcome is [NotApplied]. A second call is a new
 //     request and is not deduplicated against the first.
 //   - Deduplication across process restarts requires [WithJournal] and [Client.Labeled].
-//   - By default a [Handler] also runs for duplicates; only its transaction is deduplicated. It
-//     must have no side effects unless you use [WithExternal].
+//   - By default a [Handler] also runs for duplicates; only its transaction is deduplicated. The
+//     handler must have no side effects unless you use [WithExternal].
 //   - A lease cannot stop a paused worker. Send [Grant.IdempotencyKey] or the fencing token
 //     [Grant.Fence] to downstream systems, and stop when [Grant.Context] is done.
 //
@@ -27,11 +27,11 @@
 //
 // # Registration and expiry
 //
-// The first write registers the client, which then sends keepalives automatically. If the cluster
-// hears nothing for the client's TTL, the client expires. Pending writes that never ran are then
-// resent under a new registration if their callers are still waiting; those that ran fail with
-// outcome Applied. A write with an unknown outcome is never resent under a new registration, except
-// for [Consumer] calls, which are deduplicated by message key.
+// The first write registers the client, which then sends keepalives automatically. The client
+// expires if the cluster receives nothing from it for a whole TTL. Pending writes that never ran
+// are then resent under a new registration if their callers are still waiting. Pending writes that
+// did run return an error with outcome Applied. A write with an unknown outcome is never resent
+// under a new registration, except for [Consumer] calls, which are deduplicated by message key.
 //
 // # Messages
 //
@@ -41,25 +41,27 @@
 //
 // # Locks and ephemeral keys
 //
-// [Client.Lock] acquires a distributed lock, and [Client.Election] elects a leader. Write through
-// the [Lock], so that the cluster rejects the writes of a holder that was paused, and stop when
-// [Lock.Context] is done. A key that is written with [Ephemeral] is deleted when its client is
-// gone.
+// [Client.Lock] acquires a distributed lock, and [Client.Election] elects a leader. Use the write
+// methods of the [Lock], so that the cluster rejects writes from a holder that lost the lock while
+// it was paused. Stop working when [Lock.Context] is done. A key that is written with [Ephemeral]
+// is deleted when its client closes or expires.
 //
 // # Journals
 //
-// A journal syncs each write to disk before it is sent; writes sent together share one sync. A
-// restarted program resumes as the same client and cancels the writes that were in flight, so each
-// has either run or never will. A labeled call then returns the original response, or runs now.
+// A journal syncs each write to disk before the write is sent; writes that are sent together share
+// one sync. A restarted program resumes as the same client and cancels the writes that were in
+// flight, so each of them either has already run or never will. Repeating a labeled call then
+// returns the original response if the write ran, and runs the write otherwise.
 //
 //   - Never copy a journal or restore it from a backup. An outdated copy fails with
-//     [ErrJournalOutdated], normally before any write is sent. It goes undetected if it was made
-//     after Close, or once the cluster has dropped the client's tombstone.
+//     [ErrJournalOutdated], normally before any write is sent. The copy cannot be detected if it
+//     was made after Close, or if the cluster has already dropped the client's tombstone.
 //   - Set [WithTTL] above the longest expected downtime. After the client expires, an interrupted
-//     write that ran is reported as Applied, without its response.
+//     write that did run is reported as Applied, without its response.
 //   - Only one client can open a journal at a time; others get [ErrJournalLocked].
-//   - A journal belongs to one cluster and follows it through a restore or recovery. Any other
-//     cluster, or a label whose effect the restore lost, yields [ErrWrongCluster].
+//   - A journal belongs to one cluster, and stays valid when that cluster is restored or recovered.
+//     Using it with any other cluster returns [ErrWrongCluster]. So does repeating a labeled call
+//     whose effect was lost in the restore.
 //   - If the journal cannot be written, the client stops: unsent calls fail with
 //     [ErrJournalFailed].
 //

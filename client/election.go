@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Election elects one leader among the candidates that use the same name. It is a view of the lock
+// Election elects one leader among the candidates that use the same name. It is built on the lock
 // with that name: the leader is the lock's holder.
 type Election struct {
 	client  *Client
@@ -34,8 +34,9 @@ func (c *Client) Election(name string, options ...LockOption) *Election {
 	return &Election{client: c, name: name, options: options}
 }
 
-// Campaign waits until the caller is the leader. Observers see value, which is typically the
-// candidate's address. Candidates win in the order in which they arrived. See [Client.Lock].
+// Campaign waits until the caller is the leader. Observers can read the given value, which is
+// typically the candidate's address. Candidates win in the order in which they arrived. See
+// [Client.Lock].
 func (e *Election) Campaign(ctx context.Context, value []byte) (Leadership, error) {
 	lock, err := e.client.Lock(ctx, e.name, append(slices.Clip(e.options), LockValue(value))...)
 	return Leadership{lock}, err
@@ -58,7 +59,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	return Leader{}, &Error{Op: "leader", Code: CodeNotFound, Outcome: NotApplied, Message: "the lock has no holder"}
 }
 
-// queueEnd returns a key that sorts after every token.
+// queueEnd returns a key that sorts after every entry in the election's queue.
 func (e *Election) queueEnd() string { return queuePrefix(e.name) + ":" }
 
 func leaderOf(kv KeyValue) Leader {
@@ -66,8 +67,8 @@ func leaderOf(kv KeyValue) Leader {
 }
 
 // Watch yields the current leader and then each change of leader or value. It yields the zero
-// [Leader] when there is none. Leaders are skipped only if the watch falls behind the cluster's
-// history. An error ends the iteration, as for [Client.Watch].
+// [Leader] when there is no leader. It skips a leader only if the watch falls so far behind that
+// the cluster no longer has the missed changes. An error ends the iteration, as for [Client.Watch].
 func (e *Election) Watch(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		if e.name == "" {

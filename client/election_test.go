@@ -41,7 +41,7 @@ func TestElectionReportsEachLeaderChange(t *testing.T) {
 	})
 }
 
-func TestElectionWatchReportsEveryLeaderOfABatch(t *testing.T) {
+func TestElectionWatchReportsEveryLeaderChangeWithinABatch(t *testing.T) {
 	event := func(kind EventType, token, revision uint64) Event {
 		return Event{kind, KeyValue{Key: queueKey("job", token), CreateRevision: token, ModRevision: revision}}
 	}

@@ -10,8 +10,8 @@ const (
 	// maxLearned limits the number of addresses that are learned from leader hints rather than
 	// configured.
 	maxLearned = 16
-	// hintCooldown is how long leader hints for an address are ignored after a connection to it
-	// failed. The address that the leader advertises may be unreachable from this machine.
+	// hintCooldown is how long the client ignores leader hints for an address after failing to
+	// connect to it. The address that the leader advertises may be unreachable from this machine.
 	hintCooldown = time.Second
 )
 
@@ -21,7 +21,7 @@ type endpoints struct {
 	configured []string
 	// learned holds the leader addresses that nodes have reported, oldest first.
 	learned []string
-	// hint is the address to try first in the next round only.
+	// hint is the address to try first. It applies only to the next round.
 	hint string
 	// failures holds the time of the last connection failure at each address. lastUnusable also
 	// covers nodes that were reachable but could not serve requests.
@@ -83,9 +83,9 @@ func (e *endpoints) inCooldown(addr string, now time.Time) bool {
 	return ok && now.Sub(t) < hintCooldown
 }
 
-// round returns the addresses to try, in order. The hint comes first, then addresses that have
-// never been unusable, then the rest, least recently unusable first. In a tie, configured addresses
-// precede learned ones.
+// round returns the addresses to try, in order. The hint comes first, followed by the addresses
+// that have never been marked unusable. The rest follow in the order in which they were last
+// marked, oldest first. In a tie, configured addresses precede learned ones.
 func (e *endpoints) round(now time.Time) []string {
 	addrs := slices.Concat(e.configured, e.learned)
 	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.sortKey(a), e.sortKey(b)) })
@@ -97,7 +97,8 @@ func (e *endpoints) round(now time.Time) []string {
 	return addrs
 }
 
-// sortKey returns when addr was last unusable, in Unix nanoseconds, or 0 if it never was.
+// sortKey returns the time at which addr was last marked unusable, in Unix nanoseconds, or 0 if it
+// has never been marked.
 func (e *endpoints) sortKey(addr string) int64 {
 	t, ok := e.lastUnusable[addr]
 	if !ok {

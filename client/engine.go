@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxReissues limits how often a call is moved to a new registration because the previous one
-// expired before the call ran.
+// maxReissues limits how often a call can be moved to a new registration. A call is moved when its
+// registration expires before the call has run.
 const maxReissues = 8
 
 // engine is the client's protocol state machine. It holds the identity, the queued calls and the
@@ -28,7 +28,8 @@ type engine struct {
 	registering *call
 	// eager requests a registration even if no write is waiting.
 	eager bool
-	// incarnation identifies the cluster that the client is bound to. It is nil until one is known.
+	// incarnation identifies the cluster that the client is bound to. It is nil until the client
+	// has learned the cluster's identity.
 	incarnation []byte
 	// verifyCluster is set when a node reported a different cluster. It forces a connection
 	// attempt, to check which cluster the endpoints belong to.
@@ -44,8 +45,8 @@ type engine struct {
 	// resends holds the writes that need another attempt, and retries holds all other such calls.
 	resends, retries resendQueue
 
-	// open counts the application's unfinished calls. abandoned counts those whose callers have
-	// stopped waiting.
+	// open counts the application's unfinished calls. abandoned counts the unfinished calls whose
+	// callers have stopped waiting.
 	open, abandoned int
 	lateResponses   responseCache
 
@@ -61,7 +62,8 @@ type engine struct {
 	lastEntry, nextTouch time.Time
 	touching             bool
 
-	// reconnects counts the connections since the last decided request; connErr is the last error.
+	// reconnects counts the connections made since a request last got a final result. connErr is
+	// the most recent connection error.
 	reconnects int
 	connErr    error
 	// fatalRounds counts consecutive rounds in which every endpoint failed permanently.
@@ -154,8 +156,8 @@ func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, storedBytes i
 }
 
 // updateLifecycle drops an ended identity once all of its requests are resolved, and closes
-// e.drained once a closing client has no unfinished calls. Calls that Close fails are not resolved,
-// so their identity stays in the journal.
+// e.drained once a closing client has no unfinished calls. Calls that fail because of Close do not
+// count as resolved, so their identity stays in the journal.
 func (e *engine) updateLifecycle() {
 	e.endLifetime(e.id)
 	if e.id != nil && e.id.ended && !e.id.resumed && !e.deregistering && e.id.window.unresolved == 0 {
@@ -190,7 +192,8 @@ func (e *engine) retryWithBackoff(c *call, s *stream, now time.Time) {
 	e.resend(c, due)
 }
 
-// resend schedules a retry. After a journal failure the call ends instead, unless it is in flight.
+// resend schedules a retry. After a journal failure, it ends the call instead, unless an attempt is
+// still in flight.
 func (e *engine) resend(c *call, due time.Time) {
 	switch {
 	case e.journalErr == nil:
@@ -256,8 +259,8 @@ func (e *engine) registrationRefused(c *call) bool {
 	return c.kind == kindWrite && e.id == nil && e.registering != nil && e.registering.refusal != nil && (e.stream != nil || e.connErr == nil)
 }
 
-// noResponseError returns the error for a call that may or may not have run. If its retry failed
-// authentication or authorization, the message includes that.
+// noResponseError returns the error for a call that may or may not have run. If a retry of the call
+// failed authentication or authorization, the error message mentions that failure.
 func (c *call) noResponseError(message string) *Error {
 	if isAuthFailure(c.refusal.GetCode()) {
 		message += "; the retry was denied: " + c.refusal.GetMessage()
@@ -265,9 +268,9 @@ func (c *call) noResponseError(message string) *Error {
 	return c.fail(CodeUnanswered, Unknown, message)
 }
 
-// refusalError returns the error for a call whose attempts were all refused. The message also
-// reports if no leader is known, or if the leader's advertised address is unreachable from this
-// machine.
+// refusalError returns the error for a call whose attempts were all refused. Where applicable, the
+// message adds that no leader is known, or that the leader's advertised address is unreachable from
+// this machine.
 func (e *engine) refusalError(c *call, r *kvoncev1.Response) *Error {
 	err := responseError(c, "", r, NotApplied)
 	addr := r.GetLeader().GetClientAddress()
@@ -285,7 +288,8 @@ func (e *engine) hasCapacity() bool {
 	return e.id.window.hasCapacity() && (limit == 0 || e.abandoned < limit)
 }
 
-// cancel makes all further attempts of an abandoned request send a cancellation instead.
+// cancel switches an abandoned request to cancellation: every further attempt sends a cancellation
+// instead of the request.
 func (e *engine) cancel(c *call, now time.Time) {
 	if c.finished || c.cancelling {
 		return
@@ -338,7 +342,7 @@ func (e *engine) dropIdentity() {
 }
 
 // registered installs the identity from a successful registration. The caller must retire the
-// current stream, because its handshake had no client ID.
+// current stream, because that stream's handshake had no client ID.
 func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.id = newIdentity(c.secret, r)
 	e.id.resumed, e.secret = e.secret != nil, nil

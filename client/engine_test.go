@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// history simulates an engine and a fake registry connected by a hostile network. Requests are
+// history simulates an engine and a fake registry connected by an unreliable network. Requests are
 // delayed, reordered, lost, or delivered long after their stream has closed. Responses are lost,
 // and nodes refuse requests or report unknown outcomes.
 type history struct {
@@ -160,7 +160,7 @@ func (h *history) receive() {
 	}
 }
 
-// abandon simulates a timeout of a random caller.
+// giveUp simulates a timeout of a random caller.
 func (h *history) giveUp() {
 	for _, s := range h.pick() {
 		if s.reported == 0 && !s.call.finished {

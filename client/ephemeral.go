@@ -17,19 +17,21 @@ type ephemeralOption struct{}
 func (ephemeralOption) applyPut(p *putRequest) error { p.ephemeral = true; return nil }
 
 // Ephemeral makes the cluster delete the key when this client closes or expires (see [WithTTL]), or
-// when the cluster is restored. A later put replaces the ownership; increments and appends keep it.
+// when the cluster is restored. A later put replaces the key's ownership; increments and appends
+// preserve it.
 //
-// The result's Lifetime is then cancelled, with a cause that matches [ErrEphemeralLost]. It is also
-// cancelled if the cluster is unreachable for almost the client's TTL; the client then lets its
-// registration expire, so that the key does not linger. Put the key again to get a new Lifetime.
-// Lifetime does not report that the key was deleted or overwritten by a write; watch it for that.
+// When one of those events deletes the key, the Lifetime context in the put's result is cancelled
+// with a cause that matches [ErrEphemeralLost]. The context is also cancelled if the cluster is
+// unreachable for almost the client's whole TTL. The client then lets its registration expire, so
+// that the key does not linger. Put the key again to get a new Lifetime. Lifetime is not cancelled
+// when another write deletes or overwrites the key; use a watch to detect that.
 //
 // Ephemeral keys require feature level 3. They cannot be combined with [TTL], [WithJournal],
 // [Client.Unregistered] or a message's transaction.
 func Ephemeral() PutOption { return ephemeralOption{} }
 
-// wroteEphemeral reports whether a command writes an ephemeral key. For a transaction, succeeded
-// selects the branch to check.
+// wroteEphemeral reports whether a command writes an ephemeral key. For a transaction, the
+// succeeded argument selects the branch to check.
 func wroteEphemeral(c *kvoncev1.Command, succeeded bool) bool {
 	if !succeeded {
 		return hasEphemeralOp(c.GetTxn().GetElseOps())

@@ -21,9 +21,9 @@ const checksPerLifetime = 20
 // was sent. It subtracts 10% of the TTL to allow for clock drift.
 func safeDuration(ttl time.Duration) time.Duration { return ttl - ttl/10 - clockStepMargin }
 
-// lifetime is a context that is cancelled before the cluster can expire a registration, and with it
-// the registration's ephemeral keys and locks. It never takes the client's mutex, because callers
-// pass it to the client as their context.
+// lifetime is a context that is cancelled before the cluster can expire a registration and delete
+// its ephemeral keys and locks. Its methods never take the client's mutex, because callers pass the
+// lifetime back to the client as their context.
 type lifetime struct {
 	context.Context
 	cancel context.CancelCauseFunc
@@ -78,8 +78,8 @@ func (l *lifetime) Done() <-chan struct{} {
 func (l *lifetime) check() {
 	deadline, now := l.validUntil(), time.Now()
 	if !now.Before(deadline) || !now.Round(0).Before(deadline) {
-		// Call end even if the lifetime has already ended: a concurrent call may not have cancelled
-		// the locks' contexts yet.
+		// Call l.end even if the lifetime has already ended, because a concurrent call may not have
+		// cancelled the locks' contexts yet.
 		l.end(fmt.Sprintf("the registration was not renewed for %v; the cluster was unreachable, the token was "+
 			"rejected, or this process was suspended", l.duration), nil)
 	}
@@ -122,9 +122,9 @@ func (c *Client) lifetimeLocked(id *identity) *lifetime {
 	return id.lifetime
 }
 
-// confirm records that a successful write or keepalive restarted the registration's TTL. That
-// happened no earlier than this attempt's send time or, for a replayed response, the first
-// attempt's send time.
+// confirm records that a successful write or keepalive restarted the registration's TTL. The TTL
+// restarted no earlier than when this attempt was sent. For a replayed response, the send time of
+// the first attempt is used instead.
 func (id *identity) confirm(f attempt, r *kvoncev1.Response) {
 	sent := f.at
 	if f.call != nil && r.GetReplayed() {
@@ -140,7 +140,7 @@ func (id *identity) confirm(f attempt, r *kvoncev1.Response) {
 }
 
 // endLifetime cancels an identity's lifetime if the identity has ended or the client is closing.
-// That notifies the owners of its ephemeral keys.
+// The cancellation notifies the callers that wrote ephemeral keys under that identity.
 func (e *engine) endLifetime(id *identity) {
 	switch {
 	case id == nil || id.lifetime == nil:

@@ -55,11 +55,12 @@ const (
 	CodeHandlerFailed  Code = "HANDLER_FAILED"   // the message handler failed; see Error.Cause
 	CodeInvalidOption  Code = "INVALID_OPTION"   // a consumer option is invalid
 	CodeNotGivenUp     Code = "NOT_GIVEN_UP"     // see ErrNotGivenUp
-	CodeUnknownStatus  Code = "UNKNOWN_STATUS"   // this client does not know the message's status
+	CodeUnknownStatus  Code = "UNKNOWN_STATUS"   // the client does not recognize the message's status
 	CodeEphemeralLost  Code = "EPHEMERAL_LOST"   // the client no longer holds its ephemeral keys
 )
 
-// Errors for use with [errors.Is]. They give the cause of a failure; [OutcomeOf] gives its effect.
+// Errors for use with [errors.Is]. They identify the cause of a failure; use [OutcomeOf] to learn
+// whether the call took effect.
 var (
 	// ErrNotFound means that the key or inbox record does not exist.
 	ErrNotFound = named("ErrNotFound", "key not found")
@@ -73,13 +74,13 @@ var (
 	ErrCompareFailed = named("ErrCompareFailed", "comparison failed")
 	// ErrEphemeralLost means that a client's ephemeral keys are deleted, or soon will be.
 	ErrEphemeralLost = named("ErrEphemeralLost", "ephemeral keys lost")
-	// ErrLockLost means that a lock, or a place in its queue, is no longer held.
+	// ErrLockLost means that the caller no longer holds a lock or its place in the lock's queue.
 	ErrLockLost = named("ErrLockLost", "lock lost")
 	// ErrLockHeld means that another client holds a lock.
 	ErrLockHeld = named("ErrLockHeld", "lock is held")
-	// ErrLocksSuspended means that the cluster was restored and grants no locks yet.
+	// ErrLocksSuspended means that the cluster was restored and is not granting locks yet.
 	ErrLocksSuspended = named("ErrLocksSuspended", "locks are suspended after a restore")
-	// ErrEphemeralFull means that the client has as many ephemeral keys and locks as it may.
+	// ErrEphemeralFull means that the client has reached its limit of ephemeral keys and locks.
 	ErrEphemeralFull = named("ErrEphemeralFull", "too many ephemeral keys")
 	// ErrHistoryGone means that no node has the changes that a watch needs to continue.
 	ErrHistoryGone = named("ErrHistoryGone", "watch history is gone")
@@ -135,7 +136,8 @@ var (
 	ErrLabelUsed = named("ErrLabelUsed", "label is already used for a different command")
 )
 
-// sentinelError matches every code that package codes maps to its name.
+// sentinelError matches every error code that the table in the codes package maps to the sentinel's
+// name.
 type sentinelError struct{ name, text string }
 
 // Error implements the error interface.
@@ -190,7 +192,8 @@ func (e *Error) description() string {
 	return b.String()
 }
 
-// withoutOutcomes removes the outcomes of nested errors from text, as only the outermost applies.
+// withoutOutcomes removes the outcomes of nested errors from text, because only the outcome of the
+// outermost error applies.
 func withoutOutcomes(text string, err error) string {
 	switch x := err.(type) {
 	case *Error:
@@ -208,7 +211,7 @@ func withoutOutcomes(text string, err error) string {
 // Is reports whether e matches a sentinel error such as [ErrNotFound].
 func (e *Error) Is(target error) bool {
 	if target == ErrAnswerGone && e.Outcome == Applied {
-		return true // an applied request fails only if its response is lost
+		return true // An applied request returns an error only if its response is lost.
 	}
 	if target == ErrPaused {
 		return e.paused

@@ -14,9 +14,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// classify handles every combination of code and outcome, and never claims more certainty than the
-// response has. Only decisions from the Raft log are final, along with STALE_SEQUENCE,
-// SEQUENCE_REUSED and UNKNOWN_CLIENT, which no retry can resolve.
+// The classify function handles every combination of code and outcome, and never claims more
+// certainty than the response provides. A response is final only if it is a decision from the Raft
+// log, or if its code is STALE_SEQUENCE, SEQUENCE_REUSED or UNKNOWN_CLIENT, which no retry can
+// resolve.
 func TestClassifyCoversEveryCodeAndOutcome(t *testing.T) {
 	for number := range kvoncev1.Code_name {
 		code := kvoncev1.Code(number)
@@ -45,8 +46,8 @@ func TestClassifyCoversEveryCodeAndOutcome(t *testing.T) {
 	require.Equal(t, refused, classify(&kvoncev1.Response{Code: 999, Outcome: kvoncev1.Outcome_REFUSED}))
 }
 
-// The table in package codes refers to this package's sentinel errors by variable name. The two
-// sets must match.
+// The table in the codes package refers to this package's sentinel errors by variable name. The
+// names in the table must match the variables.
 func TestSentinelErrorsMatchTheCodeTable(t *testing.T) {
 	inTable := map[string]bool{}
 	for row := range codes.Rows() {
@@ -68,7 +69,8 @@ func TestSentinelErrorsMatchTheCodeTable(t *testing.T) {
 	require.Equal(t, inTable, declared)
 }
 
-// errors.Is matches exactly the sentinel error that the table in package codes lists for a code.
+// For each code, errors.Is matches only the sentinel error that the table in the codes package
+// lists.
 func TestErrorsMatchOnlyTheirSentinel(t *testing.T) {
 	for _, c := range []struct {
 		code Code

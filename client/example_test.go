@@ -101,7 +101,8 @@ func ExampleConsumer_Handle() {
 	defer c.Close(ctx)
 
 	payments := c.Consumer("payments")
-	message := client.Message{Key: "order-9527/payment", Body: []byte("USD 100")} // set Delivery to acknowledge it
+	// Set the Delivery field to have Handle acknowledge the message.
+	message := client.Message{Key: "order-9527/payment", Body: []byte("USD 100")}
 	receipt, err := payments.Handle(ctx, message, func(_ context.Context, w *client.Work) ([]byte, error) {
 		w.Txn.Then(client.OpIncrement("accounts/alice", -100))
 		return []byte("paid"), nil
@@ -135,7 +136,7 @@ func ExampleConsumer_Begin() {
 	}
 	receipt, err := chargeAtBank(grant.Context(), grant.IdempotencyKey())
 	if err != nil {
-		log.Fatal(grant.Abandon(ctx, err)) // uncertain, unless err is wrapped with client.NotSent
+		log.Fatal(grant.Abandon(ctx, err)) // The message becomes uncertain, unless err is wrapped with client.NotSent.
 	}
 	if _, err := grant.Complete(ctx, nil, client.RecordResult(receipt)); err != nil {
 		log.Fatal(err)

@@ -39,9 +39,9 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	return f.requests
 }
 
-// next returns when the next retry or keepalive is due on a stream, or the zero time if none is. It
-// ignores requests that do not fit on the stream, because the response that frees capacity wakes
-// the sender.
+// next returns the time at which the next retry or keepalive is due on a stream, or the zero time
+// if nothing is due. It ignores requests for which the stream has no capacity, because the sender
+// is woken anyway when a response frees capacity.
 func (e *engine) next(s *stream) time.Time {
 	var next time.Time
 	for _, t := range []time.Time{e.retries.next(s), e.resends.next(s), e.touchDue(s)} {
@@ -68,7 +68,8 @@ func (q *resendQueue) next(s *stream) time.Time {
 	return due
 }
 
-// touchDue returns when the next keepalive is due, or the zero time if none should be sent.
+// touchDue returns the time at which the next keepalive is due, or the zero time if no keepalive
+// should be sent.
 func (e *engine) touchDue(s *stream) time.Time {
 	if e.id == nil || e.id.ended || e.touching || e.deregistering || s.identity != e.id || !s.hasCapacity(frameOverhead) {
 		return time.Time{}
@@ -98,8 +99,8 @@ func (f *frame) add(k kind, c *call, r *kvoncev1.Request) {
 	f.bytes += size
 }
 
-// nextProgress returns the Progress message for the frame's next request. It tells the cluster
-// which stored responses it may discard.
+// nextProgress returns the Progress message for the frame's next request. The message specifies
+// which stored responses the cluster may discard.
 func (f *frame) nextProgress() *kvoncev1.Progress {
 	window := f.e.id.window
 	if f.progress != nil {
@@ -135,7 +136,7 @@ func (f *frame) touch() {
 	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: f.nextProgress()}}})
 }
 
-// sendDue adds the retries in q whose backoff has elapsed to the frame.
+// sendDue adds each retry in q to the frame if its backoff has elapsed.
 func (f *frame) sendDue(q *resendQueue) {
 	for {
 		c, due := q.head()

@@ -13,16 +13,16 @@ import (
 
 const ownerBytes = 16
 
-// failureTrackingLevel is the feature level from which the cluster counts failures and supports the
-// Release call.
+// failureTrackingLevel is the lowest feature level at which the cluster counts failures and
+// supports the Release call.
 const failureTrackingLevel = 3
 
 // ErrLeaseOver is the cancellation cause of a grant's context when its lease expires.
 var ErrLeaseOver = named("ErrLeaseOver", "lease expired")
 
 // Grant is a worker's lease on a message. After the lease expires, another worker may take over,
-// and calls on this grant then fail with [ErrFenced]. The cluster decides by fencing token, never
-// by a worker's clock. A Grant is safe for concurrent use.
+// and calls on this grant then fail with [ErrFenced]. The cluster uses the fencing token, never a
+// worker's clock, to decide which worker holds the message. A Grant is safe for concurrent use.
 type Grant struct {
 	consumer *Consumer
 	message  Message
@@ -31,7 +31,8 @@ type Grant struct {
 	fence, attempt uint64
 	key            string
 	payloadLimit   int
-	// failures and maybeSent describe the earlier grants. They are valid only if tracked is set.
+	// failures and maybeSent describe the message's earlier grants. They are valid only if the
+	// tracked field is true.
 	tracked, maybeSent bool
 	failures           uint64
 
@@ -47,7 +48,8 @@ type Grant struct {
 }
 
 // Begin acquires a lease on a message, for long-running work or external side effects. Exactly one
-// result is non-nil: the grant, the receipt of a duplicate, or an error as for [Consumer.Process].
+// return value is non-nil: the grant, the receipt of a duplicate, or an error. The errors are the
+// same as for [Consumer.Process].
 //
 // The grant's context is derived from ctx. Finish with [Grant.Complete] or [Grant.Abandon]; if the
 // worker crashes, the lease expires.
@@ -67,7 +69,8 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 			return g, nil, nil
 		}
 		c.client.config.log.Warn("lease expired before the grant arrived; retrying", "consumer", c.name, "key", m.Key, "lease", resp.leaseRemaining())
-		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true}) // on failure, the next Begin reports the state
+		// If this call fails, the next Begin call reports the message's state.
+		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 	}
 }
 
@@ -109,8 +112,8 @@ func (e *engine) releaseDisowned(begin *call) {
 }
 
 // grant builds a Grant from a Begin response. The lease is measured on the local monotonic clock,
-// from the first attempt's send time. Cluster time never runs faster, so the lease expires locally
-// no later than it does in the cluster.
+// from the first attempt's send time. Cluster time never runs faster than that clock, so the lease
+// expires locally no later than it does in the cluster.
 func (c *Consumer) grant(ctx context.Context, m *Message, resp *inboxResponse, end time.Time) *Grant {
 	i := resp.result()
 	return &Grant{consumer: c, message: *m, lease: resp.leaseRemaining(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
@@ -149,9 +152,9 @@ func (g *Grant) checkEndedLocked() error {
 	return g.endCause
 }
 
-// Fence returns the grant's fencing token. Every later grant, for any message, has a higher one. A
-// paused worker can outlive its lease; to stop its writes, a downstream system can reject any token
-// lower than the highest it has seen for the resource.
+// Fence returns the grant's fencing token. Every later grant, for any message, has a higher token.
+// A paused worker can outlive its lease. To block that worker's writes, a downstream system can
+// reject any token lower than the highest token it has seen for the resource.
 func (g *Grant) Fence() uint64 { return g.fence }
 
 // Attempt returns the number of grants issued for the message, including this one.
@@ -159,14 +162,15 @@ func (g *Grant) Attempt() uint64 { return g.attempt }
 
 // MaybeSent reports whether an earlier attempt may have reached the downstream system. If so, the
 // handler must not complete the message as if nothing was sent: it must repeat the request with the
-// same idempotency key, or look up its result.
+// same idempotency key, or look up the request's result.
 //
-// Below feature level 3, it is true for every attempt after the first if the consumer has an
-// idempotency window.
+// Below feature level 3, MaybeSent returns true for every attempt after the first if the consumer
+// has an idempotency window.
 func (g *Grant) MaybeSent() bool { return g.maybeSentExcept(0) }
 
-// maybeSentExcept is MaybeSent for a caller that knows how many of the earlier grants sent nothing.
-// That matters only below feature level 3, where the cluster does not report it.
+// maybeSentExcept is like MaybeSent, for a caller that knows how many of the earlier grants sent
+// nothing. That number is used only below feature level 3, where the cluster does not track whether
+// a grant sent anything.
 func (g *Grant) maybeSentExcept(unsentGrants uint64) bool {
 	if g.tracked {
 		return g.maybeSent
@@ -185,9 +189,10 @@ func (g *Grant) IdempotencyKey() string {
 	return g.key
 }
 
-// StepKey returns the idempotency key for one of several downstream requests:
-// [Grant.IdempotencyKey], a hyphen and step. Give each request a short name, such as "capture", and
-// never rename it while messages are unfinished. It panics without [WithExternal].
+// StepKey returns the idempotency key for one of several downstream requests. The key is
+// [Grant.IdempotencyKey] followed by a hyphen and the step name. Give each request a short step
+// name, such as "capture", and never change the name while messages are unfinished. StepKey panics
+// without [WithExternal].
 func (g *Grant) StepKey(step string) string {
 	if g == nil || g.key == "" {
 		panic("Grant.StepKey requires a consumer with the WithExternal option")
@@ -225,8 +230,8 @@ func (g *Grant) keepAlive() (stop func()) {
 	}
 }
 
-// extendUntil renews the lease whenever a third of it has elapsed, until ctx is done or the cluster
-// rejects the renewal.
+// extendUntil renews the lease whenever a third of its duration has elapsed. It stops when ctx is
+// done or the cluster rejects a renewal.
 func (g *Grant) extendUntil(ctx context.Context) {
 	for wait := g.untilRenewal(); ; {
 		select {
@@ -297,25 +302,27 @@ func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inbo
 	return resp, err
 }
 
-// Abandon releases the grant without completing the message. reason determines what happens next:
+// Abandon releases the grant without completing the message. The reason argument determines what
+// happens next:
 //
 //   - [NotSent]: the attempt had no external side effect. The message can be retried immediately.
 //   - [GiveUp]: the message is dead-lettered with the first 1,024 bytes of reason, and never runs.
 //   - Any other reason, including nil, acts like NotSent, except with [WithExternal]: then the
 //     message becomes uncertain and Abandon returns [ErrUncertain].
 //
-// With WithExternal, use GiveUp(NotSent(err)) to reject. If an earlier attempt may have had a
-// side effect, the message becomes uncertain instead.
+// To reject a message permanently when WithExternal is set, use GiveUp(NotSent(err)). If an earlier
+// attempt may have had a side effect, the message becomes uncertain instead.
 //
-// From feature level 3, a non-nil reason counts as a failure and is stored as the last error.
+// At feature level 3 and above, a non-nil reason counts as a failure and is stored as the last
+// error.
 func (g *Grant) Abandon(ctx context.Context, reason error) error {
 	_, err := g.abandon(ctx, &kvoncev1.Abandon{
 		NotSent: isNotSent(reason), GiveUp: isGiveUp(reason), Reason: failureText(reason)})
 	return err
 }
 
-// failureText returns the error text to store for a failure. It is empty only for a nil reason,
-// because the cluster does not count a failure without a text.
+// failureText returns the error text to store for a failure. The text is empty only for a nil
+// reason, because the cluster does not count a failure whose text is empty.
 func failureText(reason error) string {
 	if reason == nil {
 		return ""

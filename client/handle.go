@@ -8,17 +8,18 @@ import (
 	"time"
 )
 
-// Delivery reports a message's result to its queue. [Consumer.Handle] calls exactly one method,
-// once. Errors are only logged, because the resulting redelivery is deduplicated.
+// Delivery reports a message's result to its queue. [Consumer.Handle] makes exactly one method call
+// per delivery. If that call fails, the error is only logged, because the resulting redelivery is
+// deduplicated.
 type Delivery interface {
 	// Ack acknowledges the message, so that the queue does not redeliver it.
 	Ack() error
-	// Retry requests redelivery after at least delay. A queue that limits delivery attempts may
-	// wait longer, and should keep the message until an operator has had time to act.
+	// Retry requests redelivery after at least the given delay. A queue that limits delivery
+	// attempts may wait longer, and should keep the message until an operator has had time to act.
 	Retry(delay time.Duration) error
-	// DeadLetter stops redelivery of a message that was not processed. The cluster has a dead
-	// letter for it, unless reason matches [ErrInvalid]: an invalid message cannot be stored, so
-	// DeadLetter must keep a copy.
+	// DeadLetter stops redelivery of a message that was not processed. The cluster normally has a
+	// dead letter for the message. If reason matches [ErrInvalid], the cluster could not store the
+	// message, so DeadLetter must keep a copy.
 	DeadLetter(reason error) error
 }
 
@@ -42,14 +43,15 @@ func (i *markedError) Unwrap() []error { return []error{i.reason, i.mark} }
 // NotSent wraps a non-nil error to declare that this attempt had no external side effect, so the
 // message is safe to retry. Never use it after a timeout: the request may have arrived.
 //
-// An error that wraps several errors, as from [errors.Join], counts as not sent only if all do.
+// An error that wraps several errors, such as the result of [errors.Join], counts as not sent only
+// if every wrapped error does.
 func NotSent(reason error) error { return &markedError{cmp.Or(reason, errNotSent), errNotSent} }
 
 // GiveUp wraps a non-nil error to reject the message permanently. See [Grant.Abandon].
 func GiveUp(reason error) error { return &markedError{cmp.Or(reason, errGiveUp), errGiveUp} }
 
-// isNotSent reports whether NotSent covers every branch of a handler's error. A mark inside an
-// *Error is ignored, because it concerns another message.
+// isNotSent reports whether every branch of a handler's error tree is wrapped with NotSent. It
+// ignores a NotSent wrapper inside an *Error, because that wrapper refers to another message.
 func isNotSent(reason error) bool {
 	switch x := reason.(type) {
 	case *Error:
@@ -65,7 +67,7 @@ func isNotSent(reason error) bool {
 	return false
 }
 
-// isGiveUp is like isNotSent for GiveUp, except that one branch is enough.
+// isGiveUp is like isNotSent, but looks for GiveUp, and a single matching branch is enough.
 func isGiveUp(reason error) bool {
 	switch x := reason.(type) {
 	case *Error:
@@ -80,24 +82,26 @@ func isGiveUp(reason error) bool {
 
 // Handle runs h for a message and commits its transaction exactly once.
 //
-// By default h also runs for duplicates; only its transaction is deduplicated. It must have no side
-// effects unless you use [WithExternal]. With that option or [WithLease], h runs only under a
-// [Grant], with the grant's context. h runs again if a key that it read with [Work.Get] has
-// changed.
+// By default h also runs for duplicates; only its transaction is deduplicated. The handler must
+// have no side effects unless you use [WithExternal]. With that option or [WithLease], h runs only
+// while the consumer holds a [Grant], and it receives the grant's context. h runs again if a key
+// that it read with [Work.Get] has changed.
 //
-// If h succeeds, Handle records the result even if ctx is done, which takes up to 5 more seconds.
+// If h succeeds, Handle records the result even if ctx is done. This can take up to 5 more seconds.
 //
 // If m.Delivery is set, Handle calls:
 //
-//   - Ack if the message is processed, a duplicate or stale;
-//   - DeadLetter if it conflicts with another message, is permanently rejected or is invalid;
+//   - Ack if the message was processed, is a duplicate or is stale;
+//   - DeadLetter if the message conflicts with another message, is permanently rejected or is
+//     invalid;
 //   - Retry with exponential backoff if h or its transaction fails (see [WithMaxAttempts]);
-//   - Retry after the lease expires if another worker holds it;
-//   - Retry after 1 minute if it is uncertain, until an operator resolves it;
+//   - Retry after the lease expires if another worker holds the lease;
+//   - Retry after 1 minute if the message is uncertain, until an operator resolves it;
 //   - Retry after 1 second if the cluster is unavailable or full, or the consumer is paused or
 //     misconfigured.
 //
-// The results are as for [Consumer.Process]. An error from h is wrapped in an [*Error].
+// The return values are the same as for [Consumer.Process]. An error from h is wrapped in an
+// [*Error].
 func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, error) {
 	d := c.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
@@ -113,7 +117,8 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 	return d.receipt, d.err
 }
 
-// handle validates the consumer and attempts the message, again after each lost race for a key.
+// handle validates the consumer and attempts to process the message. It tries again whenever the
+// handler loses a race for a key.
 func (t *task) handle(ctx context.Context, h Handler) disposition {
 	if err := t.consumer.validate("handle"); err != nil {
 		return t.dispose(Receipt{}, err)

@@ -15,10 +15,11 @@ const gracePeriod = 5 * time.Second
 type task struct {
 	consumer *Consumer
 	message  Message
-	// No handler may start once any context in interrupts is done. A running handler continues.
+	// No handler may start once any of these contexts is done. A handler that is already running
+	// continues.
 	interrupts []context.Context
-	// unrecorded holds the result of a handler that succeeded without a grant, but that the cluster
-	// could not accept yet. The next attempt commits it without rerunning the handler.
+	// unrecorded holds a result that the cluster could not accept yet, from a handler that
+	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
 	unrecorded   *Work
 	waits, races int
 	// Below feature level 3 the cluster does not count failures, so the task counts locally.
@@ -44,8 +45,9 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 	return t.attemptWithoutGrant(ctx, h)
 }
 
-// attemptWithoutGrant runs the handler before it contacts the cluster, so that success takes one
-// round trip. The transaction of a duplicate is discarded.
+// attemptWithoutGrant runs the handler first and only then contacts the cluster, so that a
+// successful attempt takes one round trip. If the message is a duplicate, the transaction is
+// discarded.
 func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	w := t.unrecorded
 	t.unrecorded = nil
@@ -112,8 +114,8 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 	return nil
 }
 
-// complete records a successful result. Under Run it keeps the grant until the cluster can accept
-// the result, because releasing it would rerun the handler.
+// complete records a successful result. When called by Consumer.Run, it keeps the grant until the
+// cluster can accept the result, because releasing the grant would make the handler run again.
 func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error) {
 	r, err := w.commit(ctx, g.complete)
 	if !t.consumer.holdsMessages || actionFor(err) != actionWait {
@@ -135,8 +137,8 @@ func stillHoldsGrant(err error) bool {
 		OutcomeOf(err) == NotApplied && !hasCodeOf(err, ErrUnavailable, ErrFenced, ErrStale, ErrDead)
 }
 
-// withGrace returns a context that is cancelled gracePeriod after ctx, or after this call if ctx is
-// already done.
+// withGrace returns a context that is cancelled one gracePeriod after ctx is done. If ctx is
+// already done, the grace period starts now.
 func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
 	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {

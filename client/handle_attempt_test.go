@@ -14,7 +14,7 @@ import (
 
 var quickRetries = WithBackoff(time.Millisecond, time.Millisecond)
 
-func TestTaskExhaustsItsAttemptsAndIsReadmitted(t *testing.T) {
+func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		exhaust := func(mode string) {
@@ -43,7 +43,7 @@ func TestTaskExhaustsItsAttemptsAndIsReadmitted(t *testing.T) {
 	})
 }
 
-func TestTaskFailuresSurviveARestart(t *testing.T) {
+func TestTaskFailureCountSurvivesARestart(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		for _, want := range []nextAction{actionRetry, actionDeadLetter} {
 			require.Equal(t, want, f.runTask("c", WithMaxAttempts(2)).attempt(t.Context(), returning(errBankDown)).action)
@@ -55,7 +55,7 @@ func TestTaskFailuresSurviveARestart(t *testing.T) {
 	})
 }
 
-func TestTaskRetriesExternalWorkUntilTheWindowCloses(t *testing.T) {
+func TestTaskRetriesExternalWorkUntilIdempotencyWindowCloses(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		const window = 20 * time.Second
 		f.set("max_clock_skew_ms", 1000)
@@ -79,7 +79,7 @@ func TestTaskRenewsItsLease(t *testing.T) {
 	})
 }
 
-func TestTaskDoesNotCountShutdownsOrOutages(t *testing.T) {
+func TestTaskDoesNotCountShutdownsOrOutagesAsFailures(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		task := f.runTask("c", WithLease(shortLease), WithMaxAttempts(1))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -134,7 +134,7 @@ func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 	}
 }
 
-func TestTaskWaitsForInboxQuotas(t *testing.T) {
+func TestTaskWaitsWhileAnInboxQuotaIsExhausted(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		handleOnce(t.Context(), f.Consumer("other"), payment, returning(GiveUp(errBankDown)))
 		f.set("inbox_records", 1)
@@ -151,7 +151,7 @@ func TestTaskWaitsForInboxQuotas(t *testing.T) {
 	})
 }
 
-func TestTaskWaitsWhilePaused(t *testing.T) {
+func TestTaskWaitsWhileConsumerIsPaused(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			_, err := f.Inbox().Pause(t.Context(), mode)
@@ -182,7 +182,7 @@ func (f *inboxFixture) addUser(name string, grants ...*kvoncev1.Grant) string {
 	return token
 }
 
-func TestTaskWithAuthentication(t *testing.T) {
+func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
 		defer root.shutDown()
@@ -208,7 +208,7 @@ func TestTaskWithAuthentication(t *testing.T) {
 	})
 }
 
-func TestMaybeSentAfterAnUnsentAttempt(t *testing.T) {
+func TestGrantReportsWhetherEarlierAttemptMayHaveBeenSent(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			c := f.Consumer(mode, options...)
@@ -220,7 +220,7 @@ func TestMaybeSentAfterAnUnsentAttempt(t *testing.T) {
 	})
 }
 
-func TestNotSentMustCoverEveryJoinedError(t *testing.T) {
+func TestJoinedErrorCountsAsNotSentOnlyIfEveryPartDoes(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		timeout, unsent := context.DeadlineExceeded, NotSent(errBankDown)
 		for name, tc := range map[string]struct {

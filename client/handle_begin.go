@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// begin acquires a grant for the handler, and renews it if it arrives late.
+// begin acquires a grant for the handler. If the grant arrives late, begin renews its lease.
 func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	waiting, cancel := t.beginContext(ctx)
 	defer cancel()
@@ -17,13 +17,14 @@ func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	if t.consumer.extended && g.untilRenewal() <= 0 {
 		renewing, cancel := context.WithTimeout(waiting, g.remaining())
 		defer cancel()
-		_ = g.Extend(renewing) // the grant's context shows whether it is still usable
+		_ = g.Extend(renewing) // Ignore the error, because the grant's context shows whether the grant is still usable.
 	}
 	return g, nil, nil
 }
 
-// beginContext bounds the wait for a grant. After an interruption, Run waits for the grace period:
-// a grant in flight must be returned before the process exits, or its message may become uncertain.
+// beginContext returns a context that limits the wait for a grant. After an interruption, Run keeps
+// waiting for the grace period, because a grant that is in flight must be released before the
+// process exits. Otherwise its message may become uncertain.
 func (t *task) beginContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if len(t.interrupts) == 0 {
 		return ctx, func() {}
@@ -43,7 +44,8 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 	}
 }
 
-// interruption returns the reason why the handler must not start under g, or nil if it may.
+// interruption returns the reason why the handler must not start with the grant g, or nil if the
+// handler may start.
 func (t *task) interruption(g *Grant) error {
 	for _, ctx := range append(slices.Clip(t.interrupts), g.Context()) {
 		if ctx.Err() != nil {
@@ -59,7 +61,7 @@ func (t *task) returnUnused(ctx context.Context, g *Grant, reason error) disposi
 	defer cancel()
 	d := t.fail(ctx, g, &attemptFailure{err: NotSent(reason), action: actionWait})
 	if d.action == actionWait {
-		d.err = reason // the handler did not fail
+		d.err = reason // Report the original reason, because the handler itself did not fail.
 	}
 	return d
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// onGrant calls f when a grant has arrived, before Begin returns it.
+// onGrant returns an option that calls f after a grant has arrived but before Begin returns it.
 func onGrant(f func()) ConsumerOption {
 	return WithObserver(func(d Decision) {
 		if d.Call == "begin" && d.Status == "granted" {
@@ -17,7 +17,7 @@ func onGrant(f func()) ConsumerOption {
 	})
 }
 
-func TestGrantAfterAnInterruptionIsReturnedUnused(t *testing.T) {
+func TestGrantThatArrivesAfterAnInterruptionIsReleasedUnused(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for _, event := range []string{"shutdown", "ownership", "handle"} {
 			ctx, interrupt := context.WithCancel(t.Context())

@@ -25,7 +25,7 @@ type nextAction uint8
 const (
 	actionAck        nextAction = iota + 1 // processed, duplicate or stale
 	actionDeadLetter                       // conflict, rejected, invalid or out of attempts
-	actionRetry                            // failed, lost a race or is leased to another worker
+	actionRetry                            // the attempt failed or lost a race, or another worker holds the lease
 	actionWait                             // cancelled, or the cluster is unavailable, full or paused
 	actionUncertain                        // needs an operator
 	actionStop                             // configuration error: the message must stay in its queue
@@ -34,14 +34,14 @@ const (
 // disposition is the result of one attempt.
 type disposition struct {
 	action  nextAction
-	delay   time.Duration // before the next attempt
+	delay   time.Duration // time to wait before the next attempt
 	receipt Receipt
 	err     error
-	rerun   bool // the attempt lost a race, so even Handle retries it in process
+	rerun   bool // the attempt lost a race, so Handle, like Run, retries without a redelivery
 }
 
-// actionFor classifies the error of a call to the cluster. It must not be given a handler's error,
-// which may describe another message.
+// actionFor classifies the error of a call to the cluster. Never pass it a handler's error, because
+// such an error may describe another message.
 func actionFor(err error) nextAction {
 	switch {
 	case err == nil || hasCodeOf(err, ErrStale):
@@ -87,8 +87,9 @@ func (t *task) dispose(r Receipt, err error) disposition {
 	return d
 }
 
-// waitDelay returns the delay for a message that has to wait. Run polls, because another worker
-// usually finishes long before its lease expires. For Handle, each poll would cost a delivery.
+// waitDelay returns the delay for a message that has to wait. Run polls, because the other worker
+// usually finishes long before its lease expires. Handle does not poll, because each poll would use
+// up one of the broker's delivery attempts.
 func (t *task) waitDelay(err error) time.Duration {
 	if t.consumer.holdsMessages {
 		t.waits++

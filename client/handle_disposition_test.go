@@ -30,15 +30,16 @@ func (n *httpNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
 	return n.response
 }
 
-// actionRecorder is a Delivery that records the action under its name in the HTTP API.
+// actionRecorder is a Delivery that records which action was requested, using the HTTP API's name
+// for that action.
 type actionRecorder struct{ action string }
 
 func (r *actionRecorder) Ack() error                { r.action = "ack"; return nil }
 func (r *actionRecorder) Retry(time.Duration) error { r.action = "retry"; return nil }
 func (r *actionRecorder) DeadLetter(error) error    { r.action = "dead_letter"; return nil }
 
-// everyInboxResponse returns every status and every code with every outcome, including a status and
-// a code from a later version.
+// everyInboxResponse returns responses for every status, and for every combination of code and
+// outcome. It also includes a status and a code from a future version.
 func everyInboxResponse() (all []*kvoncev1.Response) {
 	const fromLaterVersion = 1000
 	for _, status := range append(slices.Collect(maps.Keys(kvoncev1.InboxResult_Status_name)), fromLaterVersion) {
@@ -56,8 +57,8 @@ func everyInboxResponse() (all []*kvoncev1.Response) {
 	return all
 }
 
-// goAction returns the action that the Go client reports to the queue after response, or "" while
-// it holds a grant.
+// goAction returns the action that the Go client reports to the queue for the given response, or ""
+// if the client holds a grant.
 func goAction(t *testing.T, op string, response *kvoncev1.Response) string {
 	r := &inboxResponse{response: response}
 	err := r.failure(op, &Message{})
@@ -76,7 +77,7 @@ func goAction(t *testing.T, op string, response *kvoncev1.Response) string {
 	return queue.action
 }
 
-func TestHTTPActionAgreesWithHandle(t *testing.T) {
+func TestHTTPAPIAndGoClientChooseTheSameQueueAction(t *testing.T) {
 	node := &httpNode{}
 	server := httpapi.NewServer(node, prometheus.NewRegistry()).Handler
 	for _, c := range []struct{ op, body string }{

@@ -16,7 +16,7 @@ func TestNestedErrorsShowOneOutcome(t *testing.T) {
 	require.Regexp(t, `stock: get: KEY_EMPTY.*denied \(outcome unknown\)$`, text)
 }
 
-func TestStepKeyNamesTheMissingOption(t *testing.T) {
+func TestStepKeyPanicMentionsTheMissingOption(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range localModes {
 			_, err := f.Consumer(mode, options...).Handle(t.Context(), payment, func(_ context.Context, w *Work) ([]byte, error) {

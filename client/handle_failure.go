@@ -22,8 +22,8 @@ type attemptFailure struct {
 	err error
 	// action is actionRetry, unless a shutdown, the cluster or the configuration is at fault.
 	action nextAction
-	// interrupted marks a cancellation or timeout. The message is then as retryable as after a
-	// crash.
+	// interrupted marks a cancellation or timeout. The message is then retried under the same rules
+	// as after a crash.
 	interrupted        bool
 	inCommit, lostRace bool
 }
@@ -38,8 +38,8 @@ func commitFailure(err error) *attemptFailure {
 // handlerFailure decides whether a handler's error is the fault of the message.
 func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err error) *attemptFailure {
 	f := &attemptFailure{err: err, action: actionRetry, interrupted: handlerCtx.Err() != nil || isInterruption(err)}
-	// A deadline on Handle limits one message, so exceeding it is a failure. On Run it is a
-	// shutdown.
+	// A deadline passed to Handle applies to one message, so exceeding it counts as a failure. A
+	// deadline passed to Run means a shutdown instead.
 	shutdown := errors.Is(ctx.Err(), context.Canceled) || ctx.Err() != nil && t.consumer.holdsMessages
 	cause := context.Cause(handlerCtx)
 	renewalFailed := t.consumer.extended && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
@@ -63,8 +63,8 @@ func isInterruption(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// failWithoutGrant acquires a grant in order to record a failure. That also detects a handler that
-// failed only because its message is a duplicate.
+// failWithoutGrant acquires a grant in order to record a failure. Requesting the grant also reveals
+// if the handler failed only because its message is a duplicate.
 func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposition {
 	if !f.counts() {
 		return t.retryAfterFailure(f, handlerFailed(NotApplied, f.err, nil))
@@ -84,7 +84,7 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 		d = t.fail(ctx, g, f)
 	}
 	if f.inCommit && d.action == actionRetry {
-		d.err = f.err // keeps the code that Process would return
+		d.err = f.err // keep the error code that Consumer.Process would return
 	}
 	return d
 }
@@ -94,7 +94,8 @@ func (t *task) beginBriefly(ctx context.Context) (*Grant, *Receipt, error) {
 	brief := *t.consumer
 	brief.lease = uint64(gracePeriod.Milliseconds())
 	g, done, err := brief.Begin(ctx, t.message)
-	if hasCodeOf(err, ErrInvalid) { // the cluster's maximum lease is even shorter
+	// The short lease exceeds the cluster's maximum, so use the consumer's normal lease.
+	if hasCodeOf(err, ErrInvalid) {
 		return t.consumer.Begin(ctx, t.message)
 	}
 	return g, done, err
@@ -103,7 +104,7 @@ func (t *task) beginBriefly(ctx context.Context) (*Grant, *Receipt, error) {
 // fail ends a grant after a failure.
 func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) disposition {
 	c := t.consumer
-	if !c.holdsMessages { // under Handle, the broker redelivers after an outage
+	if !c.holdsMessages { // Handle can limit the wait, because the broker redelivers the message after an outage.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, gracePeriod)
 		defer cancel()
@@ -121,8 +122,8 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 		resp, err := g.release(ctx, f.recordedText())
 		return t.afterRelease(f, Unknown, &resp, err)
 	}
-	// Abandon would either make the message uncertain or erase its window, so the lease must
-	// expire.
+	// Calling Abandon would either make the message uncertain or erase its idempotency window, so
+	// let the lease expire instead.
 	d := t.retryAfterFailure(f, handlerFailed(Unknown, f.err, nil))
 	d.delay, d.rerun = max(d.delay, g.remaining()), false
 	return d
@@ -135,7 +136,7 @@ func (f *attemptFailure) recordedText() string {
 	return failureText(f.err)
 }
 
-// count updates the message's number of failures.
+// count updates the message's failure count.
 func (t *task) count(g *Grant, f *attemptFailure) {
 	t.grants++
 	switch {
@@ -151,7 +152,7 @@ func (t *task) count(g *Grant, f *attemptFailure) {
 }
 
 // failUnsent ends a grant that had no external side effect. It rejects the message permanently if
-// the handler returned GiveUp or the attempt limit is reached.
+// the handler's error is wrapped with GiveUp or the attempt limit is reached.
 func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disposition {
 	if reason := t.rejection(g, f); reason != nil {
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{NotSent: true, GiveUp: true, Reason: failureText(reason)})

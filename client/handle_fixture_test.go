@@ -27,7 +27,7 @@ type inboxFixture struct {
 	log      lockedbuffer.Buffer
 	server   *transport.Server
 	listener atomic.Pointer[bufconn.Listener]
-	latency  atomic.Int64 // a time.Duration that delays each write to the node
+	latency  atomic.Int64 // a time.Duration by which each write to the node is delayed
 }
 
 type delayedConn struct {
@@ -108,7 +108,7 @@ func (f *inboxFixture) record(c *Consumer) MessageRecord {
 	return r
 }
 
-// runTask returns a delivery of payment as Run would handle it.
+// runTask returns a task for the payment message, configured as Consumer.Run would configure it.
 func (f *inboxFixture) runTask(name string, options ...ConsumerOption) *task {
 	c, err := f.Consumer(name, options...).forRun(f.t.Context())
 	require.NoError(f.t, err)
@@ -128,7 +128,7 @@ func (f *inboxFixture) finish(task *task, h Handler) disposition {
 	return disposition{}
 }
 
-// handled records the result of Handle and what it reported to the queue.
+// handled records the result of a Handle call and the action that Handle reported to the queue.
 type handled struct {
 	receipt   Receipt
 	err, dead error
@@ -179,7 +179,7 @@ func applying(op Op) Handler {
 	}
 }
 
-// preceded returns a handler that calls before and then h.
+// preceded returns a handler that first runs the given callback and then runs h.
 func preceded(before func(), h Handler) Handler {
 	return func(ctx context.Context, w *Work) ([]byte, error) {
 		before()

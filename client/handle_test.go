@@ -42,7 +42,7 @@ func TestHandleGracePeriodIsBounded(t *testing.T) {
 	})
 }
 
-func TestHandleSucceedsInOneCall(t *testing.T) {
+func TestSuccessfulHandleNeedsOnlyOneInboxCall(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		var calls []string
 		c := f.Consumer("c", WithMaxAttempts(3), WithObserver(func(d Decision) { calls = append(calls, d.Call) }))
@@ -79,7 +79,7 @@ func TestHandleRetriesInterruptedExternalWork(t *testing.T) {
 	})
 }
 
-func TestHandleKeepsOtherExternalFailuresUncertain(t *testing.T) {
+func TestHandleMarksMessageUncertainWhenExternalWorkFails(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for _, out := range []*handled{
 			handleOnce(t.Context(), f.Consumer("no window", WithExternal(0)), payment, returning(context.Canceled)),
@@ -95,7 +95,7 @@ func TestHandleKeepsOtherExternalFailuresUncertain(t *testing.T) {
 	})
 }
 
-func TestHandleConfigurationErrorConsumesNothing(t *testing.T) {
+func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		check := func(cause string, c *Consumer, m Message) {
 			out := handleOnce(t.Context(), c, m, preceded(func() { t.Error("the handler ran:", cause) }, returning(nil)))
@@ -165,7 +165,7 @@ func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
 	})
 }
 
-func TestHandleHasJitterAndNoLimitByDefault(t *testing.T) {
+func TestHandleUsesJitterAndNoAttemptLimitByDefault(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		delays := map[time.Duration]bool{}
 		for range 70 {
@@ -178,7 +178,7 @@ func TestHandleHasJitterAndNoLimitByDefault(t *testing.T) {
 	})
 }
 
-func TestHandleStepKeys(t *testing.T) {
+func TestStepKeyIsDerivedFromTheIdempotencyKey(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		c := f.Consumer("c", externalMode...)
 		for range 2 {
@@ -194,7 +194,7 @@ func TestHandleStepKeys(t *testing.T) {
 	})
 }
 
-func TestHandleHonoursThePayloadSetting(t *testing.T) {
+func TestHandleHonorsTheConfiguredPayloadLimit(t *testing.T) {
 	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for _, limit := range []int{0, MaxPayloadBytes, 1 << 20} {

@@ -22,14 +22,14 @@ type identity struct {
 	ttlMs       uint64
 	window      *window
 	// ended reports that the cluster has ended this registration, or that its lifetime has passed
-	// and the client is letting it expire. Its unresolved requests are still retried; no new ones
-	// are sent.
+	// and the client is letting it expire. Unresolved requests are still retried, but no new
+	// requests are sent under this registration.
 	ended bool
 	// clusterLost reports that the registration's cluster is gone, so its requests cannot be
 	// resolved.
 	clusterLost bool
 	// resumed reports that the identity was loaded from a journal that may be an outdated copy.
-	// probe is the request that checks this.
+	// probe is the request that checks whether the journal is outdated.
 	resumed bool
 	probe   *call
 	// confirmed is the send time of the latest request that is known to have restarted the TTL in

@@ -35,7 +35,7 @@ func TestRetriedRegistrationCreatesOneClient(t *testing.T) {
 	require.Zero(t, sent[1].client, "the handshake before a registration has no client ID")
 }
 
-// If another client already uses the verifier, the registration is retried with a new one.
+// If another client already uses the verifier, the registration is retried with a new verifier.
 func TestRegistrationReplacesAVerifierThatIsInUse(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(once(isRegister, func() action { return refuse(kvoncev1.Code_VERIFIER_USED) }))
@@ -217,7 +217,7 @@ func TestOrderedClientKeepsWriteOrderAfterExpiry(t *testing.T) {
 		})
 		c := f.open(WithOrdered())
 		var calls sync.WaitGroup
-		for i := range 9 { // six are sent, and three wait for the window
+		for i := range 9 { // Six writes are sent, and three wait for a slot in the request window.
 			calls.Go(func() {
 				if _, err := c.Append(testCtx(t), "log", []byte{'a' + byte(i)}); err != nil {
 					t.Error(err)
@@ -252,8 +252,8 @@ func TestReissuesAfterRepeatedExpiryAreLimited(t *testing.T) {
 	require.Len(t, f.requests(isWrite), maxReissues+1)
 }
 
-// The cluster does not treat an unknown client as a new one (G8). Writes that were already sent
-// stay Unknown permanently, and only new calls use a new registration (G10).
+// The cluster does not treat an unknown client as a new one (G8). The outcome of writes that were
+// already sent stays Unknown permanently, and only new calls use a new registration (G10).
 func TestG10WritesOfUnknownClientAreNotResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
@@ -317,8 +317,8 @@ func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 }
 
 // If the only reachable node belongs to another cluster, the unreachable nodes may still come back.
-// Calls wait for them, and a call that times out reports ErrWrongCluster.
-func TestClientStaysWithItsClusterWhileItIsDown(t *testing.T) {
+// Calls wait for those nodes, and a call that times out reports ErrWrongCluster.
+func TestClientDoesNotSwitchClustersDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)

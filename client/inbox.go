@@ -27,7 +27,7 @@ const (
 	MessageInProgress MessageState = "in_progress" // granted to a worker; the lease may be expired
 	MessageCompleted  MessageState = "completed"   // applied exactly once
 	MessageReleased   MessageState = "released"    // waiting for another attempt
-	MessageUncertain  MessageState = "uncertain"   // side effect in doubt; needs an operator
+	MessageUncertain  MessageState = "uncertain"   // side effect may have happened; needs an operator
 	MessageStale      MessageState = "stale"       // skipped: its entity has a later message
 	MessageDead       MessageState = "dead"        // permanently rejected
 )
@@ -41,19 +41,21 @@ func MessageStates() []MessageState {
 type MessageRecord struct {
 	Key   string
 	State MessageState
-	// Age is the time spent in the current state; Known is the time since the key was first seen.
+	// Age is the time spent in the current state. Known is the time since the key was first seen.
 	Age, Known time.Duration
 	// Lease is the time remaining on the latest grant, or 0 if it has expired.
 	Lease time.Duration
 	// Fence is the latest grant's fencing token; Attempts is the number of grants.
 	Fence, Attempts uint64
-	// Failures counts the attempts that reported an error, and LastError is the latest one. Crashes
-	// and shutdowns do not count. Completion clears LastError. Both require feature level 3.
+	// Failures counts the attempts that reported an error, and LastError is the most recent error.
+	// Crashes and shutdowns do not count. Completing the message clears LastError. Both fields
+	// require feature level 3.
 	Failures  uint64
 	LastError string
-	// MaybeSent reports that an attempt that has ended may have reached the downstream system.
+	// MaybeSent reports that a finished attempt may have reached the downstream system.
 	MaybeSent bool
-	// External reports whether the work has side effects; DownstreamKey is their idempotency key.
+	// External reports whether the work has external side effects. DownstreamKey is the idempotency
+	// key for those side effects.
 	External      bool
 	DownstreamKey string
 	// Fingerprint distinguishes different messages with the same key.
@@ -61,7 +63,8 @@ type MessageRecord struct {
 	Entity        string
 	Sequence      uint64
 	CorrelationID string
-	// Result is the result stored at completion; ResultGone reports that it has expired.
+	// Result is the result stored at completion. ResultGone reports that the stored result has
+	// expired.
 	Result     []byte
 	ResultGone bool
 }
@@ -116,23 +119,24 @@ func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
 	}
 }
 
-// between returns the duration between two cluster times in milliseconds, or 0 if to is before
-// from.
+// between returns the duration between two cluster times, which are given in milliseconds. It
+// returns 0 if the second time is earlier than the first.
 func between(from, to uint64) time.Duration {
 	return time.Duration(to-min(from, to)) * time.Millisecond
 }
 
-// ResolveApplied records that an uncertain message's side effect happened. Later deliveries get
-// result, and a worker that still has a grant can no longer complete the message.
+// ResolveApplied records that an uncertain message's side effect happened. Later deliveries receive
+// the given result, and a worker that still has a grant can no longer complete the message.
 //
 // It returns [ErrRefused] if the message is not uncertain or is still leased, and [ErrNotFound] if
-// it has no record. A second resolution is rejected; after an unknown outcome, use [Inbox.Message].
+// the message has no record. A message cannot be resolved twice, so if the outcome of this call is
+// unknown, check the message's state with [Inbox.Message].
 func (x Inbox) ResolveApplied(ctx context.Context, consumer, key string, result []byte) (Meta, error) {
 	return x.resolve(ctx, consumer, key, &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_WAS_APPLIED, Result: result})
 }
 
-// ResolveNotApplied records that an uncertain message's side effect did not happen, so the next
-// delivery processes it. Errors are as for [Inbox.ResolveApplied].
+// ResolveNotApplied records that an uncertain message's side effect did not happen, so the message
+// is processed on its next delivery. The errors are the same as for [Inbox.ResolveApplied].
 func (x Inbox) ResolveNotApplied(ctx context.Context, consumer, key string) (Meta, error) {
 	return x.resolve(ctx, consumer, key, &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_WAS_NOT_APPLIED})
 }
@@ -164,7 +168,7 @@ func (x Inbox) change(ctx context.Context, op string, m *kvoncev1.InboxCall) (Me
 }
 
 // explainUnknownCall adds upgrade advice to the error when a node of version 0.2.0 or older rejects
-// a newer call.
+// a call that was introduced in a later version.
 func explainUnknownCall(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Code != wireCode(kvoncev1.Code_INVALID_ARGUMENT) || !strings.Contains(e.Message, "of an unknown kind") {
@@ -185,11 +189,12 @@ func (x Inbox) query(ctx context.Context, op string, options []ReadOption, reque
 // returned to the caller.
 type listing[W, T any] struct {
 	op string
-	// after builds the request for up to limit elements that follow last. For the first page, last
-	// is the zero value.
+	// after builds a request for the next page: up to limit elements that follow the element passed
+	// as last. For the first page, that element is the zero value.
 	after    func(last W, limit uint64) *kvoncev1.InboxRead
 	elements func(*kvoncev1.InboxView) []W
-	// convert converts an element. Durations are computed relative to the cluster time now.
+	// convert converts an element. Durations are computed relative to the now argument, which is a
+	// cluster time.
 	convert func(element W, now uint64) T
 }
 

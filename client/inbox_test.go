@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// serveInboxReads makes the cluster respond to inbox reads with the result of view, at cluster time
-// 10,000 ms.
+// serveInboxReads makes the cluster respond to inbox reads with the output of the view function, at
+// cluster time 10,000 ms.
 func serveInboxReads(f *fakeCluster, view func(*kvoncev1.InboxRead) (v *kvoncev1.InboxView, more bool)) {
 	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 		v, more := view(r.GetRead().GetInbox())
@@ -181,7 +181,7 @@ func TestInboxChangesSendExpectedCommands(t *testing.T) {
 
 // Invalid UTF-8 is rejected locally. Protobuf cannot encode it, so sending it would break the
 // stream that other calls share.
-func TestInboxTextsMustBeUTF8(t *testing.T) {
+func TestInboxRejectsInvalidUTF8(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	x := f.open().Inbox()
 	_, err := x.ResolveDead(testCtx(t), "c", "k", "\xff")
@@ -209,8 +209,9 @@ func TestInboxRejectionsMapToSentinelErrors(t *testing.T) {
 	}
 }
 
-// A redrive whose response is lost is resent as a new request, which its request key makes safe
-// (G10). A resolve has no such key, so it is not resent.
+// If the response to a redrive is lost, the redrive is resent as a new request, which is safe
+// because of its request key (G10). A call that resolves an uncertain message has no such key, so
+// it is not resent.
 func TestG10RedriveIsResentAfterItsResponseIsLost(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	x := f.open().Inbox()

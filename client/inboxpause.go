@@ -6,9 +6,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Pause stops a consumer from starting messages until it is resumed. Workers can still finish the
-// messages that they hold. The consumer need not exist yet. Pausing and resuming are idempotent,
-// and require feature level 3.
+// Pause stops a consumer from starting new messages until the consumer is resumed. Workers can
+// still finish the messages that they hold. The consumer need not exist yet. Pausing and resuming
+// are idempotent, and require feature level 3.
 func (x Inbox) Pause(ctx context.Context, consumer string) (Meta, error) {
 	return x.change(ctx, "pause", &kvoncev1.InboxCall{Consumer: []byte(consumer),
 		Kind: &kvoncev1.InboxCall_Pause{Pause: &kvoncev1.Pause{}}})
@@ -32,8 +32,9 @@ func (x Inbox) ResumeAll(ctx context.Context) (Meta, error) {
 		Kind: &kvoncev1.InboxCall_Resume{Resume: &kvoncev1.Resume{All: true}}})
 }
 
-// AllPaused reports whether consumers are paused unless individually resumed, as after
-// [Inbox.PauseAll] or a restore with --pause-consumers. See also [ConsumerSettings].
+// AllPaused reports whether consumers are paused by default, which is the case after
+// [Inbox.PauseAll] or a restore with --pause-consumers. Individual consumers may still have been
+// resumed; see [ConsumerSettings].
 func (x Inbox) AllPaused(ctx context.Context, options ...ReadOption) (bool, error) {
 	r, err := x.query(ctx, "consumers", options, consumersQuery("", &kvoncev1.ListConsumers{Limit: 1}))
 	return r.GetRead().GetInbox().GetAllPaused(), err

@@ -37,8 +37,7 @@ func TestLoopbackAddressesAreRecognized(t *testing.T) {
 	}
 }
 
-// A message whose key is too long can never be processed, so Handle tells the queue to dead-letter
-// it.
+// A message whose key is too long can never be processed, so Handle dead-letters it in the queue.
 func TestHandleDeadLettersMessageWithOversizedKey(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	q := &fakeDelivery{}
@@ -48,7 +47,8 @@ func TestHandleDeadLettersMessageWithOversizedKey(t *testing.T) {
 	require.ErrorIs(t, q.reason, ErrInvalid)
 }
 
-// The error of a failed write names the unreachable address, and whether the leader advertised it.
+// The error of a failed write includes the unreachable address, and states whether the leader
+// advertised that address.
 func TestErrorsNameTheUnreachableAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
@@ -132,7 +132,7 @@ func (q *fakeDelivery) DeadLetter(r error) error  { q.action, q.reason = "dead l
 
 // With WithoutWaitingForRoom, a write fails immediately if the client registry is full, and the
 // error reports when to retry.
-func TestWithoutWaitingForRoomFailsFastWhenRegistryIsFull(t *testing.T) {
+func TestWriteCanBeConfiguredToFailFastWhenRegistryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.registry.maxClients = 0

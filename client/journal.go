@@ -39,7 +39,7 @@ func (r *recorder) sent(c *call) {
 	}
 }
 
-// resolved records that a request is resolved, along with its response if it ran.
+// resolved records that a request is resolved. If the request ran, its response is recorded too.
 func (r *recorder) resolved(c *call) {
 	if r == nil {
 		return
@@ -86,8 +86,8 @@ func journalError(err error) error {
 }
 
 // restore loads the state from a journal. Each request that was in flight is cancelled under its
-// original sequence number. If it has already run, the cancellation returns its response; otherwise
-// it never runs.
+// original sequence number. If the request has already run, the cancellation returns its response.
+// Otherwise the request will never run.
 func (e *engine) restore(s *journal.State) error {
 	e.recorder = &recorder{labeled: make(map[string]*call)}
 	e.incarnation, e.secret = s.Incarnation, s.Secret
@@ -113,7 +113,7 @@ func (e *engine) restore(s *journal.State) error {
 func (e *engine) restoreCall(r journal.Request) {
 	c := newCommand(kindWrite, command{op: "resume", pb: r.Write.GetCommand()})
 	c.label, c.salt, c.identity, c.seq = r.Label, r.Write.GetSalt(), e.id, r.Write.GetSequence()
-	c.attempts.lost = true // the previous process may have sent it
+	c.attempts.lost = true // The previous process may have sent the request.
 	e.orphan(c)
 	e.resends.add(c, time.Time{})
 	if c.label != "" {
@@ -160,9 +160,10 @@ func (f *frame) probe() {
 
 const outdatedMessage = "the journal is an outdated copy that lacks later requests; check which were applied, then remove it"
 
-// recordResponse captures the final response of a command that may have run, for the journal. It
-// stops the client if the response shows that the journal is outdated: under a new registration,
-// the client could repeat commands that only the missing part of the journal records as done.
+// recordResponse saves the final response of a command that may have run, so that it can be written
+// to the journal. It stops the client if the response shows that the journal is outdated. Otherwise
+// the client could register again and repeat commands whose completion is recorded only in the
+// missing part of the journal.
 func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Response) {
 	e.recorder.now = max(e.recorder.now, r.GetClusterTimeMs())
 	if class.final() && class != expired && r.GetCode() != kvoncev1.Code_CANCELLED || class == nonRetryable && !c.attempts.noEffect() {
@@ -177,16 +178,17 @@ func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Respon
 	}
 }
 
-// outdatedBy returns the code that shows the journal to be outdated, or OK if the response does not
-// show that.
+// outdatedBy returns an error code if the response shows that the journal is outdated, and OK
+// otherwise.
 func outdatedBy(c *call, r *kvoncev1.Response) kvoncev1.Code {
 	switch code := r.GetCode(); {
 	case code == kvoncev1.Code_STALE_SEQUENCE || code == kvoncev1.Code_SEQUENCE_REUSED:
 		return code
 	case code == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN:
-		return kvoncev1.Code_STALE_SEQUENCE // the client has already acknowledged this sequence
+		return kvoncev1.Code_STALE_SEQUENCE // The client has already acknowledged this sequence number.
 	case c == c.identity.probe && r.GetOutcome() == kvoncev1.Outcome_APPLIED:
-		return kvoncev1.Code_SEQUENCE_REUSED // the probe is a cancellation, so another request was applied
+		// The probe is only a cancellation, so the applied request must be a different one.
+		return kvoncev1.Code_SEQUENCE_REUSED
 	}
 	return kvoncev1.Code_OK
 }
@@ -218,7 +220,7 @@ func (c *Client) sync() error {
 }
 
 // journalFailed stops the client after a journal write error. The given frame was not sent, and no
-// later frame will be.
+// more frames will be sent.
 func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
@@ -243,7 +245,7 @@ func (c *Client) closeJournal() {
 	if c.journal == nil {
 		return
 	}
-	if err := c.sync(); err != nil { // the next process resolves whatever is missing
+	if err := c.sync(); err != nil { // The next process resolves any requests whose results were not written.
 		c.config.log.Error("failed to flush the journal", "err", err)
 	}
 	if err := c.journal.Close(); err != nil {

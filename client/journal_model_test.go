@@ -23,8 +23,8 @@ type durableHistory struct {
 	*history
 	path    string
 	journal *journal.Journal
-	// labels maps each label that was used to the first response read for it from the journal, or
-	// to nil.
+	// labels maps each used label to the first response that was read for it from the journal, or
+	// to nil if none has been read.
 	labels map[string]*kvoncev1.Response
 	// waiting holds the current process's calls, by label.
 	waiting map[string]*call
@@ -88,7 +88,7 @@ func (h *durableHistory) send(crashPoint int) {
 }
 
 // checkFrame requires that every write in the frame is in the journal, and that the frame
-// acknowledges only sequence numbers that the journal has as resolved.
+// acknowledges only sequence numbers that the journal records as resolved.
 func (h *durableHistory) checkFrame(frame []*kvoncev1.Request) {
 	s, err := h.journal.Load()
 	require.NoError(h.t, err)

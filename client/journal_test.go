@@ -34,8 +34,8 @@ func copyFile(t testing.TB, from, to string) {
 	require.NoError(t, os.WriteFile(to, b, 0o600))
 }
 
-// interrupt runs a write and cancels its context once it has reached a node. The node must not
-// respond to it.
+// interrupt runs a write and cancels its context once the write has reached a node. The node must
+// not respond to the write.
 func (f *fakeCluster) interrupt(write func(context.Context) error) {
 	f.t.Helper()
 	var u *UnknownError
@@ -167,7 +167,7 @@ func TestJournalResolvesInFlightWritesAfterCrash(t *testing.T) {
 
 // If a process crashes before its registration response arrives, the next process repeats the
 // registration, and only one client is created.
-func TestJournaledRegistrationLeaksNoClient(t *testing.T) {
+func TestCrashDuringRegistrationDoesNotLeakAClient(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action { return loseResponse })
 	c := f.open(WithJournal(path))
@@ -258,8 +258,8 @@ func TestG8LabeledWriteOfUnknownClientNeverRunsAgain(t *testing.T) {
 }
 
 // An outdated copy of a journal lacks the client's later requests. The client must not return
-// another request's response as its own, and must not run any write. That includes a new label,
-// which the missing part may record as done.
+// another request's response as its own, and must not run any write. Even a write with a new label
+// is rejected, because the missing part of the journal may record that label as completed.
 func TestOutdatedJournalRejectsAllWrites(t *testing.T) {
 	for name, expire := range map[string]bool{"client registered": false, "client expired": true} {
 		t.Run(name, func(t *testing.T) {
@@ -270,7 +270,7 @@ func TestOutdatedJournalRejectsAllWrites(t *testing.T) {
 			copyFile(t, path, old)
 			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 				if r.GetWrite().GetSequence() == 2 {
-					return loseResponse // keeps the later responses stored in the cluster
+					return loseResponse // Losing this response keeps the later responses stored in the cluster.
 				}
 				return serve
 			})

@@ -10,8 +10,8 @@ import (
 )
 
 // Commands provides the write methods. They are exactly-once on a [Client] and at-most-once on
-// [Unregistered]. The context is their only timeout. A nil error means that the write was applied
-// once. After an error, check [OutcomeOf] before repeating the write.
+// [Unregistered]. They have no timeout other than the context's deadline. A nil error means that
+// the write was applied once. After an error, check [OutcomeOf] before repeating the write.
 type Commands struct {
 	submit func(context.Context, command) (Result, error)
 }
@@ -30,8 +30,8 @@ type command struct {
 // Meta is response metadata. A retry gets the same Revision, Index and Term as the original.
 type Meta struct {
 	Revision    uint64 // the store's revision after the write, or at the read
-	Index, Term uint64 // the deciding log entry; for a read, Index is the applied index
-	Replayed    bool   // the response is a stored one, returned to a retry
+	Index, Term uint64 // the log entry that decided the write; for a read, Index is the applied index
+	Replayed    bool   // the cluster returned a stored response to a retry
 	Node        string // the ID of the node that responded
 }
 
@@ -60,12 +60,13 @@ type OpResult struct {
 // Result is the general form of a write's result.
 type Result struct {
 	Meta
-	// Succeeded reports whether all comparisons of a transaction held. It is true for other writes.
+	// Succeeded reports whether all comparisons of a transaction were true. It is always true for
+	// writes that are not transactions.
 	Succeeded bool
-	// Ops has one result for each operation that ran. It is empty for a duplicate message whose
-	// original transaction used keys that the user may not read.
+	// Ops has one result for each operation that ran. For a duplicate message, it is empty if the
+	// original transaction used keys that the user is not allowed to read.
 	Ops []OpResult
-	// Lifetime is set if the branch that ran wrote an ephemeral key. See [Ephemeral].
+	// Lifetime is set if the executed branch wrote an ephemeral key. See [Ephemeral].
 	Lifetime context.Context
 }
 
@@ -134,8 +135,8 @@ func (o ttlOption) applyPut(p *putRequest) (err error) {
 func TTL(d time.Duration) PutOption { return ttlOption(d) }
 
 // milliseconds converts d to milliseconds. It rounds up, because a short duration must not become
-// 0, which means no limit. For the same reason it rejects a negative duration; what names the value
-// in the error.
+// 0, which means no limit. For the same reason, it rejects a negative duration. The first argument
+// is the name of the value, for use in the error message.
 func milliseconds(what string, d time.Duration) (uint64, error) {
 	if d < 0 {
 		return 0, fmt.Errorf("invalid %s %v: must not be negative", what, d)

@@ -66,8 +66,8 @@ func TestCommandsEncodeRequestsAndDecodeResults(t *testing.T) {
 	require.Equal(t, `set_settings:{settings:{name:"page_keys" value:5} settings:{name:"window" value:4}}`, wire(got))
 }
 
-// wire returns a command in protobuf text format, without the extra spaces that protobuf inserts at
-// random.
+// wire returns a command in protobuf text format, without the extra spaces that the protobuf
+// library inserts at random.
 func wire(cmd *kvoncev1.Command) string {
 	var out []rune
 	for _, r := range cmd.String() {

@@ -16,9 +16,10 @@ import (
 //	r, err := c.Labeled("order-17").Increment(ctx, "orders", 1)
 //
 // Repeating the call with the same journal returns the original response. The command is sent again
-// only if it certainly has not run and never will, for example after cancellation. A different
-// command with the same label fails with [ErrLabelUsed]. The response is journaled before the call
-// returns. After [LabelRetention] or [Client.Forget], the command can run again.
+// only if the earlier request is known not to have run and can no longer run, for example because
+// it was cancelled. A different command with the same label fails with [ErrLabelUsed]. The response
+// is journaled before the call returns. After [LabelRetention] or [Client.Forget], the command can
+// run again.
 func (c *Client) Labeled(label string) Commands {
 	return Commands{submit: func(ctx context.Context, cmd command) (Result, error) {
 		x := newCommand(kindWrite, cmd)
@@ -114,9 +115,9 @@ func (c *Client) labeled(ctx context.Context, x *call) (Result, error) {
 	result, err := c.request(ctx, x)
 	var outdated *Error
 	if errors.Is(err, ErrJournalOutdated) && errors.As(err, &outdated) {
-		outdated.Outcome = Unknown // the missing part of the journal may record that it ran
+		outdated.Outcome = Unknown // The missing part of the journal may record that the command ran.
 	}
-	_ = c.sync() // the result stays valid; the next process can fetch it again
+	_ = c.sync() // If the sync fails, the result is still valid, and the next process can fetch it again.
 	return result, err
 }
 
@@ -124,8 +125,8 @@ func (c *call) labelUsed() *Error {
 	return c.fail(CodeLabelUsed, NotApplied, "the label is already used for a different command; choose a new label")
 }
 
-// awaitEarlier blocks until any earlier request with the label of x is resolved. Such a request was
-// left by a caller that stopped waiting or by a process that was killed.
+// awaitEarlier blocks until any earlier request with the same label as x is resolved. Such a
+// request comes from a caller that stopped waiting or from a process that was killed.
 func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 	c.mu.Lock()
 	earlier := c.engine.recorder.labeled[x.label]
@@ -169,12 +170,13 @@ func (c *Client) find(x *call) (journal.Entry, error) {
 	return entry, nil
 }
 
-// replay returns a response from the journal. It first sends a read to verify that the cluster is
-// the one that produced the response, because another cluster may lack the effect. It then looks up
-// the label again, because switching to a restored cluster updates the journal.
+// replay returns a response from the journal. It first sends a read to verify that it is connected
+// to the cluster that produced the response, because the write may never have been applied in
+// another cluster. It then looks up the label again, because switching to a restored cluster
+// updates the journal.
 func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Response) (Result, error) {
 	read := &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(x.label)}}, Consistency: kvoncev1.Consistency_SERIALIZABLE}
-	// A permission error also confirms the cluster.
+	// A permission error also confirms that this is the right cluster.
 	if _, err := c.do(ctx, newRead(x.op, read)); err != nil && err.Code != wireCode(kvoncev1.Code_NOT_ALLOWED) {
 		err.Outcome, err.Message = Unknown, "the journal has a response, but its cluster could not be verified: "+err.Message
 		return Result{}, err
@@ -183,7 +185,7 @@ func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Respons
 	if err != nil {
 		return Result{}, err
 	}
-	if entry.Answer != nil { // unless the label was removed in the meantime
+	if entry.Answer != nil { // The response is nil if the label was removed in the meantime.
 		response = entry.Answer
 	}
 	response.Replayed = true

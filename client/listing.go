@@ -9,11 +9,11 @@ import (
 )
 
 // Consistent makes [Client.List], [Client.Range] and [Client.Pages] read all keys at one revision,
-// however many there are. The read is linearizable, does not block writes, and cannot be combined
-// with [Serializable] or [MaxAge]. Of a page's Meta, only Revision and Node are set.
+// regardless of the number of keys. The read is linearizable, does not block writes, and cannot be
+// combined with [Serializable] or [MaxAge]. In each page's Meta, only Revision and Node are set.
 //
-// One node streams the whole listing. If it is lost after the first key was yielded, the iteration
-// fails with [ErrUnavailable] and must be repeated.
+// One node streams the whole listing. If that node is lost after the first key was yielded, the
+// iteration fails with [ErrUnavailable] and must be repeated.
 func Consistent() ReadOption { return func(o *readOptions) { o.consistent = true } }
 
 // consistentPages implements [Consistent] as a watch that ends after its listing.
@@ -23,7 +23,7 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 			yield(Page{}, invalidField("range", "Consistent cannot be combined with Serializable or MaxAge"))
 			return
 		}
-		if end != "" && end <= start { // treat an empty range as any other read does
+		if end != "" && end <= start { // An empty range is handled by an ordinary read.
 			yield(c.page(ctx, start, end, nil))
 			return
 		}

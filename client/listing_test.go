@@ -29,7 +29,7 @@ func consistentPagesOf(t *testing.T, c *Client, options ...ReadOption) <-chan []
 	return done
 }
 
-func TestConsistentListing(t *testing.T) {
+func TestConsistentListingReturnsPagesAtOneRevision(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open()
 		pages := consistentPagesOf(t, c)

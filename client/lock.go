@@ -17,7 +17,8 @@ const (
 	MaxLockTTL     = time.Minute
 )
 
-// monitorDelay is how long a lock is held before its key is watched. Short locks need no watch.
+// monitorDelay is how long a lock must be held before the client starts to watch its key. Locks
+// that are held only briefly need no watch.
 const monitorDelay = 250 * time.Millisecond
 
 var (
@@ -41,7 +42,7 @@ func LockTTL(d time.Duration) LockOption { return func(o *lockOptions) { o.ttl =
 // LockValue stores a value with the lock, such as the holder's address. See [Election.Leader].
 func LockValue(value []byte) LockOption { return func(o *lockOptions) { o.value = value } }
 
-// Lock is a distributed lock that was acquired. It is safe for concurrent use.
+// Lock is a distributed lock that the client has acquired. It is safe for concurrent use.
 //
 // Its write methods are fenced: the cluster applies a write only if the lock is still held at that
 // point in the log, and otherwise returns [ErrLockLost]. See [Commands.Fenced].
@@ -54,8 +55,8 @@ type Lock struct {
 	released atomic.Bool
 }
 
-// lockContext is a lock's context. Like the lifetime it derives from, it checks the deadline in Err
-// and Done.
+// lockContext is a lock's context. Like its parent lifetime, it checks the deadline in its Err and
+// Done methods.
 type lockContext struct {
 	context.Context
 	lifetime *lifetime
@@ -128,8 +129,8 @@ func lockNameEmpty(op string) error {
 	return &Error{Op: op, Code: wireCode(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the name is empty"}
 }
 
-// newLock returns the lock for the first entry of a queue, and calls done when it is no longer
-// held.
+// newLock returns a Lock for an entry that has reached the front of its queue. The done callback
+// runs when the lock is no longer held.
 func (c *Client) newLock(entry *queueEntry, done func()) *Lock {
 	l := &Lock{entry: entry, ctx: lockContext{lifetime: entry.lifetime}}
 	l.ctx.Context, l.cancel = context.WithCancelCause(entry.lifetime)
@@ -177,15 +178,17 @@ func (l *Lock) Token() uint64 { return l.entry.token }
 // Key returns the key that represents this holder. Deleting it releases the lock.
 func (l *Lock) Key() string { return l.entry.key }
 
-// Context returns a context that is cancelled when the lock is unlocked or lost. After a loss, its
-// [context.Cause] matches [ErrLockLost].
+// Context returns a context that is cancelled when the lock is unlocked or lost. If the lock is
+// lost, the [context.Cause] matches [ErrLockLost].
 //
-// It is cancelled before the lock can expire, provided that the leader's clock runs at most 10%
-// faster than this machine's. Its Err and Done methods read the clock, so they are accurate even
-// directly after a process pause. A forced release is reported only after it has happened.
+// The context is cancelled before the lock can expire, provided that the leader's clock runs at
+// most 10% faster than this machine's. Its Err and Done methods read the clock, so they are
+// accurate even immediately after a process pause. A forced release is reported only after it has
+// happened.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// ValidUntil returns when [Lock.Context] is cancelled unless the lock is renewed first.
+// ValidUntil returns the time at which [Lock.Context] will be cancelled, unless the lock is renewed
+// first.
 func (l *Lock) ValidUntil() time.Time {
 	deadline, now := l.entry.lifetime.validUntil(), time.Now()
 	if byWallClock := deadline.Sub(now.Round(0)); byWallClock < deadline.Sub(now) { // the machine has slept
@@ -194,9 +197,9 @@ func (l *Lock) ValidUntil() time.Time {
 	return deadline
 }
 
-// Unlock cancels the lock's context and releases the lock. It returns [ErrLockLost] if the lock had
-// been lost. After any error, even if ctx is already done, the release continues in the background,
-// so there is no need to retry. Further calls do nothing and return nil.
+// Unlock cancels the lock's context and releases the lock. It returns [ErrLockLost] if the lock was
+// already lost. If Unlock returns an error, the release continues in the background, even if ctx is
+// already done, so there is no need to retry. Further calls do nothing and return nil.
 func (l *Lock) Unlock(ctx context.Context) error {
 	if l.released.Swap(true) {
 		return nil
@@ -220,7 +223,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	return nil
 }
 
-// withOp returns a copy of a shared error for one operation.
+// withOp returns a copy of a shared error, with its Op field set to op.
 func withOp(op string, shared *Error) *Error {
 	err := *shared
 	err.Op = op

@@ -8,12 +8,14 @@ import (
 	"time"
 )
 
-// lockClientIdle is how long an unused registration for locks is kept for the next lock.
+// lockClientIdle is how long an unused lock client stays registered, so that the next lock can
+// reuse it.
 const lockClientIdle = time.Minute
 
-// lockClients holds the internal clients that own the keys of a client's locks, one for each TTL.
-// They have no journal, so their registrations end with the process. A lock is tied to the lifetime
-// of the registration that created its key; a new registration does not take over existing locks.
+// lockClients holds the internal clients that own the keys of a client's locks. There is one
+// internal client for each lock TTL. These clients have no journal, so their registrations end with
+// the process. A lock is tied to the lifetime of the registration that created its key; a new
+// registration does not take over existing locks.
 type lockClients struct {
 	mu    sync.Mutex
 	byTTL map[time.Duration]*lockClient
@@ -25,8 +27,8 @@ type lockClient struct {
 	idle  *time.Timer
 }
 
-// borrowLockClient returns the client for locks with a TTL, or nil if c is closed. The caller must
-// call done when it no longer holds or awaits a lock.
+// borrowLockClient returns the internal client for locks with the given TTL, or nil if c is closed.
+// The caller must call the returned done function when it no longer holds or waits for a lock.
 func (c *Client) borrowLockClient(ttl time.Duration) (owner *Client, done func()) {
 	pool := &c.locks
 	pool.mu.Lock()
@@ -63,7 +65,8 @@ func (c *Client) openLockClient(ttl time.Duration) *Client {
 		config.name = name
 	}
 	owner := newClient(c.ctx, config)
-	for _, addr := range slices.Backward(c.knownAddrs()) { // the configured nodes may have been replaced
+	// Copy all known addresses, because the configured nodes may have been replaced.
+	for _, addr := range slices.Backward(c.knownAddrs()) {
 		owner.engine.endpoints.suggest(addr)
 	}
 	owner.goroutines.Go(owner.run)
@@ -81,7 +84,7 @@ func (c *Client) closeIfUnused(lc *lockClient) {
 	if unused {
 		ctx, cancel := context.WithTimeout(c.ctx, ttl)
 		defer cancel()
-		_ = lc.Close(ctx) // on failure, the registration expires
+		_ = lc.Close(ctx) // If Close fails, the registration expires after its TTL.
 	}
 }
 

@@ -7,16 +7,17 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// OpCheckLock fails the whole transaction with [ErrLockLost] unless lockKey, from [Lock.Key], holds
-// its lock. Use it to fence a message's transaction; the write methods of a [Lock] add it
-// themselves.
+// OpCheckLock fails the whole transaction with [ErrLockLost] unless lockKey identifies the current
+// holder of a lock. Get lockKey from [Lock.Key]. Use OpCheckLock to fence a message's transaction;
+// the write methods of a [Lock] add this check automatically.
 func OpCheckLock(lockKey string) Op {
 	return Op{pb: &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
 }
 
-// Fenced returns write methods that fail with [ErrLockLost] unless lockKey, from [Lock.Key], holds
-// its lock when the write is applied. The lock may belong to another client or process. The check
-// counts as one operation of a transaction. [Commands.SetSettings] cannot be fenced, and fails.
+// Fenced returns write methods that fail with [ErrLockLost] unless lockKey identifies the current
+// holder of a lock when the write is applied. Get lockKey from [Lock.Key]; the lock may belong to
+// another client or process. The check counts as one operation of a transaction.
+// [Commands.SetSettings] cannot be fenced, so it returns an error.
 func (c Commands) Fenced(lockKey string) Commands {
 	check := []*kvoncev1.Op{OpCheckLock(lockKey).pb}
 	return Commands{submit: func(ctx context.Context, cmd command) (Result, error) {
@@ -60,7 +61,8 @@ func asTxn(c *kvoncev1.Command) *kvoncev1.Txn {
 	return &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{op}}
 }
 
-// checksLock reports whether the caller's own transaction checks a lock, which may be another one.
+// checksLock reports whether the caller's own transaction contains a lock check, possibly for a
+// different lock.
 func checksLock(txn *kvoncev1.Txn) bool {
 	isCheck := func(o *kvoncev1.Op) bool { return o.GetCheckLock() != nil }
 	return slices.ContainsFunc(txn.GetThenOps(), isCheck) || slices.ContainsFunc(txn.GetElseOps(), isCheck)

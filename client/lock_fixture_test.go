@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// faultyLink is one client's network, which a test can cut, or make lose all responses.
+// faultyLink is one client's network link. A test can cut the link or make it drop all responses.
 type faultyLink struct {
 	mu        sync.Mutex
 	conns     []net.Conn
@@ -39,7 +39,7 @@ func (c faultyConn) Read(b []byte) (int, error) {
 	}
 }
 
-// set closes the link's connections, and refuses new ones while it is down.
+// set closes the link's connections. While the link is down, new connections are rejected.
 func (l *faultyLink) set(down bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,7 +128,7 @@ func (f *inboxFixture) enqueue(ctx context.Context, c *Client, options ...LockOp
 		result <- acquisition{l, err}
 	}()
 	f.awaitQueue(before + 1)
-	synctest.Wait() // the key is visible before the caller has the response to its join
+	synctest.Wait() // The key is visible before the caller receives the response to its request to join the queue.
 	return result
 }
 

@@ -26,8 +26,8 @@ type queueEntry struct {
 	name, key string
 	token     uint64
 
-	// ahead holds the nearest keys ahead of this one in the queue, in order, as observed at
-	// revision or later. more reports that other keys may precede them.
+	// ahead holds the nearest keys ahead of this entry in the queue, in order, as observed at the
+	// entry's revision or later. The more field reports that other keys may precede them.
 	ahead    []string
 	more     bool
 	revision uint64
@@ -84,8 +84,9 @@ func (c *Client) newQueueEntry(name string, joined Result) *queueEntry {
 	return e
 }
 
-// undoJoin removes the key that a join with an unknown result may have created. If the key cannot
-// be determined, only the end of the registration removes it.
+// undoJoin cleans up after an attempt to join a queue whose result is unknown, by removing the key
+// that the attempt may have created. If the key cannot be determined, it remains until the
+// registration ends.
 func (c *Client) undoJoin(name string, join *UnknownError) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.config.ttl)
 	defer cancel()
@@ -109,9 +110,9 @@ func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
 	return r.first().Deleted > 0, err
 }
 
-// leave removes the entry when no caller waits for the result. If that fails, it abandons the
-// registration, and with it the other locks that share it, because the key would otherwise block
-// the lock forever.
+// leave removes the entry when no caller is waiting for the result. If the removal fails, the key
+// would block the lock forever, so leave abandons the whole registration. All other locks that
+// share the registration are then lost too.
 func (e *queueEntry) leave() {
 	ctx, cancel := context.WithTimeout(e.owner.ctx, e.owner.config.ttl)
 	defer cancel()

@@ -89,7 +89,7 @@ func TestTryLock(t *testing.T) {
 		f.store("job#00000000000000000000", "not part of the queue")
 		holder, err := f.TryLock(t.Context(), "job")
 		require.NoError(t, err)
-		for range 15 { // rejections must not take the place of keepalives
+		for range 15 { // Rejected attempts must not count as keepalives.
 			_, err = f.TryLock(t.Context(), "job")
 			require.ErrorIs(t, err, ErrLockHeld)
 			<-time.After(time.Second)
@@ -101,7 +101,7 @@ func TestTryLock(t *testing.T) {
 	})
 }
 
-func TestLockContextIsCancelledBeforeTheNextGrant(t *testing.T) {
+func TestLockContextIsCancelledBeforeNextHolderGetsTheLock(t *testing.T) {
 	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c, link := f.overFaultyLink()
@@ -177,7 +177,7 @@ func TestWaiterThatLostItsPlaceGetsNoLock(t *testing.T) {
 	})
 }
 
-func TestFailedCallsLeaveNoKeyInTheQueue(t *testing.T) {
+func TestFailedLockAndUnlockCallsLeaveNoKeyInTheQueue(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c, link := f.overFaultyLink()
 		other, err := c.Lock(t.Context(), "other")
@@ -200,7 +200,7 @@ func TestFailedCallsLeaveNoKeyInTheQueue(t *testing.T) {
 	})
 }
 
-func TestLockRegistrationsAreClosed(t *testing.T) {
+func TestLockRegistrationsEndWhenIdleOrWhenClientCloses(t *testing.T) {
 	t.Parallel()
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		c := f.another(WithJournal(filepath.Join(t.TempDir(), "journal")))
@@ -221,7 +221,7 @@ func TestLockRegistrationsAreClosed(t *testing.T) {
 	})
 }
 
-func TestFencedWritesBehaveLikePlainOnes(t *testing.T) {
+func TestFencedWritesBehaveLikeUnfencedWrites(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		ctx := t.Context()
 		writes := []func(Commands) (any, error){

@@ -7,10 +7,12 @@ import (
 	"slices"
 )
 
-// watchedPredecessors bounds the keys that a waiter watches, so that a release wakes few waiters.
+// watchedPredecessors limits the number of keys that a waiter watches, so that releasing a lock
+// wakes only a few waiters.
 const watchedPredecessors = 8
 
-// awaitTurn returns nil once the entry holds the lock. After an error, it leaves the queue.
+// awaitTurn returns nil once the entry holds the lock. On error, it removes the entry from the
+// queue.
 func (e *queueEntry) awaitTurn(ctx context.Context) error {
 	err := e.awaitPredecessors(ctx)
 	switch {
@@ -46,8 +48,9 @@ func (e *queueEntry) awaitPredecessors(ctx context.Context) error {
 	return nil
 }
 
-// watchPredecessors returns when no keys are ahead, or when e.ahead has keys outside the watched
-// range. New keys always sort behind the entry, so the keys ahead can only disappear.
+// watchPredecessors blocks until no keys are ahead of the entry, or until e.ahead contains keys
+// outside the watched range. New keys always sort after the entry, so the set of keys ahead can
+// only shrink.
 func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 	start := e.ahead[0]
 	changes := e.owner.Watch(ctx, start, WatchUntil(e.key+"\x00"), WatchAfter(e.revision), WatchWithoutReset(),
@@ -83,7 +86,9 @@ func (e *queueEntry) readPredecessors(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if revision == 0 { // a watch from the first page's revision covers the later pages too
+		// Keep the first page's revision, because a watch that starts there also covers the later
+		// pages.
+		if revision == 0 {
 			revision = page.Revision
 		}
 		for _, kv := range page.KeyValues {

@@ -27,10 +27,11 @@ type Message struct {
 	// Fingerprint, of at most 64 bytes, distinguishes different messages with the same key. The
 	// default is the SHA-256 of Body. Set it if the same message can have different encodings.
 	Fingerprint []byte
-	// Entity and Sequence order messages by producer-assigned numbers. A message whose Sequence is
-	// not above the entity's last applied one is stale and is never applied. An empty Entity
-	// disables ordering. Always set Sequence with Entity: if it stays 0, every message after the
-	// first is stale, and the client logs a warning.
+	// Entity and Sequence put messages in order, using sequence numbers that the producer assigns.
+	// A message is stale, and is never applied, unless its Sequence is higher than the last
+	// sequence number applied for its entity. An empty Entity disables ordering. Always set
+	// Sequence together with Entity: if Sequence stays 0, every message after the first is stale,
+	// and the client logs a warning.
 	Entity   string
 	Sequence uint64
 	// CorrelationID appears in logs and dead letters. The cluster stores its first 1,024 bytes.
@@ -62,13 +63,15 @@ func (m *Message) payload(limit int) []byte { return m.Body[:min(len(m.Body), li
 
 // Receipt describes a completed message.
 type Receipt struct {
-	// Duplicate reports that another delivery, or an earlier attempt of this call, completed it.
+	// Duplicate reports that the message was completed by another delivery, or by an earlier
+	// attempt of this call.
 	Duplicate bool
 	// Result is the handler's result, or the value given to [RecordResult].
 	Result []byte
 	// ResultGone reports that Result and the results in Txn have expired.
 	ResultGone bool
-	// Txn is the original transaction's result. Its Meta, except Revision, describes this call.
+	// Txn is the original transaction's result. All fields of its Meta except Revision describe the
+	// current call.
 	Txn TxnResult
 	// Attempts is the number of grants issued for the message.
 	Attempts uint64
@@ -79,10 +82,11 @@ var (
 	// ErrInProgress means that another worker holds the message. Do not acknowledge it: it must be
 	// redelivered if that worker fails.
 	ErrInProgress = named("ErrInProgress", "message is in progress")
-	// ErrConflict means that the key has a different fingerprint. This message is dead-lettered.
+	// ErrConflict means that the key is already recorded with a different fingerprint. The
+	// conflicting message is dead-lettered.
 	ErrConflict = named("ErrConflict", "message key belongs to another message")
 	// ErrStale means that a message with the same entity and an equal or higher sequence number was
-	// applied. This one never will be.
+	// already applied. The stale message will never be applied.
 	ErrStale = named("ErrStale", "message is stale")
 	// ErrUncertain means that the message may have had an external side effect. It does not run
 	// again until an operator resolves it.
@@ -93,12 +97,13 @@ var (
 	ErrFenced = named("ErrFenced", "grant is no longer held")
 	// ErrNotExtended means that a renewed lease would outlast the idempotency window.
 	ErrNotExtended = named("ErrNotExtended", "lease cannot be extended")
-	// ErrNotGivenUp means that [GiveUp] failed, as an earlier attempt may have had a side effect.
+	// ErrNotGivenUp means that [GiveUp] failed, because an earlier attempt may have had a side
+	// effect.
 	ErrNotGivenUp = named("ErrNotGivenUp", "message cannot be permanently rejected")
 	// ErrInboxFull means that an inbox quota is exhausted. The error's message names the setting.
 	ErrInboxFull = named("ErrInboxFull", "inbox is full")
 	// ErrPaused means that an operator has paused the consumer. The error also matches
-	// ErrInboxFull, which is how older clients know to retry.
+	// ErrInboxFull, because clients from earlier releases retry on that error.
 	ErrPaused = errors.New("consumer is paused")
 	// ErrAttemptsExhausted means that the message has just reached the limit of [WithMaxAttempts].
 	// The error also matches ErrDead.
@@ -115,8 +120,8 @@ type MessageError struct {
 	// Until is the earliest local time at which the lease expires. It is set only for
 	// [ErrInProgress] and [ErrNotExtended].
 	Until time.Time
-	// Since is the latest local time at which the message can have entered its state. It is zero if
-	// the message has no record.
+	// Since is an upper bound, by the local clock, on the time at which the message entered its
+	// state. It is zero if the message has no record.
 	Since time.Time
 	// Fence and Attempts are the latest grant's fencing token and attempt number.
 	Fence, Attempts uint64
@@ -164,7 +169,7 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 	case kvoncev1.InboxResult_NOT_EXTENDED:
 		e.Until = now.Add(r.leaseRemaining())
 	case kvoncev1.InboxResult_FENCED:
-		if r.resent { // an earlier request may have completed the message, whose record has since expired
+		if r.resent { // An earlier request may have completed the message, and its record may have expired since then.
 			e.err.Outcome = Unknown
 		}
 	}
@@ -174,8 +179,9 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 	return e
 }
 
-// checkSuccess rejects a status that is not known to mean success for op. Otherwise a status from a
-// newer version would acknowledge a message that was never processed.
+// checkSuccess returns an error unless the status is known to mean success for op. Otherwise an
+// unrecognized status from a newer node could make the client acknowledge a message that was never
+// processed.
 func (r *inboxResponse) checkSuccess(op string) error {
 	status, ok := r.result().GetStatus(), r.completed()
 	switch status {
@@ -213,8 +219,8 @@ func (r *inboxResponse) receipt() Receipt {
 		Txn:        resultOf(r.node, r.response), Attempts: i.GetAttempts()}
 }
 
-// payloadLimit returns how much of a body to send for a dead letter. Older nodes do not report
-// their setting, but truncate what they receive.
+// payloadLimit returns how many bytes of a body to send for a dead letter. Nodes from earlier
+// releases do not report their limit, but they truncate any payload that exceeds it.
 func (r *inboxResponse) payloadLimit() int {
 	if limit := r.result().PayloadLimit; limit != nil {
 		return int(min(*limit, inboxlimits.PayloadBytes))

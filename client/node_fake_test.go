@@ -61,7 +61,7 @@ type fakeCluster struct {
 	mu     sync.Mutex
 	leader string
 	script script
-	// seenRequest holds every request that reached a node, in order.
+	// seen holds every request that reached a node, in order.
 	seen []seenRequest
 }
 

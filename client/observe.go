@@ -17,7 +17,7 @@ type Decision struct {
 	// Call is process, begin, extend, complete, abandon, release or attach.
 	Call string
 	// Status is the message's status, such as processed, duplicate, granted, in_progress, conflict
-	// or uncertain, or else the error code in lower case.
+	// or uncertain. If there is no such status, it is the error code in lower case.
 	Status string
 	// Outcome is the outcome of the call.
 	Outcome Outcome

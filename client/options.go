@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
-// Client-side limits. The cluster enforces its own limits, which are settings.
+// Client-side limits. The cluster also enforces limits of its own, which are configured through
+// cluster settings.
 const (
 	// MaxRequestBytes is the maximum request size. It is above the cluster's default limit (1.5
 	// MiB) and below the size that would break the shared stream.
@@ -31,7 +32,8 @@ const (
 
 	// MaxLabelBytes is the maximum length of a label. See [Client.Labeled].
 	MaxLabelBytes = 1024
-	// LabelRetention is how long a journal retains a decided label: 7 days of cluster time.
+	// LabelRetention is how long a journal retains a label after its command has been resolved: 7
+	// days of cluster time.
 	LabelRetention = journal.Retention
 
 	maxNameBytes = 256
@@ -68,12 +70,12 @@ type timing struct {
 	stagger    time.Duration // delay before the next endpoint is tried in parallel
 	silence    time.Duration // timeout for any response while requests are in flight
 	response   time.Duration // timeout for one request; above the node's own 10 s limit
-	drain      time.Duration // wait for the last responses on a retired stream
+	drain      time.Duration // how long to wait for the last responses on a retired stream
 	leaderless time.Duration // how long to stay on a node that has no leader
 	check      time.Duration // interval between checks for an unresponsive node
 	reconnect  backoff.Policy
 	refused    backoff.Policy
-	maxRetry   time.Duration // cap on retry_after, in case capacity is freed sooner
+	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
 }
 
 func defaultTiming() timing {
@@ -112,12 +114,12 @@ func WithOrdered() Option { return func(c *config) { c.ordered = true } }
 func WithEagerRegistration() Option { return func(c *config) { c.eager = true } }
 
 // WithoutWaitingForRoom makes writes fail immediately with [ErrClientsFull] when the client
-// registry is full; Error.RetryAfter is the time until a client may expire. By default, writes wait
-// until their context is done.
+// registry is full. Error.RetryAfter is then the time until a registered client may expire. By
+// default, writes wait until their context is done.
 func WithoutWaitingForRoom() Option { return func(c *config) { c.failWhenFull = true } }
 
-// WithMaxUnresolved limits the unresolved writes whose callers have stopped waiting. At the limit,
-// new writes block. With the default of 0, only the cluster's request window applies.
+// WithMaxUnresolved limits the number of unresolved writes whose callers have stopped waiting. At
+// the limit, new writes block. With the default of 0, only the cluster's request window applies.
 func WithMaxUnresolved(n int) Option { return func(c *config) { c.maxUnresolved = n } }
 
 // WithJournal persists the client's identity, including its secret, and its unresolved writes in a

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// queryTimeout limits a query to one node when other nodes can be tried.
+// queryTimeout is the timeout for querying one node when there are other nodes to try.
 const queryTimeout = 2 * time.Second
 
 // query sends a request of the Cluster service to one node.
@@ -41,9 +41,10 @@ func queryAny[R any](ctx context.Context, c *Client, op string, request func(con
 	return firstSuccess(ctx, c, op, []codes.Code{codes.InvalidArgument}, searchKnown(ctx, c, math.MaxInt, try))
 }
 
-// firstSuccess repeats round until a node responds, ctx is done, a node fails with one of the final
-// codes, or every node has a TLS mismatch. A denial is final only at the end of its round, because
-// a lagging node may not know a new token or permission yet.
+// firstSuccess repeats rounds of queries until a node responds, ctx is done, a node fails with one
+// of the codes listed in final, or every node has a TLS mismatch. An authentication or permission
+// error becomes final only at the end of its round, because a lagging node may not know about a new
+// token or permission yet.
 func firstSuccess[R any](ctx context.Context, c *Client, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
 	last := errors.New("no request was sent")
 	active := func() bool { return ctx.Err() == nil && c.ctx.Err() == nil }
@@ -79,9 +80,9 @@ func firstSuccess[R any](ctx context.Context, c *Client, op string, final []code
 	return none, queryError(ctx, op, last)
 }
 
-// bestDenial returns the more informative authentication or permission error of earlier and err, or
-// nil if neither is one. It prefers a permission error, which comes from a node that recognized the
-// user.
+// bestDenial returns whichever of its two arguments is the more informative authentication or
+// permission error, or nil if neither is such an error. It prefers a permission error, because that
+// comes from a node that recognized the user.
 func bestDenial(earlier, err error) error {
 	if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unauthenticated && earlier == nil {
 		return err
@@ -117,7 +118,8 @@ func (c *Client) sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// queryError returns the error for a failed query. Queries have no effect.
+// queryError returns the error for a failed query. The outcome is never in doubt, because queries
+// change nothing.
 func queryError(ctx context.Context, op string, err error) *Error {
 	code := status.Code(err)
 	out := &Error{Op: op, Code: clusterCode(code), Outcome: NotApplied, Message: describeConnError(status.Convert(err).Message())}

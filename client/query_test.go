@@ -18,8 +18,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The host in an address selects the fake node's behavior. These are IP addresses because gRPC
-// would resolve host names.
+// The host in an address selects the fake node's behavior. The hosts are IP addresses, because gRPC
+// would try to resolve host names.
 const (
 	healthyHost = "127.0.0.1"
 	downHost    = "127.0.0.2"

@@ -27,8 +27,9 @@ func Serializable() ReadOption {
 	return func(o *readOptions) { o.read.Consistency = kvoncev1.Consistency_SERIALIZABLE }
 }
 
-// MaxAge is [Serializable] with bounded staleness. If the node's state is older than d or of
-// unknown age, the read fails with [ErrTooOld] and is not retried; fall back to a default read.
+// MaxAge is like [Serializable], but with bounded staleness. If the node's state is older than d or
+// of unknown age, the read fails with [ErrTooOld] and is not retried. The caller can then fall back
+// to a linearizable read.
 func MaxAge(d time.Duration) ReadOption {
 	return func(o *readOptions) {
 		o.read.Consistency = kvoncev1.Consistency_SERIALIZABLE

@@ -35,7 +35,7 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 }
 
 // checkAuth makes an authentication failure retryable if the stream's token was valid until now.
-// The next stream reads the token again and may find a new one.
+// The client reads the token again for the next stream, and may find a renewed token.
 func (s *stream) checkAuth(r *kvoncev1.Response) {
 	switch {
 	case r.GetCode() == kvoncev1.Code_OK:
@@ -50,9 +50,9 @@ func (s *stream) checkAuth(r *kvoncev1.Response) {
 // authentication or authorization fails.
 const authRetryDelay = time.Second
 
-// awaitToken makes an authentication or authorization failure retryable, for a request with a lost
-// earlier attempt. A retry with a new token or more permissions can still determine whether the
-// request ran.
+// awaitToken makes an authentication or authorization failure retryable if an earlier attempt of
+// the request was lost. A retry with a new token or more permissions can still determine whether
+// the request ran.
 func (s *stream) awaitToken(r *kvoncev1.Response) responseClass {
 	r.RetryAfterMs = max(r.GetRetryAfterMs(), uint64(authRetryDelay.Milliseconds()))
 	s.retire()
@@ -80,8 +80,8 @@ func (e *engine) checkNode(s *stream, r *kvoncev1.Response, now time.Time) {
 	}
 }
 
-// markLeaderless records that a node has no usable leader, and retires its stream if that lasts too
-// long.
+// markLeaderless records that a node has no usable leader. It retires the stream if the node stays
+// leaderless for too long.
 func (e *engine) markLeaderless(s *stream, now time.Time) {
 	if s.leaderlessSince.IsZero() {
 		s.leaderlessSince = now
@@ -109,7 +109,7 @@ func (e *engine) updateIdentity(s *stream, f attempt, r *kvoncev1.Response) {
 		s.identity.confirm(f, r)
 	}
 	if s.identity == e.id && e.id != nil && !e.id.ended && endsIdentity(r.GetCode()) && f.kind != kindClose {
-		e.id.ended = true // receive calls updateLifecycle after handling the response
+		e.id.ended = true // The receive method calls updateLifecycle after it has handled the response.
 	}
 }
 
@@ -263,8 +263,8 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 }
 
 // retryRegistration schedules another registration attempt, if a registration is still needed. It
-// reuses the secret, so that a lost response does not create a second client, unless the cluster
-// reports that another client uses that secret.
+// reuses the secret, so that a lost response does not create a second client. It changes the secret
+// only if the cluster reports that another client already uses it.
 func (e *engine) retryRegistration(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if r.GetCode() == kvoncev1.Code_VERIFIER_USED {
 		c.secret = newSecret()

@@ -31,7 +31,7 @@ type fakeRegistry struct {
 	keys                    map[string][]byte
 	clients                 map[uint64]*fakeClient
 	tombstones              map[uint64]*fakeClient
-	// ran counts how often each request took effect.
+	// ran maps each request to the number of times that it took effect.
 	ran map[fakeRequest]int
 	// effects counts how often each command took effect, across all clients and sequence numbers.
 	effects map[string]int
@@ -106,8 +106,8 @@ func (g *fakeRegistry) decided(code kvoncev1.Code, o kvoncev1.Outcome) *kvoncev1
 	return &kvoncev1.Response{Code: code, Outcome: o, Index: g.index, Term: 1}
 }
 
-// find returns a registered client. If there is none, or the secret is wrong, it returns the
-// response for the request instead.
+// find returns a registered client. If the client does not exist or the secret is wrong, it returns
+// the response to send instead.
 func (g *fakeRegistry) find(id uint64, verifier string, seq uint64) (*fakeClient, *kvoncev1.Response) {
 	if c, ok := g.clients[id]; ok {
 		if c.verifier != verifier {

@@ -16,11 +16,12 @@ func (*successorError) Error() string {
 	return "the node belongs to a restored cluster that replaces this client's cluster"
 }
 
-// follow switches to the cluster that replaced the one named in the hello. That cluster still has
-// the responses that it restored, but applies nothing new under the old registration.
+// follow switches to the cluster that replaced the cluster named in the Hello message. The new
+// cluster still has the responses that were restored, but it applies no new requests under the old
+// registration.
 func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
 	if !bytes.Equal(from.GetIncarnation(), e.incarnation) {
-		return // already switched after another node's response
+		return // The client has already switched, based on another node's response.
 	}
 	e.config.log.Warn("cluster was restored or recovered; switching to the new cluster", "node", w.GetNodeId())
 	e.incarnation = w.GetIncarnation()
@@ -31,22 +32,23 @@ func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
 	}
 }
 
-// fromOldCluster reports whether an identity was registered with a cluster that the current one has
-// replaced.
+// fromOldCluster reports whether an identity was registered with a cluster that has since been
+// replaced by the current cluster.
 func (e *engine) fromOldCluster(id *identity) bool {
 	return id != nil && e.incarnation != nil && !bytes.Equal(id.incarnation, e.incarnation)
 }
 
-// translateOldClusterError rewrites the response to WRONG_CLUSTER when a restored cluster has no
-// record of a request that was sent to the old cluster. The old cluster may have run the request.
+// translateOldClusterError changes the response's code to WRONG_CLUSTER when a restored cluster has
+// no record of a request that was sent to the old cluster. The old cluster may have run the
+// request.
 func (e *engine) translateOldClusterError(c *call, r *kvoncev1.Response) {
 	if r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN && e.fromOldCluster(c.identity) {
 		r.Code, r.Message = kvoncev1.Code_WRONG_CLUSTER, clusterGone
 	}
 }
 
-// releaseUnapplied moves requests that certainly had no effect to the next identity, or fails them
-// if their callers have stopped waiting.
+// releaseUnapplied handles the requests that are known to have had no effect. It moves them to the
+// next identity, or fails them if their callers have stopped waiting.
 func (e *engine) releaseUnapplied() {
 	for _, c := range slices.Clone(e.resends.calls) {
 		switch {

@@ -12,9 +12,9 @@ import (
 
 const successor = "fedcba9876543210"
 
-// A write that was in flight when the cluster was restored gets its response if the new cluster has
-// it, and is Unknown otherwise. Writes that certainly did not run, and later writes, go to the new
-// cluster. Nothing runs twice (G1, G10).
+// A write that was in flight during a restore gets its response if the new cluster has that
+// response, and has outcome Unknown otherwise. Later writes, and writes that are known not to have
+// run, go to the new cluster. Nothing runs twice (G1, G10).
 func TestG1ClientFollowsARestoredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 2)
@@ -62,8 +62,8 @@ func TestReadOnlyClientFollowsARestoredCluster(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotFound)
 }
 
-// A journal follows its client to a restored cluster, in the same process or a later one. A
-// journaled response is not replayed if the restore lost its effect.
+// A journal stays usable when its client switches to a restored cluster, in the same process or a
+// later one. A journaled response is not replayed if the write's effect was lost in the restore.
 func TestG10JournalFollowsARestoredCluster(t *testing.T) {
 	t.Parallel()
 	f, path := newFakeCluster(t, 1), journalPath(t)
@@ -107,8 +107,8 @@ func TestG10JournalFollowsARestoredCluster(t *testing.T) {
 	require.NoError(t, err, "the label can be reused after Forget")
 }
 
-// A write that never ran and whose caller has stopped waiting is not resent to a restored cluster.
-// It would duplicate the caller's own retry (G10).
+// If a write never ran and its caller has stopped waiting, the client does not resend it to a
+// restored cluster. Resending it would duplicate the caller's own retry (G10).
 func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,9 +134,9 @@ func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 	})
 }
 
-// A single restored node of version 0.2.0 claims to replace the cluster, although it will never
-// have a quorum.
-func TestClientIgnoresASuccessorWithoutALeader(t *testing.T) {
+// A single restored 0.2.0 node claims to replace the cluster, even though it will never have a
+// quorum.
+func TestClientIgnoresARestoredClusterWithoutALeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)

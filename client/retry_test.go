@@ -85,7 +85,7 @@ func TestRefusalsAreRetried(t *testing.T) {
 	}
 }
 
-// If a node reports an unknown outcome, the client retries to determine it.
+// If a node reports an unknown outcome, the client retries the write to determine the outcome.
 func TestUnknownOutcomesAreRetried(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_LEADERSHIP_LOST, kvoncev1.Code_TIMEOUT} {
 		t.Run(code.String(), func(t *testing.T) {
@@ -160,8 +160,8 @@ func TestNonRetryableRefusalEndsTheCall(t *testing.T) {
 	}
 }
 
-// If the cluster can no longer report on a sequence number, the write stays Unknown and is not
-// retried. Later writes still succeed.
+// If the cluster can no longer report the outcome for a sequence number, the write's outcome stays
+// Unknown and the write is not retried. Later writes still succeed.
 func TestUndeterminableOutcomeIsNotRetried(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Code_SEQUENCE_REUSED} {
 		t.Run(code.String(), func(t *testing.T) {
@@ -241,7 +241,7 @@ func TestEveryCallReturnsWhenItsContextIsDone(t *testing.T) {
 	}
 }
 
-// refuseFor returns an action that refuses a request and tells the client to retry after d.
+// refuseFor returns an action that refuses a request with a retry_after delay of d.
 func refuseFor(d time.Duration) action {
 	a := refuse(kvoncev1.Code_BUSY)
 	a.response.RetryAfterMs = uint64(d.Milliseconds())
@@ -318,8 +318,8 @@ func TestInvalidRequestsAreRejectedLocally(t *testing.T) {
 
 func errOf[R any](_ R, err error) error { return err }
 
-// The client disconnects from a leader that stops responding, as after SIGSTOP. It resends the
-// requests in flight to another node, with the same sequence numbers.
+// The client disconnects from a leader that stops responding, for example after SIGSTOP. It resends
+// the in-flight requests to another node, with the same sequence numbers.
 func TestClientFailsOverFromUnresponsiveLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		timing := defaultTiming()
@@ -344,8 +344,8 @@ func TestClientFailsOverFromUnresponsiveLeader(t *testing.T) {
 	})
 }
 
-// A stream counts as unresponsive if one request gets no response for too long, even while other
-// requests do.
+// A stream counts as unresponsive if one request gets no response for too long, even if other
+// requests are getting responses.
 func TestOneStalledRequestMarksStreamUnresponsive(t *testing.T) {
 	l := newStream("a", "n", nil)
 	timing := defaultTiming()
@@ -416,9 +416,9 @@ func TestIncrementsApplyOnceUnderFaults(t *testing.T) {
 	require.EqualValues(t, callers*each+1, f.registry.view().closes[0].GetFirstOutstanding())
 }
 
-// An idle client sends a keepalive after a third of its TTL, which also acknowledges its responses.
-// Writes make keepalives unnecessary. The client keeps its registration even if keepalives get no
-// response.
+// An idle client sends a keepalive after a third of its TTL. The keepalive also acknowledges the
+// responses that the client has received. Writes make keepalives unnecessary. The client keeps its
+// registration even if keepalives get no response.
 func TestIdleClientSendsKeepalives(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// brokerShutdownTimeout limits the final Ack and Release calls at shutdown, and separately
-	// Source.Close.
+	// brokerShutdownTimeout limits the final Ack and Release calls at shutdown. Source.Close gets a
+	// separate timeout of the same length.
 	brokerShutdownTimeout = 5 * time.Second
-	// minBrokerCalls is the lowest limit on concurrent broker calls of one kind. With a latency of
-	// 100 ms, it allows a heartbeat for each of 10,000 pending messages every 8 seconds.
+	// minBrokerCalls is the minimum concurrency limit for each kind of broker call. At a latency of
+	// 100 ms, it lets Run send heartbeats for 10,000 pending messages every 8 seconds.
 	minBrokerCalls = 128
 )
 
@@ -62,8 +62,8 @@ type attemptFunc func(context.Context) disposition
 type attemptFactory func(m Message, interrupts ...context.Context) attemptFunc
 
 // runner is the state of one Run call. The calling goroutine receives messages from the source.
-// Each message gets its own goroutine once it is the oldest in its queues, and holds a handler slot
-// only during an attempt.
+// Each message gets its own goroutine once it reaches the front of its ordering queues. A message
+// holds a handler slot only during an attempt.
 type runner struct {
 	consumer    string
 	config      runConfig
@@ -84,7 +84,8 @@ type runner struct {
 	handlerCtx  context.Context // done after the drain timeout
 	brokerCtx   context.Context // done when Run no longer waits for the broker
 
-	// fail starts the shutdown. Run returns the first error, unless it was cancelled earlier.
+	// fail starts the shutdown. Run returns the first error passed to fail, unless Run was
+	// cancelled earlier.
 	fail context.CancelCauseFunc
 }
 
@@ -132,7 +133,8 @@ func (r *runner) run(ctx context.Context, source Source) error {
 	return failure
 }
 
-// sourceError gives a Source's error a code and an outcome, unless it already has them.
+// sourceError adds a code and an outcome to an error from a Source, unless the error already has
+// them.
 func sourceError(step string, err error) error {
 	if _, ok := errors.AsType[*Error](err); ok {
 		return fmt.Errorf("run: %s: %w", step, err)
@@ -184,7 +186,8 @@ func (r *runner) drain(cancelHandlers, cancelBrokerCalls context.CancelFunc) {
 			"timeout", r.config.drainTimeout, "handlers", len(r.handlerSlots))
 	}
 	cancelHandlers()
-	// A cancelled handler may still succeed, so the broker's deadline starts after the last one.
+	// A cancelled handler may still succeed, so the timeout for broker calls starts only after the
+	// last handler has returned.
 	r.handlerSlots.acquireAll()
 	select {
 	case <-settled:

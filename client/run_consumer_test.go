@@ -41,7 +41,7 @@ func TestRunAppliesDuplicatesOnceAfterAnOutage(t *testing.T) {
 	})
 }
 
-func TestRunReplaysDeadLetters(t *testing.T) {
+func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		source, payments := newFakeSource(t), f.Consumer("payments", WithExternal(0), WithMaxAttempts(2))
 		deliver := func(h Handler) {
@@ -63,7 +63,7 @@ func TestRunReplaysDeadLetters(t *testing.T) {
 			_, err = f.Inbox().Retry(t.Context(), letter)
 			require.NoError(t, err)
 		}
-		time.Sleep(2 * time.Minute) // the lease must expire first
+		time.Sleep(2 * time.Minute) // Wait for the lease to expire first.
 		_, err := f.Inbox().ResolveNotApplied(t.Context(), "payments", "uncertain0")
 		require.NoError(t, err)
 		deliver(countMessage)
@@ -73,7 +73,7 @@ func TestRunReplaysDeadLetters(t *testing.T) {
 	})
 }
 
-func TestRunWithoutPermissionConsumesNothing(t *testing.T) {
+func TestRunConsumesNoMessagesIfPermissionIsDenied(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
 		defer root.shutDown()
@@ -115,7 +115,7 @@ func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
 	require.Empty(t, source.keys("open"))
 }
 
-func TestRunNamesTheMessageWithAnOversizedFingerprint(t *testing.T) {
+func TestRunErrorIdentifiesMessageWithOversizedFingerprint(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		source := newFakeSource(t)
 		source.publish("order\n", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRunHandlesAnEntityInArrivalOrder(t *testing.T) {
+func TestRunHandlesMessagesOfOneEntityInArrivalOrder(t *testing.T) {
 	t.Parallel()
 	for mode, options := range allModes {
 		t.Run(mode, func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestRunHandlesAnEntityInArrivalOrder(t *testing.T) {
 	}
 }
 
-func TestRunReleasesARevokedMessageThatWaitsForItsEntity(t *testing.T) {
+func TestRunReleasesRevokedMessageQueuedBehindAnotherOfItsEntity(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		partition, revoke := context.WithCancel(t.Context())
 		m := Message{Entity: "a"}

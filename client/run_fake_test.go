@@ -30,7 +30,7 @@ type fakeSource struct {
 	open      bool
 	queue     []*fakeRecord
 	unsettled int
-	calls     map[string][]string // the message keys of the successful calls of each kind
+	calls     map[string][]string // for each kind of call, the message keys of the calls that succeeded
 	ownership context.Context
 	disown    context.CancelFunc
 }
@@ -203,7 +203,7 @@ type runFixture struct {
 	err    error
 }
 
-// attemptScript decides attempt n, counted from 1 for each delivery.
+// attemptScript returns the result of attempt n. Attempts are numbered from 1 for each delivery.
 type attemptScript func(ctx context.Context, key string, n int) disposition
 
 func withRunFixture(t *testing.T, test func(*testing.T, *runFixture)) {
@@ -248,7 +248,7 @@ func (f *runFixture) stop() error {
 	return f.err
 }
 
-// delayCalls makes the given kinds of broker call take d.
+// delayCalls adds a delay of d to the given kinds of broker call.
 func (f *runFixture) delayCalls(d time.Duration, calls ...string) {
 	f.fault = func(ctx context.Context, call, _ string) error {
 		if slices.Contains(calls, call) {

@@ -40,8 +40,8 @@ func (h *heartbeat) beat() {
 	h.unlessStopped(func() { h.timer.Reset(time.Until(next)) })
 }
 
-// stop waits for a heartbeat in flight, which could otherwise reach the broker after a release and
-// hide the message from other workers.
+// stop ends the heartbeats and waits for any heartbeat in flight. Otherwise that heartbeat could
+// reach the broker after the message was released, and hide the message from other workers.
 func (h *heartbeat) stop() {
 	h.unlessStopped(func() {
 		h.timer.Stop()

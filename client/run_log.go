@@ -14,7 +14,7 @@ type throttledLog struct {
 	throttle logthrottle.Throttle
 }
 
-// warn logs a warning. text identifies its kind, so it must be a constant.
+// warn logs a warning. The text argument identifies the kind of warning, so it must be a constant.
 func (l *throttledLog) warn(text string, args ...any) {
 	switch ok, suppressed := l.throttle.Allow(text, time.Now()); {
 	case !ok:

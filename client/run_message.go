@@ -43,12 +43,14 @@ func (r *runner) consume(p *pendingMessage) {
 		p.stopWatching()
 	}
 	if r.process(p) {
-		// A lost acknowledgement only causes a duplicate, so the successor need not wait for it.
+		// A lost acknowledgement only causes a duplicate, so the next message need not wait for the
+		// acknowledgement.
 		r.startSuccessors(p)
 		r.ack(p)
 	} else {
-		// The shutdown or loss of ownership also applies to later messages with p's order key, so
-		// they cannot overtake p. A message that shares only p's entity may still be owned.
+		// The shutdown or loss of ownership also applies to later messages with the same order key,
+		// so they cannot overtake p. However, this worker may still own a message that has only its
+		// entity in common with p.
 		r.release(p)
 		r.startSuccessors(p)
 	}
@@ -79,7 +81,8 @@ func (r *runner) process(p *pendingMessage) bool {
 	return false
 }
 
-// attempt calls try in a handler slot. It returns false if p must be released.
+// attempt runs the try function while holding a handler slot. It returns false if p must be
+// released.
 func (r *runner) attempt(p *pendingMessage, try attemptFunc) (disposition, bool) {
 	if !r.acquire(p, r.handlerSlots) {
 		return disposition{}, false
@@ -93,11 +96,13 @@ func (r *runner) attempt(p *pendingMessage, try attemptFunc) (disposition, bool)
 	return d, true
 }
 
-// retry is like attempt, but first waits for the delay of the last attempt and for a retry slot.
+// retry is like the attempt method, but first waits for the delay that the last attempt requested,
+// and then for a retry slot.
 func (r *runner) retry(p *pendingMessage, try attemptFunc, last disposition) (disposition, bool) {
 	r.pending.park(p)
 	switch {
-	case r.interrupted(p), last.rerun, hasCodeOf(last.err, ErrInProgress): // routine, so not logged
+	// These cases are routine, so they are not logged.
+	case r.interrupted(p), last.rerun, hasCodeOf(last.err, ErrInProgress):
 	case last.action == actionWait:
 		r.log.warn("the cluster cannot accept a message; waiting", "key", sanitizeText(p.Message.Key), "err", last.err)
 	default:
@@ -140,14 +145,16 @@ func (r *runner) ack(p *pendingMessage) {
 func (r *runner) release(p *pendingMessage) {
 	r.pending.park(p)
 	if r.active.Err() != nil {
-		<-r.receiveDone // a Receive in flight could get the message back and waste a delivery
+		// Wait for any Receive call in flight, which could otherwise receive the released message
+		// again and waste a delivery.
+		<-r.receiveDone
 	}
 	if err := r.settle(p, p.Settler.Release); err != nil && p.Ownership.Err() == nil {
 		r.log.warn("failed to release a message; its redelivery may be delayed", "key", sanitizeText(p.Message.Key), "err", err)
 	}
 }
 
-// settle makes the last broker call for p. Heartbeats continue while it waits for a slot.
+// settle makes the last broker call for p. Heartbeats continue while the call waits for a slot.
 func (r *runner) settle(p *pendingMessage, call func(context.Context) error) error {
 	r.settleSlots.acquire()
 	defer r.settleSlots.release()

@@ -15,13 +15,13 @@ type runConfig struct {
 	drainTimeout    time.Duration
 }
 
-// WithConcurrency limits the handlers that run at once. The default is 64. Retries use at most half
-// of them, rounded up, so that failing messages cannot starve new ones.
+// WithConcurrency limits the number of handlers that run at once. The default is 64. Retries use at
+// most half of that limit, rounded up, so that failing messages cannot starve new ones.
 func WithConcurrency(n int) RunOption { return func(c *runConfig) { c.concurrency = n } }
 
-// WithMaxPending limits the messages that are received but not yet settled, including those that
-// wait for a retry or for an earlier message. At the limit, [Consumer.Run] stops receiving. The
-// default is 10,000.
+// WithMaxPending limits the number of messages that have been received but not yet settled,
+// including those that are waiting for a retry or for an earlier message. At the limit,
+// [Consumer.Run] stops receiving. The default is 10,000.
 func WithMaxPending(n int) RunOption { return func(c *runConfig) { c.maxPending = n } }
 
 // WithMaxPendingBytes is like [WithMaxPending] for the total size of the messages. The default is

@@ -23,7 +23,7 @@ type queueID struct {
 type pendingMessage struct {
 	Envelope
 	heartbeat    *heartbeat  // nil if the broker needs none
-	stopWatching func() bool // ends the watch on Ownership; nil without an entity
+	stopWatching func() bool // stops watching the Ownership context; nil if the message has no entity
 
 	// These fields are guarded by pendingSet.mu.
 	places   [queueKinds]*list.Element // its place in each kind of queue, or nil
@@ -47,12 +47,12 @@ func (p *pendingMessage) size() int {
 // pendingSet queues messages by order key and entity, and decides how many more Run may receive.
 type pendingSet struct {
 	limits  runConfig
-	changed chan struct{} // signalled when the demand may have grown
+	changed chan struct{} // signalled when Run may be able to receive more messages
 
 	mu           sync.Mutex
 	count, bytes int
-	runnable     int                    // messages in their first attempt, or ready for it
-	queues       map[queueID]*list.List // of *pendingMessage, oldest first
+	runnable     int                    // number of messages that are in their first attempt or ready to start it
+	queues       map[queueID]*list.List // lists of *pendingMessage, oldest first
 }
 
 func newPendingSet(limits runConfig) *pendingSet {
@@ -77,7 +77,8 @@ func (s *pendingSet) waitForChange(ctx context.Context) {
 	}
 }
 
-// add reports whether p may start now. If not, advance returns it when its turn comes.
+// add queues p and reports whether p may start now. If not, the advance method returns p later,
+// when it may start.
 func (s *pendingSet) add(p *pendingMessage) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +97,9 @@ func (s *pendingSet) add(p *pendingMessage) bool {
 	return s.claimLocked(p)
 }
 
-// claim reports whether the caller must start p. A message that the broker took back does not wait
-// for its entity: the predecessor may still be owned, and its retries would delay p's release.
+// claim reports whether the caller must start p. If the broker has taken p back, p does not wait
+// for earlier messages of its entity. This worker may still own those messages, and their retries
+// would delay the release of p.
 func (s *pendingSet) claim(p *pendingMessage) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +115,8 @@ func (s *pendingSet) claimLocked(p *pendingMessage) bool {
 	return true
 }
 
-// park records that p waits for a retry or for the broker, so that Run receives another message.
+// park records that p is waiting for a retry or for the broker, so that Run can receive another
+// message.
 func (s *pendingSet) park(p *pendingMessage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,8 +2,9 @@ package client
 
 import "sync/atomic"
 
-// goroutinePool runs any number of functions concurrently, on idle goroutines where possible. A new
-// goroutine for each message would have to grow its stack, which costs as much as the call itself.
+// goroutinePool runs any number of functions concurrently, reusing idle goroutines where possible.
+// A new goroutine for each message would have to grow its stack, which takes as long as running the
+// function itself.
 type goroutinePool struct {
 	work    chan func()
 	maxIdle int64
@@ -14,7 +15,8 @@ func newGoroutinePool(maxIdle int) *goroutinePool {
 	return &goroutinePool{work: make(chan func()), maxIdle: int64(maxIdle)}
 }
 
-// start never blocks. It must not be called after close.
+// start runs f on a pooled goroutine and never blocks. It must not be called after the pool is
+// closed.
 func (p *goroutinePool) start(f func()) {
 	select {
 	case p.work <- f:

@@ -15,9 +15,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Under random failures, rebalances and restarts, every message is eventually acknowledged, never
-// before it is applied or dead-lettered, and never overtakes an earlier one with its order key.
-// The seed fixes the workload and the limits; goroutine scheduling adds further interleavings.
+// Under random failures, rebalances and restarts, every message is eventually acknowledged, but
+// only after it has been applied or dead-lettered. No message overtakes an earlier message with the
+// same order key. The seed determines the workload and the limits; goroutine scheduling adds
+// further interleavings.
 func TestRunUnderRandomFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(slow.Cases(t, 50)) {
@@ -85,7 +86,7 @@ func (m *runModel) intN(n int) int {
 	return m.random.IntN(n)
 }
 
-// duration is coarse, so that events often coincide and race.
+// duration returns a random duration in whole seconds, so that events often coincide and race.
 func (m *runModel) duration() time.Duration { return time.Duration(m.intN(4)) * time.Second }
 
 func (m *runModel) stored(key string) bool {

@@ -53,7 +53,7 @@ func failOnce(_ context.Context, _ string, n int) disposition {
 	return attemptSucceeded
 }
 
-func TestRunFailingMessagesDoNotStarveHealthyOnes(t *testing.T) {
+func TestRunDoesNotLetFailingMessagesStarveHealthyOnes(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.publish("bad", 1000, Envelope{})
 		f.publish("bad-ordered", 1000, Envelope{OrderKey: "k"})
@@ -71,7 +71,7 @@ func TestRunFailingMessagesDoNotStarveHealthyOnes(t *testing.T) {
 	})
 }
 
-func TestRunBacklogDoesNotStarveRetries(t *testing.T) {
+func TestRunDoesNotLetABacklogStarveRetries(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.publish("m", 100, Envelope{})
 		f.start(func(ctx context.Context, key string, n int) disposition {
@@ -105,7 +105,7 @@ func TestRunQueuesRedeliveriesBehindARunningHandler(t *testing.T) {
 	})
 }
 
-func TestRunReleasesLostMessagesDuringBackoff(t *testing.T) {
+func TestRunReleasesMessagesThatAreRevokedDuringBackoff(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.publish("m", 2, Envelope{OrderKey: "k"})
 		f.start(failOnce)
@@ -190,7 +190,7 @@ func TestRunContinuesWhileAcksHang(t *testing.T) {
 	})
 }
 
-func TestRunDrains(t *testing.T) {
+func TestRunDrainsRunningHandlersAtShutdown(t *testing.T) {
 	succeedLate := func(ctx context.Context, _ string, _ int) disposition {
 		<-ctx.Done()
 		time.Sleep(time.Minute)
@@ -223,7 +223,7 @@ func TestRunDrains(t *testing.T) {
 	}
 }
 
-func TestRunReleasesAfterTheLastReceive(t *testing.T) {
+func TestRunReleasesMessagesOnlyAfterTheLastReceiveReturns(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.fault = func(_ context.Context, call, _ string) error {
 			if call == "receive" {

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// staggerDelay is how long an endpoint may be unresponsive before the next one is tried too.
-	// RFC 8305 recommends the same delay between the addresses of a host.
+	// staggerDelay is how long the client waits for an endpoint before it also tries the next one.
+	// RFC 8305 recommends the same delay between connection attempts to the addresses of one host.
 	staggerDelay = 250 * time.Millisecond
 	// maxFatalRounds is the number of consecutive rounds in which every endpoint must fail
 	// permanently before the client stops waiting.
@@ -16,17 +16,17 @@ const (
 )
 
 // search is one round of staggered attempts over a list of endpoints. Sessions, administrative
-// queries and backups all use it to find a node. It never carries a write.
+// queries and backups all use it to find a node. It is never used to send a write.
 type search[R any] struct {
-	untried  []string // the caller may replace it between results
+	untried  []string // the caller may replace this slice between results
 	parallel int      // maximum number of concurrent attempts
 	stagger  time.Duration
 	try      func(ctx context.Context, addr string) (R, error)
 	discard  func(R) // if set, releases a successful result that the caller did not receive
 }
 
-// results yields each attempt as it finishes. The next attempt starts after each result, or when
-// none arrives for s.stagger. No attempt outlives the iteration.
+// results yields the result of each attempt as it finishes. A new attempt starts after each result,
+// or when no result has arrived within s.stagger. No attempt outlives the iteration.
 func (s *search[R]) results(ctx context.Context) iter.Seq2[R, error] {
 	type result struct {
 		value R

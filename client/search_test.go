@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// delayedSearch searches endpoints that are named after how long they take to succeed.
+// delayedSearch returns a search in which each endpoint's name is the time that the endpoint takes
+// to succeed.
 func delayedSearch(parallel int, delays ...string) *search[string] {
 	return &search[string]{untried: delays, parallel: parallel, stagger: time.Second,
 		try: func(_ context.Context, addr string) (string, error) {

@@ -23,9 +23,9 @@ import (
 // maxResponseBytes is the maximum size of a frame from a node.
 const maxResponseBytes = 32 << 20
 
-// flowWindow is the HTTP/2 flow control window, fixed at the maximum that gRPC's dynamic sizing
-// would reach. Dynamic sizing would send a ping for nearly every response to estimate the
-// bandwidth.
+// flowWindow is the HTTP/2 flow control window. It is fixed at the maximum that gRPC's dynamic
+// sizing would reach, because dynamic sizing would send a ping for nearly every response to
+// estimate the bandwidth.
 const flowWindow = 16 << 20
 
 var errWrongCluster = errors.New("the node belongs to another cluster")
@@ -56,14 +56,16 @@ func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, 
 		grpc.WithDisableServiceConfig(),
 		grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
 	}
-	if typed.Loopback(addr) { // other addresses honor HTTPS_PROXY and NO_PROXY
+	// Only loopback addresses bypass the proxy. Other addresses honor HTTPS_PROXY and NO_PROXY.
+	if typed.Loopback(addr) {
 		options = append(options, grpc.WithNoProxy())
 	}
 	if c.config.token != nil {
 		options = append(options, grpc.WithPerRPCCredentials(bearer{c.config.token, typed.Loopback(addr)}))
 	}
 	conn, err := grpc.NewClient(addr, slices.Concat(options, extra, c.config.dial)...)
-	if err != nil && strings.Contains(err.Error(), "require transport level security") { // gRPC exports no error for it
+	// Match the text, because gRPC exports no error value for this case.
+	if err != nil && strings.Contains(err.Error(), "require transport level security") {
 		err = fmt.Errorf("%s: %w", addr, errPlaintextToken)
 	}
 	return conn, err
@@ -101,7 +103,7 @@ func (s *session) handshake(ctx context.Context, hello *kvoncev1.Hello) (*kvonce
 		return nil, err
 	}
 	s.rpc = rpc
-	// On EOF, Recv has the cause.
+	// If Send returns io.EOF, the following Recv call returns the actual error.
 	if err := rpc.Send(&kvoncev1.SessionRequest{Hello: hello}); err != nil && err != io.EOF {
 		return nil, err
 	}
@@ -112,10 +114,12 @@ func (s *session) handshake(ctx context.Context, hello *kvoncev1.Hello) (*kvonce
 	return frame.GetWelcome(), checkWelcome(hello, frame.GetWelcome())
 }
 
-// checkWelcome returns an error unless the node accepts the hello and belongs to its cluster.
+// checkWelcome returns an error unless the node accepted the Hello message and belongs to the
+// cluster that the message names.
 func checkWelcome(hello *kvoncev1.Hello, w *kvoncev1.Welcome) error {
 	switch {
-	case w.GetSuccession() != nil && w.GetLeader() == nil: // 0.2.0 nodes claim succession without a quorum
+	// A restored 0.2.0 node claims to replace the old cluster even without a quorum.
+	case w.GetSuccession() != nil && w.GetLeader() == nil:
 		return errors.New("the node belongs to a restored cluster that has no leader")
 	case w.GetSuccession() != nil:
 		return &successorError{w}

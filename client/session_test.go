@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Callers whose responses arrived together send their next requests together. The sender must batch
-// them, because a frame costs more than the requests in it.
+// Callers that receive their responses at the same time also send their next requests at the same
+// time. The sender must batch those requests, because a frame's overhead exceeds the cost of the
+// requests in it.
 func TestConcurrentRequestsAreBatchedIntoFrames(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // no caller may run in parallel with the sender
 	c, node := openEcho(t)

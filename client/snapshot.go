@@ -12,17 +12,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Snapshot streams a consistent backup without blocking writes. It contains every write
-// acknowledged before the call or, with [Serializable], one node's local state, which needs no
-// leader. The backup is complete only if reading ends with [io.EOF]. The caller must close the
-// reader; cancelling ctx aborts it.
+// Snapshot streams a consistent backup without blocking writes. By default, the backup contains
+// every write acknowledged before the call. With [Serializable], it contains one node's local state
+// and needs no leader. The backup is complete only if reading ends with [io.EOF]. The caller must
+// close the reader. Cancelling ctx aborts the backup.
 func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCloser, error) {
 	o := readOptionsOf(options)
 	if o.invalid != nil || o.read.MaxAgeMs > 0 || o.limit > 0 || o.keysOnly || o.consistent {
 		return nil, invalidField("snapshot", "Serializable is the only supported read option")
 	}
 	r := &kvoncev1.SaveSnapshotRequest{Consistency: o.read.Consistency}
-	// A backup is expensive, so try one node at a time. It outlives the search, so it uses ctx.
+	// A backup is expensive, so try one node at a time. The backup stream outlives the search, so
+	// it uses the caller's ctx instead of the search's context.
 	open := func(_ context.Context, addr string) (*snapshot, error) { return c.openSnapshot(ctx, addr, r) }
 	s, err := firstSuccess(ctx, c, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, searchKnown(ctx, c, 1, open))
 	if err != nil {

@@ -48,8 +48,8 @@ func sendChunks(end error, chunks ...string) func(grpc.ServerStreamingServer[kvo
 	}
 }
 
-// Snapshot tries the next node if one does not start the backup. A backup that fails midway returns
-// an error.
+// Snapshot tries the next node if a node does not start the backup. If the backup fails midway, the
+// caller gets an error.
 func TestSnapshotSkipsUnavailableNodes(t *testing.T) {
 	t.Parallel()
 	hangs := func(stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {

@@ -13,8 +13,8 @@ type Source interface {
 	// no message has been consumed. ctx applies only to this call.
 	Open(ctx context.Context, config SourceConfig) error
 	// Receive waits for messages and returns at most limit of them, in the broker's order. It may
-	// return none. It retries transient failures itself: an error stops Run. Cancelling ctx must
-	// leave earlier messages open for settlement.
+	// return none. It must retry transient failures itself, because any error stops Run. After ctx
+	// is cancelled, it must still be possible to settle the messages that were received earlier.
 	Receive(ctx context.Context, limit int) ([]Envelope, error)
 	// Close flushes acknowledgements and returns buffered messages to the broker. Run calls it
 	// after it has settled every message.
@@ -36,14 +36,15 @@ type Envelope struct {
 	// Invalid is the error from extracting the message's key, if any. An invalid message goes to
 	// the dead-letter target without running the handler.
 	Invalid error
-	// OrderKey groups messages that must be handled one at a time, in order. Empty means unordered.
-	// Run also orders messages with the same Message.Entity, which need not lose ownership
-	// together.
+	// OrderKey groups messages that must be handled one at a time, in order. An empty OrderKey
+	// means that the message is unordered. Run also orders messages with the same Message.Entity,
+	// but those messages do not have to lose ownership together.
 	OrderKey string
-	// HeartbeatInterval is how often Run calls Heartbeat until the message is settled; 0 for never.
+	// HeartbeatInterval is how often Run calls Heartbeat until the message is settled. 0 disables
+	// heartbeats.
 	HeartbeatInterval time.Duration
-	// Ownership, if not nil, is cancelled when the broker takes the message back, as after a
-	// rebalance or a disconnect. Run lets a running handler finish, but starts no new attempt. To
+	// Ownership, if not nil, is cancelled when the broker takes the message back, for example after
+	// a rebalance or a disconnect. Run lets a running handler finish, but starts no new attempt. To
 	// preserve their order, messages with the same OrderKey must lose ownership together.
 	Ownership context.Context
 	Settler   Settler
@@ -57,12 +58,12 @@ type Settler interface {
 	// Heartbeat prevents the broker from redelivering the message.
 	Heartbeat(ctx context.Context) error
 	// DeadLetter copies the whole message to the dead-letter target and waits for the broker's
-	// confirmation. It does not acknowledge the message: Run retries it until it succeeds, and then
-	// calls Ack.
+	// confirmation. It does not acknowledge the message: Run retries DeadLetter until it succeeds,
+	// and then calls Ack.
 	DeadLetter(ctx context.Context, reason error) error
 	// Ack removes the message from the queue. If it fails, the broker redelivers a duplicate.
 	Ack(ctx context.Context) error
-	// Release returns the message for redelivery. Run calls it only on shutdown or after a loss of
-	// ownership, and releases messages that have the same OrderKey oldest first.
+	// Release returns the message to the broker for redelivery. Run calls it only on shutdown or
+	// after a loss of ownership. Messages with the same OrderKey are released oldest first.
 	Release(ctx context.Context) error
 }

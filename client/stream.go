@@ -13,7 +13,8 @@ const (
 	// maxInFlight limits the number of requests that await a response. A node stops reading from a
 	// stream at twice this number.
 	maxInFlight = 2048
-	// maxInFlightBytes limits their total size. A single request may exceed it.
+	// maxInFlightBytes limits the total size of the requests in flight. A single request may exceed
+	// the limit.
 	maxInFlightBytes = 4 << 20
 	// minBandwidth is the lowest expected connection speed in bytes per second. The more data is in
 	// flight, the longer a node may take to respond.
@@ -37,11 +38,11 @@ type stream struct {
 	// arrive. retiredCh is closed when retired is set.
 	retired   bool
 	retiredCh chan struct{}
-	// waitingSince is the time of the last response, or of the first request sent while none was in
-	// flight, whichever is later.
+	// waitingSince is the later of two times: when the last response arrived, and when a request
+	// was last sent while no other request was in flight.
 	waitingSince time.Time
-	// leaderlessSince is when the node first reported having no usable leader, or zero if it has
-	// one.
+	// leaderlessSince is the time at which the node first reported that it has no usable leader. It
+	// is zero if the node has a leader.
 	leaderlessSince time.Time
 }
 

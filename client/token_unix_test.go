@@ -21,7 +21,7 @@ func requireToken(t *testing.T, want string, option Option) {
 	require.Equal(t, want, token)
 }
 
-func TestTokenFileMayBeAPipe(t *testing.T) {
+func TestTokenCanBeReadFromAPipe(t *testing.T) {
 	r, w, err := os.Pipe()
 	require.NoError(t, err)
 	defer r.Close()

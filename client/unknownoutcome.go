@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// UnknownError reports a write that may or may not be applied, usually because its context was done
-// while it was in flight. Do not repeat the write: call Wait or Cancel. The client keeps retrying
+// UnknownError reports a write whose outcome is unknown, usually because its context was done while
+// the write was in flight. Do not repeat the write: call Wait or Cancel. The client keeps retrying
 // in the background with the same sequence number until the outcome is known or can no longer be
-// determined. Until then the write occupies a slot in the request window.
+// determined. Until then, the write occupies a slot in the request window.
 type UnknownError struct {
 	err    *Error
 	client *Client

@@ -12,9 +12,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// requireUnknown runs a write that the script never responds to, and returns its *UnknownError once
-// it times out. If a busy machine made the write time out before it was sent, it retries with a
-// longer timeout.
+// requireUnknown runs a write that never gets a response from the script, and returns the
+// *UnknownError once the write times out. On a busy machine, the write can time out before it is
+// sent. In that case, requireUnknown retries with a longer timeout.
 func requireUnknown(t testing.TB, write func(context.Context) error) *UnknownError {
 	t.Helper()
 	d := 30 * time.Millisecond
@@ -37,8 +37,8 @@ func put(c *Client, key string) func(context.Context) error {
 func isCancel(r *kvoncev1.Request) bool { return r.GetCancel() != nil }
 
 // A write whose caller timed out is retried in the background with the same sequence number, and
-// Wait returns its response. The first outstanding sequence number does not advance past it until
-// then.
+// Wait returns its response. Until the write is resolved, the first outstanding sequence number
+// does not advance past it.
 func TestWaitReturnsResultOfTimedOutWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
@@ -74,8 +74,8 @@ func TestWaitReturnsResultOfTimedOutWrite(t *testing.T) {
 
 func err1[R any](_ R, err error) error { return err }
 
-// If every attempt was refused when the context is done, the outcome is NotApplied. The write is
-// not sent again, and the first outstanding sequence number advances past it.
+// If all attempts have been refused by the time the context is done, the outcome is NotApplied. The
+// write is not sent again, and the first outstanding sequence number advances past it.
 func TestWriteIsNotAppliedIfAllAttemptsWereRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
@@ -250,7 +250,8 @@ func TestMaxUnresolvedBlocksNewWrites(t *testing.T) {
 }
 
 // While the first request is unresolved, the cluster stores all later responses. The client
-// acknowledges them when they reach ackThresholdBytes, so that they never fill a larger quota.
+// acknowledges them once their total size reaches ackThresholdBytes, so a quota above that
+// threshold is never exhausted.
 func TestAcknowledgedResponsesFreeTheQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
@@ -266,7 +267,8 @@ func TestAcknowledgedResponsesFreeTheQuota(t *testing.T) {
 	})
 }
 
-// Responses fill a quota below ackThresholdBytes, until the request before them is resolved.
+// If the quota is smaller than ackThresholdBytes, later responses can exhaust it. The quota is
+// freed when the first request is resolved.
 func TestResolvingTheFirstRequestFreesTheQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)

@@ -8,7 +8,7 @@ import (
 // EventType is the kind of change that an [Event] reports.
 type EventType uint8
 
-// The kinds of change. Their numbers are those of the protocol.
+// The kinds of change. Their numeric values match the protocol's.
 const (
 	EventPut    EventType = iota + 1 // the key was created or written
 	EventDelete                      // the key was deleted
@@ -28,16 +28,18 @@ func (t EventType) String() string {
 	return "unknown"
 }
 
-// Event is a change to one key. Key and ModRevision, the revision of the change, are always set.
-// The other fields are set only for puts, and TTL only for the puts of a listing.
+// Event is a change to one key. Key and ModRevision are always set; ModRevision is the revision of
+// the change. The other fields are set only for puts. TTL is set only for puts that are part of a
+// listing.
 type Event struct {
 	Type EventType
 	KeyValue
 }
 
-// WatchBatch is one step of [Client.Watch]. The caller may retain and modify it.
+// WatchBatch is one batch of events yielded by [Client.Watch]. The caller may retain and modify it.
 type WatchBatch struct {
-	// Events holds whole revisions, in the order in which they were applied, or part of a listing.
+	// Events holds either all changes of one or more revisions, in the order in which they were
+	// applied, or part of a listing.
 	Events []Event
 	// Revision is the point to resume from with [WatchAfter], unless More is set.
 	Revision uint64
@@ -46,9 +48,11 @@ type WatchBatch struct {
 	// Reset means that all earlier state must be discarded. It is set on the first batch of every
 	// listing, including the initial one.
 	Reset bool
-	// Listing reports that Events are the keys that exist at Revision, as puts in key order.
+	// Listing reports that Events lists the keys that exist at Revision. The keys appear as put
+	// events, in key order.
 	Listing bool
-	// More reports that the listing continues in the next batch. Changes are never split.
+	// More reports that the listing continues in the next batch. Only listings are split in this
+	// way, never the changes of a revision.
 	More bool
 }
 

@@ -12,19 +12,20 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxHistoryRounds is how many connection rounds a watch waits for a reachable node that is not
-// ready, before it resets.
+// maxHistoryRounds is the number of connection rounds for which a watch waits for a node that is
+// reachable but not ready. After that, the watch resets.
 const maxHistoryRounds = 5
 
 // watchRound summarizes the failures from trying to start a watch on each known node once.
 type watchRound struct {
-	// final is a failure that every node would repeat.
+	// final is a failure that would be the same on every node.
 	final error
 	// successor is the incarnation of a restored cluster that replaces the watched cluster.
 	successor string
 	// unusable is the failure of a node that can never serve this watch.
 	unusable error
-	// transient is a temporary failure; notReady reports that it came from a reachable node.
+	// transient is a temporary failure. notReady reports that the failure came from a reachable
+	// node.
 	transient error
 	notReady  bool
 }
@@ -114,8 +115,8 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 	return follower
 }
 
-// record classifies the failure of one node. A node checks the request after a linearizable read,
-// so its denial cannot be out of date.
+// record classifies the failure of one node. A node checks the request only after a linearizable
+// read, so a denial is never based on stale state.
 func (r *watchRound) record(err error) {
 	next, restored := errors.AsType[*successorError](err)
 	rejection, rejected := errors.AsType[*Error](err)
@@ -145,7 +146,7 @@ func (r *watchRound) reason(earlier error) error {
 	return earlier
 }
 
-// finalError returns the error that ends a watch that no node accepts.
+// finalError returns the error that ends a watch when no node accepts the watch.
 func (w *watcher) finalError(err error) error {
 	if rejection, ok := errors.AsType[*Error](err); ok {
 		rejection.Op = w.op

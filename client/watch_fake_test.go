@@ -21,7 +21,7 @@ import (
 
 const watchedCluster = "0123456789abcdef"
 
-// watchNodes is three nodes, led by n1, that pass each Watch call to the test.
+// watchNodes is a fake three-node cluster, led by n1, that passes each Watch call to the test.
 type watchNodes struct {
 	t         *testing.T
 	calls     chan *watchCall
@@ -57,7 +57,8 @@ func (n *watchNode) Watch(r *kvoncev1.WatchRequest, stream grpc.ServerStreamingS
 
 func watchAddress(node string) string { return "127.0.0.1:410" + node[1:] }
 
-// withWatchNodes runs a test in a synctest bubble, which also fails it if a goroutine is left.
+// withWatchNodes runs a test in a synctest bubble, which also fails the test if it leaks a
+// goroutine.
 func withWatchNodes(t *testing.T, test func(*testing.T, *watchNodes)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &watchNodes{t: t, calls: make(chan *watchCall, 4096), listeners: map[string]*bufconn.Listener{}}
@@ -110,7 +111,7 @@ func (c *watchCall) send(frame *kvoncev1.WatchResponse) *watchCall {
 	return c
 }
 
-// welcome accepts whichever cluster the client expects.
+// welcome sends a Welcome message that claims to be from the cluster that the client expects.
 func (c *watchCall) welcome() *watchCall {
 	return c.send(&kvoncev1.WatchResponse{Welcome: &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: c.cluster(),
 		NodeId: c.node, Leader: &kvoncev1.Leader{NodeId: "n1", ClientAddress: watchAddress("n1")}}})
@@ -127,7 +128,8 @@ func (c *watchCall) start(revision uint64) *watchCall {
 	return c.welcome().send(&kvoncev1.WatchResponse{Incarnation: c.cluster(), Revision: revision})
 }
 
-// resume requires that the watch continues after a revision, and starts it.
+// resume checks that the client requested the changes after the given revision, and starts the
+// watch.
 func (c *watchCall) resume(revision uint64) *watchCall {
 	c.t.Helper()
 	require.Equal(c.t, kvoncev1.WatchRequest_AFTER_REVISION, c.Mode)
@@ -135,7 +137,7 @@ func (c *watchCall) resume(revision uint64) *watchCall {
 	return c.start(revision)
 }
 
-// list requires that the watch requests a listing, and starts it.
+// list checks that the client requested a listing, and starts the watch.
 func (c *watchCall) list(revision uint64) *watchCall {
 	c.t.Helper()
 	require.Equal(c.t, kvoncev1.WatchRequest_LIST_AND_FOLLOW, c.Mode)
@@ -169,8 +171,8 @@ func (c *watchCall) otherCluster(succession *kvoncev1.Succession) {
 
 func (c *watchCall) end(err error) { c.result <- err }
 
-// watchOutput receives what a watch yields. The loop body blocks until the test has taken the
-// batch.
+// watchOutput receives the batches that a watch yields. The watch loop blocks until the test has
+// taken each batch.
 type watchOutput struct {
 	t       *testing.T
 	batches chan WatchBatch
@@ -199,7 +201,7 @@ func (f *watchNodes) watch(options ...WatchOption) *watchOutput {
 	return watchInBackground(f.t.Context(), f.t, f.open(), options...)
 }
 
-// yields requires the next batch, written as its revision, flags and keys.
+// yields checks that the next batch matches want, which lists the batch's revision, flags and keys.
 func (o *watchOutput) yields(want string) WatchBatch {
 	o.t.Helper()
 	select {

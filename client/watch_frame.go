@@ -38,7 +38,8 @@ func (watchCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return f.decode(buffer.ReadOnlyData())
 }
 
-// decode replaces the frame, and retains nothing of data. The field numbers are from kvonce.proto.
+// decode overwrites the frame with the message in data, and keeps no reference to data. The field
+// numbers are from kvonce.proto.
 func (f *watchFrame) decode(data []byte) error {
 	*f = watchFrame{}
 	count := 0
@@ -86,8 +87,8 @@ func decodeEvent(data []byte, e *Event) error {
 	return r.err
 }
 
-// decodeKeyValue copies the key and the value, so that a cached one does not retain its whole
-// frame.
+// decodeKeyValue copies the key and the value, so that a caller that caches them does not keep the
+// whole frame in memory.
 func decodeKeyValue(data []byte, kv *KeyValue) error {
 	r := fieldReader{rest: data}
 	for r.next() {

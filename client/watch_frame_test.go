@@ -20,7 +20,8 @@ func TestWatchFrameDecodesLikeTheGeneratedCode(t *testing.T) {
 			{Type: kvoncev1.Event_PUT, Kv: kv}, {Type: kvoncev1.Event_DELETE}, {Type: kvoncev1.Event_EXPIRE}}}
 	data, err := proto.Marshal(want)
 	require.NoError(t, err)
-	data = protowire.AppendFixed32(protowire.AppendTag(data, 99, protowire.Fixed32Type), 1) // from a newer node
+	// Append an unknown field, as a newer node might.
+	data = protowire.AppendFixed32(protowire.AppendTag(data, 99, protowire.Fixed32Type), 1)
 
 	var f watchFrame
 	require.Error(t, f.decode(data[:len(data)-1]))

@@ -33,30 +33,31 @@ func WatchPrefix() WatchOption { return func(o *watchOptions) { o.prefix = true 
 // WatchUntil watches the keys in [key, end). An empty end means no upper bound.
 func WatchUntil(end string) WatchOption { return func(o *watchOptions) { o.end = &end } }
 
-// WatchAfter starts with the first change after a revision, such as that of an earlier batch or
-// read.
+// WatchAfter starts the watch with the first change after the given revision, such as the revision
+// of an earlier batch or read.
 func WatchAfter(revision uint64) WatchOption { return func(o *watchOptions) { o.after = &revision } }
 
-// WatchCluster names the cluster that the revision of [WatchAfter] came from: the ClusterID of the
-// same batch. Revisions are specific to a cluster, so store both if the position outlives the
-// process. The watch then resets after a restore, and fails with [ErrWrongCluster] on any other
-// cluster.
+// WatchCluster specifies which cluster the revision passed to [WatchAfter] came from. Pass the
+// ClusterID of the batch that had that revision. Revisions are specific to a cluster, so store both
+// values if the position must outlive the process. With this option, the watch resets after a
+// restore, and fails with [ErrWrongCluster] on any other cluster.
 func WatchCluster(id string) WatchOption { return func(o *watchOptions) { o.cluster = id } }
 
 // WatchWithListing starts with a consistent listing of the existing keys, followed by every later
 // change. It cannot be combined with [WatchAfter].
 func WatchWithListing() WatchOption { return func(o *watchOptions) { o.listing = true } }
 
-// WatchWithoutReset fails with [ErrHistoryGone] instead of listing the keys again when changes are
-// missing. An initial listing that is interrupted still starts again, with Reset set.
+// WatchWithoutReset makes the watch fail with [ErrHistoryGone] when changes are missing, instead of
+// listing the keys again. If the initial listing is interrupted, it still restarts, with Reset set.
 func WatchWithoutReset() WatchOption { return func(o *watchOptions) { o.noReset = true } }
 
-// WatchHeartbeat sets how often the node reports progress while nothing changes: 250 ms to 1 min,
-// and 10 s by default. The watch leaves a node whose heartbeat is 2 s late.
+// WatchHeartbeat sets how often the node reports progress while nothing changes. The range is 250
+// ms to 1 min, and the default is 10 s. The watch disconnects from a node whose heartbeat is 2 s
+// late.
 func WatchHeartbeat(d time.Duration) WatchOption { return func(o *watchOptions) { o.heartbeat = d } }
 
-// WatchProgress also yields batches without events: one for each heartbeat, and one as soon as a
-// watch without a listing has started.
+// WatchProgress makes the watch also yield empty batches: one for each heartbeat and, if the watch
+// has no listing, one as soon as it starts.
 func WatchProgress() WatchOption { return func(o *watchOptions) { o.progress = true } }
 
 func (c *Client) newWatcher(key string, options []WatchOption) (*watcher, error) {

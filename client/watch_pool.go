@@ -22,10 +22,11 @@ const (
 	watchWindow = 1 << 20
 	// watchLinger is how long an unused connection stays open for the next watch.
 	watchLinger = time.Minute
-	// watchRedial is the minimum age at which a failed connection is replaced, so that thousands of
-	// watches do not each dial a node that is down.
+	// watchRedial is how old a failed connection must be before it is replaced. It prevents
+	// thousands of watches from each dialing a node that is down.
 	watchRedial = 100 * time.Millisecond
-	// watchCooldown is how long a node that failed is tried last, even if it is the leader.
+	// watchCooldown is how long a failed node stays at the end of the list of nodes to try, even if
+	// it is the leader.
 	watchCooldown = 5 * time.Second
 )
 
@@ -42,7 +43,8 @@ type watchPool struct {
 	leader string
 	// failures holds the time of the last failure at each address.
 	failures map[string]time.Time
-	// successors maps an incarnation to the one that replaced it, and "" to the first one seen.
+	// successors maps each incarnation to the incarnation that replaced it. The key "" maps to the
+	// first incarnation seen.
 	successors map[string]string
 }
 
@@ -93,7 +95,9 @@ func (p *watchPool) release(conn *watchConn) {
 		return
 	}
 	if conn.retired {
-		conn.linger.Reset(0) // closing can block on an unresponsive node
+		// Let the timer close the connection, because closing can block if the node is
+		// unresponsive.
+		conn.linger.Reset(0)
 	} else {
 		conn.linger.Reset(watchLinger)
 	}
@@ -123,7 +127,7 @@ func (p *watchPool) close() {
 	p.conns = nil
 }
 
-// failed records why a stream ended, unless the reason concerns only that watch.
+// failed records why a stream ended, unless the reason is specific to that stream's watch.
 func (p *watchPool) failed(conn *watchConn, err error) {
 	_, rejected := errors.AsType[*Error](err)
 	if rejected && !errors.Is(err, ErrUnavailable) {
@@ -132,14 +136,16 @@ func (p *watchPool) failed(conn *watchConn, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.failures[conn.addr] = time.Now()
-	// gRPC would reconnect only after its own, much longer, backoff.
+	// Replace a broken connection, because gRPC would reconnect only after its own backoff, which
+	// is much longer.
 	broken := conn.GetState() == connectivity.TransientFailure || errors.Is(err, errWatchSilent)
 	if broken && time.Since(conn.dialed) >= watchRedial {
 		conn.retired = true
 	}
 }
 
-// candidates returns the addresses to try: the leader first, and nodes that failed recently last.
+// candidates returns the addresses to try. The leader comes first, and recently failed nodes come
+// last.
 func (p *watchPool) candidates() []string {
 	addrs := p.c.knownAddrs()
 	p.mu.Lock()
@@ -174,7 +180,8 @@ func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 	return leader
 }
 
-// learn adds the leader's address to the client's endpoints, and reports whether it may be used.
+// learn adds the leader's address to the client's endpoints, and reports whether the address may be
+// used.
 func (p *watchPool) learn(leader string) bool {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
@@ -203,8 +210,8 @@ func (p *watchPool) follow(from, to string) {
 	p.successors[from] = to
 }
 
-// recheckCluster is called when all endpoints belong to another cluster. As with other calls, a
-// later watch may use that cluster once the client has dropped its own.
+// recheckCluster is called when all endpoints belong to another cluster. Like any other call, a
+// later watch may use that cluster once the client is no longer bound to its original cluster.
 func (p *watchPool) recheckCluster() {
 	p.mu.Lock()
 	clear(p.successors)

@@ -16,8 +16,9 @@ const maxSilenceDoublings = 4
 // its listing.
 var errWatchDone = errors.New("the watch is done")
 
-// watcher is the position of one watch, which outlives its streams. It runs on the consumer's
-// goroutine, so a slow consumer queues nothing beyond the stream's flow control window.
+// watcher holds the position of one watch, which is preserved across streams. It runs on the
+// consumer's goroutine, so a slow consumer causes no buffering beyond the stream's flow control
+// window.
 type watcher struct {
 	c                 *Client
 	op                string
@@ -25,13 +26,15 @@ type watcher struct {
 	heartbeat         time.Duration
 	noReset, progress bool
 
-	// cluster is the incarnation that revision belongs to, or "" if any cluster is acceptable.
+	// cluster is the incarnation that the revision field refers to, or "" if any cluster is
+	// acceptable.
 	cluster string
-	// mode and revision are where the next stream starts. They change only when the consumer has
-	// been given everything up to there.
+	// mode and revision specify where the next stream starts. They change only after the consumer
+	// has received everything up to that position.
 	mode     kvoncev1.WatchRequest_Mode
 	revision uint64
-	// lacking holds the addresses of nodes that do not have the changes after revision.
+	// lacking holds the addresses of the nodes that do not have the changes after the watch's
+	// current revision.
 	lacking []string
 	// node is the ID of the node that serves the current stream.
 	node string
@@ -40,11 +43,12 @@ type watcher struct {
 	// listed reports that part of a listing was yielded. A list-only watch cannot restart after
 	// that.
 	listed bool
-	// failures counts the attempts since the last progress, and silences those that timed out.
+	// failures counts the attempts since the watch last made progress. silences counts how many of
+	// those attempts timed out.
 	failures, silences int
 }
 
-// run passes batches to yield until it returns false or the watch fails.
+// run passes batches to the yield function until that function returns false or the watch fails.
 func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -72,8 +76,8 @@ func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 	}
 }
 
-// leave records why a stream ended. No such error is final: the next attempt uses the current token
-// and finds out whether the watch can continue.
+// leave records why a stream ended. The error is never final, because the next attempt uses the
+// current token and determines whether the watch can continue.
 func (w *watcher) leave(s *watchStream, err error) {
 	w.c.config.log.Debug("watch interrupted; resuming", "endpoint", s.conn.addr, "err", err)
 	if errors.Is(err, errWatchSilent) {
@@ -85,7 +89,7 @@ func (w *watcher) leave(s *watchStream, err error) {
 	w.c.watches.failed(s.conn, err)
 }
 
-// consume yields the batches of one stream, and returns why it ended.
+// consume yields the batches of one stream, and returns the reason why the stream ended.
 func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
 	if w.cluster == "" {
 		w.c.watches.follow("", s.cluster)
@@ -111,7 +115,8 @@ func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchB
 	return w.follow(ctx, s, emit)
 }
 
-// list yields a listing. The position moves only at its end, so an interrupted one starts again.
+// list yields a listing. The watch's position advances only when the listing is complete, so an
+// interrupted listing restarts from the beginning.
 func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
 	for first := true; ; first = false {
 		f, err := w.receive(ctx, s)
@@ -161,7 +166,8 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBa
 // eventually gets through a slow link.
 func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, error) {
 	f, err := s.receive(w.heartbeat + w.c.config.timing.silence<<min(w.silences, maxSilenceDoublings))
-	if err == nil && w.interrupted(ctx) { // the frame was already buffered
+	// A frame that was already buffered can arrive after the watch was interrupted.
+	if err == nil && w.interrupted(ctx) {
 		return nil, context.Canceled
 	}
 	return f, err
@@ -191,8 +197,8 @@ func (w *watcher) interrupted(ctx context.Context) bool {
 	return ctx.Err() != nil || w.c.ctx.Err() != nil
 }
 
-// interruption returns the error for a closed client or a context that is done. If the watch had no
-// node at that time, connErr is the reason.
+// interruption returns the error to report when the client is closed or the context is done. If the
+// watch was not connected to a node at that time, connErr is the reason.
 func (w *watcher) interruption(ctx context.Context, connErr error) error {
 	if w.c.ctx.Err() != nil {
 		return w.fail(CodeClosed, "")

@@ -20,8 +20,8 @@ type watchStream struct {
 	conn   *watchConn
 	rpc    grpc.ClientStream
 	cancel context.CancelFunc
-	// silence is the response timeout. It runs only while receive waits, so a slow consumer does
-	// not make the node look unresponsive.
+	// silence is the timer for the response timeout. It runs only while the receive method is
+	// waiting, so a slow consumer does not make the node look unresponsive.
 	silence  *time.Timer
 	timedOut atomic.Bool
 	frame    watchFrame
@@ -40,8 +40,8 @@ type watchAttempt struct {
 	leader string
 }
 
-// openWatch starts a watch on a node. ctx controls the stream's lifetime; attempt only limits how
-// long starting it may take.
+// openWatch starts a watch on a node. ctx controls the stream's lifetime. The attempt context only
+// limits how long the watch may take to start.
 func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev1.WatchRequest) (watchAttempt, error) {
 	a := watchAttempt{addr: addr}
 	conn, err := c.watches.acquire(addr)

@@ -39,7 +39,7 @@ func TestWatchRejectsInvalidOptions(t *testing.T) {
 	})
 }
 
-func TestWatchRanges(t *testing.T) {
+func TestWatchOptionsSelectTheKeyRange(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		for end, options := range map[string][]WatchOption{
 			"k\x00": nil, "l": {WatchPrefix()}, "x": {WatchUntil("x")}, "": {WatchUntil("")},
@@ -51,7 +51,7 @@ func TestWatchRanges(t *testing.T) {
 	})
 }
 
-func TestWatchFromNowResumesFromItsStart(t *testing.T) {
+func TestWatchWithoutAPositionResumesFromItsStartingRevision(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		w := f.watch(WatchProgress())
 		call := f.next("n1")
@@ -96,7 +96,8 @@ func TestWatchTriesEveryNodeBeforeAReset(t *testing.T) {
 		f.next("n3").resume(3).puts(4, "a").reject(kvoncev1.Code_HISTORY_GONE)
 		w.yields("4 a")
 
-		// The other nodes may have the changes after the new position.
+		// The watch has advanced, so it tries the other nodes again. They may have the changes
+		// after its new position.
 		f.next("n1").welcome().reject(kvoncev1.Code_HISTORY_GONE)
 		f.next("n2").end(errDisconnect)
 		f.next("n1").list(9).puts(9)
@@ -104,7 +105,7 @@ func TestWatchTriesEveryNodeBeforeAReset(t *testing.T) {
 	})
 }
 
-func TestWatchWithoutReset(t *testing.T) {
+func TestWatchFailsOnMissingHistoryIfResetIsDisabled(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		w := f.watch(WatchAfter(3), WatchWithoutReset())
 		for range 3 {
@@ -114,8 +115,9 @@ func TestWatchWithoutReset(t *testing.T) {
 	})
 }
 
-// A node that installs a snapshot while the watch starts rejects even a watch without a position.
-func TestWatchWithoutAPositionRetriesMissingHistory(t *testing.T) {
+// If a node installs a snapshot while a watch is starting, it rejects the watch, even if the watch
+// has no position to resume from.
+func TestWatchWithoutAPositionRetriesWhenHistoryIsMissing(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		w := f.watch(WatchWithoutReset(), WatchProgress())
 		for range 3 {
@@ -149,12 +151,12 @@ func TestWatchFollowsARestoredCluster(t *testing.T) {
 	})
 }
 
-func TestWatchFailsOnAForeignCluster(t *testing.T) {
+func TestWatchFailsOnAnUnrelatedCluster(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open()
 		w := watchInBackground(t.Context(), t, c)
 		f.next("n1").start(9).end(errDisconnect)
-		for range 2 * maxFatalRounds { // an unreachable node may come back
+		for range 2 * maxFatalRounds { // The watch keeps trying, because an unreachable node may come back.
 			f.any().otherCluster(nil)
 			f.any().otherCluster(nil)
 			f.any().end(errDisconnect)
@@ -186,7 +188,7 @@ func TestWatchTimesOutOnUnresponsiveNodeButNotOnSlowConsumer(t *testing.T) {
 	})
 }
 
-func TestWatchRereadsTheTokenBeforeItFails(t *testing.T) {
+func TestWatchRereadsTheTokenBeforeFailing(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte("old"), 0o600))
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
@@ -205,7 +207,7 @@ func TestWatchRereadsTheTokenBeforeItFails(t *testing.T) {
 	})
 }
 
-func TestWatchSkipsNodesWithoutWatches(t *testing.T) {
+func TestWatchSkipsNodesThatDoNotSupportWatches(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		unimplemented := status.Error(codes.Unimplemented, "unknown method Watch")
 		w := f.watch()
@@ -267,8 +269,8 @@ func TestWatchesShareConnections(t *testing.T) {
 
 func TestWatchEndsPromptly(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		// A cancelled start can count as a failure of its node, which later watches would then try
-		// last.
+		// Pin the endpoint. Cancelling a watch while it starts can count as a failure of its node,
+		// and later watches would then try that node last.
 		c, began := f.open(WithPinnedEndpoints(watchAddress("n1"))), time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancelled := watchInBackground(ctx, t, c)

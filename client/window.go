@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// ackThresholdBytes is the total size of stored responses beyond the first outstanding sequence
-	// number at which the client acknowledges them explicitly, so that the cluster can discard
-	// them.
+	// ackThresholdBytes is the threshold for explicit acknowledgements. When the responses stored
+	// beyond the first outstanding sequence number reach this total size, the client acknowledges
+	// them, so that the cluster can discard them.
 	ackThresholdBytes = 256 << 10
 	// maxAckRanges is the maximum number of ranges that one request may acknowledge.
 	maxAckRanges = 64
@@ -23,11 +23,11 @@ const (
 // when the cluster has applied, rejected or cancelled it, when its outcome can no longer be
 // determined, or when all of its attempts were refused and no more will be sent.
 type window struct {
-	// width is the maximum number of sequence numbers in use, counted from first.
+	// width is the maximum number of sequence numbers in use, starting at w.first.
 	width uint64
 	// first is the lowest unresolved sequence number. All lower ones are resolved.
 	first uint64
-	// entries has one element for each assigned sequence number, starting at first.
+	// entries has one element for each assigned sequence number, starting at w.first.
 	entries    []entry
 	unresolved int
 	// unackedBytes estimates the total size of the resolved responses that the cluster still stores
@@ -37,7 +37,7 @@ type window struct {
 
 type entry struct {
 	resolved bool
-	// acked reports that the client has told the cluster that it may discard the response.
+	// acked reports that the client has acknowledged the response, so the cluster may discard it.
 	acked bool
 	// storedBytes estimates the size of the stored response. It is keepResponse if the client must
 	// not acknowledge the response early.
@@ -64,8 +64,8 @@ func (w *window) assign() uint64 {
 	return seq
 }
 
-// resolve marks a sequence number as resolved, and advances first past all resolved entries.
-// storedBytes is the estimated size of its stored response, or keepResponse.
+// resolve marks a sequence number as resolved, and advances w.first past all resolved entries.
+// storedBytes is the estimated size of the stored response, or keepResponse.
 func (w *window) resolve(seq uint64, storedBytes int) {
 	if seq < w.first || seq >= w.next() || w.entries[seq-w.first].resolved {
 		return
@@ -90,8 +90,8 @@ func (e *entry) unackedBytes() int {
 }
 
 // takeAcks returns the ranges of sequence numbers whose responses the cluster may discard, and
-// marks them as acknowledged. It returns nil below ackThresholdBytes. The ranges are sorted and not
-// adjacent.
+// marks them as acknowledged. It returns nil if those responses total less than ackThresholdBytes.
+// The ranges are sorted and not adjacent.
 func (w *window) takeAcks() []*kvoncev1.SequenceRange {
 	if w.unackedBytes < ackThresholdBytes {
 		return nil

@@ -8,8 +8,8 @@ import (
 )
 
 // The window is checked against a simple model. The first outstanding sequence number is the lowest
-// unresolved one, and the width limits how far ahead of it a new one may be (client registry rules;
-// Raft thesis, section 6.3).
+// unresolved one, and the window's width limits how far ahead new sequence numbers may be (client
+// registry rules; Raft thesis, section 6.3).
 func TestWindowAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		width := rapid.Uint64Range(1, 9).Draw(t, "width")
@@ -35,7 +35,8 @@ func TestWindowAgainstModel(t *testing.T) {
 				next++
 			},
 			"resolve": func(t *rapid.T) {
-				seq := rapid.Uint64Range(0, next+1).Draw(t, "seq") // resolved or unassigned numbers must have no effect
+				// Resolving a number that is unassigned or already resolved must have no effect.
+				seq := rapid.Uint64Range(0, next+1).Draw(t, "seq")
 				w.resolve(seq, rapid.SampledFrom([]int{keepResponse, 0, 10, ackThresholdBytes}).Draw(t, "held"))
 				delete(unresolved, seq)
 			},
@@ -49,8 +50,9 @@ func TestWindowAgainstModel(t *testing.T) {
 	})
 }
 
-// The window acknowledges only resolved sequence numbers beyond the first outstanding one, never
-// one marked keepResponse, and only once their responses reach ackThresholdBytes.
+// The window acknowledges only resolved sequence numbers beyond the first outstanding one, and only
+// once their responses total ackThresholdBytes. It never acknowledges a sequence number that is
+// marked with keepResponse.
 func TestWindowAcknowledgesOnlyResolvedResponses(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWindow(1000)
@@ -87,7 +89,7 @@ func TestWindowAcknowledgesOnlyResolvedResponses(t *testing.T) {
 	})
 }
 
-// A response is acknowledged once, and again only after resetAcks, when the acknowledgement may
+// A response is acknowledged only once, unless resetAcks is called because the acknowledgement may
 // have been lost.
 func TestWindowAcknowledgesEachResponseOnce(t *testing.T) {
 	w := newWindow(10)

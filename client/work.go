@@ -18,10 +18,11 @@ type Work struct {
 	Message Message
 	// Txn is committed after the handler returns a nil error. The handler must not commit it.
 	Txn *Txn
-	// RecordFailed completes the message even if a comparison fails, instead of retrying it.
+	// RecordFailed completes the message even if a comparison fails, instead of retrying the
+	// message.
 	//
-	// If the handler also calls [Work.Get], the receipt of a duplicate has Txn.Succeeded set
-	// whichever branch ran.
+	// If the handler also calls [Work.Get], Txn.Succeeded is true in the receipt of a duplicate,
+	// regardless of which branch ran.
 	RecordFailed bool
 	// Grant is nil without [WithLease] or [WithExternal]. Handle completes or abandons it.
 	Grant *Grant
@@ -34,7 +35,8 @@ type Work struct {
 type readSet struct {
 	client *Client
 	mu     sync.Mutex
-	// unchanged requires each key to have the revision at which it was read, or 0 if absent.
+	// unchanged holds comparisons that require each key to still have the revision at which it was
+	// read. The revision is 0 for a key that did not exist.
 	unchanged []*kvoncev1.Compare
 	err       error // the latest read error, unless the handler's own deadline caused it
 }
@@ -54,12 +56,12 @@ func refuseCommit(context.Context, command) (Result, error) {
 }
 
 // Get reads a key like [Client.Get], and makes the message's completion conditional on the key
-// being unchanged, or still absent. If it has changed, neither branch of w.Txn is applied and the
-// handler runs again. That does not count as a failure.
+// being unchanged, or still absent. If the key has changed, neither branch of w.Txn is applied and
+// the handler runs again. The rerun does not count as a failure.
 //
-// With [WithExternal], the rerun has the same idempotency key. With a window of 0 a rerun is
-// unsafe, so the message becomes uncertain. A rerun must check [Grant.MaybeSent] before it decides
-// not to send, because the first run may have sent the request already.
+// With [WithExternal], the rerun has the same idempotency key. If the idempotency window is 0, a
+// rerun is unsafe, so the message becomes uncertain. A rerun must check [Grant.MaybeSent] before it
+// decides to skip the downstream request, because the first run may have sent that request already.
 //
 // Get does not see the writes in w.Txn. Each key uses one of the transaction's comparisons. Get is
 // safe for concurrent use until the handler returns.
@@ -91,8 +93,9 @@ func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
 // outage.
 const stalledReadAfter = time.Second
 
-// cutShortByHandler reports whether a read failed only because the handler left it too little time.
-// That must count as a failure, or a handler that is always too slow would be retried forever.
+// cutShortByHandler reports whether a read failed only because the handler gave the read too little
+// time. Such an error must count as a failure. Otherwise a handler that is always too slow would be
+// retried forever.
 func cutShortByHandler(ctx context.Context, err error, waited time.Duration) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && ctx.Err() != nil && waited < stalledReadAfter && (e.Code == CodeNotSent || e.Code == CodeUnanswered)
@@ -161,8 +164,8 @@ func (w *Work) commitGuarded(ctx context.Context, send commitFunc, txn *kvoncev1
 
 func sameRevision(a, b *kvoncev1.Compare) bool { return a.GetModRevision() == b.GetModRevision() }
 
-// readRevisions reads the compared keys without their values, which could exceed the response
-// limit.
+// readRevisions returns operations that read the revisions of the compared keys. They omit the
+// values, which could exceed the response size limit.
 func readRevisions(compares []*kvoncev1.Compare) []*kvoncev1.Op {
 	ops := make([]*kvoncev1.Op, len(compares))
 	for i, c := range compares {
@@ -172,7 +175,8 @@ func readRevisions(compares []*kvoncev1.Compare) []*kvoncev1.Op {
 	return ops
 }
 
-// pinRevisions requires the compared keys to have the revisions that readRevisions found.
+// pinRevisions returns comparisons that require the compared keys to still have the revisions that
+// readRevisions found.
 func pinRevisions(compares []*kvoncev1.Compare, results []*kvoncev1.OpResult) []*kvoncev1.Compare {
 	revisions := make(map[string]uint64, len(results))
 	for _, r := range results {

@@ -13,7 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// readModifyWrite appends "x" to a key, and calls meanwhile between its read and its write.
+// readModifyWrite returns a handler that appends "x" to a key. The handler runs the given callback
+// between its read and its write.
 func readModifyWrite(key string, meanwhile func(*Work)) Handler {
 	return func(ctx context.Context, w *Work) ([]byte, error) {
 		r, err := w.Get(ctx, key)
@@ -26,7 +27,7 @@ func readModifyWrite(key string, meanwhile func(*Work)) Handler {
 	}
 }
 
-func TestWorkGetLosesNoUpdate(t *testing.T) {
+func TestWorkGetPreventsLostUpdates(t *testing.T) {
 	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range localModes {
@@ -47,7 +48,7 @@ func TestWorkGetLosesNoUpdate(t *testing.T) {
 	})
 }
 
-func TestWorkGetWithAFailedComparison(t *testing.T) {
+func TestWorkGetDistinguishesFailedComparisonFromLostRace(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		f.store("k", "v")
 		for mode, options := range localModes {
@@ -77,7 +78,7 @@ func TestWorkGetWithAFailedComparison(t *testing.T) {
 	})
 }
 
-func TestWorkGetRerunsExternalWorkOnlyWithinAWindow(t *testing.T) {
+func TestWorkGetRerunsExternalWorkOnlyWithinIdempotencyWindow(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		var grants []*Grant
 		h := readModifyWrite("k", func(w *Work) {
@@ -102,7 +103,7 @@ func TestWorkGetRerunsExternalWorkOnlyWithinAWindow(t *testing.T) {
 	})
 }
 
-func TestWorkGetStopsRacingWhenCancelled(t *testing.T) {
+func TestWorkGetStopsRerunningTheHandlerWhenCancelled(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		alwaysLoses := readModifyWrite("k", func(*Work) { f.store("k", "rival") })
 		out := handleOnce(within(t, time.Second), f.Consumer("c"), payment, alwaysLoses)

@@ -51,8 +51,9 @@ func grantsMonitor(c access.Change) bool {
 
 func (s *State) setAccess(changes []access.Change) *Answer {
 	if i := slices.IndexFunc(changes, grantsMonitor); i >= 0 && s.Level() < monitorLevel {
-		// Fail as older versions do: on an unknown permission, unless an earlier change fails
-		// first.
+		// Older versions do not know this permission. Substitute an invalid grant, so that the
+		// command fails as it does on those versions: at this change, unless an earlier change
+		// fails first.
 		changes[i].Role.Grants = []access.Grant{{}}
 	}
 	next, reason, detail := s.access.rules.With(s.time, changes)
@@ -65,9 +66,10 @@ func (s *State) setAccess(changes []access.Change) *Answer {
 }
 
 // hasWrongKeyOwner reports whether a new Idempotency-Key would be recorded in the wrong namespace.
-// With authentication enabled, each user has a separate namespace. Shared keys recorded before that
-// remain valid, but no new shared key is accepted. A node that has applied the change therefore
-// sees every shared record that will ever exist, and can decide which namespace a key belongs to.
+// With authentication enabled, each user has a separate namespace. Keys that were recorded in the
+// shared namespace before authentication was enabled remain valid, but no new shared key is
+// accepted. Once a node has applied the entry that enables authentication, it therefore knows every
+// shared record that will ever exist, and can decide which namespace a key belongs to.
 func (s *State) hasWrongKeyOwner(c *inbox.Call) bool {
 	if s.Level() < uint64(SetAccess.minLevel()) || c.Scope != inbox.ScopeHTTP || c.Owned() == s.access.rules.Enabled {
 		return false

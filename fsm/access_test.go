@@ -118,7 +118,7 @@ func TestAccessRulesAtQuotaFitInSnapshot(t *testing.T) {
 	require.Equal(t, AccessFull, failure)
 }
 
-func TestMonitorIsUnknownBelowLevel3(t *testing.T) {
+func TestMonitorPermissionIsUnknownBelowLevel3(t *testing.T) {
 	granting := func(r access.Right, before ...access.Change) *Command {
 		role := access.Role{Name: "r", Grants: []access.Grant{{Right: r}}}
 		return &Command{Kind: SetAccess, Access: append(before, access.Change{Verb: access.SetRole, Role: role})}

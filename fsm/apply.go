@@ -7,15 +7,17 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// Result is the result of one touch, item or request in an entry.
+// Result is the result of one touch (a client keep-alive), item or request in a log entry.
 type Result struct {
 	registry.Decision
 	// Time is the cluster time after the entry was applied, in milliseconds.
 	Time uint64
-	// Claim is set for a digest claim, which the node must compare with its own digest.
+	// Claim is set if the item was a digest claim. The node must compare the claimed digest with
+	// its own.
 	Claim *Claim
-	// Retry reports that the entry had no memory left for the response, and that the caller can
-	// safely get it by sending the same request again. Outcome reports whether this attempt ran.
+	// Retry is true if the response did not fit in the entry's memory budget and the caller can
+	// safely get the response by sending the same request again. The Outcome field shows whether
+	// this attempt ran.
 	Retry bool
 	// decoded is the decoded form of Bytes. It is set if the command has just run, so that the node
 	// can respond without decoding Bytes.
@@ -43,9 +45,9 @@ func (e *PoisonError) Error() string {
 // Unwrap returns the decoding error.
 func (e *PoisonError) Unwrap() error { return e.Err }
 
-// Apply applies the log entry at index. It returns the results of the touches, then those of the
-// items, with one result per request for a group. Any error is a [*PoisonError]; the entry then has
-// no effect and no results.
+// Apply applies the log entry at index. It returns the results of the touches, followed by the
+// results of the items. A group produces one result per request. Any error is a [*PoisonError], in
+// which case the entry has no effect and no results.
 func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	s.index, s.term = index, term
 	clear(s.keys.mutations)
@@ -149,7 +151,8 @@ func (a *applier) close(c *Close) {
 	a.add(d)
 }
 
-// failure returns the decision for a failed item that is not a request of a registered client.
+// failure returns the decision for a failed item. It is not used for requests from registered
+// clients.
 func failure(f Failure) registry.Decision {
 	outcome := registry.NotApplied
 	if f == NotReady {
@@ -158,7 +161,7 @@ func failure(f Failure) registry.Decision {
 	return registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: failed(f, 0, "").Encode()}
 }
 
-// rejectNotReady fails an item that precedes the genesis entry with NotReady, adding one result per
+// rejectNotReady rejects an item that precedes the genesis entry. It adds one NotReady result per
 // request.
 func (a *applier) rejectNotReady(it *Item) {
 	n := 1
@@ -186,14 +189,14 @@ func (a *applier) genesis(g *Genesis) {
 	a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
 }
 
-// node stores a node record. A node ID can never change its data directory, because a node that has
-// lost its directory has also lost the record of its Raft vote.
+// node stores a node record. The data directory of a node ID can never change, because a node that
+// has lost its directory has also lost the record of its Raft vote.
 func (a *applier) node(n *Node) {
 	if old, ok := a.s.nodes.Get(n.ID); ok && old.Folder != n.Folder || n.ID == "" {
 		a.add(failure(InvalidCommand))
 		return
 	}
-	stored := *n // copy, so that the state does not retain the whole entry
+	stored := *n // Copy the record, so that the state does not retain the whole entry.
 	a.s.nodes.Set(n.ID, &stored)
 	a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
 }
@@ -204,7 +207,7 @@ func (a *applier) unregistered(command []byte) {
 	}
 	e := a.evaluate(0, nil, command)
 	outcome, bytes := e.Evaluate()
-	// Same limit as for a registered client.
+	// Apply the same response size limit as for a registered client.
 	if limit := a.lim.MaxAnswer(); registry.AnswerOverhead+uint64(len(bytes)) > limit {
 		e.Discard()
 		a.add(registry.Decision{Code: registry.AnswerTooLarge, Outcome: registry.NotApplied, Limit: limit})

@@ -8,13 +8,14 @@ import (
 const (
 	// archiveLevel is the feature level from which finished messages can be archived.
 	archiveLevel = 3
-	// maxRemovedBytes is the amount of expired inbox data after which an entry stops removing more.
-	// It limits how much the entry reads from the archive.
+	// maxRemovedBytes limits the amount of expired inbox data that one entry removes: removal stops
+	// once this amount is reached. This bounds how much the entry reads from the archive.
 	maxRemovedBytes = 8 * mib
-	// maxBytesPerMillisecond is how many bytes of messages may finish in one millisecond before
-	// cluster time is forced to advance. Cluster time pauses under overload, and only messages from
-	// past milliseconds can be archived. Applying this much data takes far longer than 1 ms, so
-	// cluster time remains a lower bound on real time.
+	// maxBytesPerMillisecond limits the total size of the messages that may finish within one
+	// millisecond of cluster time. When the limit is reached, cluster time is forced to advance.
+	// This is necessary because cluster time pauses under overload, and only messages from past
+	// milliseconds can be archived. Applying this much data takes far longer than 1 ms, so cluster
+	// time remains a lower bound on real time.
 	maxBytesPerMillisecond = 16 * mib
 )
 
@@ -68,8 +69,8 @@ func (s *State) addOptionalQuotas(l *inbox.Limits) {
 	l.HTTPRecords, l.HTTPBytes = s.settings[HTTPKeyRecords], s.settings[HTTPKeyBytes]
 }
 
-// MessageKeys returns the keys of the messages that a log entry's commands name, so that a node can
-// load them into its cache before it applies the entry.
+// MessageKeys returns the message keys that a log entry's commands refer to, so that a node can
+// load those messages into its cache before it applies the entry.
 func MessageKeys(entry []byte) (keys []inbox.Key) {
 	e, err := DecodeEntry(entry)
 	if err != nil {

@@ -114,7 +114,7 @@ func TestLocalSnapshotCannotBeReadWithoutArchive(t *testing.T) {
 	require.Equal(t, w.s.Inbox().Stats(), back.Inbox().Stats())
 }
 
-func TestMessageKeysReturnsKeysNamedInEntry(t *testing.T) {
+func TestMessageKeysAreExtractedFromLogEntry(t *testing.T) {
 	a, b := processFor(inbox.ScopeUser, "c", "a", 1), processFor(inbox.ScopeHTTP, "\x00PUT", "b", 1)
 	e := Entry{Items: []Item{
 		{Kind: ItemUnregistered, Command: a.Encode()},
@@ -126,6 +126,6 @@ func TestMessageKeysReturnsKeysNamedInEntry(t *testing.T) {
 
 // The initial members of a cluster may run different versions, and may compare or exchange the
 // state before genesis.
-func TestEmptyStateKeepsTheDigestOfLevel2(t *testing.T) {
+func TestDigestOfEmptyStateIsUnchangedSinceLevel2(t *testing.T) {
 	require.Equal(t, uint64(0xcdf236850b441a2e), New().Digest())
 }

@@ -59,8 +59,8 @@ func fill(tb testing.TB, s *State, n int) {
 	}
 }
 
-// increments builds an entry with n increments, sent in turn by the clients, each with its next
-// sequence number.
+// increments builds an entry with n increments. The clients take turns sending them, and each
+// client uses its next sequence number.
 func increments(n int, clients uint64, next []uint64, turn *uint64, time uint64) *Entry {
 	e := &Entry{Time: time}
 	for range n {
@@ -121,7 +121,8 @@ func BenchmarkCopy(b *testing.B) {
 	}
 }
 
-// BenchmarkExpireOne measures an empty entry that removes one expired client out of many.
+// BenchmarkExpireOne measures the cost of an empty entry that removes one expired client from a
+// large registry.
 func BenchmarkExpireOne(b *testing.B) {
 	for _, clients := range []int{1000, 1_000_000} {
 		b.Run(fmt.Sprintf("clients=%d", clients), func(b *testing.B) {
@@ -165,7 +166,7 @@ func BenchmarkIdleClients(b *testing.B) {
 	}
 }
 
-// BenchmarkSnapshot writes and reads a million small keys.
+// BenchmarkSnapshot writes and reads a snapshot with a million small keys.
 func BenchmarkSnapshot(b *testing.B) {
 	s := newInitializedState(b, 0)
 	fill(b, s, 1_000_000)

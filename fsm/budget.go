@@ -9,20 +9,22 @@ import (
 // A command of a few bytes can read megabytes, so the size of an entry does not bound the size of
 // its responses. The following limits bound the total response size per entry.
 const (
-	// Starting at budgetLevel, once an entry's responses total responseBudget bytes, its remaining
-	// commands are rejected if they can return stored data. This affects replicated state, so it is
-	// tied to a feature level.
+	// From feature level budgetLevel on, once an entry's responses total responseBudget bytes, any
+	// remaining command that can return stored data is rejected. This rule affects replicated
+	// state, so it is tied to a feature level.
 	budgetLevel    = 3
 	responseBudget = 16 * mib
-	// At earlier levels every command must run, so large responses beyond dropThreshold are
-	// dropped.
+	// At feature levels below budgetLevel, every command must run. Instead, large responses are
+	// dropped once an entry's responses exceed dropThreshold bytes.
 	dropThreshold = 32 * mib
-	// smallResponse is the size up to which a response is never dropped, and is also kept decoded.
+	// smallResponse is the maximum size of a small response. Small responses are never dropped, and
+	// are also kept in decoded form.
 	smallResponse = 4 * kib
 )
 
-// rejectOverBudget rejects a command if the entry has no budget left for it, and reports whether it
-// did. It decides without running the command, which would copy the data only to discard it.
+// rejectOverBudget rejects a command if the entry's response budget is exhausted, and reports
+// whether the command was rejected. It decides without running the command, because running it
+// would copy the data only to discard it.
 func (a *applier) rejectOverBudget(command []byte) bool {
 	if a.responseBytes < responseBudget || a.s.Level() < budgetLevel || !a.s.returnsData(command) {
 		return false
@@ -52,9 +54,10 @@ func (s *State) returnsData(command []byte) bool {
 		slices.ContainsFunc(c.Txn.Then, reads) || slices.ContainsFunc(c.Txn.Else, reads))
 }
 
-// charge counts a response against the entry's budget. For a large response it drops the decoded
-// copy and, below budgetLevel, drops the response itself once dropThreshold is exceeded.
-// deduplicated is true if the command came from a registered client or is an inbox call.
+// charge counts a response against the entry's budget. If the response is large, its decoded copy
+// is dropped. Below budgetLevel, the large response itself is also dropped once the total exceeds
+// dropThreshold. The deduplicated argument is true if the command came from a registered client or
+// is an inbox call.
 func (a *applier) charge(r *Result, deduplicated bool) {
 	a.responseBytes += uint64(len(r.Bytes))
 	if len(r.Bytes) <= smallResponse {

@@ -18,7 +18,8 @@ var readLarge = []Op{increment("n", 1), {Kind: Get, Key: []byte("large")}}
 
 func unregisteredItem(c *Command) Item { return Item{Kind: ItemUnregistered, Command: c.Encode()} }
 
-// largeCallers builds the i-th command with a large response, for each kind of caller.
+// largeCallers maps each kind of caller to a function that builds the i-th command with a large
+// response.
 var largeCallers = map[string]func(client, i uint64) Item{
 	"unregistered": func(_, _ uint64) Item {
 		return unregisteredItem(&Command{Kind: Transaction, Txn: Txn{Else: readLarge,
@@ -101,7 +102,7 @@ func requireEachRanOnce(t *testing.T, w *world, caller string) {
 	require.Equal(t, fmt.Sprint(want), w.value("n"))
 }
 
-func TestRetryIsReplayedBeyondTheResponseBudget(t *testing.T) {
+func TestRetryIsReplayedEvenIfResponseBudgetIsExhausted(t *testing.T) {
 	w := newWorld(t)
 	w.s.raiseLevel(budgetLevel)
 	w.run(opCommand(put("large", strings.Repeat("x", 1e6))))

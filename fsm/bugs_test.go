@@ -10,9 +10,10 @@ import (
 )
 
 // Regression test for a dragonboat bug (TestSessionSaveOrderWithEviction): snapshots lost the
-// session eviction order, so replicas evicted different sessions. kvonce never evicts clients. A
-// full table rejects registrations, and the expiry order survives a snapshot.
-func TestBugR15FullTableAfterASnapshot(t *testing.T) {
+// session eviction order, so replicas evicted different sessions. kvonce never evicts clients. When
+// the client table is full, new registrations are rejected, and the expiry order survives a
+// snapshot.
+func TestBugR15FullClientTableAfterSnapshot(t *testing.T) {
 	a := &world{t: t, s: stateWithLowLimits(t)}
 	for n := range uint64(3) {
 		a.time = 100 * n
@@ -43,7 +44,7 @@ func TestBugR15FullTableAfterASnapshot(t *testing.T) {
 // Regression test for bugs in other systems, where every node panicked on an entry written by a
 // later version (consul #633, #3985) or on an entry too large for the store (vault #13281, #13282,
 // #13286).
-func TestBugS15I1EntryOfAnotherVersion(t *testing.T) {
+func TestBugS15I1EntryFromAnotherVersionCausesNoPanic(t *testing.T) {
 	a, b := stateWithLowLimits(t), stateWithLowLimits(t)
 	large := (&Entry{Items: []Item{{Kind: ItemUnregistered, Command: opCommand(put("k", string(make([]byte, 3*mib)))).Encode()}}}).Encode(nil)
 	later := (&Entry{Items: []Item{{Kind: 63, Command: []byte("of a later version")}}}).Encode(nil)

@@ -96,8 +96,8 @@ func TestEntryEncodingRoundTrips(t *testing.T) {
 	require.ErrorIs(t, err, errVersion)
 }
 
-// A new setting does not change the encoding until it is set. Data written before the setting
-// existed decodes with its default.
+// A new setting does not affect the encoding until its value is changed. When data written before
+// the setting existed is decoded, the setting gets its default value.
 func TestSettingsEncodingOmitsTrailingDefaults(t *testing.T) {
 	defaults := []uint64{1, 2, 3, 4}
 	for _, c := range []struct{ values, bytes []uint64 }{

@@ -20,8 +20,8 @@ const (
 	MaxReceivedRanges = 64
 	// MaxKeyTTL is the maximum TTL of a key in milliseconds (100 years).
 	MaxKeyTTL = 100 * 365 * 24 * hour
-	// maxListLen limits the length of a command's lists during decoding, before the configured
-	// limit is checked.
+	// maxListLen is the maximum length of any list in a command. It is enforced during decoding,
+	// before the configured limit is checked.
 	maxListLen = 1 << 16
 )
 
@@ -42,11 +42,11 @@ const (
 	IncrementWithMin Kind = 8
 	// PutEphemeral is a put of a key that is deleted when its client closes or expires.
 	PutEphemeral Kind = 9
-	// JoinLock appends an ephemeral key to the queue of the lock named Op.Key. TryLock fails
-	// instead if the queue is not empty.
+	// JoinLock appends an ephemeral key to the queue of the lock named Op.Key. TryLock does the
+	// same, but fails if the queue is not empty.
 	JoinLock Kind = 10
 	TryLock  Kind = 11
-	// CheckLock fails unless Op.Key holds its lock.
+	// CheckLock fails unless Op.Key is the current holder of its lock.
 	CheckLock   Kind = 12
 	Transaction Kind = 32
 	SetSettings Kind = 33
@@ -197,15 +197,15 @@ const (
 // Target is the attribute of a key that a comparison tests.
 type Target uint8
 
-// Comparison targets. A missing key has version 0 and revisions 0. It has no value, so with
-// TargetValue only NotEqual holds.
+// Comparison targets. For a missing key, the version and both revisions are 0. A missing key has no
+// value, so the only TargetValue comparison that is true for it is NotEqual.
 const (
 	TargetValue          Target = 1
 	TargetVersion        Target = 2
 	TargetModRevision    Target = 3
 	TargetCreateRevision Target = 4
-	// TargetExists tests with Equal or NotEqual whether the key exists (Number 1) or not (Number
-	// 0).
+	// TargetExists compares the key's existence with Number, where 1 means that the key exists and
+	// 0 means that it does not. Use it with Equal or NotEqual.
 	TargetExists Target = 5
 	// TargetInteger compares the value as a signed 64-bit decimal integer. A missing key counts as
 	// 0, and a non-numeric value fails the transaction.
@@ -254,7 +254,8 @@ func (l atLevel) decodeCompare(r *canon.Reader) (c Compare) {
 	return c
 }
 
-// Txn is an atomic transaction. It runs Then if every comparison holds, and Else otherwise.
+// Txn is an atomic transaction. It runs the operations in Then if every comparison is true, and the
+// operations in Else otherwise.
 type Txn struct {
 	Compares   []Compare
 	Then, Else []Op
@@ -316,8 +317,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	return atLevel(FeatureLevel).decodeCommand(b, new(canon.Reader), new(inbox.Call))
 }
 
-// decodeCommand decodes b, reusing r as the reader. If the command is an inbox call, it is decoded
-// into call.
+// decodeCommand decodes b, reusing r as the reader. If the command is an inbox call, the result is
+// stored in *call.
 func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c Command, err error) {
 	*r = *canon.NewReader(b)
 	if len(b) > 0 {

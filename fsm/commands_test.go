@@ -119,7 +119,7 @@ func TestUnknownAndMalformedCommandsAreRejected(t *testing.T) {
 func TestTransactionSelectsBranchByComparisons(t *testing.T) {
 	w := newWorld(t)
 	w.run(opCommand(put("k", "b")))
-	w.run(opCommand(put("k", "b"))) // create 1, mod 2, version 2
+	w.run(opCommand(put("k", "b"))) // The key now has create revision 1, modification revision 2 and version 2.
 	holds := func(c Compare) bool {
 		a := w.run(&Command{Kind: Transaction, Txn: Txn{Compares: []Compare{c}, Then: []Op{{Kind: Get, Key: []byte("k")}}}})
 		require.Equal(t, NoFailure, a.Failure)
@@ -233,7 +233,8 @@ func TestClusterTimeAdvancesByAtMostMaxStep(t *testing.T) {
 }
 
 // An entry advances time, then applies touches and requests, and only then removes expired items. A
-// touch in the entry that reaches the client's deadline therefore keeps the client alive.
+// touch therefore keeps a client alive even if the same entry advances time to the client's
+// deadline.
 func TestG9KeepAliveAtDeadlinePreventsExpiry(t *testing.T) {
 	w := newWorld(t, Change{ClientTTLMin, 1000}, Change{ClientTTL, 1000})
 	touched, idle := w.register(1), w.register(2)

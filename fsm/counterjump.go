@@ -12,20 +12,23 @@ import (
 // first log entry: before that entry is applied, the counters jump to its wall time in
 // microseconds.
 //
-// This assumes that the clock error is smaller than the time between two restores, and that a
-// counter advances by less than 1,000,000 per second of that time minus the clock error.
+// This scheme makes two assumptions. First, the clock error is smaller than the interval between
+// two restores. Second, a counter advances by less than 1,000,000 for each second that remains when
+// the clock error is subtracted from that interval.
 const (
 	// jumpLevel is the minimum feature level of a restored state.
 	jumpLevel = 3
-	// maxJump is reached in the year 2223. It leaves 10^15 numbers below 2^53, the limit for exact
-	// integers in JavaScript and in many JSON parsers.
+	// maxJump is the largest timestamp that a counter jumps to, and corresponds to the year 2223.
+	// It leaves 10^15 values below 2^53, which is the limit for exact integers in JavaScript and in
+	// many JSON parsers.
 	maxJump = 8_000_000_000_000_000
 	// fallbackJump is the minimum jump when the clock is clearly wrong.
 	fallbackJump = 1_000_000_000_000
 )
 
-// JumpPending reports whether the state was restored and has not applied an entry since. The next
-// entry raises the revision, the fencing token and the client id above those of earlier clusters.
+// JumpPending reports whether the state was restored and has not applied an entry since then. The
+// next entry raises the revision, the fencing token and the client ID above those of earlier
+// clusters.
 func (s *State) JumpPending() bool { return s.jumpPending }
 
 func (s *State) jump() {

@@ -47,7 +47,8 @@ func TestCountersIncreaseAcrossAnySequenceOfRestores(t *testing.T) {
 			s = backups[rapid.IntRange(0, len(backups)-1).Draw(rt, "backup")].Copy()
 			s.Restore(rapid.SampledFrom([]string{"test", "copy"}).Draw(rt, "name"), Incarnation{rapid.Byte().Draw(rt, "id")})
 			s = restored(t, snapshotOf(t, s))
-			backups = append(backups, s.Copy()) // recovered again before its first entry
+			// Also test a state that is recovered again before it has applied its first entry.
+			backups = append(backups, s.Copy())
 			wall += rapid.Uint64Range(1, 3650*day).Draw(rt, "pause")
 			next := issue(t, s, wall)
 			requireIncrease(rt, last, next, 1)

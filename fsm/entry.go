@@ -11,10 +11,11 @@ import (
 // entryVersion is the first byte of an entry that does not raise the feature level.
 const entryVersion = 1
 
-// Entry is a log entry: a batch of touches and items with one timestamp. Applying it advances time,
-// raises the feature level, applies touches, applies items and expires records, in that order.
+// Entry is a log entry: a batch of touches and items with one timestamp. Applying an entry has five
+// steps, in this order: advance cluster time, raise the feature level, apply the touches, apply the
+// items, and remove expired records.
 type Entry struct {
-	// Rise is the feature level to which the entry raises the state, or 0 to leave it unchanged.
+	// Rise is the new feature level that the entry sets, or 0 if the level stays unchanged.
 	Rise uint64
 	// Time is the cluster time proposed by the leader, in milliseconds.
 	Time uint64
@@ -58,8 +59,8 @@ type Item struct {
 	Claim   Claim
 }
 
-// DigestScheme identifies the algorithm of [State.Digest]. Only digests of one scheme are
-// comparable.
+// DigestScheme identifies the algorithm of [State.Digest]. Digests are comparable only if they use
+// the same scheme.
 const DigestScheme = 1
 
 // Claim records the state digest that a majority of voters reported for an earlier entry. It does
@@ -278,7 +279,7 @@ func decodeItem(r *canon.Reader) (it Item) {
 	case ItemClaim:
 		it.Claim.Scheme = body.Byte()
 		it.Claim.Index, it.Claim.Sum = body.Uint(), body.Uint()
-	default: // an unregistered command or an unknown kind from a later version: keep the raw body
+	default: // The item is an unregistered command, or has an unknown kind from a later version. Keep its raw body.
 		it.Command = body.Fixed(body.Len())
 	}
 	if err := body.Done(); err != nil {
@@ -316,5 +317,6 @@ func decodeNode(r *canon.Reader) *Node {
 	return n
 }
 
-// clone copies bytes that the state retains. The entry's own bytes belong to the Raft log.
+// clone copies bytes from an entry so that the state can retain them. The entry's own bytes belong
+// to the Raft log.
 func clone(b []byte) []byte { return bytes.Clone(b) }

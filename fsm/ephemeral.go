@@ -9,8 +9,9 @@ import (
 // ephemeralLevel is the feature level that adds ephemeral keys and locks.
 const ephemeralLevel = 3
 
-// ownedFlag marks a record's deadline as the ID of the client that owns the key. An ephemeral key
-// has no TTL, so the record format stays the same, and cluster time never reaches such a deadline.
+// ownedFlag is a bit in a record's deadline field. If it is set, the field holds the ID of the
+// client that owns the key instead of a deadline. An ephemeral key has no TTL, so the field can be
+// reused without changing the record format. Cluster time never reaches a value with this bit set.
 const ownedFlag = 1 << 63
 
 func ownerOf(deadline uint64) uint64 {
@@ -29,8 +30,8 @@ func (p packed) owner() uint64 {
 }
 
 // ownedKey is an entry in the index of ephemeral keys. A range deletion leaves stale entries
-// behind, to avoid a cost per key. Stale entries differ between replicas, so every use of an entry
-// must check it against the key space.
+// behind, because removing them would add work for every deleted key. Stale entries differ between
+// replicas, so an entry must always be checked against the key space before it is used.
 type ownedKey struct {
 	client uint64
 	key    string
@@ -42,7 +43,8 @@ func newOwnerIndex() cow.Index[ownedKey] {
 
 func (k *keyspace) index(p packed) {
 	if client := p.owner(); client != 0 {
-		k.owners.Add(ownedKey{client, strings.Clone(p.Key())}) // a stale entry must not retain the value
+		// Clone the key, so that a stale index entry does not keep the value in memory.
+		k.owners.Add(ownedKey{client, strings.Clone(p.Key())})
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// owner is a registered client that numbers its own requests.
+// owner is a registered test client that assigns its own sequence numbers.
 type owner struct {
 	w           *world
 	n, id, last uint64
@@ -80,7 +80,8 @@ func TestEphemeralLimitCountsOnlyLiveKeys(t *testing.T) {
 		require.Equal(t, NoFailure, o.do(removeRange("", ""), ephemeral(fmt.Sprint(i), "v")).Failure)
 		require.LessOrEqual(t, w.s.keys.owners.Len(), 3, "stale index entries are bounded")
 	}
-	// The transaction makes the index entry stale, and its rollback then restores the key.
+	// This transaction makes the index entry for key "99" stale. It then fails, and the rollback
+	// restores the key.
 	require.Equal(t, EphemeralFull, o.do(remove("99"), ephemeral("x", ""), ephemeral("y", ""), ephemeral("z", "")).Failure)
 	w.apply(o.closing())
 	require.Equal(t, []string{"delete 99="}, w.events())

@@ -17,7 +17,9 @@ type evaluation struct {
 	salt, command  []byte
 	fingerprint    registry.Fingerprint
 	hasFingerprint bool
-	decoded        *Answer // response on success; nil for inbox calls (they alias State.message)
+	// The response of a successful command. It is nil for inbox calls, because their responses
+	// alias State.message.
+	decoded *Answer
 }
 
 // Fingerprint implements registry.Command.
@@ -42,8 +44,8 @@ func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
 	return registry.Applied, e.s.encodeResponse(a)
 }
 
-// encodeResponse returns the canonical encoding of a response without spare capacity, because many
-// responses are retained for a long time.
+// encodeResponse returns the canonical encoding of a response. The returned slice has no spare
+// capacity, because many responses are retained for a long time.
 func (s *State) encodeResponse(a *Answer) []byte {
 	s.scratch = a.append(s.scratch[:0])
 	return clone(s.scratch)
@@ -178,8 +180,8 @@ func (s *State) txn(t *Txn) *Answer {
 }
 
 // ops runs the operations of a transaction. Once they have read more than the maximum response
-// size, data from further reads is dropped. The remaining operations still run, because a failure
-// among them takes precedence over rejecting the response as too large.
+// size, data from further reads is dropped. The remaining operations still run, because if one of
+// them fails, that failure is reported instead of the oversized response.
 func (s *State) ops(ops []Op, a *Answer) *Answer {
 	limits := s.settings.limits()
 	maxBytes, readBytes := max(limits.MaxAnswer(), s.settings[InboxResultBytes]), uint64(0)
@@ -353,7 +355,7 @@ func (s *State) append(o *Op, key string, old *record, out *OpResult) *Answer {
 	return s.write(key, old, value, old.deadline)
 }
 
-// write stores a new record for key, replacing old.
+// write stores a new record for key, replacing the old record.
 func (s *State) write(key string, old *record, value []byte, deadline uint64) *Answer {
 	if limit := s.settings[MaxValueBytes]; uint64(len(value)) > limit {
 		return failed(ValueTooLarge, limit, "value")

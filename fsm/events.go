@@ -7,14 +7,14 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// EventType is the way in which a key changed.
+// EventType specifies how a key changed.
 type EventType uint8
 
 // Event types.
 const (
 	EventPut EventType = iota + 1
 	EventDelete
-	// EventExpire means that the key's TTL has passed, or that the client that owned it has
+	// EventExpire means that the key's TTL has passed, or that the client that owned the key has
 	// expired.
 	EventExpire
 )
@@ -23,7 +23,7 @@ const (
 type Event struct {
 	Type     EventType
 	Revision uint64
-	data     string // the packed record of a put, otherwise the key
+	data     string // the packed record for EventPut, or just the key for other event types
 }
 
 // Key returns the key that changed.
@@ -34,7 +34,7 @@ func (e *Event) Key() string {
 	return e.data
 }
 
-// Put returns the value and metadata that a put wrote. They are zero for other events.
+// Put returns the value and metadata of an EventPut event. For other events it returns zero values.
 func (e *Event) Put() (value string, createRevision, version uint64) {
 	if e.Type != EventPut {
 		return "", 0, 0
@@ -48,8 +48,8 @@ func (e *Event) Size() int { return eventOverhead + len(e.data) }
 
 const eventOverhead = 40
 
-// Mutation describes the change that one operation made to the key space. It takes constant time to
-// record, even for a range deletion, and any goroutine may expand it into events.
+// Mutation describes the change that one operation made to the key space. Recording a mutation
+// takes constant time, even for a range deletion. Any goroutine may expand a mutation into events.
 type Mutation struct {
 	event   Event
 	deleted *deletedRange
@@ -65,7 +65,7 @@ type deletedRange struct {
 // Revision returns the revision of the mutation's events.
 func (m *Mutation) Revision() uint64 { return m.event.Revision }
 
-// Size returns the approximate memory of the mutation, without the keys of a deleted range.
+// Size returns the approximate memory use of the mutation, excluding the keys of a deleted range.
 func (m *Mutation) Size() int { return m.event.Size() }
 
 // Range returns a range that contains all keys of the mutation. An empty end means unbounded.
@@ -76,7 +76,8 @@ func (m *Mutation) Range() (start, end string) {
 	return m.event.Key(), m.event.Key() + "\x00"
 }
 
-// Events yields the mutation's events in key order. They do not retain deleted values.
+// Events yields the mutation's events in key order. The events do not keep deleted values in
+// memory.
 func (m *Mutation) Events(yield func(Event) bool) {
 	e := m.event
 	if d := m.deleted; d != nil {
@@ -106,7 +107,7 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 		switch {
 		case u.deleted != nil:
 			add(EventDelete, "", u.deleted)
-		case u.before.expired(now): // includes an expired key overwritten before its removal
+		case u.before.expired(now): // This case includes an expired key that was overwritten before it was removed.
 			add(EventExpire, u.key, nil)
 		case u.after == "":
 			add(removal, u.key, nil)
@@ -117,9 +118,10 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 	}
 }
 
-// Listing returns the keys in [start, end) as of the state's revision. It retains only the key
-// space. Keys that have expired but await removal, and so still have an event to come, are included
-// only if withExpired is set.
+// Listing returns the keys in [start, end) as of the state's revision. The iterator keeps only the
+// key space in memory, not the whole state. Keys that have expired but have not been removed yet
+// are included only if withExpired is set. The expiry events for such keys have not been emitted
+// yet.
 func (s *State) Listing(start, end string, withExpired bool) iter.Seq[KeyValue] {
 	keys, now := s.keys.keys, s.time
 	return func(yield func(KeyValue) bool) {

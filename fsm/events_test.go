@@ -38,7 +38,8 @@ func (w *world) events() (out []string) {
 	return out
 }
 
-// advanceTime advances cluster time by ms and returns the events of all entries applied to do so.
+// advanceTime advances cluster time by ms milliseconds, and returns the events of all entries that
+// it applies in the process.
 func (w *world) advanceTime(ms uint64) (events []string) {
 	for w.time = w.s.Time() + ms; w.s.Time() < w.time; {
 		w.apply(&Entry{})
@@ -103,7 +104,7 @@ func drawKeyOp(t *rapid.T) Op {
 	case 3:
 		return increment(k, 1)
 	case 4:
-		return Op{Kind: Append, Key: []byte(k), Value: []byte("x")} // makes a later increment fail
+		return Op{Kind: Append, Key: []byte(k), Value: []byte("x")} // appending "x" makes a later increment fail
 	case 5:
 		return Op{Kind: JoinLock, Key: []byte(k)}
 	}

@@ -48,7 +48,8 @@ func (s *State) removeDue() {
 			s.inbox.RemoveDue(s.time)
 		default:
 			s.clients.RemoveDue(next.Due, s.time)
-			if next.Kind == registry.KindClient { // remove all its ephemeral keys, even over budget
+			// Remove all of the client's ephemeral keys, even if that exceeds the removal budget.
+			if next.Kind == registry.KindClient {
 				budget -= min(budget-1, s.keys.removeOwned(next.ID))
 			}
 		}

@@ -9,20 +9,21 @@ import (
 
 // FeatureLevel is the highest feature level that this version supports. The effect of an entry and
 // the encoding of entries, snapshots and digests depend only on the state's level, which lets nodes
-// of different versions share a cluster. The levels add:
+// of different versions share a cluster. Each level adds the following features:
 //
 //	1  the features of version 0.1.0
-//	2  level history; numeric comparisons; increments with a lower bound; require_tls;
+//	2  feature level history; numeric comparisons; increments with a lower bound; require_tls;
 //	   records of predecessor clusters and their clients; users and permissions
 //	3  a response budget per entry; the counter jump after a restore; the monitor permission;
-//	   sources of message results; kept redelivery horizons; live HTTP key retention;
-//	   message failure counts; the inbox calls Release, Retry, Pause and Resume;
+//	   source keys of message results; redelivery horizons that persist when omitted;
+//	   retention changes that apply to stored HTTP keys; message failure counts;
+//	   the inbox calls Release, Retry, Pause and Resume;
 //	   the message archive, with expiry in queue order; quotas for memory, consumers and HTTP keys;
 //	   ephemeral keys and locks
 const FeatureLevel = 3
 
 // raiseLevelVersion is the first byte of an entry that raises the feature level. The new level
-// follows it directly, and all future versions must keep this layout.
+// directly follows this byte, and all future versions must keep this layout.
 const raiseLevelVersion = 2
 
 // Rise records an increase of the feature level.
@@ -33,8 +34,8 @@ type Rise struct {
 	Index, Time, Wall uint64
 }
 
-// RisesTo returns the feature level that an encoded entry raises the state to, or 0 if it does not
-// raise it. It also accepts entries written by later versions.
+// RisesTo returns the new feature level that an encoded entry specifies, or 0 if the entry does not
+// raise the level. It also accepts entries written by later versions.
 func RisesTo(entry []byte) uint64 {
 	if len(entry) == 0 || entry[0] != raiseLevelVersion {
 		return 0
@@ -80,7 +81,8 @@ func (t Target) minLevel() atLevel {
 	return 1
 }
 
-// Level returns the feature level that the command requires. Do not propose it at a lower level.
+// Level returns the feature level that the command requires. Do not propose the command while the
+// cluster is at a lower level.
 func (c *Command) Level() uint64 {
 	level := c.Kind.minLevel()
 	for _, change := range c.Changes {
@@ -100,8 +102,8 @@ func (c *Command) Level() uint64 {
 	return uint64(level)
 }
 
-// raiseLevel raises the feature level to the given level, if that is higher. It copies the history
-// before appending, because copies of the state share it.
+// raiseLevel sets the feature level to the given level if that is higher than the current one. It
+// copies the history before appending, because copies of the state share the history slice.
 func (s *State) raiseLevel(to uint64) {
 	if s.initialized && to > s.Level() {
 		s.rises = append(slices.Clip(s.rises), Rise{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})

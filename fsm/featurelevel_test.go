@@ -31,7 +31,8 @@ func TestFeatureLevelNeverDecreases(t *testing.T) {
 	require.Equal(t, w.s.Digest(), again.Digest())
 }
 
-// Below feature level 2, the state responds like older versions that do not know the setting.
+// Below feature level 2, the state machine responds in the same way as older versions, which do not
+// know the setting.
 func TestRequireTLSSettingRequiresFeatureLevel2(t *testing.T) {
 	w := newWorld(t)
 	set := &Command{Kind: SetSettings, Changes: []Change{{RequireTLS, 1}}}
@@ -61,7 +62,7 @@ func TestFeatureLevelCannotBeRaisedBeforeGenesis(t *testing.T) {
 }
 
 // RisesTo reads the level even if this version cannot decode the rest of the entry.
-func TestRisesToReadsLevelFromUnknownEntryFormat(t *testing.T) {
+func TestFeatureLevelIsReadFromEntryWithUnknownFormat(t *testing.T) {
 	e := &Entry{Rise: 300, Time: 1}
 	b := e.Encode(nil)
 	require.Equal(t, uint64(300), RisesTo(b))

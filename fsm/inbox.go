@@ -5,14 +5,14 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// retryLevel is the feature level that adds failure counts, [inbox.Release] and the call kinds
-// after it.
+// retryLevel is the feature level that adds failure counts, [inbox.Release], and the inbox call
+// kinds that are numbered after Release.
 const retryLevel = 3
 
 // inboxCall applies an inbox call. If the call completes a message, the message's transaction runs
-// in the same step, so the record and the effects are committed or discarded together. tooLarge
-// reports that the command exceeds the size limit. Limits apply only to new work: lowering a limit
-// must not make an already completed message appear unprocessed.
+// atomically with the call, so the record and the effects are committed or discarded together. The
+// tooLarge argument is true if the command exceeds the size limit. Limits apply only to new work:
+// lowering a limit must not make an already completed message appear unprocessed.
 func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
 	if s.hasWrongKeyOwner(c.Inbox) {
 		return failed(AccessChanged, 0, "Idempotency-Key")
@@ -74,7 +74,7 @@ func (s *State) runMessageTxn(d *inbox.Decision, c *Command, limits *inbox.Limit
 	}
 	a.Sources = s.sourcesOf(c, a.Succeeded)
 	p := d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
-	if p != nil && a.Sources != nil { // record the completed work even if its sources do not fit
+	if p != nil && a.Sources != nil { // If the sources do not fit, record the completed work without them.
 		a.Sources = nil
 		p = d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
 	}
@@ -88,10 +88,10 @@ func (s *State) runMessageTxn(d *inbox.Decision, c *Command, limits *inbox.Limit
 	return a
 }
 
-// recordFailure discards the transaction's effects, stores its failure as the permanent response,
-// and reports whether it did so. This applies only to HTTP requests: the caller is told that the
-// request was not applied, so a later retry must not run. A queue message is redelivered and may
-// succeed then.
+// recordFailure discards the transaction's effects, stores the failure as the permanent response,
+// and reports whether it did so. It applies only to HTTP requests. An HTTP caller learns that the
+// request was not applied, so a later retry must not run. A queue message, in contrast, is
+// redelivered and may succeed on a later attempt.
 func (s *State) recordFailure(d *inbox.Decision, c *Command, limits *inbox.Limits, a *Answer) bool {
 	if c.Inbox.Scope != inbox.ScopeHTTP || d.Ran(limits, nil, s.encodeResponse(a), false) != nil {
 		return false

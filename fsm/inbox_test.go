@@ -233,8 +233,8 @@ func TestInboxDoesNotAliasLogEntryBytes(t *testing.T) {
 	require.True(t, bytes.Equal(before, snapshotOf(t, s)))
 }
 
-// The caller of a failed HTTP request has been told that it failed, so the failure is stored as the
-// permanent response. A retry does not run, even if it would succeed.
+// An HTTP caller has already received the failure, so the failure is stored as the permanent
+// response. A retry does not run, even if it would succeed.
 func TestG1FailureOverHTTPIsRecorded(t *testing.T) {
 	w := newWorld(t, Change{KeySpaceBytes, mib}, Change{MaxValueBytes, mib}, Change{InboxResultBytes, 1024})
 	w.run(opCommand(put("text", "x")))
@@ -265,10 +265,10 @@ func TestG1FailureOverHTTPIsRecorded(t *testing.T) {
 	}
 }
 
-// An HTTP request rejected by a full inbox is not recorded, so it may run later. A different
-// request with an already used Idempotency-Key is rejected without creating a dead letter, which
-// would be inaccessible.
-func TestHTTPConflictAndFullInboxRecordNothing(t *testing.T) {
+// An HTTP request that is rejected because the inbox is full is not recorded, so it may run later.
+// A request that reuses another request's Idempotency-Key is rejected without creating a dead
+// letter, because that dead letter would be inaccessible.
+func TestHTTPRequestIsNotRecordedOnConflictOrFullInbox(t *testing.T) {
 	w := newWorld(t, Change{InboxRecords, 1})
 	process := messageCall(inbox.Process, "a", "x")
 	process.Scope = inbox.ScopeHTTP

@@ -20,8 +20,9 @@ func TestNewInboxCallsAreUnknownBelowLevel3(t *testing.T) {
 	}
 }
 
-// Responses are replicated too, so the new fields must stay empty while older members may exist.
-func TestFailuresAreTrackedFromLevel3(t *testing.T) {
+// Responses are part of the replicated state, so the fields added in level 3 must stay empty while
+// some members may still run an older version.
+func TestMessageFailuresAreTrackedAtLevel3AndAbove(t *testing.T) {
 	for level, tracked := range map[uint64]bool{2: false, 3: true} {
 		w := newWorld(t)
 		w.apply(&Entry{Rise: level})
@@ -42,7 +43,7 @@ func TestFailuresAreTrackedFromLevel3(t *testing.T) {
 	}
 }
 
-func TestRestoredStateStartsPaused(t *testing.T) {
+func TestRestoredStateCanStartWithConsumersPaused(t *testing.T) {
 	for _, level := range []uint64{0, 2, 3} {
 		w := newWorld(t)
 		w.apply(&Entry{Rise: level})

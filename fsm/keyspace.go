@@ -17,8 +17,8 @@ const (
 	kindAccess = 19
 )
 
-// keyspace is the ordered key-value map. Changes are pending until keep commits them or discard
-// rolls them back.
+// keyspace is the ordered key-value map. Changes are pending until the keep method commits them or
+// the discard method rolls them back.
 type keyspace struct {
 	keys       *cow.Ranges[packed]
 	revision   uint64
@@ -53,15 +53,15 @@ func (k *keyspace) get(key string, now uint64) record {
 	return record{}
 }
 
-// set stores a record with the given value. All changes to keys go through set, remove and
-// removeRange.
+// set stores a record with the given value. All changes to keys go through the methods set, remove
+// and removeRange.
 func (k *keyspace) set(r *record, value []byte) {
 	k.scratch = r.appendWithValue(k.scratch[:0], value)
 	p := packed(k.scratch)
 	key, old := p.Key(), k.keys.Set(p)
 	k.index(p)
 	if n := len(k.undo); n > 0 && k.undo[n-1].key == key && k.undo[n-1].after != "" && k.undo[n-1].after.owner() == p.owner() {
-		k.undo[n-1].after = p // repeated appends must not retain every value
+		k.undo[n-1].after = p // Reuse the undo entry, so that repeated appends do not retain every intermediate value.
 		return
 	}
 	k.undo = append(k.undo, undo{key: key, before: old, after: p})
@@ -84,8 +84,8 @@ func (k *keyspace) removeRange(start, end string, now uint64) uint64 {
 	return uint64(n)
 }
 
-// keep commits the pending changes as one revision. removal is the event type to report for removed
-// keys that had not reached their TTL.
+// keep commits the pending changes as one revision. The removal argument is the event type to
+// report for keys that were removed before their TTL had passed.
 func (k *keyspace) keep(now uint64, removal EventType) {
 	if len(k.undo) > 0 {
 		k.revision++

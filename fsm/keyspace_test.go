@@ -117,7 +117,7 @@ func (m *model) requireEqual(t require.TestingT, s *State) {
 }
 
 // TestKeySpaceMatchesMapModel runs the same transactions on a state and on a plain map while time
-// advances. Many keys are expired but not yet removed (G6).
+// advances. During the test, many keys have expired but have not been removed yet (G6).
 func TestKeySpaceMatchesMapModel(t *testing.T) {
 	slow.Property(t)
 	const budget = 3

@@ -51,7 +51,8 @@ func message(c inbox.Call, then ...Op) *Command {
 	return &Command{Kind: Kind(c.Kind), Inbox: &c, Txn: Txn{Then: then}}
 }
 
-// messageCall builds an inbox call for the message with the given key. content is its fingerprint.
+// messageCall builds an inbox call for the message with the given key. The content argument is used
+// as the message's fingerprint.
 func messageCall(kind inbox.Kind, key, content string) inbox.Call {
 	c := inbox.Call{Kind: kind, Fingerprint: content}
 	c.Message = key

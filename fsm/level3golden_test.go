@@ -11,7 +11,8 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// transcript applies entries and logs each with its responses and the resulting digest, in hex.
+// transcript applies entries and logs each entry in hex, together with its responses and the
+// resulting digest.
 type transcript struct {
 	*world
 	text []byte
@@ -32,7 +33,8 @@ func (w *transcript) recordSnapshot() {
 	w.text = fmt.Appendf(w.text, "snapshot %x\n", snapshotOf(w.t, w.s))
 }
 
-// expect runs a command, as a request of o unless o is nil, and checks its failure.
+// expect runs a command and checks that it returns the expected Failure value. If o is not nil, the
+// command is sent as a request from that client.
 func (w *transcript) expect(want Failure, o *owner, c *Command) *Answer {
 	w.t.Helper()
 	e := &Entry{Items: []Item{unregisteredItem(c)}}
@@ -44,7 +46,8 @@ func (w *transcript) expect(want Failure, o *owner, c *Command) *Answer {
 	return a
 }
 
-// Release 0.3.0 returns the same responses, digests and snapshots for the entries in the file.
+// For the entries in the golden file, the current version must produce the same responses, digests
+// and snapshots as release 0.3.0.
 func TestLevel3MatchesGoldenFile(t *testing.T) {
 	w := &transcript{world: newWorld(t)}
 	holder, waiter, closing := w.newOwner(1, 5000), w.newOwner(2, 60_000), w.newOwner(3, 60_000)
@@ -72,7 +75,7 @@ func TestLevel3MatchesGoldenFile(t *testing.T) {
 	w.recordSnapshot()
 
 	w.record(closing.closing())
-	for w.s.Time() < 6000 { // the holder and the brief message expire
+	for w.s.Time() < 6000 { // Advance time until the lock holder and the message with the short retention have expired.
 		w.time += maxStep
 		w.record(&Entry{})
 	}

@@ -7,16 +7,16 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Instead of the archived messages themselves, a local snapshot stores their extent, which
+// A local snapshot does not contain the archived messages themselves. It stores their extent, which
 // describes the part of the archive that is in use. The extent directly follows the head record. If
-// nothing is archived, a local snapshot has the format of feature levels 1 and 2.
+// nothing is archived, a local snapshot has the same format as at feature levels 1 and 2.
 
 var errNeedsArchive = errors.New("it refers to a node's message archive, so it cannot be read on its own")
 
 func describesExtent(kind byte) bool { return kind == inbox.KindBound || kind == inbox.KindSegment }
 
-// WriteLocalSnapshot is like [State.WriteSnapshot], but only refers to the archived messages. It
-// does not read the archive.
+// WriteLocalSnapshot is like [State.WriteSnapshot], but writes a reference to the archived messages
+// instead of the messages themselves. It does not read the archive.
 func (s *State) WriteLocalSnapshot(w io.Writer) error {
 	return s.writeSnapshot(w, s.inbox.Extent(), s.inbox.MemoryRecords)
 }
@@ -53,7 +53,8 @@ type SnapshotExtent struct {
 	Extent      inbox.Extent
 }
 
-// ReadExtent reads only the start of a local snapshot, so it cannot verify the checksum.
+// ReadExtent returns the extent of a local snapshot. It reads only the start of the snapshot, so it
+// cannot verify the checksum.
 func ReadExtent(r io.Reader) (SnapshotExtent, error) {
 	s, extent := New(), inbox.NewExtent()
 	in := openSnapshot(r, s.loadHead)
@@ -67,9 +68,10 @@ func ReadExtent(r io.Reader) (SnapshotExtent, error) {
 	return SnapshotExtent{s.incarnation, s.index, extent}, in.err
 }
 
-// ImportSnapshot is like [ReadSnapshot], but passes finished messages to archive, in queue order,
-// instead of keeping them in memory. They are verified only once it returns without an error.
-// Snapshots below feature level 3 are loaded into memory.
+// ImportSnapshot is like [ReadSnapshot], but passes finished messages to the archive callback, in
+// queue order, instead of keeping them in memory. The messages must be treated as unverified until
+// ImportSnapshot returns without an error. Snapshots below feature level 3 are loaded entirely into
+// memory.
 func ImportSnapshot(r io.Reader, archive func(*inbox.Record) error) (*State, error) {
 	s := New()
 	var importer *inbox.Importer

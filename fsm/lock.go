@@ -8,14 +8,16 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// A lock is a queue of ephemeral keys. Each is named after the lock and the revision that created
-// it, so key order is arrival order. The first one holds the lock, and its revision is the fencing
-// token.
+// A lock is a queue of ephemeral keys. Each key's name consists of the lock's name and the revision
+// at which the key was created, so the keys sort in arrival order. The first key holds the lock,
+// and its revision is the fencing token.
 const (
-	// MaxLockTTL is the longest TTL of a client that may join a lock, in milliseconds. It is not a
-	// setting, because a restored cluster cannot know what the setting was in the history it lost.
+	// MaxLockTTL is the longest TTL that a client may have when it joins a lock's queue, in
+	// milliseconds. It is a constant rather than a setting, because a restored cluster cannot know
+	// whether a setting was changed in the part of the log that was lost.
 	MaxLockTTL = 60 * second
-	// maxPredecessors is the maximum number of preceding queue keys returned to a new waiter.
+	// maxPredecessors is the maximum number of keys ahead of a new waiter in the queue that are
+	// returned to that waiter.
 	maxPredecessors = 8
 
 	lockSeparator = "#"
@@ -60,7 +62,7 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 	if f := s.checkKey([]byte(key)); f != nil {
 		return f
 	}
-	if old := s.keys.get(key, s.time); old.exists() { // the same transaction already joined
+	if old := s.keys.get(key, s.time); old.exists() { // The same transaction has already joined this queue.
 		return failed(InvalidCommand, 0, "lock")
 	}
 	var ahead []string
@@ -87,8 +89,8 @@ func (s *State) checkLock(key string) *Answer {
 	return nil
 }
 
-// locksRecord encodes the cluster time from which a restored cluster grants locks. Other clusters
-// have no such record.
+// locksRecord encodes the cluster time at which a restored cluster starts granting locks. A cluster
+// that was never restored has no such record.
 func (s *State) locksRecord() []byte { return canon.AppendUint(nil, s.locksFrom) }
 
 func (s *State) locksDigest() uint64 {

@@ -20,7 +20,7 @@ func (w *world) writeThrough(key, value string) Failure {
 	return w.run(txnOf(Op{Kind: CheckLock, Key: []byte(key)}, put("data", value))).Failure
 }
 
-func TestOnlyLockHolderPassesCheckLock(t *testing.T) {
+func TestCheckLockSucceedsOnlyForLockHolder(t *testing.T) {
 	w := newLevel3World(t)
 	paused, next := w.newOwner(1, 5000), w.newOwner(2, 60_000)
 	first, second := paused.queue("job"), next.queue("job")

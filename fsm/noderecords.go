@@ -2,8 +2,8 @@ package fsm
 
 import "github.com/kvonce/kvonce/internal/canon"
 
-// NodeRecords returns the node records in a log entry, or nil if the entry cannot be decoded.
-// It is cheap for an entry without any, so it can run on every entry that is stored.
+// NodeRecords returns the node records in a log entry, or nil if the entry cannot be decoded. The
+// call is cheap if the entry has no node records, so it can be made for every entry that is stored.
 func NodeRecords(entry []byte) (records []Node) {
 	if !hasItem(entry, ItemNode) {
 		return nil
@@ -20,7 +20,8 @@ func NodeRecords(entry []byte) (records []Node) {
 	return records
 }
 
-// hasItem looks for a kind of item without decoding the item bodies.
+// hasItem reports whether an entry contains an item of the given kind, without decoding the item
+// bodies.
 func hasItem(entry []byte, kind ItemKind) bool {
 	r := canon.NewReader(entry)
 	if r.Byte() == raiseLevelVersion {

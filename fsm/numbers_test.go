@@ -144,9 +144,9 @@ func TestNumericCommandEncodingMatchesGoldenFile(t *testing.T) {
 	}
 }
 
-// Below feature level 2, responses and snapshots must match those of the first release. That
-// release wrote the golden snapshot after registering client 1, setting stock to 5 and applying the
-// entry.
+// Below feature level 2, responses and snapshots must match those of the first release. The golden
+// snapshot was written by that release after it had registered client 1, set the key "stock" to 5
+// and applied the entry from numericEntry.
 func TestNumericCommandsAreUnknownBelowLevel2(t *testing.T) {
 	w := newWorld(t)
 	w.register(1)

@@ -15,8 +15,8 @@ type record struct {
 // overhead.
 type packed string
 
-// keyOverhead is the number of bytes that each key counts against the key space quota, in addition
-// to the lengths of its key and value.
+// keyOverhead is the number of bytes charged to the key space quota for each key, in addition to
+// the lengths of the key and its value.
 const keyOverhead = 96
 
 // appendWithValue appends the canonical encoding of the record, using value instead of r.value.

@@ -155,7 +155,8 @@ func stateWithLowLimits(t testing.TB) *State {
 }
 
 // Two replicas that apply the same log have the same state and responses, even though one is
-// periodically reloaded from its own snapshot and the other has live copies.
+// periodically reloaded from its own snapshot and the other shares its data with copies that are
+// still in use.
 func TestG6G7ReplicasStayEqualAcrossSnapshotsAndCopies(t *testing.T) {
 	slow.Property(t)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -255,7 +256,7 @@ func TestCorruptSnapshotIsRejected(t *testing.T) {
 }
 
 // WriteSnapshot fails if the state was corrupted in memory.
-func TestG6CorruptStateFailsSnapshot(t *testing.T) {
+func TestG6SnapshotFailsIfStateIsCorrupt(t *testing.T) {
 	s := stateWithAllRecordKinds(t)
 	r := string(s.keys.keys.Get("k"))
 	unsafe.Slice(unsafe.StringData(r), len(r))[strings.Index(r, "v")] ^= 1
@@ -276,7 +277,8 @@ func TestWriteSnapshotReturnsWriterError(t *testing.T) {
 	require.Error(t, stateWithAllRecordKinds(t).WriteSnapshot(&failingWriter{100}))
 }
 
-// Changes to a state do not affect a snapshot that is concurrently written from a copy of it.
+// Changes to a state do not affect a snapshot that is being written concurrently from a copy of
+// that state.
 func TestSnapshotOfCopyIsIsolatedFromConcurrentWrites(t *testing.T) {
 	w := newWorld(t)
 	fill(t, w.s, 5000)

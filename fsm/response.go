@@ -25,7 +25,8 @@ const (
 	UnknownCommand  Failure = 9
 	InvalidSetting  Failure = 10
 	InvalidCommand  Failure = 11
-	// NotReady means that genesis is not applied yet. It is the only failure with outcome Refused.
+	// NotReady means that genesis has not been applied yet. It is the only failure whose outcome is
+	// Refused.
 	NotReady Failure = 12
 	// BelowMin means that the result of an increment would be less than Op.Min.
 	BelowMin Failure = 13
@@ -40,15 +41,16 @@ const (
 	AccessChanged Failure = 17
 	// EphemeralFull means that the client has reached its limit of ephemeral keys.
 	EphemeralFull Failure = 18
-	// LockLost means that the key of a CheckLock does not hold its lock.
+	// LockLost means that the key given to a CheckLock operation does not hold its lock.
 	LockLost Failure = 19
-	// LockHeld means that the queue of a TryLock was not empty.
+	// LockHeld means that a TryLock operation failed because the lock's queue was not empty.
 	LockHeld Failure = 20
-	// LocksSuspended means that a lock of the cluster's predecessor may still be held. Limit is the
-	// remaining time in milliseconds.
+	// LocksSuspended means that a lock granted by the cluster's predecessor may still be held.
+	// Answer.Limit is the remaining duration of the suspension, in milliseconds.
 	LocksSuspended Failure = 21
 	numFailures    Failure = 22
-	// InboxFailure is the base of the inbox failures: each is InboxFailure plus an [inbox.Code].
+	// InboxFailure is the base value for inbox failures. Each inbox failure equals InboxFailure
+	// plus an [inbox.Code].
 	InboxFailure Failure = 64
 	maxFailure           = InboxFailure + Failure(inbox.MaxCode)
 )
@@ -62,17 +64,19 @@ type Answer struct {
 	Detail string
 	// Revision is the revision of the key space after the command.
 	Revision uint64
-	// Succeeded reports whether all comparisons held. It is true for a command without any.
+	// Succeeded reports whether all comparisons were true. It is also true for a command that has
+	// no comparisons.
 	Succeeded bool
 	// Ops has one result per executed operation.
 	Ops []OpResult
-	// Inbox is the response to an inbox call, or nil for other commands and rejected calls. If it
-	// is set, the fields above describe the message's transaction, whether that ran now or for an
-	// earlier delivery, and any Failure is recorded with the message.
+	// Inbox is the response to an inbox call. It is nil for other commands and for rejected calls.
+	// If Inbox is set, the fields above describe the message's transaction, which may have run in
+	// this call or during an earlier delivery. In that case any Failure is recorded with the
+	// message.
 	Inbox *inbox.Answer
 	// Sources lists the keys that the results in Ops came from, so that a node can check the
-	// caller's permissions before it replays them for a duplicate. It is set only for messages
-	// processed with authentication enabled.
+	// caller's permissions before it replays those results for a duplicate. It is set only for
+	// messages processed with authentication enabled.
 	Sources []Source
 }
 
@@ -82,8 +86,8 @@ type OpResult struct {
 	Number  int64      // value after an increment
 	Length  uint64     // length of the value after an append
 	Keys    []KeyValue // previous value of a put or delete, result of a get, or page of a range
-	Page    bool       // Keys is a page of a range
-	More    bool       // the range continues after this page
+	Page    bool       // true if Keys is a page of a range
+	More    bool       // true if the range continues after this page
 }
 
 // KeyValue is a key with its value and metadata.

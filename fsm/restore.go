@@ -11,8 +11,9 @@ import (
 // request that s has not recorded is unknown. Ephemeral keys are deleted, and no lock is granted
 // until all locks of the old cluster are certain to have expired.
 //
-// With the same name, the new cluster replaces the old one. With a different name it is a clone,
-// which the old cluster's nodes and clients must not follow. See also [State.JumpPending].
+// If clusterName is unchanged, the new cluster replaces the old one. If the name differs, the new
+// cluster is a clone, and the old cluster's nodes and clients must not switch to it. See also
+// [State.JumpPending].
 func (s *State) Restore(clusterName string, id Incarnation) {
 	if clusterName == s.clusterName {
 		s.replaced = append(slices.Clip(s.replaced), Replaced{s.incarnation, s.index, s.term})
@@ -30,14 +31,15 @@ func (s *State) Restore(clusterName string, id Incarnation) {
 
 // PauseConsumers pauses all consumers, including those that s has never seen, so that workers
 // cannot repeat side effects whose records were lost in the restore. Call it only after
-// [State.Restore], which raises the feature level. Call it on every member, because it changes the
-// digest.
+// [State.Restore], which raises the feature level. It must be called on every member, because
+// pausing changes the state's digest.
 func (s *State) PauseConsumers() { s.inbox.SetAllPaused(true) }
 
 // Replaced describes a predecessor: a cluster that was replaced by a restore or recovery.
 type Replaced struct {
 	Cluster Incarnation
-	// Index and Term identify the last inherited entry. The predecessor's later entries are lost.
+	// Index and Term identify the last entry inherited from the predecessor. The predecessor's
+	// later entries are lost.
 	Index, Term uint64
 }
 
@@ -69,9 +71,9 @@ func decodeReplaced(r *canon.Reader) []Replaced {
 	})
 }
 
-// Established reports whether the cluster has applied at least one entry that it did not inherit.
-// Nodes and clients of a predecessor accept a restored or recovered cluster as its replacement only
-// once it is established.
+// Established reports whether the cluster has applied at least one entry that it did not inherit. A
+// predecessor's nodes and clients accept a restored or recovered cluster as the replacement only
+// after that cluster is established.
 func (s *State) Established() bool {
 	n := len(s.replaced)
 	return s.initialized && (n == 0 || s.index > s.replaced[n-1].Index)

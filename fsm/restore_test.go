@@ -96,7 +96,7 @@ func TestRestoredClusterReportsOnlyKnownOutcomes(t *testing.T) {
 }
 
 // A restored cluster records its predecessors, and the list survives a snapshot. A clone with a
-// different name has none.
+// different name has no predecessors.
 func TestRestoreRecordsPredecessorsUnlessRenamed(t *testing.T) {
 	s := stateWithAllRecordKinds(t)
 	name, first := s.ClusterName(), s.Incarnation()

@@ -33,7 +33,7 @@ func TestHTTPRetentionAppliesToStoredKeys(t *testing.T) {
 	}
 }
 
-func TestOmittedHorizonIsKeptFromLevel3(t *testing.T) {
+func TestOmittedRedeliveryHorizonIsKeptAtLevel3AndAbove(t *testing.T) {
 	for level, want := range map[uint64]Failure{2: NoFailure, 3: InboxFailure + Failure(inbox.RetentionTooShort)} {
 		w := newWorld(t)
 		w.apply(&Entry{Rise: level})

@@ -23,7 +23,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// script is a world that is driven by script commands.
+// script is a test harness that runs script commands against a world.
 type script struct{ world }
 
 func (w *script) command(t *testing.T, d *datadriven.TestData) string {
@@ -72,8 +72,8 @@ func changesOf(t *testing.T, d *datadriven.TestData) (list []Change) {
 	return list
 }
 
-// items builds the items of one entry, one per input line. If a client argument is given, they are
-// requests of that client.
+// items builds the items of one entry, one item per input line. If the script command has a
+// "client" argument, the items are requests from that client.
 func items(t *testing.T, d *datadriven.TestData) (list []Item) {
 	client, seq, first := uintArg(t, d, "client"), uintArg(t, d, "s"), uintArg(t, d, "F")
 	for line := range strings.Lines(d.Input) {

@@ -54,10 +54,10 @@ const (
 	numSettings
 )
 
-// numRequiredSettings is the number of settings in the original format, which are always encoded.
-// Settings added later follow them and may be omitted. The initial default of such a setting is
-// part of the format and must never change, because data written before the setting existed is read
-// with that value.
+// numRequiredSettings is the number of settings in the original format. These settings are always
+// encoded. Settings added later are encoded after them and may be omitted. The initial default of
+// an added setting is part of the format and must never change, because that default is assumed
+// when reading data written before the setting existed.
 const numRequiredSettings = int(PageBytes) + 1
 
 // SettingInfo describes a setting. Values outside [Min, Max] are rejected. Max is a hard limit that
@@ -141,7 +141,7 @@ func DefaultSettings() (s Settings) {
 	return s
 }
 
-// formatDefaults returns the values of the settings that an encoding leaves out.
+// formatDefaults returns the values to assume for settings that an encoding omits.
 func formatDefaults() Settings {
 	s := DefaultSettings()
 	s[InboxRecords], s[InboxBytes] = 10_000_000, 4*gib
@@ -175,9 +175,9 @@ type Change struct {
 	Value   uint64
 }
 
-// ForGenesis returns s with the settings added after feature level 1 reset to their defaults,
-// because initial members that run an older version could not decode them. See
-// [Settings.AddedBetween].
+// ForGenesis returns a copy of s in which the settings added after feature level 1 are reset to
+// their defaults. Initial members that run an older version could not decode those settings
+// otherwise. See [Settings.AddedBetween].
 func (s Settings) ForGenesis() Settings {
 	for _, c := range s.AddedBetween(1, FeatureLevel) {
 		s[c.Setting] = settingInfos[c.Setting].Default
@@ -185,8 +185,8 @@ func (s Settings) ForGenesis() Settings {
 	return s
 }
 
-// AddedBetween returns the settings that are added by raising the feature level from from to to and
-// that have non-default values in s.
+// AddedBetween returns the settings that have non-default values in s and were introduced at a
+// feature level in the range (from, to].
 func (s Settings) AddedBetween(from, to uint64) (changes []Change) {
 	for i, value := range s {
 		if level := uint64(Setting(i).minLevel()); from < level && level <= to && value != settingInfos[i].Default {
@@ -203,7 +203,7 @@ type SettingError struct {
 
 func (e *SettingError) Error() string { return e.Name + " " + e.Reason }
 
-// With returns a copy of s with the changes applied, and an error if the result is invalid.
+// With returns a copy of s with the changes applied. It returns an error if the result is invalid.
 func (s Settings) With(changes ...Change) (Settings, *SettingError) {
 	for _, c := range changes {
 		if c.Setting < 0 || c.Setting >= numSettings {

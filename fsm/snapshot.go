@@ -37,7 +37,8 @@ const (
 // errCorruptSnapshot is wrapped by every error caused by invalid snapshot content.
 var errCorruptSnapshot = errors.New("snapshot is corrupt")
 
-// ErrCorrupt is wrapped by the error of WriteSnapshot when the state does not match its own digest.
+// ErrCorrupt means that the state does not match its own digest. WriteSnapshot returns an error
+// that wraps ErrCorrupt in that case.
 var ErrCorrupt = errors.New("the state in memory is corrupt")
 
 // WriteSnapshot streams the whole state to w, including archived messages. It recomputes the digest
@@ -47,11 +48,11 @@ func (s *State) WriteSnapshot(w io.Writer) error {
 	return inbox.CatchArchiveError(func() error { return s.writeSnapshot(w, inbox.NewExtent(), s.inbox.Records) })
 }
 
-// recordScan calls a function for records until it returns false.
+// recordScan calls a callback for each record until the callback returns false.
 type recordScan func(func(kind byte, rec cow.Record) bool)
 
-// writeSnapshot writes a snapshot that contains the records from inboxRecords and refers to the
-// archived ones by their extent.
+// writeSnapshot writes a snapshot that contains the records from inboxRecords. For archived
+// records, the snapshot contains only their extent.
 func (s *State) writeSnapshot(w io.Writer, archived inbox.Extent, inboxRecords recordScan) error {
 	out := &snapshotWriter{w: bufio.NewWriterSize(w, 1<<18), sum: xxhash.New()}
 	out.write([]byte(snapshotMagic))
@@ -145,8 +146,9 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	return s, nil
 }
 
-// readRecords reads a snapshot, passing the head to loadHead and every other record to load. At the
-// end it verifies the checksum and the digest returned by finish.
+// readRecords reads a snapshot. It passes the head record to the loadHead callback, and every other
+// record to the load callback. At the end it verifies the checksum, and the digest returned by the
+// finish callback.
 func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, b []byte) error, finish func() (digest uint64, err error)) error {
 	in := openSnapshot(r, loadHead)
 	for in.err == nil {
@@ -259,7 +261,7 @@ func (in *snapshotReader) check(err error) {
 
 func (in *snapshotReader) fail(text string) { in.check(errors.New(text)) }
 
-// read returns the next n bytes, valid until the next call.
+// read returns the next n bytes. The slice is valid until the next call.
 func (in *snapshotReader) read(n int) []byte {
 	if in.err != nil {
 		return nil

@@ -14,15 +14,16 @@ type Contents struct {
 	Incarnation Incarnation
 	// Index and Term identify the last entry in the snapshot.
 	Index, Term uint64
-	// Time is the cluster time and Wall is the highest wall time of any leader, both in
+	// Time is the cluster time, and Wall is the highest wall time of any leader. Both are in
 	// milliseconds.
 	Time, Wall uint64
 	// Revision is the key space revision, and Level is the feature level.
 	Revision, Level uint64
-	// Record counts. Requests counts the stored HTTP requests that had an Idempotency-Key.
+	// The number of records of each kind. The Requests field counts the stored HTTP requests that
+	// had an Idempotency-Key.
 	Keys, Clients, Messages, Requests, DeadLetters uint64
-	// Digest covers the whole state. DataDigest covers only keys and inbox data, so a restore into
-	// another cluster preserves it.
+	// Digest covers the whole state. DataDigest covers only keys and inbox data, so it stays the
+	// same when the snapshot is restored into another cluster.
 	Digest, DataDigest uint64
 }
 

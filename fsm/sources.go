@@ -11,16 +11,16 @@ const sourcesLevel = 3
 // sourcesMarker is the first byte of a response that lists its sources. No Failure has this value.
 const sourcesMarker = 0xff
 
-// Source is a key or key range about which an operation's result reveals information.
+// Source is a key or key range that an operation's result reveals information about.
 type Source struct {
 	Key []byte
-	// Range reports that the source extends to End, exclusive, or to the last key if End is empty.
+	// Range is true if the source is the range [Key, End). An empty End means unbounded.
 	Range bool
 	End   []byte
 }
 
-// sourcesOf returns the sources to store with a message's response. They use memory for as long as
-// the result is retained, so they are stored only if a permission check will need them.
+// sourcesOf returns the sources to store with a message's response. Sources use memory for as long
+// as the result is retained, so they are stored only if a permission check will need them.
 func (s *State) sourcesOf(c *Command, succeeded bool) (list []Source) {
 	if s.Level() < sourcesLevel || !s.Access().Enabled || c.Inbox.Scope != inbox.ScopeUser {
 		return nil
@@ -33,14 +33,15 @@ func (s *State) sourcesOf(c *Command, succeeded bool) (list []Source) {
 		if o := &ops[i]; o.Kind == JoinLock || o.Kind == TryLock {
 			start, end := LockRange(o.Key)
 			list = append(list, Source{[]byte(start), true, []byte(end)})
-		} else if o.Kind != Put || o.Previous { // a plain put has an empty result
+		} else if o.Kind != Put || o.Previous { // A plain put has an empty result, so it needs no source.
 			list = append(list, Source{o.Key, o.Kind == ReadRange || o.Kind == DeleteRange, o.End})
 		}
 	}
 	return list
 }
 
-// appendSources appends nothing for an empty list, which preserves the encoding of earlier levels.
+// appendSources appends the list of sources. It appends nothing for an empty list, which preserves
+// the encoding of earlier feature levels.
 func appendSources(b []byte, list []Source) []byte {
 	if len(list) == 0 {
 		return b

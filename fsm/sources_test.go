@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/internal/access"
 )
 
-func TestSourcesAreStoredFromLevel3(t *testing.T) {
+func TestSourceKeysOfResultsAreStoredAtLevel3AndAbove(t *testing.T) {
 	for level, want := range map[uint64][]string{2: nil, 3: {"n..", "a..b"}} {
 		w := newWorld(t)
 		w.apply(&Entry{Rise: level})

@@ -34,7 +34,7 @@ type State struct {
 	clients     *registry.Registry
 	inbox       *inbox.Inbox
 	call        inbox.Call     // inbox call of the command being evaluated
-	message     inbox.Decision // pending decision for call
+	message     inbox.Decision // pending decision for that inbox call
 	reader      canon.Reader   // reused to decode commands
 	scratch     []byte         // buffer for encoding responses
 
@@ -122,13 +122,15 @@ func (s *State) ReadRange(start, end []byte, limit uint64, keysOnly bool) (page 
 	return s.page(start, end, limit, keysOnly)
 }
 
-// Expirable reports whether anything can expire, in which case cluster time must keep advancing.
+// Expirable reports whether the state holds anything that can expire. If it does, cluster time must
+// keep advancing.
 func (s *State) Expirable() bool {
 	_, due := s.nextDue()
 	return due || s.clients.Excess(s.settings.limits()) || s.time < s.locksFrom
 }
 
-// Overdue reports whether expired items remain because the last entry reached removals_per_entry.
+// Overdue reports whether some expired items have not been removed yet because the last entry
+// reached the removals_per_entry limit.
 func (s *State) Overdue() bool {
 	next, due := s.nextDue()
 	return due && next.Deadline <= s.time || s.clients.Excess(s.settings.limits())

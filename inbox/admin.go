@@ -77,8 +77,8 @@ func (s Spans) withDefaults(retention uint64) Spans {
 	return s
 }
 
-// check rejects retention periods that are out of range, or so short that a redelivered message
-// could be mistaken for a new one.
+// check rejects retention periods that are out of range, or that are so short that a redelivered
+// message could be mistaken for a new one.
 func (s *Spans) check() *Problem {
 	switch {
 	case s.Retention == 0 || s.Retention > MaxSpan:

@@ -8,23 +8,23 @@ import (
 )
 
 // Archive stores finished records outside the inbox. It may also hold records that an inbox has
-// already removed or has not yet marked as archived; the inbox's [Extent] determines which ones are
-// live.
+// already removed or has not yet marked as archived. The inbox's [Extent] determines which records
+// are live.
 type Archive interface {
 	// Find returns the record of a message that lies within the extent, or nil if there is none.
 	Find(k Key, live Extent) (*Record, error)
-	// Read returns a queue's records in order, starting at from and ending before cluster time
-	// before. It limits their total [Record.Size] to maxBytes, but returns at least one record if
-	// any exists.
+	// Read returns a queue's records in order. It starts at the place from, and stops at the first
+	// record whose cluster time is at or after the before argument. It limits the total
+	// [Record.Size] to maxBytes, but returns at least one record if any exists.
 	Read(q Queue, from Place, before, maxBytes uint64) ([]*Record, error)
 }
 
 // ErrArchiveCorrupt is wrapped by errors that report wrong or missing content in an archive.
 var ErrArchiveCorrupt = errors.New("the message archive is corrupt")
 
-// ArchiveError reports a failed read of the archive. Methods of [Inbox] panic with it, because no
-// response is safe: a miss would let a finished message run again. Discard an inbox whose change
-// was interrupted this way. See [CatchArchiveError].
+// ArchiveError reports a failed read of the archive. Methods of [Inbox] panic with this error
+// because no response is safe: treating the record as missing would let a finished message run
+// again. If the panic interrupts a change, discard the inbox. See [CatchArchiveError].
 type ArchiveError struct{ Err error }
 
 func (e *ArchiveError) Error() string { return "cannot read archived messages: " + e.Err.Error() }
@@ -32,7 +32,8 @@ func (e *ArchiveError) Error() string { return "cannot read archived messages: "
 // Unwrap returns the cause.
 func (e *ArchiveError) Unwrap() error { return e.Err }
 
-// CatchArchiveError calls f and returns its error, or the [*ArchiveError] with which it panics.
+// CatchArchiveError calls f and returns its error. If f panics with an [*ArchiveError],
+// CatchArchiveError returns that error instead.
 func CatchArchiveError(f func() error) (err error) {
 	defer func() {
 		switch cause := recover().(type) {
@@ -59,7 +60,8 @@ type Queue struct {
 	State State
 }
 
-// queueStates are the states whose records never change, except that they lose their result.
+// queueStates lists the states in which a record never changes, except that its result may be
+// dropped.
 var queueStates = [...]State{Completed, Stale}
 
 func (s State) finished() bool { return s == Completed || s == Stale }
@@ -79,7 +81,7 @@ func (a Place) less(b Place) bool {
 	return a.Since < b.Since || a.Since == b.Since && a.Message < b.Message
 }
 
-// Next returns the lowest place after a.
+// Next returns the lowest Place that sorts after the receiver.
 func (a Place) Next() Place { return Place{a.Since, a.Message + "\x00"} }
 
 func laterPlace(a, b Place) Place {
@@ -95,7 +97,8 @@ func (r *Record) Queue() Queue { return Queue{r.ConsumerKey, r.State} }
 // Place returns the record's place in its queue.
 func (r *Record) Place() Place { return Place{r.Since, r.Message} }
 
-// Precedes reports whether r comes before o when finished records are listed queue by queue.
+// Precedes reports whether r comes before o when finished records are sorted by queue and then by
+// place.
 func (r *Record) Precedes(o *Record) bool { return r.older(o) }
 
 // Size returns the number of bytes that the record counts against quotas.

@@ -2,17 +2,17 @@ package inbox
 
 import "github.com/kvonce/kvonce/internal/cow"
 
-// A lane is one of a consumer's expiry queues. Items in memory use the lane numbered by their
-// expiry kind, and archived records use the additional lanes below. Only the first record of an
-// archived lane is tracked, by a segment cursor.
+// A lane is one of a consumer's expiry queues. For an item in memory, the lane number is the item's
+// expiry kind. Archived records use the additional lanes below. In those lanes, only the first
+// record is tracked, using a segment cursor.
 const (
 	laneCompleted = KindDeadLetter + 1 + iota
 	laneStale
 	laneArchivedResult
 )
 
-// Read-ahead limits: the bytes per read, the size of a single record that stays cached before it
-// expires, and the number of readers kept from one log entry to the next.
+// These constants limit read-ahead: the bytes per read, the size of a single record that may stay
+// cached until it expires, and the number of readers kept from one log entry to the next.
 const (
 	maxReadAhead   = 128 << 10
 	maxKeptAhead   = 16 << 10
@@ -46,9 +46,9 @@ func (b *Inbox) dueKind(w expiryItem) byte {
 	return w.kind
 }
 
-// dueItem returns the item to expire for h. Records are spread over several lanes, depending on
-// what this node has archived, so ties are broken by message key to keep the order the same on all
-// nodes.
+// dueItem returns the item to expire for the head h. Which lane holds a record depends on what this
+// node has archived, so ties between lanes are broken by message key. This keeps the order the same
+// on all nodes.
 func (b *Inbox) dueItem(h head) (expiryItem, bool) {
 	if !b.inOrder || h.kind != KindRecord {
 		return b.first(h.ConsumerKey, h.lane)
@@ -116,7 +116,7 @@ func (b *Inbox) removeArchived(q Queue) {
 	b.expiredBytes += r.size()
 }
 
-// dropArchivedResult drops the first result of a consumer's segment.
+// dropArchivedResult drops the oldest result in a consumer's segment of completed records.
 func (b *Inbox) dropArchivedResult(k ConsumerKey) {
 	q := Queue{k, Completed}
 	s := b.segmentCopy(q)
@@ -144,8 +144,8 @@ func (b *Inbox) hash(r *Record) uint64 {
 	return cow.Hash(KindRecord, b.ahead.scratch)
 }
 
-// ExpiredArchiveBytes returns the size of the archived records and results that expired since the
-// inbox was created or loaded. It is not replicated.
+// ExpiredArchiveBytes returns the size of the archived records and results that have expired since
+// the inbox was created or loaded. The value is not replicated.
 func (b *Inbox) ExpiredArchiveBytes() uint64 { return b.expiredBytes }
 
 // TrimReadAhead limits the memory used by rows that [Inbox.RemoveDue] has read ahead. Call it after
@@ -156,7 +156,8 @@ func (b *Inbox) TrimReadAhead() {
 	}
 }
 
-// readAhead caches archive rows that expiry will need next. Copies of the inbox do not share it.
+// readAhead caches the archive rows that will expire next. Copies of the inbox do not share the
+// cache.
 type readAhead struct {
 	readers map[cursorKey]*rowReader
 	scratch []byte
@@ -189,7 +190,7 @@ func (b *Inbox) reader(q Queue, results bool) *rowReader {
 	return b.ahead.readers[key]
 }
 
-// take consumes the row at a cursor.
+// take consumes and returns the row at the given cursor position.
 func (x *rowReader) take(at Place) *Record {
 	if len(x.rows) == 0 || x.rows[0].Place() != at {
 		x.rows = x.read(at)
@@ -203,8 +204,8 @@ func (x *rowReader) take(at Place) *Record {
 	return r
 }
 
-// nextMatch returns the place of the next row that satisfies match. The segment's totals guarantee
-// that one exists.
+// nextMatch returns the place of the next row for which match returns true. The segment's totals
+// guarantee that such a row exists.
 func (x *rowReader) nextMatch(match func(*Record) bool) Place {
 	if len(x.rows) == 0 {
 		x.rows = x.read(x.taken.Next())

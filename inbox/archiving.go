@@ -8,10 +8,12 @@ import (
 	"github.com/kvonce/kvonce/internal/cow"
 )
 
-// UseArchive sets the archive that holds the records of the inbox's extent. Copies share it.
+// UseArchive sets the archive that holds the records of the inbox's extent. Copies of the inbox
+// share the archive.
 func (b *Inbox) UseArchive(a Archive) { b.archive = a }
 
-// Extent returns the archived part of the inbox. Call it on a copy if the result must not change.
+// Extent returns the archived part of the inbox. To get a result that does not change, call Extent
+// on a copy of the inbox.
 func (b *Inbox) Extent() Extent { return b.extent }
 
 // Unarchived returns the number and size of the finished records that are in memory.
@@ -19,8 +21,8 @@ func (b *Inbox) Unarchived() (records, bytes uint64) {
 	return b.counts[Completed] + b.counts[Stale] - b.extent.records, b.finishedBytes - b.extent.bytes
 }
 
-// FinishedBytesAt returns the size of the records that were finished at the current cluster time.
-// They cannot be archived until time advances.
+// FinishedBytesAt returns the size of the records that finished exactly at the current cluster
+// time. These records cannot be archived until cluster time advances.
 func (b *Inbox) FinishedBytesAt(now uint64) uint64 {
 	if b.latest.since != now {
 		return 0
@@ -28,8 +30,8 @@ func (b *Inbox) FinishedBytesAt(now uint64) uint64 {
 	return b.latest.bytes
 }
 
-// Archivable returns the records in memory that were finished before the current cluster time,
-// oldest first. It returns none until [Inbox.ExpireInOrder] was called.
+// Archivable returns the in-memory records that finished before the current cluster time, oldest
+// first. It returns no records until [Inbox.ExpireInOrder] has been called.
 func (b *Inbox) Archivable(now uint64) (records []*Record) {
 	if !b.inOrder {
 		return nil
@@ -46,8 +48,9 @@ func (b *Inbox) Archivable(now uint64) (records []*Record) {
 	return records
 }
 
-// SplitBatch splits time-ordered records into a first batch and the rest. The batch ends with the
-// millisecond in which either limit is reached, so records with the same timestamp stay together.
+// SplitBatch splits time-ordered records into a first batch and the rest. Once either limit is
+// reached, the batch still takes the remaining records of that millisecond, so that records with
+// the same timestamp stay together.
 func SplitBatch(records []*Record, maxRecords, maxBytes uint64) (batch, rest []*Record) {
 	var bytes uint64
 	for i, r := range records {
@@ -64,15 +67,15 @@ func BoundAfter(batch []*Record) uint64 { return batch[len(batch)-1].Since + 1 }
 
 // MarkArchived frees the memory of a batch that has been durably written to the archive. The batch
 // must hold the oldest remaining records that [Inbox.Archivable] returned for this inbox or an
-// earlier copy, and must not split a millisecond.
+// earlier copy. Records with the same timestamp must be in the same batch.
 func (b *Inbox) MarkArchived(batch []*Record) {
 	changes := segmentChanges{}
 	for _, captured := range batch {
 		sum := b.records.Sum()
 		r, found := b.records.Delete(&captured.Key)
 		switch {
-		case !found: // expired after the batch was taken
-		case r.Since != captured.Since || r.State != captured.State: // expired, and its key was reused
+		case !found: // the record expired after the batch was taken
+		case r.Since != captured.Since || r.State != captured.State: // the record expired, and its key was reused
 			b.records.Set(&r.Key, r)
 		default:
 			b.unindexRecord(r)
@@ -85,7 +88,7 @@ func (b *Inbox) MarkArchived(batch []*Record) {
 	b.extent.bound = BoundAfter(batch)
 }
 
-// segmentChanges holds new versions of segments, so that a batch replaces each one once.
+// segmentChanges holds new versions of segments, so that a batch replaces each segment only once.
 type segmentChanges struct {
 	byQueue map[Queue]*segment
 	list    []*segment
@@ -137,7 +140,7 @@ func (b *Inbox) record(k *Key) (*Record, bool) {
 	return s.visibleRecord(row), true
 }
 
-// LoadExtent gives an inbox the archived records that its snapshot refers to. Call it once, after
+// LoadExtent attaches the archived records that the inbox's snapshot refers to. Call it once, after
 // [Inbox.Load] has loaded the rest of the snapshot.
 func (b *Inbox) LoadExtent(e Extent) (err error) {
 	b.extent.bound = e.bound
@@ -154,7 +157,7 @@ func (b *Inbox) LoadExtent(e Extent) (err error) {
 }
 
 // Importer loads the KindFinished records of a self-contained snapshot without keeping them in
-// memory. Call [Inbox.LoadExtent] with its extent at the end.
+// memory. After the last record, pass the importer's extent to [Inbox.LoadExtent].
 type Importer struct {
 	inbox   *Inbox
 	extent  Extent
@@ -162,14 +165,15 @@ type Importer struct {
 	last    *Record
 }
 
-// NewImporter returns an importer for the records that were finished before a cluster time.
+// NewImporter returns an importer for the records that finished before the given cluster time.
 func NewImporter(b *Inbox, before uint64) *Importer {
 	m := &Importer{inbox: b, extent: NewExtent()}
 	m.extent.bound = before
 	return m
 }
 
-// Import returns a record that the caller must archive, or nil if it loaded the record into memory.
+// Import decodes a record and returns it for the caller to archive. It returns nil if it loaded the
+// record into memory instead.
 func (m *Importer) Import(record []byte) (*Record, error) {
 	r, err := m.inbox.decodeOwnFinished(record)
 	switch {

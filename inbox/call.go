@@ -6,7 +6,8 @@ import (
 	"github.com/kvonce/kvonce/internal/canon"
 )
 
-// Kind is the type of a call. In the log format, calls and other commands share one set of values.
+// Kind is the type of a call. In the log format, call kinds share one numbering with the kinds of
+// other commands.
 type Kind byte
 
 // Call kinds.
@@ -29,12 +30,12 @@ const (
 	Redrive Kind = 71
 	// Discard deletes a dead letter.
 	Discard Kind = 72
-	// Attach adds the payload to a dead letter that has none.
+	// Attach adds the message's payload to a dead letter that has no payload.
 	Attach Kind = 73
-	// Release releases a grant that may have had an external side effect, as if its lease had
-	// expired.
+	// Release releases a grant whose worker may have caused an external side effect. The message is
+	// treated as if its lease had expired.
 	Release Kind = 74
-	// Retry readmits the key of a message that a worker rejected.
+	// Retry allows a message that a worker rejected to be processed again under the same key.
 	Retry Kind = 75
 	// Pause makes Process and Begin fail for one consumer.
 	Pause Kind = 76
@@ -42,7 +43,7 @@ const (
 	Resume Kind = 77
 	// PauseAll pauses every consumer in ScopeUser, including future ones.
 	PauseAll Kind = 78
-	// ResumeAll resumes every consumer, including those paused by name.
+	// ResumeAll resumes every consumer, including those that were paused individually.
 	ResumeAll Kind = 79
 )
 
@@ -59,8 +60,8 @@ const (
 type Call struct {
 	Kind Kind
 	Key
-	// Fingerprint identifies the message's content. In a call about a dead letter, it selects the
-	// dead letter.
+	// Fingerprint identifies the message's content. In a call that operates on a dead letter,
+	// Fingerprint selects which dead letter.
 	Fingerprint string
 	// Fence is the fencing token that Begin returned.
 	Fence uint64
@@ -68,32 +69,36 @@ type Call struct {
 	Owner [16]byte
 	// Lease is the lease duration in milliseconds, or 0 for the default.
 	Lease uint64
-	// External declares external side effects. Span is the downstream idempotency window in
-	// milliseconds. Span 0 means no downstream deduplication, so no other worker may take over.
+	// External declares that the work has external side effects. Span is the downstream idempotency
+	// window in milliseconds. A Span of 0 means that the downstream system does not deduplicate, so
+	// no other worker may take over the message.
 	External bool
 	Span     uint64
-	// Entity and Sequence order the messages of one entity.
+	// Entity and Sequence define the order of the messages for one entity.
 	Entity   string
 	Sequence uint64
 	// Correlation is a correlation ID for logs.
 	Correlation string
-	// Result is stored and returned for every duplicate.
+	// Result is stored with the message and returned for every duplicate.
 	Result []byte
 	// RecordFailed completes the message even if a comparison in its transaction fails.
 	RecordFailed bool
-	// NotSent, for Abandon, asserts that this attempt sent nothing to the downstream system.
+	// NotSent applies to Abandon. It asserts that this attempt sent nothing to the downstream
+	// system.
 	NotSent bool
-	// GiveUp, for Abandon, permanently rejects the message and dead-letters it.
+	// GiveUp applies to Abandon. It permanently rejects the message and creates a dead letter.
 	GiveUp bool
 	// Reason is the explanation stored in a dead letter. For Abandon and Release, a non-empty
 	// reason also counts as a failure; see [Limits.TrackFailures].
 	Reason string
-	// Verdict is the resolution, for Resolve.
+	// Verdict is the operator's decision in a Resolve call.
 	Verdict Verdict
-	// Declared makes SetConsumer set Spans. If it is false, the consumer reverts to the defaults.
+	// Declared applies to SetConsumer. If it is true, the consumer's retention periods are set to
+	// Spans. If it is false, they revert to the defaults.
 	Declared bool
 	Spans    Spans
-	// Payload is a prefix of the message body, for a dead letter. PayloadBytes is the full size.
+	// Payload is the prefix of the message body to store in a dead letter. PayloadBytes is the full
+	// size of the body.
 	Payload      []byte
 	PayloadBytes uint64
 	// NewMessage is the new message key of a Redrive. RedriveKey deduplicates the Redrive itself.

@@ -2,15 +2,15 @@ package inbox
 
 import "github.com/kvonce/kvonce/internal/inboxlimits"
 
-// Decision is the response to a call and its pending change, which [Inbox.Commit] applies.
+// Decision holds the response to a call and the pending state change, which [Inbox.Commit] applies.
 type Decision struct {
 	Answer Answer
-	// Problem is set if the call was rejected. Answer is then meaningless.
+	// Problem is set if the call was rejected. In that case, the Answer field is meaningless.
 	Problem *Problem
-	// Run reports that the caller must run the transaction and call Ran before committing.
+	// Run is true if the caller must run the transaction and call [Decision.Ran] before committing.
 	Run bool
-	// For a duplicate, Stored is the encoded response to the original transaction, and Succeeded
-	// reports whether its comparisons held.
+	// Stored and Succeeded are set for a duplicate. Stored is the encoded response to the original
+	// transaction, and Succeeded reports whether that transaction's comparisons succeeded.
 	Stored    []byte
 	Succeeded bool
 	Change    Change
@@ -22,8 +22,9 @@ func reject(p *Problem) Decision          { return Decision{Problem: p} }
 func respond(a Answer) Decision           { return Decision{Answer: a} }
 func (d Decision) with(c Change) Decision { d.Change = c; return d }
 
-// Ran records the message's result, the transaction's encoded response and whether its comparisons
-// held. It returns a problem if the two exceed lim.ResultBytes. Do not modify answer afterwards.
+// Ran records the message's result, the transaction's encoded response, and whether the
+// transaction's comparisons succeeded. It returns a problem if the result and the response together
+// exceed lim.ResultBytes. The caller must not modify the answer slice afterwards.
 func (d *Decision) Ran(lim *Limits, result, answer []byte, succeeded bool) *Problem {
 	if !succeeded && !d.recordFailed {
 		d.Answer, d.Change = Answer{Status: CompareFailed}, Change{}
@@ -38,7 +39,7 @@ func (d *Decision) Ran(lim *Limits, result, answer []byte, succeeded bool) *Prob
 	return nil
 }
 
-// call holds the context for deciding one Call.
+// call holds the context in which one Call is evaluated.
 type call struct {
 	*Call
 	consumer *Consumer
@@ -47,8 +48,9 @@ type call struct {
 	lim      Limits
 }
 
-// Decide evaluates a call without applying it. Commit or discard its change before deciding the
-// next call. To save memory, Decide may replace the consumer name in c with an equal string.
+// Decide evaluates a call without applying it. The caller must commit or discard the resulting
+// change before calling Decide again. To save memory, Decide may replace the consumer name in c
+// with an equal string.
 func (b *Inbox) Decide(at Moment, lim *Limits, c *Call) Decision {
 	if p := c.Check(); p != nil {
 		return reject(p)
@@ -104,9 +106,12 @@ func (x *call) replay(r *Record) Decision {
 	return Decision{Answer: a, Stored: r.Answer, Succeeded: r.Succeeded}
 }
 
-// decideExisting handles the cases in which a delivery cannot proceed: the key belongs to a
-// different message, the message is dead-lettered, finished or uncertain, or its lease is still
-// active. It reports whether one of them applies.
+// decideExisting handles the cases in which a delivery cannot proceed:
+//   - The key belongs to a different message.
+//   - The message is dead-lettered, finished or uncertain.
+//   - The message's lease is still active.
+//
+// It reports whether one of these cases applies.
 func (x *call) decideExisting(r *Record) (Decision, bool) {
 	switch {
 	case r == nil:
@@ -126,8 +131,8 @@ func (x *call) decideExisting(r *Record) (Decision, bool) {
 }
 
 // decideDeadLettered handles a delivery of a dead-lettered message whose key is no longer in use.
-// The message must not run: it may have been redriven under another key, or may still be, and would
-// then take effect twice.
+// The message must not run, because it may be redriven under another key, or may already have been.
+// It would then take effect twice.
 func (x *call) decideDeadLettered() (Decision, bool) {
 	d, ok := x.b.letters.Get(letterKey{x.Key, x.Fingerprint})
 	if !ok || d.Retried {
@@ -242,10 +247,10 @@ func (x *call) leaseDuration() (uint64, *Problem) {
 // checkExternal checks that a lease for external work would end within the downstream idempotency
 // window. If not, it returns the final decision and true.
 //
-// Both clocks must allow the lease, because cluster time is only a lower bound on elapsed time and
-// the highest wall time can stall. The window starts at the first grant that may have sent a
-// request. It uses the wall time of that grant's own entry, because the highest wall time so far
-// may come from a clock that was ahead.
+// The lease must fit according to both cluster time and wall time, because cluster time is only a
+// lower bound on elapsed time, and the highest wall time seen so far can stall. The window starts
+// at the first grant that may have sent a request. The start is the wall time of that grant's own
+// log entry, because the highest wall time may come from a clock that was ahead.
 func (x *call) checkExternal(r, next *Record, lease uint64) (Decision, bool) {
 	next.External = true
 	takeover := r != nil && r.External
@@ -283,7 +288,7 @@ func (x *call) withinWindow(r *Record, lease uint64) bool {
 	return r.Span == 0 || x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.Span && x.at.Time+lease <= r.FirstTime+r.Span
 }
 
-// markUncertain makes a message uncertain, unless it already is.
+// markUncertain marks a message as uncertain, unless it is already in that state.
 func (x *call) markUncertain(r *Record) Decision {
 	if r.State == Uncertain {
 		return x.replay(r)
@@ -320,8 +325,8 @@ func (x *call) markStale(r, next *Record) Decision {
 	return respond(a).with(c)
 }
 
-// advanceEntity adds to c an update that makes r the last applied message of its entity, unless the
-// entity has a higher sequence number.
+// advanceEntity adds an update to c that records r as the last applied message of its entity. It
+// does nothing if the entity already has a higher sequence number.
 func (x *call) advanceEntity(r *Record, c *Change) {
 	if r.Entity == "" {
 		return
@@ -353,9 +358,9 @@ func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 	return x.ensureConsumer(c)
 }
 
-// ensureConsumer creates a missing consumer with the default retention periods. A user consumer
-// keeps them even if the defaults change. HTTP consumers cannot be declared and are updated to
-// follow the setting.
+// ensureConsumer creates the consumer with the default retention periods if it does not exist. A
+// consumer in ScopeUser keeps those periods even if the defaults change. A consumer in ScopeHTTP
+// cannot be declared, so it is updated to match the current setting.
 func (x *call) ensureConsumer(c *Change) *Problem {
 	next := Consumer{ConsumerKey: x.ConsumerKey, Spans: x.lim.defaultSpans(x.Scope)}
 	switch {
@@ -402,7 +407,8 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 }
 
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
-// reason has changed, it clears any earlier redrive, which does not resolve the new rejection.
+// reason has changed, the copy omits any earlier redrive, because that redrive does not resolve the
+// new rejection.
 func (d *DeadLetter) rejectedAgain(reason Reason) DeadLetter {
 	next := *d
 	next.Retried = false

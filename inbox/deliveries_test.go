@@ -37,8 +37,8 @@ func TestG1MessagesTakeEffectOnce(t *testing.T) {
 	})
 }
 
-// rollDie draws a uniformly distributed number in [0, sides). rapid's own ranges are biased toward
-// small values.
+// rollDie draws a uniformly distributed number in [0, sides). The rapid library's own range
+// generators are biased toward small values.
 func rollDie(t *rapid.T, sides int, label string) int {
 	return rapid.SampledFrom(faces[:sides]).Draw(t, label)
 }
@@ -60,15 +60,15 @@ const (
 type delivery struct {
 	Call     // the call that a worker sends
 	external bool
-	// effects counts the effects in the cluster, and externalEffects those in the downstream
-	// system. result is the result recorded with the first effect.
+	// effects counts the effects in the cluster, and externalEffects counts the effects in the
+	// downstream system. The result field holds the result that was recorded with the first effect.
 	effects, externalEffects int
 	result                   string
 	// firstSent is the real time at which the downstream system first received the key.
 	firstSent uint64
 	// holder is the attempt that has the current grant.
 	holder *attempt
-	// found reports that an operator confirmed the external side effect.
+	// found is true if an operator confirmed that the external side effect occurred.
 	found bool
 }
 
@@ -77,13 +77,13 @@ type attempt struct {
 	d     *delivery
 	nonce byte
 	last  *packet // the worker's most recent packet
-	fence uint64  // 0 while it has no grant
+	fence uint64  // 0 while the worker has no grant
 	until uint64  // lease expiry according to the worker's clock
 	sent  bool    // the work, including any external side effect, is done
 	done  bool    // the worker has finished or crashed
 }
 
-// packet is a call in flight. at is the real time at which it was first sent.
+// packet is a call in flight. Its "at" field is the real time at which the call was first sent.
 type packet struct {
 	call Call
 	from *attempt
@@ -101,7 +101,7 @@ type simulation struct {
 	b          *Inbox
 	lim        *Limits
 	at         Moment
-	real, skew uint64 // real time, and how far the leader's clock is ahead of it
+	real, skew uint64 // the real time, and how far ahead of it the leader's clock runs
 	deliveries []*delivery
 	workers    [2]*attempt
 	net        []*packet
@@ -144,7 +144,7 @@ func (w *simulation) step(t *rapid.T) {
 		w.receive(w.late[0])
 		w.late = w.late[1:]
 	case action < 23 && w.workers[i] != nil:
-		w.net = append(w.net, w.workers[i].last) // no response, so resend
+		w.net = append(w.net, w.workers[i].last) // the worker got no response, so it resends its last packet
 	case action < 24 && w.workers[i] != nil:
 		w.workers[i].done = true // the worker crashes
 	case action < 27:
@@ -206,7 +206,7 @@ func (w *simulation) work(t *rapid.T, a *attempt) {
 		c.Kind, c.NotSent = Abandon, true
 	case !a.sent && choice == 1:
 		c.Kind = Extend
-	case choice == 2: // a shutdown or timeout, before or after the request
+	case choice == 2: // the worker shuts down or times out, before or after its downstream request
 		c.Kind, c.Reason = Release, "interrupted"
 	case !a.sent:
 		w.act(t, a)
@@ -297,8 +297,8 @@ func (w *simulation) ran(t *rapid.T, p *packet, a *Answer) {
 	d.holder = nil
 }
 
-// receive delivers a response to the waiting worker. The worker measures its lease from the time it
-// first sent the call.
+// receive delivers a response to the waiting worker. The worker measures its lease from the time at
+// which it first sent the call.
 func (w *simulation) receive(r reply) {
 	a := r.to.from
 	switch {
@@ -339,9 +339,9 @@ func (w *simulation) resolve(t *rapid.T, d *delivery) {
 	d.holder = nil
 }
 
-// checkExternalEffectsAreTracked checks messages whose external side effect occurred but is not
-// recorded as complete. Each must be in progress, uncertain, or released within its idempotency
-// window, so that no worker treats it as new.
+// checkExternalEffectsAreTracked checks the messages that had an external side effect but are not
+// recorded as completed. Each such message must be in progress, uncertain, or released within its
+// idempotency window, so that no worker treats it as new.
 func (w *simulation) checkExternalEffectsAreTracked(t *rapid.T) {
 	for _, d := range w.deliveries {
 		if d.externalEffects > 0 && d.effects == 0 && !d.found {

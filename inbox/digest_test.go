@@ -65,8 +65,8 @@ func TestG6RecordsSurviveASnapshot(t *testing.T) {
 	require.NoError(t, r.Done())
 }
 
-// Record kinds must be distinct, because the digest uses them to distinguish tables and expiry uses
-// them to break ties.
+// Record kinds must be distinct, because the digest uses them to distinguish tables, and the expiry
+// queues use them to break ties.
 func TestKindsAreDistinct(t *testing.T) {
 	seen := map[uint64]bool{}
 	for _, kind := range []byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter, KindConsumer, KindFence, KindPause} {
@@ -100,7 +100,7 @@ func recordBuilder[T any](kind byte, sample func() *T, encode func(*T, []byte) [
 	}
 }
 
-// Load rejects records that a correct inbox could never have written.
+// The Load method rejects records that a correct inbox could never have written.
 func TestLoadRejectsInvalidRecords(t *testing.T) {
 	message := recordBuilder(KindRecord, sampleRecord, (*Record).Append)
 	open := func(f func(*Record)) record {

@@ -6,14 +6,14 @@ import "github.com/kvonce/kvonce/internal/cow"
 var lanes = [...]byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter,
 	laneCompleted, laneStale, laneArchivedResult}
 
-// expiryItem identifies an item in an expiry queue. The item is due at base plus its consumer's
-// retention period. The period is not stored here, so changing it does not require updating the
-// queued items.
+// expiryItem identifies an item in an expiry queue. The item's deadline is its base time plus its
+// consumer's retention period. The period is not stored here, so changing it does not require
+// updating the queued items.
 type expiryItem struct {
 	ConsumerKey
-	kind byte   // the item's lane, or 0 if it never expires
+	kind byte   // the item's lane, or 0 if the item never expires
 	base uint64 // cluster time in milliseconds
-	// id is the message key or entity name. sub is the fingerprint of a dead letter.
+	// id is the message key or entity name. For a dead letter, sub is the fingerprint.
 	id, sub string
 }
 
@@ -53,7 +53,7 @@ func newExpiryQueues() (q expiryQueues) {
 	return q
 }
 
-// of returns the message queue for an expiry kind.
+// of returns the expiry queue of message records for the given expiry kind.
 func (q *expiryQueues) of(kind byte) cow.Index[*Record] { return q.messages[kind-KindRecord] }
 
 // Copy returns an independent copy of the queues in O(1).
@@ -90,15 +90,16 @@ func (a head) less(b head) bool {
 // expires first.
 func (r *Record) nextExpiry() (kind byte, base uint64) {
 	switch {
-	case r.State == Uncertain && r.Lease == 0: // only an operator can resolve it
+	case r.State == Uncertain && r.Lease == 0: // the message stays until an operator resolves it
 		return 0, 0
-	case r.State == Uncertain: // time must advance until the lease ends, so it can be resolved
+	// Cluster time must advance until the lease ends, so that an operator can resolve the message.
+	case r.State == Uncertain:
 		return KindExternal, r.Lease
 	case r.hasResult():
 		return KindResult, r.Since
 	case r.State.terminal():
 		return KindRecord, r.Since
-	case r.External: // external work ends as finished or uncertain; it is never dropped
+	case r.External: // a message with external work is never dropped; it becomes finished or uncertain
 		return KindExternal, max(r.Lease, r.FirstTime+r.Span)
 	case r.State == InProgress:
 		return KindRecord, r.Lease
@@ -129,7 +130,8 @@ func (d *DeadLetter) expiry() expiryItem {
 	return expiryItem{d.ConsumerKey, KindDeadLetter, d.RedrivenAt, d.Message, d.Fingerprint}
 }
 
-// retentionFor returns how long after its base time a consumer's item of the given kind expires.
+// retentionFor returns the delay between an item's base time and its expiry, for the given consumer
+// and kind of item.
 func (b *Inbox) retentionFor(c ConsumerKey, kind byte) uint64 {
 	consumer, ok := b.consumer(c)
 	if !ok {
@@ -203,8 +205,8 @@ func (b *Inbox) removeFirst(w expiryItem) {
 	b.heads.Remove(b.headOf(w))
 }
 
-// replaceFirst makes next the first item of its lane. Items from the same log entry share a
-// deadline, so the head changes only if the base time does.
+// replaceFirst installs next as the first item of its lane. Items from the same log entry share a
+// deadline, so the lane's head is updated only if the base time changes.
 func (b *Inbox) replaceFirst(old, next expiryItem) {
 	b.firsts.Add(next)
 	if old.base != next.base {
@@ -213,7 +215,7 @@ func (b *Inbox) replaceFirst(old, next expiryItem) {
 	}
 }
 
-// NextDue returns the earliest deadline of any item, which may be in the future.
+// NextDue returns the earliest deadline of any item. That deadline may be in the future.
 func (b *Inbox) NextDue() (deadline uint64, ok bool) {
 	h, ok := b.heads.Min()
 	return h.deadline, ok
@@ -225,9 +227,11 @@ func (b *Inbox) DueKind() byte {
 	return h.kind
 }
 
-// RemoveDue expires the item with the earliest deadline. It deletes a message record, result,
-// entity or redriven dead letter, marks external work that can no longer be retried as uncertain,
-// or ends the lease on an uncertain message.
+// RemoveDue expires the item with the earliest deadline. Depending on the item, it does one of the
+// following:
+//   - It deletes a message record, a result, an entity or a redriven dead letter.
+//   - It marks a message as uncertain because its external work can no longer be retried.
+//   - It ends the lease on an uncertain message.
 func (b *Inbox) RemoveDue(now uint64) {
 	h, _ := b.heads.Min()
 	w, ok := b.dueItem(h)
@@ -257,9 +261,9 @@ func (b *Inbox) RemoveDue(now uint64) {
 	b.dropConsumerIfUnused(w.ConsumerKey)
 }
 
-// dropResult drops the result of an in-memory record, or removes the whole record if due is
-// KindRecord. Until ExpireInOrder is called, an overdue record is removed together with its result,
-// even if older records remain.
+// dropResult drops the result of an in-memory record, or removes the whole record if the due
+// argument is KindRecord. Until ExpireInOrder is called, an overdue record is removed together with
+// its result, even if older records remain.
 func (b *Inbox) dropResult(k Key, due byte, now uint64) {
 	r, ok := b.records.Get(&k)
 	switch {

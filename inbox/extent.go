@@ -22,11 +22,13 @@ type segment struct {
 	Queue
 	records, bytes, sum uint64 // totals, excluding dropped results
 	results             uint64 // number of records that still have a result
-	// The cursors. Rows before first are removed, and results before firstResult are dropped.
+	// first and firstResult are the segment's cursors. Rows before the first cursor have been
+	// removed, and results before the firstResult cursor have been dropped.
 	first, firstResult Place
 }
 
-// Reads start small, because most callers want few records, and grow up to maxReadBytes.
+// The read size starts small, because most callers need only a few records, and grows up to
+// maxReadBytes.
 const (
 	minReadBytes = 4 << 10
 	maxReadBytes = 1 << 20
@@ -44,8 +46,8 @@ func (e Extent) copy() Extent {
 	return e
 }
 
-// Bound returns the cluster time before which all finished records are archived. Later ones are
-// in memory.
+// Bound returns a cluster time. All records that finished before that time are archived, and later
+// records are in memory.
 func (e Extent) Bound() uint64 { return e.bound }
 
 // Len returns the number of live archived records.
@@ -70,8 +72,8 @@ func (e Extent) Contains(q Queue, p Place) bool {
 	return ok && p.Since < e.bound && !p.less(s.first)
 }
 
-// Obsolete returns two cluster times. A queue's rows before the first, and its results before the
-// second, are not needed by this state or any later one.
+// Obsolete returns two cluster times for a queue. Rows older than the first time, and results older
+// than the second, are not needed by this state or any later one.
 func (e Extent) Obsolete(q Queue) (rows, results uint64) {
 	s, ok := e.segment(q)
 	switch {
@@ -83,14 +85,14 @@ func (e Extent) Obsolete(q Queue) (rows, results uint64) {
 	return s.first.Since, s.firstResult.Since
 }
 
-// Queues calls f for each queue that has live archived records, starting at from, until f returns
-// false.
+// Queues calls f for each queue that has live archived records, starting at the given queue, until
+// f returns false.
 func (e Extent) Queues(from Queue, f func(Queue) bool) {
 	e.segments.Ascend(&segment{Queue: from}, func(s *segment) bool { return f(s.Queue) })
 }
 
-// Scan calls f for each of a queue's live archived records, starting at from, until f returns
-// false.
+// Scan calls f for each of a queue's live archived records, starting at the given place, until f
+// returns false.
 func (e Extent) Scan(a Archive, q Queue, from Place, f func(*Record) bool) error {
 	s, ok := e.segment(q)
 	if !ok {
@@ -111,7 +113,7 @@ func (e Extent) Scan(a Archive, q Queue, from Place, f func(*Record) bool) error
 	}
 }
 
-// Verify calls f for each of a queue's live archived records. Unless f stops the scan, it then
+// Verify calls f for each of a queue's live archived records. Unless f stops the scan, Verify then
 // checks the records against the segment's totals.
 func (e Extent) Verify(a Archive, q Queue, f func(*Record) bool) error {
 	want, ok := e.segment(q)
@@ -133,8 +135,8 @@ func (e Extent) Verify(a Archive, q Queue, f func(*Record) bool) error {
 	return err
 }
 
-// visibleRecord returns row as readers must see it: without its result, if that has expired but is
-// still stored.
+// visibleRecord returns a row as readers must see it. If the row's result has expired but is still
+// stored, the result is omitted.
 func (s *segment) visibleRecord(row *Record) *Record {
 	if s.results == 0 || row.Place().less(s.firstResult) {
 		return row.WithoutResult()
@@ -156,7 +158,7 @@ func (s *segment) add(r *Record, hash uint64) {
 	s.results++
 }
 
-// replace replaces segment old with next. An empty segment represents a missing one.
+// replace swaps the old segment for the next one. An empty segment represents a missing segment.
 func (e *Extent) replace(old, next *segment) {
 	e.records += next.records - old.records
 	e.bytes += next.bytes - old.bytes
@@ -191,8 +193,9 @@ func decodeSegment(in *canon.Reader) *segment {
 	return s
 }
 
-// Records calls f for the snapshot records that describe the extent, until f returns false. They
-// are not part of the digest. There are none before the first record is archived.
+// Records calls f for each snapshot record that describes the extent, until f returns false. These
+// records are not part of the digest. An inbox that has never archived a message has no such
+// records.
 func (e Extent) Records(f func(kind byte, rec cow.Record) bool) {
 	if e.bound > 0 && f(KindBound, counter(e.bound)) {
 		e.segments.Ascend(&segment{}, func(s *segment) bool { return f(KindSegment, s) })

@@ -12,8 +12,9 @@ func (x *call) heldRecord() (*Record, bool) {
 func (r *Record) grantReleased() bool { return r.Owner == [16]byte{} }
 
 // fenced responds to a caller that does not hold an active grant. If the caller's fencing token is
-// current, it gets the message's state instead of Fenced: either it already finished the message
-// and the response was lost, or it is trying to extend an uncertain message.
+// current, the response reports the message's state instead of Fenced. This happens when the caller
+// already finished the message but lost the response, or tries to extend the lease of an uncertain
+// message.
 func (x *call) fenced(r *Record) Decision {
 	switch {
 	case r == nil:
@@ -59,8 +60,8 @@ func (x *call) complete() Decision {
 	return Decision{Answer: responseFor(Processed, &next), Run: true, Change: c, recordFailed: x.RecordFailed}
 }
 
-// abandon decides Abandon and Release. NotSent applies only to the caller's own grant: if an
-// earlier grant may have sent a request, the idempotency window keeps running.
+// abandon evaluates Abandon and Release calls. NotSent applies only to the caller's own grant: if
+// an earlier grant may have sent a request, the idempotency window keeps running.
 func (x *call) abandon() Decision {
 	r, ok := x.heldRecord()
 	if !ok {
@@ -74,7 +75,7 @@ func (x *call) abandon() Decision {
 	if x.Kind == Release && r.State == InProgress && r.Span > 0 {
 		next.MaybeSent = true
 	} else if r.External && (!x.NotSent || r.MaybeSent && (x.GiveUp || r.State == Uncertain)) {
-		if r.State == Uncertain { // may be a retry, which must not count as another failure
+		if r.State == Uncertain { // this call may be a retry, which must not count as another failure
 			return x.replay(r)
 		}
 		return x.markUncertain(&next)
@@ -90,8 +91,8 @@ func (x *call) abandon() Decision {
 	return x.deadLetterRejected(&next, ReasonRejected, Change{record: &next})
 }
 
-// countFailure counts a failure and stores its reason, if the call has one. If the inbox is full,
-// it drops the reason instead of rejecting the call, which would leave the grant held.
+// countFailure counts a failure and stores its reason, if the call has a reason. If the inbox is
+// full, it drops the reason, because rejecting the call would leave the grant unreleased.
 func (x *call) countFailure(r *Record) {
 	if !x.lim.TrackFailures || x.Reason == "" {
 		return

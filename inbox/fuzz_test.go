@@ -143,7 +143,7 @@ func FuzzLoad(f *testing.F) {
 		if b.Load(kind, record) != nil {
 			return
 		}
-		if kind == KindFinished { // Records uses this kind only after ExpireInOrder
+		if kind == KindFinished { // the Records method emits this kind only after ExpireInOrder
 			kind = KindRecord
 		}
 		written := slices.ContainsFunc(records(b), func(rec []byte) bool { return rec[0] == kind && bytes.Equal(rec[1:], record) })

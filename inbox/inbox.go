@@ -11,18 +11,18 @@ type Inbox struct {
 	consumers cow.Table[ConsumerKey, *Consumer]
 	pauses    cow.Table[pauseMark, pauseMark]
 
-	// Finished records that are not in memory.
+	// These fields describe the finished records that are not in memory.
 	archive      Archive
 	extent       Extent
 	inOrder      bool       // see ExpireInOrder
 	ahead        *readAhead // nil until an archived record expires
 	expiredBytes uint64
 
-	// Derived from the tables and the extent.
+	// The following fields are derived from the tables and the extent.
 	byState        cow.Index[*Record] // ordered by consumer, state and age
 	expiring       expiryQueues
 	firsts         cow.Index[expiryItem] // first item of each consumer and lane
-	heads          cow.Index[head]       // deadlines of firsts, earliest first
+	heads          cow.Index[head]       // deadlines of the items in the firsts index, earliest first
 	bytes          uint64
 	counts         [numStates]uint64
 	usages         cow.Index[consumerUsage]
@@ -33,13 +33,14 @@ type Inbox struct {
 	cachedConsumer *Consumer // most recently used consumer, or nil
 }
 
-// finishedTotal is the size of the in-memory records that were finished in the last millisecond in
-// which any was. While that is the current cluster time, none of them can have expired or been
-// archived, so all replicas agree on the size. They must, because it can advance cluster time.
+// finishedTotal is the total size of the in-memory records that share the most recent finish time.
+// While cluster time is still at that millisecond, none of these records can have expired or been
+// archived, so all replicas agree on the size. Replicas must agree, because the size can cause
+// cluster time to advance.
 type finishedTotal struct{ since, bytes uint64 }
 
-// older orders records by consumer, state and age. It is the order of the byState index. That index
-// omits records with a result, the common case, because the KindResult expiry queue already holds
+// older orders records by consumer, state and age, for the byState index. That index omits records
+// that have a result, which is the common case, because the KindResult expiry queue already holds
 // them in this order.
 func (r *Record) older(o *Record) bool {
 	switch {
@@ -92,7 +93,8 @@ func (b *Inbox) Digest() uint64 {
 // Fence returns the last fencing token issued.
 func (b *Inbox) Fence() uint64 { return b.fence }
 
-// SetFence makes the next fencing token greater than n, which must be at least [Inbox.Fence].
+// SetFence ensures that the next fencing token is greater than n. The value of n must be at least
+// [Inbox.Fence].
 func (b *Inbox) SetFence(n uint64) { b.fence = n }
 
 // Change is the pending state change of a Decision. The zero Change does nothing.
@@ -106,7 +108,7 @@ type Change struct {
 	fence    uint64 // new value of the fencing token counter, or 0 if unchanged
 }
 
-// Commit applies a change. The inbox must not have changed since the change was decided.
+// Commit applies a change. The inbox must not have been modified since Decide returned the change.
 func (b *Inbox) Commit(c *Change) {
 	if c.consumer != nil {
 		b.setConsumer(c.consumer)
@@ -135,8 +137,8 @@ func (b *Inbox) Commit(c *Change) {
 	}
 }
 
-// commitRecord stores a decided record. Completed and stale records are retained in bulk, so they
-// do not keep the error text.
+// commitRecord stores the record from a change. It drops the error text from completed and stale
+// records, because the inbox retains very many of them.
 func (b *Inbox) commitRecord(r *Record) {
 	if r.State.finished() {
 		r.LastError = ""
@@ -176,7 +178,7 @@ func (b *Inbox) untrackRecord(r *Record) {
 	b.unindexRecord(r)
 }
 
-// unindexRecord removes r from everything that covers only the records in memory.
+// unindexRecord removes r from the indexes and totals that cover only in-memory records.
 func (b *Inbox) unindexRecord(r *Record) {
 	if r.State.finished() && r.Since == b.latest.since {
 		b.latest.bytes -= r.size()
@@ -253,8 +255,8 @@ func (b *Inbox) dropConsumerIfUnused(k ConsumerKey) {
 	}
 }
 
-// consumer is like Consumer, but caches the result, because consecutive calls usually name the same
-// consumer. Only the goroutine that modifies the inbox may call it.
+// consumer is like [Inbox.Consumer], but caches the result, because consecutive calls usually name
+// the same consumer. Only the goroutine that modifies the inbox may call it.
 func (b *Inbox) consumer(k ConsumerKey) (*Consumer, bool) {
 	if b.cachedConsumer == nil || b.cachedConsumer.ConsumerKey != k {
 		b.cachedConsumer, _ = b.consumers.Get(k)
@@ -266,7 +268,7 @@ func (b *Inbox) unused(k ConsumerKey) bool {
 	if b.isPauseException(k) {
 		return false
 	}
-	used := b.ConsumerUsage(k).Bytes > 0 // it has records, archived or not, or dead letters
+	used := b.ConsumerUsage(k).Bytes > 0 // the consumer has dead letters or records, including archived ones
 	if !used {
 		b.entities.Ascend(entityKey{ConsumerKey: k}, func(e *Entity) bool { used = e.ConsumerKey == k; return false })
 	}

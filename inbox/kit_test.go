@@ -21,7 +21,7 @@ type effect struct {
 	fails  bool
 }
 
-// apply decides and commits a call, as the state machine does. ran reports whether the
+// apply evaluates and commits a call, as the state machine does. The ran result reports whether the
 // transaction's effect was committed.
 func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran bool) {
 	d = b.Decide(at, lim, c)
@@ -40,7 +40,7 @@ func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran
 	return d, d.Run && d.Answer.Status == Processed
 }
 
-// removeDue removes at most budget expired items, as a log entry does.
+// removeDue removes expired items, up to the given budget, as applying a log entry does.
 func removeDue(b *Inbox, now uint64, budget int) (removed int) {
 	for ; removed < budget; removed++ {
 		if deadline, ok := b.NextDue(); !ok || deadline > now {
@@ -68,8 +68,8 @@ func reload(t require.TestingT, b *Inbox) *Inbox {
 	return back
 }
 
-// checkInvariants recomputes all derived indexes and totals from the records and compares them with
-// the inbox's.
+// checkInvariants recomputes all derived indexes and totals from the records, and compares them
+// with the values that the inbox holds.
 func checkInvariants(t require.TestingT, b *Inbox) {
 	var sum, size, latest uint64
 	var waits []expiryItem
@@ -147,7 +147,8 @@ func checkConsumerCounts(t require.TestingT, b *Inbox) {
 	})
 }
 
-// order converts a less function to a comparison function. The elements must be distinct.
+// order converts a less-than function to a three-way comparison function. The elements must be
+// distinct.
 func order[E any](less func(x, y E) bool) func(x, y E) int {
 	return func(x, y E) int {
 		if less(x, y) {
@@ -198,7 +199,8 @@ func checkExpiryQueues(t require.TestingT, b *Inbox, want []expiryItem) {
 	require.Equal(t, heads, b.heads.Len(), "heads")
 }
 
-// inQueue returns all items in an expiry queue. first must sort before all of them.
+// inQueue returns all items in an expiry queue. The argument named first must sort before every
+// item.
 func inQueue[T interface{ expiry() expiryItem }](queue cow.Index[T], first T) (all []expiryItem) {
 	queue.Ascend(first, func(x T) bool { all = append(all, x.expiry()); return true })
 	return all

@@ -1,10 +1,12 @@
 package inbox
 
-// Moment is the time at which a call is decided. Values are milliseconds and at most MaxTime.
+// Moment is the time at which a call is evaluated. Values are in milliseconds and do not exceed
+// MaxTime.
 type Moment struct {
 	// Time is cluster time, a lower bound on elapsed real time.
 	Time uint64
-	// Wall is the highest wall time of any entry up to this one. EntryWall is this entry's own.
+	// Wall is the highest wall time of any log entry up to and including the current one. EntryWall
+	// is the wall time of the current entry.
 	Wall, EntryWall uint64
 }
 
@@ -19,17 +21,18 @@ type Limits struct {
 	// ResultBytes limits the combined size of a result and its transaction's response. PayloadBytes
 	// limits the payload prefix stored in a dead letter.
 	ResultBytes, PayloadBytes uint64
-	// Retention is the default for consumers. HTTPRetention applies to HTTP idempotency keys.
+	// Retention is the default retention for consumers. HTTPRetention is the retention for HTTP
+	// idempotency keys.
 	Retention, HTTPRetention uint64
 	// Lease is the default lease duration, and MaxLease is the maximum.
 	Lease, MaxLease uint64
 	// MaxSkew is the maximum assumed difference between the wall clocks of two leaders.
 	MaxSkew uint64
-	// TrackFailures selects the rules of feature level 3, which do more than its name suggests:
-	//   - Records get Failures and LastError, and responses get Failures, MaybeSent and
-	//     SameSequence. Replicas below that level cannot decode them.
-	//   - A takeover with an invalid idempotency window is rejected. Below that level it makes the
-	//     message uncertain.
+	// TrackFailures enables the rules of feature level 3, which go beyond tracking failures:
+	//   - Records include Failures and LastError, and responses include Failures, MaybeSent and
+	//     SameSequence. Replicas below level 3 cannot decode these fields.
+	//   - An attempt to take over a message with an invalid idempotency window is rejected. Below
+	//     level 3, such an attempt makes the message uncertain.
 	TrackFailures bool
 }
 
@@ -37,7 +40,7 @@ type Limits struct {
 type Problem struct {
 	Code   Code
 	Limit  uint64 // the limit that was violated, if any
-	Detail string // the offending field or setting; stored, so its text must never change
+	Detail string // the offending field or setting; this text is stored, so it must never change
 }
 
 // Code classifies a Problem.
@@ -55,15 +58,16 @@ const (
 	RetentionTooShort
 	// SpanTooShort means that the idempotency window is too short for the lease and clock skew.
 	SpanTooShort
-	// ClockBehind means that the leader's clock lags an earlier leader's too far to time the
-	// window.
+	// ClockBehind means that the leader's clock is so far behind an earlier leader's clock that the
+	// idempotency window cannot be measured.
 	ClockBehind
 	// NotFound means that the record or dead letter does not exist.
 	NotFound
 	// NotResolvable means that the message is not uncertain, or that its lease is still active. In
 	// the second case Problem.Limit is the cluster time at which the lease expires.
 	NotResolvable
-	// KeyTaken means that a redrive's new key is in use, or the dead letter was already redriven.
+	// KeyTaken means that the new message key of a redrive is already in use, or that the dead
+	// letter was already redriven.
 	KeyTaken
 	// MaxCode is the highest valid Code.
 	MaxCode = KeyTaken

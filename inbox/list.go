@@ -22,8 +22,8 @@ type Place struct {
 	Message string
 }
 
-// List calls f for a consumer's records in state s that follow the cursor, oldest first, until f
-// returns false. The zero Place starts at the beginning.
+// List calls f for each of a consumer's records in state s, oldest first, until f returns false. It
+// starts after the given cursor. The zero Place starts at the beginning.
 func (b *Inbox) List(c ConsumerKey, s State, after Place, f func(*Record) bool) {
 	more := true
 	mustRead(b.extent.Scan(b.archive, Queue{c, s}, after.Next(), func(r *Record) bool {
@@ -45,9 +45,8 @@ func (b *Inbox) listInMemory(c ConsumerKey, s State, after Place, f func(*Record
 	}
 }
 
-// nextInState returns the consumer's first in-memory record in state s after the cursor. Completed
-// records are split between two indexes, depending on whether they have a result, so it checks
-// both.
+// nextInState returns the consumer's first in-memory record in state s after the cursor. It checks
+// two indexes, because completed records with and without a result are indexed separately.
 func (b *Inbox) nextInState(c ConsumerKey, s State, after Place) (next *Record, ok bool) {
 	from := &Record{Key: Key{c, after.Message + "\x00"}, State: s, Since: after.Since} // smallest key after the cursor
 	next, ok = b.byState.Ceiling(from)
@@ -61,8 +60,8 @@ func (b *Inbox) nextInState(c ConsumerKey, s State, after Place) (next *Record, 
 	return next, ok
 }
 
-// Letters calls f for a consumer's dead letters that follow (message, fingerprint), in key order,
-// until f returns false.
+// Letters calls f for each of a consumer's dead letters in key order, until f returns false. It
+// starts after the given message key and fingerprint.
 func (b *Inbox) Letters(c ConsumerKey, message, fingerprint string, f func(*DeadLetter) bool) {
 	from := letterKey{Key{c, message}, fingerprint}
 	b.letters.Ascend(from, func(d *DeadLetter) bool {
@@ -73,8 +72,8 @@ func (b *Inbox) Letters(c ConsumerKey, message, fingerprint string, f func(*Dead
 	})
 }
 
-// Consumers calls f for the consumers that follow after in its scope, in name order, until f
-// returns false.
+// Consumers calls f for each consumer in name order, until f returns false. It starts after the
+// given consumer and stays within that consumer's scope.
 func (b *Inbox) Consumers(after ConsumerKey, f func(*Consumer) bool) {
 	b.consumers.Ascend(after, func(c *Consumer) bool {
 		return c.Scope == after.Scope && (c.ConsumerKey == after || f(c))
@@ -83,7 +82,7 @@ func (b *Inbox) Consumers(after ConsumerKey, f func(*Consumer) bool) {
 
 // Stats summarizes the contents of an inbox.
 type Stats struct {
-	// Usage of the quotas of the same names in Limits.
+	// These fields hold the current usage of the quotas with the same names in Limits.
 	Records, Consumers, Entities, Letters, Bytes uint64
 	// InProgress, Completed, Released, Uncertain, Stale and Dead count the records by state.
 	InProgress, Completed, Released, Uncertain, Stale, Dead uint64

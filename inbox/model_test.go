@@ -105,8 +105,8 @@ func (w *world) oracleResponse(c *Call) (Answer, Code) {
 	return w.o.useGrant(w.at, w.lim, c)
 }
 
-// draw generates a random call for a small set of messages. Its fencing token is one of the most
-// recently issued.
+// draw generates a random call for a small set of messages. The call uses one of the most recently
+// issued fencing tokens.
 func draw(t *rapid.T, fence uint64) Call {
 	c := Call{Kind: rapid.SampledFrom([]Kind{Process, Begin, Begin, Begin, Extend, Complete, Abandon, Resolve, SetConsumer}).Draw(t, "kind")}
 	c.Name = rapid.SampledFrom([]string{"a", "a", "a", "b", "c"}).Draw(t, "consumer")

@@ -20,7 +20,7 @@ type oracle struct {
 type messageHistory struct {
 	call       Call
 	grants     []*grantRecord
-	fence      uint64 // token of the last grant, or of the call that revoked it
+	fence      uint64 // fencing token of the last grant, or of the call that revoked that grant
 	end        Status // Processed, StaleMessage or UncertainMessage; 0 while unfinished
 	released   bool   // the last grant was released
 	since      uint64
@@ -34,7 +34,7 @@ type messageHistory struct {
 type grantRecord struct {
 	owner           [16]byte
 	until           uint64
-	external, clean bool // clean means that nothing was sent downstream
+	external, clean bool // clean is true if nothing was sent downstream
 	span            uint64
 	time, wall      uint64
 }
@@ -55,8 +55,8 @@ func (m *messageHistory) last() *grantRecord {
 	return m.grants[len(m.grants)-1]
 }
 
-// grantsSinceFirstSend returns the first grant that may have sent a downstream request and all
-// later grants.
+// grantsSinceFirstSend returns all grants, starting with the first one that may have sent a
+// downstream request.
 func (m *messageHistory) grantsSinceFirstSend() []*grantRecord {
 	i := slices.IndexFunc(m.grants, func(g *grantRecord) bool { return g.external && !g.clean })
 	if i < 0 {
@@ -343,7 +343,7 @@ func (o *oracle) declare(lim *Limits, c *Call) (Answer, Code) {
 	return Answer{Status: Changed}, 0
 }
 
-// item is a pending expiry and the action to perform at its deadline.
+// item is a pending expiry: a deadline and the action to perform at that time.
 type item struct {
 	deadline, kind uint64
 	ConsumerKey
@@ -371,7 +371,7 @@ func (o *oracle) due(now uint64) (all []item) {
 			all = append(all, item{max(until, m.grantsSinceFirstSend()[0].time+span), KindExternal, k.ConsumerKey, k.Message, func() { m.end, m.since, m.leaseEnded = UncertainMessage, now, true }})
 		case m.end == 0 && !m.released:
 			all = append(all, item{until + s.Retention, KindRecord, k.ConsumerKey, k.Message, expire})
-		case m.end == Processed && !m.resultGone: // the key expires with the result if both are due
+		case m.end == Processed && !m.resultGone: // if the key and the result are both due, they expire together
 			all = append(all, item{m.since + s.ResultRetention, KindResult, k.ConsumerKey, k.Message, func() {
 				m.resultGone, m.expired = true, m.since+s.Retention <= now
 			}})
@@ -387,7 +387,7 @@ func (o *oracle) due(now uint64) (all []item) {
 	return all
 }
 
-// tick performs up to budget expiries that are due, in (deadline, kind, ID) order.
+// tick performs the expiries that are due, up to the given budget, in (deadline, kind, ID) order.
 func (o *oracle) tick(now uint64, budget int) {
 	for range budget {
 		all := o.due(now)

@@ -8,7 +8,8 @@ import (
 )
 
 // pauseMark is a row of the pause table. The row allConsumers pauses every consumer. Any other row
-// names an exception: a consumer that is paused while the rest run, or runs while they are paused.
+// names an exception: a consumer that is paused while the others run, or that runs while the others
+// are paused.
 type pauseMark string
 
 const allConsumers pauseMark = ""
@@ -22,13 +23,14 @@ func newPauses() cow.Table[pauseMark, pauseMark] {
 	return cow.NewTable[pauseMark, pauseMark](KindPause, cmp.Less[pauseMark])
 }
 
-// Paused reports whether a consumer, which need not exist, is paused. HTTP idempotency keys are
-// never paused, because they guard only writes to the key space.
+// Paused reports whether a consumer is paused. The consumer does not have to exist. Requests with
+// an HTTP idempotency key are never paused, because those keys only deduplicate writes to the key
+// space.
 func (b *Inbox) Paused(k ConsumerKey) bool {
 	return b.pauses.Len() > 0 && k.Scope == ScopeUser && b.AllPaused() != b.isPauseException(k)
 }
 
-// AllPaused reports whether all consumers are paused, except those resumed by name.
+// AllPaused reports whether all consumers are paused, except those that were resumed individually.
 func (b *Inbox) AllPaused() bool {
 	_, ok := b.pauses.Get(allConsumers)
 	return ok
@@ -62,8 +64,9 @@ type pauseChange struct {
 	paused bool
 }
 
-// pause decides Pause, Resume, PauseAll and ResumeAll. An exception needs a consumer record, so
-// that it is listed and counts against the consumer quota.
+// pause evaluates Pause, Resume, PauseAll and ResumeAll calls. A consumer that is paused or resumed
+// individually needs a consumer record, so that it appears in listings and counts against the
+// consumer quota.
 func (x *call) pause() Decision {
 	paused := x.Kind == Pause || x.Kind == PauseAll
 	c := Change{pause: &pauseChange{pauseMark(x.Name), paused}}

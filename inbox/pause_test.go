@@ -10,7 +10,7 @@ import (
 )
 
 // A consumer is paused if and only if the most recent pause or resume call that applies to it was a
-// pause. Other calls have no effect on this.
+// pause. Other calls never pause or resume a consumer.
 func TestLastPauseOrResumeWins(t *testing.T) {
 	slow.Property(t)
 	names := []string{"a", "b", "c"}

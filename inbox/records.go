@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/internal/inboxlimits"
 )
 
-// Limits fixed by the log and snapshot formats. Settings may impose lower ones.
+// These limits are fixed by the log and snapshot formats. Settings may impose lower limits.
 const (
 	// MaxConsumerBytes is the maximum length of a consumer name.
 	MaxConsumerBytes = inboxlimits.ConsumerBytes
@@ -29,8 +29,9 @@ const (
 	Overhead = 256
 )
 
-// Record kinds in snapshots and digests. The low values also identify expiry events, and order
-// those with the same deadline. KindResult and KindExternal are only expiry events.
+// These are the record kinds in snapshots and digests. The low values also identify expiry events,
+// and break ties between events with the same deadline. KindResult and KindExternal are used only
+// for expiry events.
 const (
 	KindRecord     = 4
 	KindResult     = 5
@@ -40,7 +41,8 @@ const (
 	KindConsumer   = 20
 	KindFence      = 21
 	KindPause      = 22
-	// KindFinished is a completed or stale record in queue order. It is hashed as KindRecord.
+	// KindFinished is the kind of a completed or stale record that is written in queue order. The
+	// digest hashes such a record as KindRecord.
 	KindFinished = 23
 	// KindBound and KindSegment describe an [Extent].
 	KindBound   = 24
@@ -64,8 +66,8 @@ type ConsumerKey struct {
 	Name  string
 }
 
-// Owned reports whether a consumer in ScopeHTTP belongs to a single user. Its name starts with the
-// user name, which is empty for keys shared by all callers.
+// Owned reports whether a consumer in ScopeHTTP belongs to a single user. The name of such a
+// consumer starts with the user name. For keys that all callers share, the user name is empty.
 func (a ConsumerKey) Owned() bool { return a.Name != "" && a.Name[0] != 0 }
 
 func (a ConsumerKey) less(b ConsumerKey) bool {
@@ -123,9 +125,11 @@ const (
 	Released State = 3
 	// Uncertain means that an external side effect may have occurred and a retry is unsafe.
 	Uncertain State = 4
-	// Stale means that the message was skipped because a later one for its entity was applied.
+	// Stale means that the message was skipped because a later message for the same entity was
+	// applied.
 	Stale State = 5
-	// Dead means that the message was permanently rejected. It did not run, or was undone manually.
+	// Dead means that the message was permanently rejected. Either it did not run, or its effect
+	// was undone manually.
 	Dead      State = 6
 	numStates State = 7
 )
@@ -137,17 +141,20 @@ func (s State) terminal() bool { return s == Completed || s == Stale || s == Dea
 type Record struct {
 	Key
 	State State
-	// External reports that a grant allowed external side effects, so some may have occurred.
+	// External reports that a grant allowed external side effects, so such effects may have
+	// occurred.
 	External bool
 	// MaybeSent reports that an earlier grant may have sent a downstream request.
 	MaybeSent bool
 	// Succeeded is false if the message was completed although a comparison failed.
 	Succeeded bool
-	// ResultGone reports that Result and Answer were discarded after the result retention.
+	// ResultGone reports that the Result and Answer fields were discarded because the result
+	// retention expired.
 	ResultGone bool
 	// Fingerprint distinguishes this message from others with the same key.
 	Fingerprint string
-	// Fence is the token of the last grant or of the call that revoked it, or 0 if never granted.
+	// Fence is the fencing token of the last grant, or of the call that revoked that grant. It is 0
+	// if the message was never granted.
 	Fence uint64
 	// Owner is the nonce of the worker that holds or held the last grant.
 	Owner [16]byte
@@ -156,22 +163,23 @@ type Record struct {
 	Lease uint64
 	// Attempts is the number of grants issued for the message.
 	Attempts uint64
-	// Failures counts the grants that were released with a reason, since Created.
+	// Failures counts the grants that were released with a failure reason since the Created time.
 	Failures uint64
-	// LastError is the latest of those reasons. Completed and stale records have none.
+	// LastError is the most recent failure reason. It is empty in completed and stale records.
 	LastError string
-	// Span is the downstream idempotency window in milliseconds, measured from the first send. It
-	// is 0 if the downstream system does not deduplicate.
+	// Span is the downstream idempotency window in milliseconds, measured from the first downstream
+	// request. It is 0 if the downstream system does not deduplicate.
 	Span uint64
 	// FirstTime is the cluster time of the first grant that may have sent a downstream request.
 	FirstTime uint64
-	// FirstWall is the wall time of that grant's log entry, in Unix milliseconds.
+	// FirstWall is the wall time of the log entry that set FirstTime, in Unix milliseconds.
 	FirstWall uint64
 	// Created is the cluster time at which the key was first seen, or readmitted by [Retry].
 	Created uint64
 	// Since is the cluster time of the last state change.
 	Since uint64
-	// Entity and Sequence order the messages of one entity. An empty Entity means no ordering.
+	// Entity and Sequence define the order of the messages for one entity. If Entity is empty, the
+	// message is unordered.
 	Entity   string
 	Sequence uint64
 	// Correlation is the caller's correlation ID, for logs.
@@ -213,7 +221,7 @@ func (r *Record) AppendValue(b []byte) []byte {
 	b = canon.AppendBytes(b, r.Correlation)
 	b = canon.AppendBytes(b, r.Result)
 	b = canon.AppendBytes(b, r.Answer)
-	if r.Failures == 0 { // keeps the encoding of feature levels 1 and 2
+	if r.Failures == 0 { // omit the newer fields, to keep the encoding of feature levels 1 and 2
 		return b
 	}
 	return canon.AppendBytes(canon.AppendUint(b, r.Failures), r.LastError)
@@ -303,22 +311,27 @@ const (
 // DeadLetter is a rejected message kept for an operator. Its key and fingerprint identify it.
 type DeadLetter struct {
 	Key
-	// Fingerprint identifies the rejected message, and Original the message that holds the key.
+	// Fingerprint identifies the rejected message. Original is the fingerprint of the message that
+	// holds the key.
 	Fingerprint, Original string
 	Reason                Reason
 	// Text is the explanation from the worker or operator.
 	Text        string
 	Correlation string
-	// Count is the number of deliveries. First and Last are their cluster times in milliseconds.
+	// Count is the number of deliveries. First and Last are the cluster times of the first and last
+	// delivery, in milliseconds.
 	Count, First, Last uint64
-	// Payload is a prefix of the body. PayloadBytes is its full size, or 0 if none was attached.
+	// Payload is a prefix of the message body. PayloadBytes is the full size of the body, or 0 if
+	// no payload was attached.
 	Payload      []byte
 	PayloadBytes uint64
-	// Redriven is the new message key and Redrive the request key of the redrive, if there was one.
+	// Redriven and Redrive are set if the dead letter was redriven. Redriven is the new message
+	// key, and Redrive is the key that deduplicates the redrive request.
 	Redriven, Redrive string
 	// RedrivenAt is the cluster time of the redrive.
 	RedrivenAt uint64
-	// Retried reports that [Retry] readmitted the message, and that it has not finished yet.
+	// Retried reports that [Retry] readmitted the message, and that the message has not finished
+	// yet.
 	Retried bool
 }
 
@@ -349,7 +362,7 @@ func (d *DeadLetter) Append(b []byte) []byte {
 	}
 	b = canon.AppendBytes(b, d.Payload)
 	b = canon.AppendBytes(canon.AppendBytes(b, d.Redriven), d.Redrive)
-	if !d.Retried { // keeps the encoding of feature levels 1 and 2
+	if !d.Retried { // omit the newer field, to keep the encoding of feature levels 1 and 2
 		return b
 	}
 	return canon.AppendBool(b, true)
@@ -374,13 +387,13 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 	return d
 }
 
-// Consumer holds a consumer's retention periods. The cluster defaults are copied into it with its
-// first message, so changing a default does not affect existing consumers.
+// Consumer holds a consumer's retention periods. The cluster defaults are copied when the
+// consumer's first message arrives, so changing a default does not affect existing consumers.
 type Consumer struct {
 	ConsumerKey
 	Spans
-	// Declared reports that Spans was set explicitly. Other consumers are deleted once empty,
-	// unless they are paused or resumed by name.
+	// Declared reports that the Spans field was set explicitly. An undeclared consumer is deleted
+	// once it is empty, unless it was paused or resumed individually.
 	Declared bool
 }
 
@@ -390,8 +403,8 @@ type Spans struct {
 	Retention uint64
 	// ResultRetention is how long a message's result is retained. It is at most Retention.
 	ResultRetention uint64
-	// Horizon is the broker's maximum redelivery delay, or 0 if undeclared. Retention must exceed
-	// it.
+	// Horizon is the broker's maximum redelivery delay, or 0 if none was declared. Retention must
+	// be longer than Horizon.
 	Horizon uint64
 	// EntityRetention is how long an entity's last sequence number is retained.
 	EntityRetention uint64
@@ -413,13 +426,15 @@ func decodeSpans(r *canon.Reader) Spans {
 	return Spans{Retention: r.Uint(), ResultRetention: r.Uint(), Horizon: r.Uint(), EntityRetention: r.Uint()}
 }
 
-// counter is a snapshot record that holds one integer: the fencing token counter or the bound.
+// counter is a snapshot record that holds one integer: the fencing token counter or the extent's
+// bound.
 type counter uint64
 
 // Append appends the canonical encoding of the number.
 func (n counter) Append(b []byte) []byte { return canon.AppendUint(b, uint64(n)) }
 
-// requireCanonical rejects trailing optional fields that are encoded although none is set.
+// requireCanonical rejects an encoding that includes the trailing optional fields although none of
+// them is set.
 func requireCanonical(r *canon.Reader, anySet bool) {
 	if !anySet {
 		r.Fail(canon.ErrNotCanonical)

@@ -6,8 +6,9 @@ import (
 	"github.com/kvonce/kvonce/internal/canon"
 )
 
-// Status is the result of a call. The names follow the protocol, with the suffix Message where a
-// State has the same name. The values are part of the log and snapshot format.
+// Status is the result of a call. The constants are named as in the protocol, with the suffix
+// "Message" added where a State has the same name. The values are part of the log and snapshot
+// format.
 type Status byte
 
 const (
@@ -18,11 +19,13 @@ const (
 	Duplicate Status = 2
 	// DuplicateResultGone means that the message was applied earlier and its result is unavailable.
 	DuplicateResultGone Status = 3
-	// Conflict means that a different message has the same key. This one was dead-lettered.
+	// Conflict means that a different message has the same key. The message in this call was
+	// dead-lettered.
 	Conflict Status = 4
 	// InProgressMessage means that another worker holds a lease, which expires at Answer.Until.
 	InProgressMessage Status = 5
-	// StaleMessage means that the entity has reached or passed this sequence number. It never runs.
+	// StaleMessage means that the entity has already reached or passed the message's sequence
+	// number. The message never runs.
 	StaleMessage Status = 6
 	// UncertainMessage means that an external side effect may have occurred; see [Resolve].
 	UncertainMessage Status = 7
@@ -68,7 +71,8 @@ const (
 // the message's transaction is separate; see [Record.Answer].
 type Answer struct {
 	Status Status
-	// Fence is the message's current fencing token. With Granted, it belongs to the caller.
+	// Fence is the message's current fencing token. If the status is Granted, the token belongs to
+	// the caller.
 	Fence uint64
 	// Until is a cluster time in milliseconds: the lease expiry for Granted and InProgressMessage,
 	// or the end of retention for a finished message.
@@ -79,14 +83,17 @@ type Answer struct {
 	Since uint64
 	// Result is the stored result of the message.
 	Result []byte
-	// Downstream is the idempotency key of a grant for external work; see [Key.Downstream].
+	// Downstream is the idempotency key to send downstream when a grant is for external work; see
+	// [Key.Downstream].
 	Downstream string
 	// WantsPayload reports that a dead letter was written without its payload; see [Attach].
 	WantsPayload bool
-	// Payload and PayloadBytes are the stored prefix and full size of a redriven dead letter.
+	// Payload is the stored prefix of a redriven dead letter's body, and PayloadBytes is the body's
+	// full size.
 	Payload      []byte
 	PayloadBytes uint64
-	// Failures and MaybeSent are [Record.Failures] and [Record.EffectUnknown] after the call.
+	// Failures and MaybeSent hold the values of [Record.Failures] and [Record.EffectUnknown] after
+	// the call.
 	Failures  uint64
 	MaybeSent bool
 	// SameSequence reports that the call made the message stale because another message was applied
@@ -103,7 +110,7 @@ func (a *Answer) Append(b []byte) []byte {
 	b = canon.AppendBool(b, a.WantsPayload)
 	b = canon.AppendBytes(b, a.Downstream)
 	b = canon.AppendBytes(canon.AppendBytes(b, a.Result), a.Payload)
-	if !a.hasOptionalFields() { // keeps the encoding of feature levels 1 and 2
+	if !a.hasOptionalFields() { // omit the newer fields, to keep the encoding of feature levels 1 and 2
 		return b
 	}
 	return canon.AppendBool(canon.AppendBool(canon.AppendUint(b, a.Failures), a.MaybeSent), a.SameSequence)

@@ -1,7 +1,7 @@
 package inbox
 
-// InheritHorizon fills in the consumer's existing redelivery horizon if c is a declaration that
-// omits one, and reports whether it changed c. It does not modify the inbox.
+// InheritHorizon copies the consumer's existing redelivery horizon into c, if c declares the
+// consumer without a horizon. It reports whether it changed c. It does not modify the inbox.
 func (b *Inbox) InheritHorizon(c *Call) bool {
 	if c.Kind != SetConsumer || !c.Declared || c.Spans.Horizon != 0 {
 		return false
@@ -12,8 +12,8 @@ func (b *Inbox) InheritHorizon(c *Call) bool {
 	return c.Spans.Horizon != 0
 }
 
-// Validate checks whether s is a valid declaration, given the cluster's default retention. It
-// returns nil if it is.
+// Validate checks the retention periods in s, given the cluster's default retention. It returns nil
+// if they are valid.
 func (s Spans) Validate(defaultRetention uint64) *Problem {
 	s = s.withDefaults(defaultRetention)
 	return s.check()

@@ -1,7 +1,8 @@
 package inbox
 
 // retry readmits a rejected message. It relies on the dead letter to prove that the message never
-// took effect under any key, because the record does not show a redrive and may have expired.
+// took effect under any key. The message's record cannot prove that, because the record does not
+// show redrives and may have expired.
 func (x *call) retry() Decision {
 	d, p := x.deadLetter()
 	if p != nil {
@@ -23,7 +24,8 @@ func (x *call) retry() Decision {
 	return x.readmit(r, *d)
 }
 
-// readmit replaces a dead or expired record with a released one, which reserves the key.
+// readmit replaces a dead or expired record with a record in state Released, which reserves the
+// message key.
 func (x *call) readmit(r *Record, d DeadLetter) Decision {
 	next := &Record{Key: x.Key, State: Released, Fingerprint: d.Fingerprint, Correlation: d.Correlation,
 		Fence: x.b.fence + 1, Created: x.at.Time, Since: x.at.Time}

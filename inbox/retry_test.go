@@ -53,8 +53,9 @@ func (w *retryWorld) draw(random *rand.Rand) *Call {
 	}
 	c := choices[random.IntN(len(choices))]
 	c.Key = Key{sampleConsumer, "m"}
-	// Each delivery recreates a conflict's dead letter, so discarding that would allow a second
-	// redrive. Discard only the dead letter of the message that holds the key.
+	// Each delivery of a conflicting message recreates its dead letter, so discarding that dead
+	// letter would allow a second redrive. Discard only the dead letter of the message that holds
+	// the key.
 	if r, ok := w.b.Get(c.Key); ok && random.IntN(15) == 0 {
 		return &Call{Kind: Discard, Key: c.Key, Fingerprint: r.Fingerprint}
 	}

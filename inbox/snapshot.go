@@ -9,8 +9,8 @@ import (
 )
 
 // Records calls f for every record, in the order that Load expects, until f returns false. After
-// [Inbox.ExpireInOrder], finished records have KindFinished and come in queue order, so the output
-// does not depend on which of them are archived.
+// [Inbox.ExpireInOrder], finished records are emitted as KindFinished and in queue order, so the
+// output does not depend on which of them are archived.
 func (b *Inbox) Records(f func(kind byte, rec cow.Record) bool) { b.scan(b.inOrder, f) }
 
 // MemoryRecords is like Records, but leaves out archived records; see [Extent.Records].

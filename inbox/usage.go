@@ -6,12 +6,12 @@ import "github.com/kvonce/kvonce/internal/cow"
 type Usage struct {
 	// Bytes covers records, results and dead letters.
 	Records, Bytes uint64
-	// RecordTime and ByteTime accumulate the count and size of messages as they finish, each
-	// multiplied by the retention in milliseconds. Their growth per millisecond is the steady-state
-	// usage at the current message rate. They are not replicated, and restart from 0 when a
-	// snapshot is loaded.
+	// RecordTime and ByteTime are running totals. Each message that finishes adds its retention in
+	// milliseconds to RecordTime, and its size times that retention to ByteTime. The growth of each
+	// total per millisecond is the steady-state usage at the current message rate. The totals are
+	// not replicated, and restart from 0 when a snapshot is loaded.
 	RecordTime, ByteTime float64
-	// InProgress, Released and Uncertain count the records in those states, and Letters the dead
+	// InProgress, Released and Uncertain count the records in those states. Letters counts the dead
 	// letters.
 	InProgress, Released, Uncertain, Letters uint64
 }
@@ -60,7 +60,7 @@ func (b *Inbox) recordCount() uint64 {
 	return b.scopes[ScopeUser].Records + b.scopes[ScopeHTTP].Records
 }
 
-// account adds records and bytes, which may be negative, to the totals.
+// account adds the given numbers of records and bytes to the totals. The numbers may be negative.
 func (b *Inbox) account(q Queue, records, bytes int64) {
 	b.bytes += uint64(bytes)
 	b.counts[q.State] += uint64(records)
@@ -79,7 +79,7 @@ func (b *Inbox) account(q Queue, records, bytes int64) {
 	b.addUsage(q.ConsumerKey, delta)
 }
 
-// accountLetter adds a dead letter to the totals, or with a count of -1 removes it.
+// accountLetter adds a dead letter to the totals, or subtracts it if count is -1.
 func (b *Inbox) accountLetter(d *DeadLetter, count int64) {
 	bytes := uint64(count) * d.size()
 	b.bytes += bytes
@@ -104,14 +104,14 @@ func (b *Inbox) noteRetention(r *Record) {
 		ByteTime: float64(r.size()-result)*retention + float64(result)*float64(b.retentionFor(r.ConsumerKey, KindResult))})
 }
 
-// quota is a limit together with the usage that a call would result in. Its name is stored in
+// quota pairs a limit with the usage that a call would cause. The quota's name is stored in
 // responses.
 type quota struct {
 	name        string
 	used, limit uint64
 }
 
-// exceeded returns the problem for the first quota that is set and exceeded.
+// exceeded returns a Problem for the first quota that is enabled and exceeded.
 func exceeded(quotas ...quota) *Problem {
 	for _, q := range quotas {
 		if q.limit > 0 && q.used > q.limit {
@@ -121,7 +121,7 @@ func exceeded(quotas ...quota) *Problem {
 	return nil
 }
 
-// checkRecordQuotas rejects a new record that does not fit.
+// checkRecordQuotas rejects a new record that would exceed a record quota.
 func (x *call) checkRecordQuotas() *Problem {
 	switch {
 	case x.b.recordCount() >= x.lim.Records:
@@ -134,8 +134,8 @@ func (x *call) checkRecordQuotas() *Problem {
 	return exceeded(quota{"inbox_consumer_records", x.b.ConsumerUsage(x.ConsumerKey).Records + 1, x.lim.ConsumerRecords})
 }
 
-// checkByteQuotas rejects a call that would grow the inbox beyond a byte quota. resident is true if
-// the added bytes cannot be archived.
+// checkByteQuotas rejects a call that would grow the inbox beyond a byte quota. The resident
+// argument is true if the added bytes cannot be archived.
 func (x *call) checkByteQuotas(growth uint64, resident bool) *Problem {
 	if x.b.bytes+growth > x.lim.Bytes {
 		return &Problem{Full, x.lim.Bytes, "inbox_bytes"}

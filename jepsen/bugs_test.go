@@ -13,12 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// minReplayed is the minimum number of bug reports in BUGS.md that must name a Go test. The others
-// may name a scenario, or give a reason why they are not replayed.
+// minReplayed is the minimum number of bug reports in BUGS.md that must name a Go test. The other
+// reports may name a scenario, or explain why the bug is not replayed.
 const minReplayed = 60
 
-// scenarios holds the names that a row may list instead of a Go test. Scenarios are fault schedules
-// that run against real processes.
+// scenarios holds the scenario names that a row in BUGS.md may list instead of a Go test. Scenarios
+// are fault schedules that run against real processes.
 var scenarios = map[string]bool{
 	"dropped-answers": true, "kill-leader": true, "pause-leader": true,
 	"partitions": true, "silent-cut": true, "snapshot-install": true,

@@ -22,13 +22,13 @@ func TestMain(m *testing.M) {
 	os.Exit(clustertest.Main(m, cluster.CloseAll))
 }
 
-// maxAttempts limits how often a scenario is run while its result is undecided. An undecided run
-// does not count as a pass.
+// maxAttempts limits how many times a scenario is run while its result is undecided. An undecided
+// run does not count as a pass.
 const maxAttempts = 3
 
-// TestScenarios runs every scenario. Scenarios spend most of their time waiting, so one runs per
-// CPU. A scenario that this machine cannot run is skipped with the reason. The seeds are fixed, so
-// the faults are the same each time; soak runs use other seeds.
+// TestScenarios runs every scenario. Scenarios spend most of their time waiting, so they run in
+// parallel, one per CPU. If this machine cannot run a scenario, the test skips it and logs the
+// reason. The seeds are fixed, so the faults are the same each time; soak runs use other seeds.
 func TestScenarios(t *testing.T) {
 	slow.Test(t)
 	binaries := map[bool]string{false: clustertest.Build(t, "-tags", "faults"), true: clustertest.Build(t, "-race", "-tags", "faults")}

@@ -14,8 +14,8 @@ import (
 )
 
 // TestRemovingDuplicateCheckFailsG1Tests builds the registry without its duplicate check and runs
-// the G1 tests against it. They must fail in both registry and fsm, which shows that they can
-// detect the bug.
+// the G1 tests against it. The tests must fail in both the registry and fsm packages, which shows
+// that they can detect the bug.
 func TestRemovingDuplicateCheckFailsG1Tests(t *testing.T) {
 	slow.Test(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

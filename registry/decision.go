@@ -8,7 +8,7 @@ const (
 	Applied Outcome = 1
 	// NotApplied is final: no attempt with this sequence number has taken effect or ever will.
 	NotApplied Outcome = 2
-	// Refused means that this attempt had no effect, but another attempt may.
+	// Refused means that this attempt had no effect, but another attempt may take effect.
 	Refused Outcome = 3
 	// Unknown means that the request may or may not have taken effect.
 	Unknown Outcome = 4
@@ -18,8 +18,8 @@ const (
 type Code uint8
 
 const (
-	// Done means that the request was executed, now or earlier. See Outcome and Bytes for the
-	// result.
+	// Done means that the request was executed, now or earlier. The result is in Decision.Outcome
+	// and Decision.Bytes.
 	Done Code = iota + 1
 	// Invalid means that a sequence number, TTL or name length is out of range.
 	Invalid
@@ -27,7 +27,7 @@ const (
 	WrongSecret
 	// Expired means that the client expired or was closed. The outcome comes from its tombstone.
 	Expired
-	// UnknownClient means that no client or tombstone has the ID.
+	// UnknownClient means that there is no client or tombstone with the given ID.
 	UnknownClient
 	// Stale means that the client has already acknowledged the sequence number. Nothing is
 	// executed.
@@ -38,7 +38,7 @@ const (
 	Reused
 	// WindowExceeded means that the sequence number is too far ahead of the first outstanding one.
 	WindowExceeded
-	// OutOfOrder means that the request is not the next one of an ordered client.
+	// OutOfOrder means that an ordered client sent a request out of sequence.
 	OutOfOrder
 	// AnswersFull means that the quota for stored responses is exhausted. The attempt had no
 	// effect.
@@ -62,12 +62,13 @@ type Decision struct {
 	Replayed bool
 	// Bytes is the encoded response if Code is Done.
 	Bytes []byte
-	// Index and Term identify the deciding log entry. For a replay, that is the original entry.
+	// Index and Term identify the log entry in which the request was decided. For a replay, they
+	// identify the original entry.
 	Index, Term uint64
 	// Expected is the sequence number that the client must send next if Code is OutOfOrder.
 	Expected uint64
-	// RetryAfter is set if Code is ClientsFull. It is the cluster time in milliseconds until the
-	// next client can expire.
+	// RetryAfter is set if Code is ClientsFull. It is the number of milliseconds of cluster time
+	// until the next client can expire.
 	RetryAfter uint64
 	// Limit is the limit that was exceeded, if any.
 	Limit uint64
@@ -89,7 +90,8 @@ type Limits struct {
 	MaxClients uint64
 	// Window is the value of [Client.Window] for new clients.
 	Window uint64
-	// DefaultTTL, MinTTL and MaxTTL govern client TTLs, in milliseconds of cluster time.
+	// DefaultTTL, MinTTL and MaxTTL are the default, minimum and maximum client TTL, in
+	// milliseconds of cluster time.
 	DefaultTTL, MinTTL, MaxTTL uint64
 	// ClientAnswerBytes and TotalAnswerBytes limit the stored responses per client and in total.
 	ClientAnswerBytes, TotalAnswerBytes uint64

@@ -60,9 +60,9 @@ func TestG6RecordsSurviveASnapshot(t *testing.T) {
 	require.NoError(t, r.Done())
 }
 
-// Record kinds must be distinct, because the digest uses them to distinguish tables and expiry uses
-// them to break ties.
-func TestKindsAreDistinct(t *testing.T) {
+// Record kinds must be distinct, because the digest uses them to distinguish tables, and the expiry
+// order uses them to break ties.
+func TestRecordKindsAreDistinct(t *testing.T) {
 	require.Less(t, KindClient, KindTombstone)
 	record := sampleClient().Append(nil)
 	seen := map[uint64]int{}

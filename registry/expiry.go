@@ -22,7 +22,7 @@ func (r *Registry) NextDue(lim Limits) (Due, bool) {
 	return Due{}, false
 }
 
-// before reports whether a is removed before b.
+// before reports whether item a is removed earlier than item b.
 func (a Due) before(b Due) bool {
 	switch {
 	case a.Deadline != b.Deadline:
@@ -44,7 +44,8 @@ func (r *Registry) RemoveDue(d Due, now uint64) {
 	r.dropTombstone(d.ID)
 }
 
-// DropExcess evicts up to budget tombstones above the limit, oldest first, and returns the count.
+// DropExcess evicts the tombstones that exceed the limit, oldest first, and returns how many it
+// evicted. The budget argument caps that number.
 func (r *Registry) DropExcess(lim Limits, budget uint64) (dropped uint64) {
 	for dropped < budget && uint64(r.tombstones.Len()) > lim.MaxTombstones {
 		oldest, _ := r.tombstonesByAge.Min()
@@ -100,9 +101,10 @@ func (r *Registry) dropTombstone(id uint64) {
 	r.verifiers.Remove(verifierRef{verifier: t.Verifier})
 }
 
-// Restore replaces all clients of a predecessor cluster with tombstones that keep their stored
-// responses. Existing tombstones also get ReasonRestored, because the predecessor may have
-// continued from an entry before their expiry. New clients get IDs above lastID.
+// Restore replaces all clients of a predecessor cluster with tombstones that keep the clients'
+// stored responses. Existing tombstones are also marked with ReasonRestored, because the
+// predecessor cluster may have continued from a log entry at which those clients had not yet
+// expired. New clients get IDs above lastID.
 func (r *Registry) Restore(now, lastID uint64) {
 	r.tombstones.Copy().Scan(func(t *Tombstone) bool {
 		ended := *t

@@ -27,7 +27,7 @@ func fingerprintOf(text string) (f Fingerprint) {
 	return f
 }
 
-// fakeCommand returns a preset response and counts the calls of Evaluate, Keep and Discard.
+// fakeCommand returns a preset response and counts the calls to Evaluate, Keep and Discard.
 type fakeCommand struct {
 	fingerprint              Fingerprint
 	fails                    bool
@@ -83,8 +83,8 @@ func touch(r *Registry, at Stamp, id uint64, v Verifier, p Progress) Decision {
 	return s.Touch(at, p)
 }
 
-// removeDue removes at most budget expired items, as a log entry does. It calls f before removing
-// each one.
+// removeDue removes expired items, as applying a log entry does. The budget argument caps their
+// number. The function f is called before each removal.
 func removeDue(r *Registry, lim Limits, now, budget uint64, f func(Due)) {
 	for ; budget > 0; budget-- {
 		d, ok := r.NextDue(lim)
@@ -108,8 +108,8 @@ func reload(t require.TestingT, r *Registry) *Registry {
 	return back
 }
 
-// checkInvariants recomputes all derived indexes and totals from the records and compares them with
-// the registry's.
+// checkInvariants recomputes all derived indexes and totals from the records, and compares them
+// with the values that the registry holds.
 func checkInvariants(t require.TestingT, r *Registry) {
 	var sum, total uint64
 	r.Records(func(kind byte, rec cow.Record) bool {
@@ -173,7 +173,7 @@ func checkTombstone(t require.TestingT, r *Registry, d *Tombstone) {
 	require.False(t, bytes.HasSuffix(d.Applied, []byte{0}), "zeros at the end of tombstone %d", d.ID)
 }
 
-// mustRegister registers a client with the verifier for text and returns its ID.
+// mustRegister registers a client whose verifier is derived from text, and returns the client's ID.
 func mustRegister(t testing.TB, r *Registry, at Stamp, lim Limits, text string) uint64 {
 	t.Helper()
 	d := r.Register(at, lim, Registration{Verifier: verifierOf(text)})

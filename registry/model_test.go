@@ -36,8 +36,8 @@ func TestG1G3G4RegistryMatchesReferenceModel(t *testing.T) {
 	})
 }
 
-// rollDie draws a uniformly distributed number in [0, sides). rapid's own ranges are biased toward
-// small values.
+// rollDie draws a uniformly distributed number in [0, sides). The range generators of package rapid
+// are biased toward small values.
 func rollDie(t *rapid.T, sides int, label string) int {
 	return rapid.SampledFrom(faces[:sides]).Draw(t, label)
 }
@@ -143,8 +143,8 @@ func (w *world) request(t *rapid.T) {
 	w.checkStored(t, id, v, seq, cmd.fingerprint)
 }
 
-// checkStored checks that Stored, which bypasses the log, returns the decision that the same
-// request would get through the log.
+// checkStored checks that Registry.Stored, which bypasses the log, returns the same decision that
+// the request would get through the log.
 func (w *world) checkStored(t *rapid.T, id uint64, v Verifier, seq uint64, f Fingerprint) {
 	d, ok := w.r.Stored(id, v, seq, func() Fingerprint { return f })
 	c := w.o.find(id)
@@ -192,8 +192,8 @@ func (w *world) tick(t *rapid.T) {
 	w.o.tick(w.lim, w.time, budget)
 }
 
-// disturb either does something that must not affect decisions (a reload or copy), or changes the
-// term or limits for both implementations.
+// disturb performs one random action. It either reloads or copies the registry, which must not
+// affect decisions, or changes the term or limits for both implementations.
 func (w *world) disturb(t *rapid.T) {
 	switch rollDie(t, 4, "disturbance") {
 	case 0:

@@ -36,7 +36,7 @@ const (
 type oracleResponse struct {
 	first       Decision
 	fingerprint Fingerprint
-	received    bool // the client selectively acknowledged it
+	received    bool // the client selectively acknowledged the response
 }
 
 // size returns the quota usage of the response.
@@ -51,7 +51,7 @@ func (a *oracleResponse) size() uint64 {
 	return n
 }
 
-// bytes returns the number and quota usage of the client's responses at or above its first
+// bytes returns the count and the quota usage of the client's responses, starting at its first
 // outstanding sequence number.
 func (c *oracleClient) bytes() (count, sum uint64) {
 	for seq, a := range c.decided {
@@ -277,8 +277,8 @@ func (o *oracle) close(at Stamp, id uint64, v Verifier, first uint64, unresolved
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term}
 }
 
-// tick removes expired items in (deadline, kind, ID) order, and then the oldest tombstones above
-// the limit.
+// tick removes expired items in (deadline, kind, ID) order. It then removes the oldest tombstones
+// if their number exceeds the limit.
 func (o *oracle) tick(lim Limits, now, budget uint64) {
 	for ; budget > 0; budget-- {
 		var least *oracleClient
@@ -316,7 +316,8 @@ func (c *oracleClient) due(lim Limits) []uint64 {
 }
 
 // equal reports whether two decisions are equivalent. It compares log positions only for decisions
-// that carry their own; the state machine fills in the others later.
+// in which the registry sets them. For other decisions, the state machine fills in the position
+// later.
 func (d Decision) equal(other Decision) bool {
 	hasPosition := d.Code == Done || d.Code == AnswerGone || d.Code == Cancelled || d.Code == AnswerTooLarge
 	if hasPosition && (d.Index != other.Index || d.Term != other.Term) {

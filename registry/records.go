@@ -17,13 +17,14 @@ const (
 	MaxWindow = 1 << 16
 	// AnswerOverhead is the number of bytes added to each stored response for quota accounting.
 	AnswerOverhead = 128
-	// SmallAnswer is the size up to which the response to a client's first outstanding request is
-	// exempt from the total quota. Without the exemption the client could not make progress.
+	// SmallAnswer is the maximum size of a small response. A small response to a client's first
+	// outstanding request is exempt from the total quota, because the client could not make
+	// progress otherwise.
 	SmallAnswer = 1024
 )
 
-// Record kinds in snapshots and digests. Kinds that expire have the low values. Among items with
-// the same deadline, the lowest kind is removed first.
+// The record kinds used in snapshots and digests. The kinds that can expire have the lowest values.
+// Among items with the same deadline, the lowest kind is removed first.
 const (
 	KindClient    = 1
 	KindTombstone = 2
@@ -51,13 +52,13 @@ type Client struct {
 	LastActive uint64
 	// First is the first outstanding sequence number. The client has acknowledged all lower ones.
 	First uint64
-	// Window limits how far a sequence number may be ahead of First. Fixed at registration.
+	// Window limits how far a sequence number may be ahead of Client.First. Fixed at registration.
 	Window uint64
 	// Ordered reports whether requests are executed in sequence order. Fixed at registration.
 	Ordered bool
 
-	// next is the lowest sequence number, starting at First, that has no stored response. It is
-	// maintained only for ordered clients.
+	// next is the lowest sequence number at or above Client.First that has no stored response. It
+	// is maintained only for ordered clients.
 	next uint64
 	// These fields hold the number and quota usage of the client's stored responses. They are not
 	// encoded, but recomputed when a snapshot is loaded.
@@ -121,10 +122,11 @@ type storedResponse struct {
 	kind        responseKind
 	outcome     Outcome
 	index, term uint64
-	// bytes is the command's encoded response. If kind is tooLarge, it is the encoded limit that
-	// was exceeded.
+	// bytes is the command's encoded response. If kind is tooLarge, the field instead encodes the
+	// limit that was exceeded.
 	bytes []byte
-	// dropped reports that bytes was discarded because the client acknowledged the response.
+	// dropped reports that the bytes field was discarded because the client acknowledged the
+	// response.
 	dropped bool
 }
 
@@ -156,7 +158,7 @@ func decodeResponse(r *canon.Reader) *storedResponse {
 	return a
 }
 
-// valid reports whether kind, outcome and bytes are consistent.
+// valid reports whether the kind, outcome and bytes fields are consistent.
 func (a *storedResponse) valid() bool {
 	switch a.kind {
 	case executed:
@@ -171,7 +173,7 @@ func (a *storedResponse) valid() bool {
 	return false
 }
 
-// Reason is the cause of a tombstone.
+// Reason describes why a tombstone was created.
 type Reason uint8
 
 const (
@@ -180,8 +182,9 @@ const (
 	// ReasonClosed means that the client closed with unacknowledged responses or unresolved
 	// requests.
 	ReasonClosed Reason = 2
-	// ReasonRestored means that the client belonged to the cluster that this one was restored from.
-	// Requests that it sent to that cluster after the restore point are unknown.
+	// ReasonRestored means that this cluster was restored from another cluster, to which the client
+	// belonged. The outcome is unknown for requests that the client sent to the other cluster after
+	// the restore point.
 	ReasonRestored Reason = 3
 )
 
@@ -191,7 +194,8 @@ type Tombstone struct {
 	Verifier Verifier
 	// First is the client's final value of [Client.First].
 	First uint64
-	// Applied has bit i set if request First+i took effect. Trailing zero bytes are trimmed.
+	// Applied is a bitmap in which bit i is set if the request with sequence number First+i took
+	// effect. Trailing zero bytes are trimmed.
 	Applied []byte
 	Reason  Reason
 	// Since is the cluster time at which the tombstone was created.
@@ -202,8 +206,9 @@ type Tombstone struct {
 	responses []storedResponse
 }
 
-// Verdict returns the outcome of a request. It is Unknown below First, where only the client knows
-// it. With ReasonRestored it is also Unknown for every request not recorded as applied.
+// Verdict returns the outcome of a request. For sequence numbers below t.First it returns Unknown,
+// because only the client knows those outcomes. If the reason is ReasonRestored, it also returns
+// Unknown for every request that is not recorded as applied.
 func (t *Tombstone) Verdict(seq uint64) Outcome {
 	if seq < t.First {
 		return Unknown
@@ -226,7 +231,9 @@ func (t *Tombstone) Append(b []byte) []byte {
 	b = canon.AppendBytes(b, t.Applied)
 	b = append(b, byte(t.Reason))
 	b = canon.AppendUint(b, t.Since)
-	for i := range t.responses { // empty unless restored, so the first release can still decode it
+	// The list is empty unless the cluster was restored, so the first release can still decode
+	// ordinary tombstones.
+	for i := range t.responses {
 		b = t.responses[i].Append(b)
 	}
 	return b

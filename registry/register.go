@@ -11,9 +11,10 @@ type Registration struct {
 }
 
 // Register creates a client. A retry of the same registration returns the existing client, provided
-// that it has sent no requests. A verifier that belongs to any other client or to a tombstone is
-// rejected, because its sender has lost track of its identity. Limits are checked last, so that
-// changing one cannot reject the retry of a successful registration.
+// that the client has sent no requests. A verifier that belongs to any other client or to a
+// tombstone is rejected, because the sender has lost track of its own identity. Limits are checked
+// last, so that changing a limit cannot cause the retry of a successful registration to be
+// rejected.
 func (r *Registry) Register(at Stamp, lim Limits, reg Registration) Decision {
 	if ref, ok := r.verifiers.Get(verifierRef{verifier: reg.Verifier}); ok {
 		return r.registerAgain(at, ref.id, reg)
@@ -60,10 +61,10 @@ func (r *Registry) untilNextExpiry(at Stamp) uint64 {
 	return next.time - at.Time
 }
 
-// Close unregisters a client whose first outstanding sequence number is first. It leaves a
-// tombstone if unresolved is set or the client has stored responses at or above first. Otherwise it
-// leaves no record. A delayed request still cannot be executed, because client IDs are never
-// reused.
+// Close unregisters a client. The argument named first is the client's first outstanding sequence
+// number. Close leaves a tombstone if unresolved is true, or if the client has stored responses at
+// or above that number. Otherwise it leaves no record. Even without a record, a delayed request
+// cannot be executed, because client IDs are never reused.
 func (r *Registry) Close(at Stamp, id uint64, v Verifier, first uint64, unresolved bool) Decision {
 	if first == 0 || first > MaxSequence {
 		return refused(Invalid)

@@ -88,13 +88,13 @@ func (r *Registry) Verifier(id uint64) (Verifier, bool) {
 	return Verifier{}, false
 }
 
-// EachClient calls f for each client whose ID is at least from, in ID order, until f returns false.
+// EachClient calls f for each client in ID order, starting at the given ID, until f returns false.
 func (r *Registry) EachClient(from uint64, f func(*Client) bool) { r.clients.Ascend(from, f) }
 
 // Stored returns the stored decision for a duplicate request, if the verifier and fingerprint
-// match. A stored response never changes, so a node may replay it without a log entry. A node must
-// not reject a request that way, because its state may lag. Stored calls fingerprint only if it
-// finds a response.
+// match. A stored response never changes, so a node may replay it without a log entry. However, a
+// node must not reject a request without a log entry, because the node's state may be out of date.
+// The fingerprint function is called only if a response is found.
 func (r *Registry) Stored(id uint64, v Verifier, seq uint64, fingerprint func() Fingerprint) (Decision, bool) {
 	a, ok := r.responses.Get(responseKey{id, seq})
 	if !ok {

@@ -9,7 +9,7 @@ import (
 
 // Command is the operation that a request executes.
 type Command interface {
-	// Fingerprint returns a hash of the command and its request's salt.
+	// Fingerprint returns a hash of the command and the request's salt.
 	Fingerprint() Fingerprint
 	// Evaluate runs the command tentatively. It returns Applied or NotApplied, and the response.
 	Evaluate() (Outcome, []byte)
@@ -23,7 +23,8 @@ type Command interface {
 type Progress struct {
 	// First is the first outstanding sequence number. It acknowledges all lower ones.
 	First uint64
-	// Received selectively acknowledges responses at or above First.
+	// Received selectively acknowledges responses whose sequence numbers are at or above
+	// Progress.First.
 	Received []Range
 }
 
@@ -64,15 +65,15 @@ func (r *Registry) Open(id uint64, v Verifier) (*OpenClient, Decision) {
 
 func (r *Registry) open(c *Client) *OpenClient { return &OpenClient{r: r, saved: c, current: *c} }
 
-// Verdict completes the decision of a failed Open for one request. For an expired client it takes
-// the outcome from the tombstone.
+// Verdict returns the decision for one request after [Registry.Open] has failed. For an expired
+// client, it takes the outcome from the tombstone.
 func (r *Registry) Verdict(at Stamp, opened Decision, id, seq, first uint64) Decision {
 	if d, bad := malformed(seq, first); bad {
 		return d
 	}
 	if t, ok := r.tombstones.Get(id); ok && opened.Code == Expired {
 		opened.Outcome = t.Verdict(seq)
-		if t.Reason == ReasonRestored && seq < t.First { // the client already acknowledged it
+		if t.Reason == ReasonRestored && seq < t.First { // The client has already acknowledged this request.
 			opened.Code = Stale
 		}
 	}
@@ -80,8 +81,8 @@ func (r *Registry) Verdict(at Stamp, opened Decision, id, seq, first uint64) Dec
 	return opened
 }
 
-// malformed reports whether a request's sequence numbers are invalid, and returns the rejection to
-// use if so. This check precedes all others.
+// malformed reports whether a request's sequence numbers are invalid. If they are, it also returns
+// the rejection. This check precedes all others.
 func malformed(seq, first uint64) (Decision, bool) {
 	bad := seq == 0 || seq > MaxSequence || first == 0 || first > seq
 	return refused(Invalid), bad
@@ -108,7 +109,8 @@ func (o *OpenClient) Request(at Stamp, lim Limits, seq uint64, p Progress, cmd C
 }
 
 // Cancel makes the outcome of a request final. It replays the stored response if there is one, and
-// otherwise prevents the request from ever running. Quotas and ordering do not apply to it.
+// otherwise prevents the request from ever running. Quotas and ordering do not apply to a
+// cancellation.
 func (o *OpenClient) Cancel(at Stamp, seq uint64, p Progress, f Fingerprint) Decision {
 	if d, bad := malformed(seq, p.First); bad {
 		return d
@@ -165,9 +167,10 @@ func (o *OpenClient) run(at Stamp, lim Limits, seq uint64, cmd Command) Decision
 	return a.decision()
 }
 
-// exceededQuota returns the quota that storing a would exceed, or 0 if it fits. The first
-// outstanding request is exempt from the per-client quota, and also from the total quota if its
-// response is small, because the client cannot make progress without it.
+// exceededQuota returns the quota that would be exceeded by storing the response, or 0 if the
+// response fits. The first outstanding request is exempt from the per-client quota. It is also
+// exempt from the total quota if its response is small. Without these exemptions, the client could
+// not make progress.
 func (o *OpenClient) exceededQuota(lim Limits, a *storedResponse) uint64 {
 	first := a.seq == o.current.First
 	if o.current.answerBytes+a.size() > lim.ClientAnswerBytes && !first {
@@ -206,7 +209,8 @@ func (o *OpenClient) End() {
 func (o *OpenClient) touch(at Stamp) { o.current.LastActive = at.Time }
 
 // advance applies a client's acknowledgements. It raises the first outstanding sequence number,
-// deletes the stored responses below it, and drops the bytes of selectively acknowledged responses.
+// deletes the stored responses below that number, and drops the bytes of selectively acknowledged
+// responses.
 func (o *OpenClient) advance(p Progress) {
 	if p.First > o.current.First {
 		o.dropBelow(p.First)
@@ -227,7 +231,7 @@ func disjoint(ranges []Range) (out []Range) {
 		ranges = slices.Clone(ranges)
 		slices.SortStableFunc(ranges, byLow)
 	}
-	var next uint64 // lowest sequence number after the ranges so far
+	var next uint64 // lowest sequence number above all ranges processed so far
 	for _, g := range ranges {
 		g.Low, g.High = max(g.Low, next), min(g.High, MaxSequence)
 		if g.Low <= g.High {
@@ -260,8 +264,9 @@ func (o *OpenClient) dropBytes(g Range) {
 	}
 }
 
-// stored returns the client's stored responses in a range. It iterates over the responses, whose
-// number is bounded by the window, rather than over the range, which may be huge.
+// stored returns the client's stored responses in a range. It iterates over the responses rather
+// than over the range, because the window bounds the number of responses, whereas the range may be
+// huge.
 func (o *OpenClient) stored(g Range) []*storedResponse {
 	return o.r.responses.Between(responseKey{o.current.ID, g.Low}, responseKey{o.current.ID, g.High})
 }
@@ -296,7 +301,8 @@ func (o *OpenClient) findNext() {
 	}
 }
 
-// replay returns the decision for a retry with fingerprint f of a request whose response is stored.
+// replay returns the decision for a retry of the request that produced this stored response. The
+// argument f is the fingerprint of the retry.
 func (a *storedResponse) replay(f Fingerprint) Decision {
 	if f != a.fingerprint {
 		return Decision{Code: Reused, Outcome: Unknown, Index: a.index, Term: a.term}

@@ -41,7 +41,8 @@ func (w backendCall) ok(size int) {
 	})
 }
 
-// fakeBackend passes each request to the test. It accepts only hellos for its own cluster.
+// fakeBackend passes each request to the test. It accepts a hello only if the hello is for the
+// backend's own cluster.
 type fakeBackend struct {
 	incarnation []byte
 	do          func(backendCall)
@@ -109,7 +110,8 @@ type testServer struct {
 	conn   *grpc.ClientConn
 }
 
-// serveTest starts a server, with limits adjusted by change, and stops it when the test ends.
+// serveTest starts a server and stops it when the test ends. The change function adjusts the
+// server's limits.
 func serveTest(t testing.TB, b Backend, change func(*limits)) *testServer {
 	t.Helper()
 	s := NewServer(b, ServerOptions{Logger: discardLogger()})
@@ -118,8 +120,8 @@ func serveTest(t testing.TB, b Backend, change func(*limits)) *testServer {
 	}
 	lis := bufconn.Listen(1 << 16)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }
-	// Use a static window. Otherwise gRPC would enlarge it on a fast connection, even for a client
-	// that does not read.
+	// Use a static flow-control window. Otherwise gRPC would enlarge the window on a fast
+	// connection, even for a client that does not read.
 	window := grpc.WithStaticStreamWindowSize(64 << 10)
 	return &testServer{server: s, conn: startServer(t, s, lis, "passthrough:test", grpc.WithContextDialer(dial), window)}
 }
@@ -144,7 +146,8 @@ func startServer(t testing.TB, s *Server, lis net.Listener, target string, optio
 	return conn
 }
 
-// open opens a stream, sends the first frame, and returns the welcome.
+// open opens a stream and sends the first frame. It returns the stream and the server's Welcome
+// message.
 func (s *testServer) open(t testing.TB, first *kvoncev1.SessionRequest) (kvoncev1.KV_SessionClient, *kvoncev1.Welcome) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testTimeout)

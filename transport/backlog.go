@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// fieldOverhead is an upper bound, in bytes, on the protobuf key and length prefix of one
-	// response in a frame.
+	// fieldOverhead is the maximum number of bytes that the protobuf key and length prefix add to
+	// one response in a frame.
 	fieldOverhead = 16
 	// Responses of up to smallResponseBytes, such as rejections and most write responses, may
 	// exceed the backlog limit by smallResponseReserve bytes.
@@ -30,8 +30,8 @@ type sizedResponse struct {
 	size     int
 }
 
-// sizeResponse sets a response's tag and computes its size. If the response is too large for a
-// message, it is replaced by one without the result.
+// sizeResponse sets a response's tag and computes its size. A response that is too large for a
+// message is replaced by a response that omits the result.
 func (l *limits) sizeResponse(tag uint64, r *kvoncev1.Response) sizedResponse {
 	r.Tag = tag
 	size := r.SizeVT() + fieldOverhead
@@ -49,16 +49,17 @@ func (r sizedResponse) charge() int {
 	for _, op := range r.response.GetCommand().GetOps() {
 		parts += 1 + len(op.GetKvs())
 	}
-	return r.size + responseOverhead + min(parts, MaxParts)*partBytes // capped, so that any single response fits
+	// The number of parts is capped, so that any single response fits in the backlog.
+	return r.size + responseOverhead + min(parts, MaxParts)*partBytes
 }
 
 // backlog counts the bytes of responses that are waiting to be encoded, across all sessions and
-// calls of a connection. Memory for them cannot be reserved in advance: a response's size is
-// unknown until it is produced, and its producer must not block.
+// calls of a connection. Memory for responses cannot be reserved in advance, because a response's
+// size is unknown until it is produced, and the producer must not block.
 type backlog struct{ bytes atomic.Int64 }
 
-// add charges a response to the backlog. If the backlog is full, it replaces a read response with a
-// BUSY rejection, and returns errOverflow for any other response.
+// add counts a response's memory against the backlog. If the backlog is full, a read response is
+// replaced with a BUSY rejection, and any other response causes errOverflow.
 func (b *backlog) add(r sizedResponse, l *limits) (sizedResponse, error) {
 	limit := l.heldBytes
 	if r.size <= smallResponseBytes {
@@ -82,10 +83,11 @@ func (b *backlog) take(charge, limit int64) bool {
 	return false
 }
 
-// release subtracts a charge from the backlog.
+// release subtracts a response's estimated memory from the backlog.
 func (b *backlog) release(charge int) { b.bytes.Add(-int64(charge)) }
 
-// releaseAfter releases a charge when the call ends, which is right after its response is encoded.
+// releaseAfter subtracts a response's estimated memory from the backlog when the call ends, which
+// is right after the response is encoded.
 func (b *backlog) releaseAfter(call context.Context, charge int) {
 	context.AfterFunc(call, func() { b.release(charge) })
 }

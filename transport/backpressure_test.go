@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// blockSender blocks a session's sender on a client that is not reading. The first response exceeds
-// the flow-control window, so sending the second one blocks.
+// blockSender makes a session's sender goroutine block, by sending two responses to a client that
+// is not reading. The first response exceeds the flow-control window, so sending the second one
+// blocks.
 func blockSender(t *testing.T, b *fakeBackend, stream kvoncev1.KV_SessionClient) {
 	t.Helper()
 	require.NoError(t, stream.Send(writes(1, 2)))
@@ -49,7 +50,7 @@ func TestResponsesAreCoalesced(t *testing.T) {
 	require.LessOrEqual(t, len(sizes), 4, "some responses may be queued before the second large one is sent")
 }
 
-func TestSplitFrameRespectsByteLimit(t *testing.T) {
+func TestResponsesAreSplitIntoFramesAtByteLimit(t *testing.T) {
 	tests := []struct {
 		sizes []int
 		want  []int // responses per frame
@@ -100,15 +101,15 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
 	require.EqualValues(t, 1, recvResponses(t, stream, 1)[0].GetTag())
 	frame, err := stream.Recv()
-	if err == nil { // the read above can unblock the second response before gRPC closes the stream
+	if err == nil { // The previous read can unblock the second response before gRPC closes the stream.
 		require.EqualValues(t, 2, frame.GetResponses()[0].GetTag())
 		_, err = stream.Recv()
 	}
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
 }
 
-// When the backlog is full, a read response is replaced by a rejection, which is accurate because a
-// read has no effect (G4). Any other response closes the stream.
+// When the backlog is full, a read response is replaced by a rejection. The rejection is accurate,
+// because a read has no effect (G4). For any other response, the server closes the stream.
 func TestOutboxNeverExceedsItsLimit(t *testing.T) {
 	l := defaultLimits()
 	l.heldBytes = 10_000
@@ -195,7 +196,7 @@ func TestMessageSizeLimits(t *testing.T) {
 	requireEnd(t, stream, codes.ResourceExhausted)
 }
 
-func TestStallWatch(t *testing.T) {
+func TestStallCallbackRepeatsUntilItReturnsTrue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 30 * time.Second
 		var calls []time.Duration

@@ -16,19 +16,21 @@ const (
 
 // Caller identifies the sender of a request.
 type Caller struct {
-	// ClientID is the registered client, or 0 for a caller that only registers, reads or sends
-	// unregistered commands. It is unverified until the client registry checks Verifier.
+	// ClientID is the ID of the registered client. It is 0 for a caller that only registers, reads
+	// or sends unregistered commands. The ID is not authenticated until the client registry checks
+	// Verifier.
 	ClientID uint64
 	// Verifier is the SHA-256 hash of the client's secret. It is zero if ClientID is 0.
 	Verifier [sha256.Size]byte
-	// Registrar is the host or IPv6 network whose registration rate limit an anonymous caller uses.
+	// Registrar is the host or IPv6 network of an anonymous caller. It selects the rate limit that
+	// applies to the caller's registrations.
 	Registrar string
 	// Claim holds the caller's credentials: a token, a client certificate, or both.
 	Claim access.Claim
 }
 
-// greet validates the format of a hello, and then has the backend check the cluster id. The
-// returned Caller is valid only if the welcome's code is OK.
+// greet validates the format of a Hello message, and then asks the backend to check the cluster ID.
+// The returned Caller is valid only if the code in the Welcome message is OK.
 func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev1.Welcome) {
 	if err := checkHello(h); err != nil {
 		return Caller{}, rejectHello(err.Error())

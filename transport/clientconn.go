@@ -31,15 +31,15 @@ func newClientConns(limit int, log *slog.Logger) *clientConns {
 	}
 }
 
-// limit wraps lis so that it accepts connections only while the limit is not reached.
+// limit wraps lis so that it accepts connections only while their number is below the limit.
 func (p *clientConns) limit(lis net.Listener) net.Listener {
 	return &clientListener{Listener: lis, conns: p, closed: make(chan struct{})}
 }
 
-// add starts tracking a connection. If the server is draining, add closes it immediately, because
-// the client cannot have sent a request yet.
+// add starts tracking a connection. If the server is draining, the connection is closed
+// immediately, because the client cannot have sent a request yet.
 func (p *clientConns) add(c net.Conn) *clientConn {
-	_ = BoundSilence(c, StallTimeout) // on failure, a dead client is still detected later
+	_ = BoundSilence(c, StallTimeout) // If this call fails, a dead client is still detected, only later.
 	cc := &clientConn{Conn: c, conns: p, budget: newMemoryBudget()}
 	p.mu.Lock()
 	p.conns[cc] = struct{}{}
@@ -58,7 +58,8 @@ func (p *clientConns) remove(c *clientConn) {
 	<-p.slots // never blocks: each connection holds a token
 }
 
-// drain closes the connections that have not sent any data, and all that are accepted later.
+// drain closes the connections that have not sent any data. Connections that are accepted later are
+// also closed.
 func (p *clientConns) drain() { p.closeIf((*clientConn).silent) }
 
 // closeAll closes all connections.
@@ -119,13 +120,14 @@ type clientConn struct {
 	net.Conn
 	conns  *clientConns
 	budget *memoryBudget
-	// received and sent count bytes.
+	// received and sent are the total bytes transferred in each direction.
 	received, sent atomic.Int64
 	once           sync.Once
 	err            error
 }
 
-// clientAddr is a client's address. It lets a gRPC handler find the connection of its call.
+// clientAddr is a client's address. It lets a gRPC handler find the connection on which a call
+// arrived.
 type clientAddr struct {
 	net.Addr
 	conn *clientConn
@@ -148,7 +150,7 @@ func (c *clientConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection. Repeated calls return the result of the first.
+// Close closes the connection. Repeated calls return the result of the first call.
 func (c *clientConn) Close() error {
 	c.once.Do(func() {
 		c.conns.remove(c)

@@ -18,7 +18,8 @@ type outgoing struct {
 	message any
 }
 
-// codec wraps gRPC's codec to handle the outgoing and undecoded types.
+// codec wraps gRPC's codec to add support for this package's message types named "outgoing" and
+// "undecoded".
 type codec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.
@@ -41,7 +42,8 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	}
 	budget := out.conn.budget.large
 	release := func() { budget.Release(int64(size)) }
-	b, err := protocodec.Encode(m, size) // gRPC's pool allocates 1 MiB for anything above 32 KiB
+	// Avoid gRPC's buffer pool, which allocates 1 MiB for any message above 32 KiB.
+	b, err := protocodec.Encode(m, size)
 	if err != nil {
 		release()
 		return nil, err
@@ -49,8 +51,9 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(&b, newReleasePool(&b, release))}, nil
 }
 
-// releasePool calls release when gRPC returns the pool's single buffer. gRPC may drop the buffer of
-// a cancelled call; in that case release runs when the buffer is garbage collected.
+// releasePool is a pool with a single buffer. It calls its release function when gRPC returns the
+// buffer. If a call is cancelled, gRPC may never return the buffer. The release function then runs
+// when the buffer is garbage collected.
 type releasePool struct {
 	mem.NopBufferPool
 	cleanup runtime.Cleanup
@@ -64,6 +67,8 @@ func newReleasePool(b *[]byte, release func()) *releasePool {
 // Put implements mem.BufferPool.
 func (r *releasePool) Put(b *[]byte) {
 	r.cleanup.Stop()
-	runtime.KeepAlive(b) // otherwise the cleanup could also run
+	// Keep b alive until the cleanup is stopped. Otherwise the cleanup could release the memory a
+	// second time.
+	runtime.KeepAlive(b)
 	r.release()
 }

@@ -14,7 +14,7 @@ const fallbackWarning = "with this grpc-go version, requests count toward memory
 	"build with the version in kvonce's go.mod"
 
 // rawStreamOf returns the stream of a call. The methods of rawStream are not part of grpc-go's
-// public API, and a program that imports this package may select a version without them.
+// public API, and a program that imports this package may use a grpc-go version that lacks them.
 func (s *Server) rawStreamOf(ctx context.Context, receive func(any) error) rawStream {
 	if w, ok := s.streamOf(ctx).(rawStream); ok {
 		return w
@@ -23,16 +23,17 @@ func (s *Server) rawStreamOf(ctx context.Context, receive func(any) error) rawSt
 	return &fallbackStream{receive: receive, conn: connOf(ctx)}
 }
 
-// fallbackStream implements rawStream with the public API, which delivers only complete messages.
-// Each stream can therefore hold one message beyond its connection's memory limit, and a partial
-// message on an established stream has no timeout.
+// fallbackStream implements rawStream with grpc-go's public API, which delivers only complete
+// messages. As a result, each stream can exceed its connection's memory limit by one message, and a
+// partial message on an established stream never times out.
 type fallbackStream struct {
 	receive func(any) error
 	conn    io.Closer
 	message undecoded
 }
 
-// undecoded is a message that codec leaves encoded, so that streamReader can check it first.
+// undecoded is a message that the codec leaves encoded, so that streamReader can check it before
+// decoding.
 type undecoded []byte
 
 // ReadMessageHeader receives the next message and reconstructs its header.

@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// withoutInternals hides the methods that grpc-go does not promise to keep.
+// withoutInternals hides the grpc-go methods that are not part of its stable API.
 func withoutInternals(s *Server) {
 	s.streamOf = func(ctx context.Context) grpc.ServerTransportStream {
 		return struct{ grpc.ServerTransportStream }{grpc.ServerTransportStreamFromContext(ctx)}
@@ -62,7 +62,7 @@ func TestStalledCallTimesOutWithoutGRPCInternals(t *testing.T) {
 	require.Equal(t, codes.Unavailable, status.Code(silent.RecvMsg(&kvoncev1.CallResponse{})))
 }
 
-func TestPinnedGRPCNeedsNoFallback(t *testing.T) {
+func TestPinnedGRPCVersionNeedsNoFallback(t *testing.T) {
 	s, log := serveLogged(t, func(*Server) {})
 	s.session(t)
 	require.NotContains(t, log.String(), fallbackWarning, "adapt the rawStream interface to this version of grpc-go")

@@ -9,8 +9,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Protobuf field numbers. helloField and requestsField belong to SessionRequest, and tagField to
-// Request.
+// Protobuf field numbers. helloField and requestsField are fields of SessionRequest, and tagField
+// is a field of Request.
 const (
 	helloField    = 1
 	requestsField = 2

@@ -40,7 +40,8 @@ func dialH2(t *testing.T, address string) *h2 {
 	return c
 }
 
-// call starts a call with an additional header of extra bytes, and returns its stream id.
+// call starts a call and returns its stream ID. The extra argument is the size, in bytes, of an
+// additional header.
 func (c *h2) call(method string, extra int) uint32 {
 	c.headers.Reset()
 	for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", method}, {":authority", "test"}, {"content-type", "application/grpc"},

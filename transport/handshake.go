@@ -18,14 +18,15 @@ const HandshakeTimeout = 5 * time.Second
 // Hellos supplies the local node's identity and validates peers during handshakes. Its methods must
 // be safe for concurrent use and must not block on I/O.
 type Hellos interface {
-	// Local returns this node's hello. The stream layer sets its protocol, purpose and refusal
-	// fields.
+	// Local returns this node's hello message. The stream layer then sets the message's protocol,
+	// purpose and refusal fields.
 	Local() *kvoncev1.PeerHello
-	// Check returns an error to reject a peer; both nodes may report its text. It is called at both
-	// ends of every connection except probes.
+	// Check returns an error to reject a peer. Both nodes may report the error's text. The method
+	// is called at both ends of every connection except probes.
 	Check(remote *kvoncev1.PeerHello) error
-	// Learned reports a peer that passed Check. addr is the dialed Raft address or, on the
-	// accepting side, the remote address of the connection.
+	// Learned is called for each peer that Check has accepted. On the dialing side, addr is the
+	// Raft address that was dialed. On the accepting side, it is the remote address of the
+	// connection.
 	Learned(remote *kvoncev1.PeerHello, addr string)
 }
 
@@ -39,7 +40,7 @@ type RefusedError struct {
 	Local bool
 }
 
-// Error names the rejecting node and its reason.
+// Error returns a message that includes the rejecting node and its reason.
 func (e *RefusedError) Error() string {
 	if e.Local {
 		return fmt.Sprintf("transport: this node rejected the node at %s: %s", e.Address, e.Reason)
@@ -91,8 +92,8 @@ func (l *StreamLayer) acceptHello(c net.Conn) (*kvoncev1.PeerHello, error) {
 	return remote, nil
 }
 
-// checkInbound returns an error if the hello on an accepted connection must be rejected. Probes are
-// always allowed, because they only request this node's hello.
+// checkInbound returns an error if an inbound connection must be rejected because of its hello.
+// Probes are always allowed, because they only request this node's hello.
 func (l *StreamLayer) checkInbound(remote *kvoncev1.PeerHello) error {
 	switch remote.GetPurpose() {
 	case kvoncev1.PeerHello_PROBE:
@@ -120,8 +121,8 @@ func (l *StreamLayer) check(remote *kvoncev1.PeerHello) error {
 	return l.hellos.Check(remote)
 }
 
-// CheckPeerProtocol returns an error if a peer uses another handshake version than PeerProtocol.
-// The stream layer applies it to every connection except probes.
+// CheckPeerProtocol returns an error if a peer's handshake version differs from PeerProtocol. The
+// stream layer applies this check to every connection except probes.
 func CheckPeerProtocol(remote *kvoncev1.PeerHello) error {
 	if v := remote.GetProtocol(); v != PeerProtocol {
 		return fmt.Errorf("node %q uses handshake protocol %d, want %d", remote.GetNodeId(), v, PeerProtocol)

@@ -44,8 +44,8 @@ func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
 	}
 }
 
-// chargeLarge charges a large response, such as a page of clients, to the connection's backlog,
-// because it may have to wait for memory before it is encoded.
+// chargeLarge counts a large response, such as a page of the client list, against the connection's
+// backlog. Such a response may have to wait for memory before it is encoded.
 func (in *streamReader) chargeLarge(response proto.Message) error {
 	if _, charged := response.(*kvoncev1.CallResponse); charged {
 		return nil
@@ -62,7 +62,8 @@ func (in *streamReader) chargeLarge(response proto.Message) error {
 func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
 	b := &boundedStream{ServerStream: stream, in: s.newStreamReader(stream.Context(), stream.RecvMsg)}
 	b.out.streamReader, b.ctx = b.in, context.WithValue(stream.Context(), readerKey{}, b.in)
-	if info.FullMethod != kvoncev1.KV_Session_FullMethodName { // a session's receiver outlives this call and closes it
+	// A session's receiver goroutine outlives this call and closes the reader itself.
+	if info.FullMethod != kvoncev1.KV_Session_FullMethodName {
 		defer b.in.close()
 	}
 	return h(service, b)

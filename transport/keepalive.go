@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// keepAlive probes idle connections. Linux drops a dead one after the TCP user timeout; other
-// systems drop it within 11 s.
+// keepAlive configures the probing of idle connections. Linux drops a dead connection after the TCP
+// user timeout, and other systems drop it within 11 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // BoundSilence enables TCP keepalive and, on Linux, makes the kernel drop c when sent data remains

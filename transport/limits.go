@@ -4,33 +4,40 @@ import "time"
 
 // Limits of the client service.
 const (
-	// MaxMessageBytes limits one gRPC message in either direction. A larger message closes the
-	// stream with ResourceExhausted and leaves its requests unresolved, so check before sending.
+	// MaxMessageBytes limits the size of one gRPC message in either direction. A larger message
+	// closes the stream with ResourceExhausted and leaves the stream's requests unresolved, so
+	// check the size before sending.
 	MaxMessageBytes = 32 << 20
 
-	// MaxInFlight limits a session's requests whose responses have not been passed to gRPC. At the
-	// limit, the session stops reading and flow control applies backpressure.
+	// MaxInFlight limits the number of requests in flight per session. A request is in flight until
+	// its response has been passed to gRPC. At the limit, the session stops reading and flow
+	// control applies backpressure.
 	MaxInFlight = 4096
 
 	// MaxOutboxBytes is the total size of queued responses at which a session stops reading.
 	MaxOutboxBytes = 8 << 20
 
-	// MaxHeldBytes limits the queued responses of a connection, since requests already accepted can
-	// exceed MaxOutboxBytes. Beyond it, a read fails with BUSY and any other response closes its
-	// session or call. Responses of up to 256 bytes have an extra 8 MiB.
+	// MaxHeldBytes limits the total size of a connection's queued responses. This second limit is
+	// needed because the responses to requests that were already accepted can exceed
+	// MaxOutboxBytes. Above the limit, a read fails with BUSY, and any other response causes its
+	// session or call to be closed. Responses of up to 256 bytes may exceed the limit by 8 MiB in
+	// total.
 	MaxHeldBytes = 2 * MaxMessageBytes
 
-	// FrameBytes limits a frame of several responses. A larger response gets its own frame.
+	// FrameBytes limits the size of a frame that holds several responses. A response above this
+	// size gets its own frame.
 	FrameBytes = 1 << 20
 
 	// HelloTimeout is how long a session waits for the client's Hello.
 	HelloTimeout = 10 * time.Second
 
-	// SaveStallTimeout is how long a client may stop reading a backup, which pins state in memory.
+	// SaveStallTimeout is how long a client may pause while reading a backup. A backup in progress
+	// pins state in memory.
 	SaveStallTimeout = 2 * time.Minute
 
-	// StallTimeout is how long a client may stop reading. After it, a session with a full queue is
-	// closed, as is a connection whose memory budget is exhausted or whose socket cannot send.
+	// StallTimeout is how long a client may pause reading. After this time, the server closes the
+	// client's session if its queue is full. The server also closes the connection if its memory
+	// budget is exhausted or its socket cannot send.
 	StallTimeout = 30 * time.Second
 
 	// ConnectionTimeout bounds connection setup, including the HTTP/2 handshake.
@@ -39,18 +46,21 @@ const (
 	// DefaultMaxConnections is the default for ServerOptions.MaxConnections.
 	DefaultMaxConnections = 10_000
 
-	// MaxStreams limits concurrent streams and calls per connection. Clients queue further ones.
+	// MaxStreams limits the concurrent streams and calls per connection. Clients queue any
+	// additional streams and calls.
 	MaxStreams = 1024
 
-	// MaxHeaderBytes limits the headers of a stream or call. gRPC clients also enforce it.
+	// MaxHeaderBytes limits the size of the headers of a stream or call. gRPC clients also enforce
+	// this limit.
 	MaxHeaderBytes = 16 << 10
 
-	// FrameTimeout, plus 1 second per 64 KiB, bounds the time to receive one message. After it, the
-	// stream or call fails with DeadlineExceeded.
+	// FrameTimeout limits the time to receive one message, and is extended by 1 second per 64 KiB.
+	// When the time is exceeded, the stream or call fails with DeadlineExceeded.
 	FrameTimeout = 30 * time.Second
 
-	// MaxParts limits the nested messages and strings in a request; a transaction operation has
-	// two. Beyond it, a session responds with REQUEST_TOO_LARGE and a call with ResourceExhausted.
+	// MaxParts limits the number of parts (nested messages and strings) in a request. A transaction
+	// operation has two parts. Above the limit, a session responds with REQUEST_TOO_LARGE, and a
+	// call fails with ResourceExhausted.
 	MaxParts = 1 << 17
 
 	// MaxConnectionBytes is a connection's memory budget for pending requests and unread responses.
@@ -62,17 +72,18 @@ const (
 )
 
 const (
-	// windowBytes is the flow-control window of a stream: how much data a client can send before
-	// the server reads it. It is gRPC's minimum. connectionWindow is shared by all streams. It does
-	// not limit memory, because gRPC replenishes it immediately.
+	// windowBytes is the flow-control window of a stream: the amount of data that a client can send
+	// before the server reads it. The value is gRPC's minimum. connectionWindow is the window that
+	// all streams share. That window does not limit memory, because gRPC replenishes it
+	// immediately.
 	windowBytes      = 64 << 10
 	connectionWindow = 16 << 20
 	// minClientRate is the slowest upload rate that FrameTimeout allows for, in bytes per second.
 	minClientRate = 64 << 10
 )
 
-// responseOverhead is charged for each queued response in addition to its encoded size, so that
-// many small responses cannot use much more memory than MaxOutboxBytes.
+// responseOverhead is the number of bytes counted for each queued response in addition to its
+// encoded size, so that many small responses cannot use much more memory than MaxOutboxBytes.
 const responseOverhead = 256
 
 // limits holds the limits that sessions enforce. They default to the constants above; tests lower
@@ -95,7 +106,7 @@ func defaultLimits() limits {
 		outboxBytes:   MaxOutboxBytes,
 		heldBytes:     MaxHeldBytes,
 		frameBytes:    FrameBytes,
-		responseBytes: MaxMessageBytes - 64<<10, // leaves space for the welcome that Call adds
+		responseBytes: MaxMessageBytes - 64<<10, // Leave space for the Welcome message that the Call RPC adds.
 		helloTimeout:  HelloTimeout,
 		stallTimeout:  StallTimeout,
 		frameTimeout:  FrameTimeout,

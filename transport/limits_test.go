@@ -21,8 +21,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// serveTCP starts a server on a TCP port. It responds to every request with the same value of
-// valueBytes bytes.
+// serveTCP starts a server on a TCP port. The server responds to every request with the same value,
+// whose size is valueBytes.
 func serveTCP(t *testing.T, valueBytes int, change func(*limits)) (*testServer, string) {
 	value := make([]byte, valueBytes)
 	return serveValues(t, func() []byte { return value }, change)
@@ -42,8 +42,8 @@ func serveValues(t *testing.T, value func() []byte, change func(*limits)) (*test
 	return &testServer{server: s, conn: startServer(t, s, lis, lis.Addr().String())}, lis.Addr().String()
 }
 
-// heap returns the live heap size in bytes. It runs several collections, because a sync.Pool frees
-// its unused buffers only after two.
+// heap returns the live heap size in bytes. It runs several garbage collections, because a
+// sync.Pool frees its unused buffers only after two collections.
 func heap() int {
 	var m runtime.MemStats
 	for range 3 {
@@ -53,8 +53,8 @@ func heap() int {
 	return int(m.HeapAlloc)
 }
 
-// A client that starts as many maximum-size messages as it can and finishes none uses at most the
-// connection's memory budget. Small calls still succeed.
+// A client starts as many maximum-size messages as it can, and finishes none of them. The server
+// must stay within the connection's memory budget, and small calls must still succeed.
 func TestUnfinishedMessagesStayWithinMemoryBudget(t *testing.T) {
 	_, address := serveTCP(t, 1, nil)
 	before := heap()
@@ -140,7 +140,8 @@ func TestLongHeadersAreRejected(t *testing.T) {
 	for {
 		f, err := c.read()
 		require.NoError(t, err)
-		// gRPC may reset the finished call too.
+		// gRPC may also reset the stream of the earlier, successful call, so ignore resets without
+		// an error.
 		if reset, ok := f.(*http2.RSTStreamFrame); ok && reset.ErrCode != http2.ErrCodeNo {
 			require.Equal(t, id, reset.StreamID)
 			return
@@ -148,8 +149,8 @@ func TestLongHeadersAreRejected(t *testing.T) {
 	}
 }
 
-// requestOverBudget requests more response data than the connection's memory budget holds, and
-// reads none of it.
+// requestOverBudget requests more response data than fits in the connection's memory budget, and
+// reads none of the responses.
 func requestOverBudget(t *testing.T, c *h2) (calls []uint32) {
 	for range largeBytes>>20 + 10 {
 		id := c.call(kvoncev1.KV_Call_FullMethodName, 0)
@@ -194,8 +195,8 @@ func TestLateReaderGetsAllResponses(t *testing.T) {
 	}
 }
 
-// A response's memory is released when gRPC frees its buffer, and also when gRPC drops the buffer,
-// which can happen for a cancelled call.
+// A response's memory is released when gRPC frees the response's buffer. It is also released if
+// gRPC abandons the buffer, which can happen for a cancelled call.
 func TestResponseMemoryIsReleased(t *testing.T) {
 	budget := newMemoryBudget()
 	in := &streamReader{ctx: t.Context(), conn: &clientConn{budget: budget}, limits: &limits{}}
@@ -227,7 +228,7 @@ func TestCancelledCallsReleaseMemory(t *testing.T) {
 			all.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i*j%97)*20*time.Microsecond)
 				defer cancel()
-				// May or may not time out.
+				// The call may or may not time out.
 				_, _ = kvoncev1.NewKVClient(s.conn).Call(ctx, &kvoncev1.CallRequest{Hello: registeredHello(), Request: write(1)})
 			})
 		}
@@ -244,7 +245,7 @@ func TestCancelledCallsReleaseMemory(t *testing.T) {
 }
 
 // An application can run all its sessions over one connection.
-func TestAThousandSessionsOnOneConnection(t *testing.T) {
+func TestOneConnectionSupportsThousandSessions(t *testing.T) {
 	s, _ := serveTCP(t, 1, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -17,8 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// repeat makes m encode as if it contained the given fields n times, without allocating the decoded
-// fields.
+// repeat modifies m so that it encodes as if it contained n copies of the given fields. The copies
+// are never allocated in decoded form.
 func repeat[M proto.Message](t *testing.T, m, fields M, n int) M {
 	b, err := proto.Marshal(fields)
 	require.NoError(t, err)
@@ -56,8 +56,8 @@ func TestUnreadResponsesOnManyStreamsUseBoundedMemory(t *testing.T) {
 				c.send(c.call(test.method, 0), message(t, test.message), true)
 			}
 			require.Eventually(t, func() bool { return responded.Load() == streams }, testTimeout, time.Millisecond)
-			// The last responses may not have been replaced by rejections yet. Wait less than 30 s,
-			// after which keepalive would close the connection.
+			// Poll, because the last responses may not have been replaced by rejections yet. The
+			// wait must be shorter than 30 s, after which keepalive would close the connection.
 			require.Eventually(t, func() bool { return heap()-before < MaxConnectionBytes }, 15*time.Second, time.Millisecond)
 		})
 	}
@@ -90,8 +90,8 @@ func TestRequestWithTooManyPartsIsRejected(t *testing.T) {
 	require.Equal(t, map[uint64]kvoncev1.Code{1: kvoncev1.Code_OK, 2: kvoncev1.Code_REQUEST_TOO_LARGE, 3: kvoncev1.Code_OK}, got)
 }
 
-// The sender may report sent responses after its session has closed. Their memory must not be
-// released twice.
+// The sender goroutine may report responses as sent after its session has closed. The memory of
+// those responses must not be released twice.
 func TestClosedSessionReleasesBacklogOnce(t *testing.T) {
 	var b backlog
 	o := newOutbox(defaultLimits(), &b)
@@ -120,7 +120,7 @@ func TestRequestMemoryIsReservedUntilResponse(t *testing.T) {
 		},
 		"session": func(ctx context.Context, c kvoncev1.KVClient, r *kvoncev1.Request) {
 			if stream, err := c.Session(ctx); err == nil {
-				// If this fails, waitFor fails.
+				// If Send fails, the later call to waitFor fails the test.
 				_ = stream.Send(&kvoncev1.SessionRequest{Hello: registeredHello(), Requests: []*kvoncev1.Request{r}})
 			}
 		},
@@ -142,10 +142,10 @@ func TestRequestMemoryIsReservedUntilResponse(t *testing.T) {
 	}
 }
 
-// If a response does not fit in the backlog, a registered write fails, because a retry returns the
-// stored response. An unregistered write cannot be retried, so it gets its outcome without the
-// result (G4).
-func TestFullBacklogFailsCallOrKeepsOnlyOutcome(t *testing.T) {
+// If the response to a registered write does not fit in the backlog, the call fails, because the
+// client can retry to get the stored response. An unregistered write cannot be retried, so its
+// caller gets the outcome without the result (G4).
+func TestFullBacklogFailsCallOrReturnsOutcomeWithoutResult(t *testing.T) {
 	b := newFakeBackend()
 	b.do = func(w backendCall) {
 		w.reply(&kvoncev1.Response{Outcome: kvoncev1.Outcome_APPLIED, Message: string(make([]byte, 2000))})
@@ -159,7 +159,7 @@ func TestFullBacklogFailsCallOrKeepsOnlyOutcome(t *testing.T) {
 	require.Equal(t, kvoncev1.Outcome_APPLIED, out.GetResponse().GetOutcome())
 }
 
-func TestLargeClusterResponsesShareTheBacklog(t *testing.T) {
+func TestLargeResponsesOfClusterServiceCountAgainstBacklog(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	in := &streamReader{ctx: ctx, conn: &clientConn{budget: newMemoryBudget()}, limits: &limits{heldBytes: 2 * windowBytes}}

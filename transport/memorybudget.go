@@ -8,14 +8,16 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// memoryBudget limits a connection to MaxConnectionBytes, excluding per-stream memory. Requests up
-// to one flow-control window have a separate share, so they never wait for large ones.
+// memoryBudget limits a connection's memory to MaxConnectionBytes, excluding per-stream memory.
+// Requests that fit in one flow-control window have a separate share of the budget, so they never
+// wait for large requests.
 type memoryBudget struct {
 	small *semaphore.Weighted
-	large *semaphore.Weighted // large requests until they complete, and large responses until they are sent
-	// uploads limits the share of large that requests can use, so that responses always have space.
+	large *semaphore.Weighted // Held by large requests until they complete, and by large responses until they are sent.
+	// uploads limits how much of the budget for large messages can be used by requests, so that
+	// responses always have space.
 	uploads *semaphore.Weighted
-	parts   *semaphore.Weighted // decoded parts of requests with more than fewParts
+	parts   *semaphore.Weighted // Held by the decoded parts of requests that have more than fewParts parts.
 	backlog backlog
 }
 
@@ -51,7 +53,7 @@ func (c *clientConn) reserve(ctx context.Context, size int64, limit time.Duratio
 }
 
 // reserveLarge waits until the budget can hold a large message. It closes the connection if the
-// client neither reads nor sends for limit.
+// client neither reads nor sends for the given duration.
 func (c *clientConn) reserveLarge(ctx context.Context, size int64, limit time.Duration) error {
 	if c.budget.large.TryAcquire(size) {
 		return nil
@@ -61,7 +63,9 @@ func (c *clientConn) reserveLarge(ctx context.Context, size int64, limit time.Du
 		now := c.received.Load() + c.sent.Load()
 		moved := now - before
 		before = now
-		if moved >= windowBytes { // less than this is only pings and other control frames
+		// Smaller amounts of traffic are treated as pings and other control frames, not as
+		// progress.
+		if moved >= windowBytes {
 			return false
 		}
 		_ = c.Close() // the client may have closed it already
@@ -72,7 +76,8 @@ func (c *clientConn) reserveLarge(ctx context.Context, size int64, limit time.Du
 	return c.budget.large.Acquire(ctx, size)
 }
 
-// messageReservation is the reference-counted memory of one incoming message. It may be nil.
+// messageReservation is the reference-counted memory reservation for one incoming message. A nil
+// pointer is valid.
 type messageReservation struct {
 	budget *memoryBudget
 	size   int64
@@ -97,7 +102,8 @@ func (h *messageReservation) release() {
 	h.budget.large.Release(h.size)
 }
 
-// reservation is the memory of one request: a reference to its message, and its decoded parts.
+// reservation is the memory reserved for one request: a reference to the request's message, and the
+// budget for its decoded parts.
 type reservation struct {
 	message *messageReservation
 	parts   int64

@@ -22,15 +22,16 @@ var (
 type outbox struct {
 	limits  limits
 	backlog *backlog // shared by the whole connection
-	// ready wakes the sender.
+	// The ready channel wakes the sender goroutine.
 	ready chan struct{}
-	// freed wakes the receiver when it is waiting for capacity.
+	// The freed channel wakes the receiver goroutine when it is waiting for capacity.
 	freed chan struct{}
 
 	mu      sync.Mutex
 	pending map[uint64]struct{}
 	waiting []sizedResponse
-	// held is the number of responses that have not been sent yet, and bytes is their total charge.
+	// held is the number of responses that have not been sent yet. The bytes field is their total
+	// estimated memory.
 	held, bytes int
 	closed      bool
 }
@@ -46,8 +47,8 @@ func newOutbox(l limits, b *backlog) *outbox {
 }
 
 // admit registers a request that is about to start. It returns errOutboxFull if the caller must
-// wait, errDuplicateTag if a request with the same tag is still pending, and errOutboxClosed after
-// close.
+// wait, errDuplicateTag if a request with the same tag is still pending, and errOutboxClosed if the
+// outbox is closed.
 func (o *outbox) admit(tag uint64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -83,8 +84,8 @@ func (o *outbox) idle() bool {
 }
 
 // respond queues the response to the request with the given tag. It drops the response if the
-// session has ended or the request already has one. It returns errOverflow if the response does not
-// fit in the backlog.
+// session has ended or the request already has a response. It returns errOverflow if the response
+// does not fit in the backlog.
 func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	a := o.limits.sizeResponse(tag, r)
 
@@ -95,7 +96,7 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	}
 	a, err := o.backlog.add(a, &o.limits)
 	if err != nil {
-		return err // the tag stays pending, so the session cannot end with OK
+		return err // The tag stays pending, so that the session cannot end with status OK.
 	}
 	delete(o.pending, tag)
 	o.waiting = append(o.waiting, a)
@@ -105,7 +106,7 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	return nil
 }
 
-// take returns all queued responses, and reuses spare as the buffer for the next ones.
+// take returns all queued responses. The spare slice is reused as the buffer for later responses.
 func (o *outbox) take(spare []sizedResponse) []sizedResponse {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -149,8 +150,8 @@ func signal(c chan struct{}) {
 	}
 }
 
-// splitFrame splits off the responses for the next frame: as many as fit in limit bytes, but at
-// least one.
+// splitFrame splits off the responses for the next frame. It takes as many responses as fit within
+// the byte limit, but always at least one.
 func splitFrame(batch []sizedResponse, limit int) (frame, rest []sizedResponse) {
 	size := 0
 	for i, a := range batch {

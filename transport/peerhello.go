@@ -18,11 +18,11 @@ const (
 	// MaxPeerHelloBytes limits the encoded size of a PeerHello.
 	MaxPeerHelloBytes = 64 << 10
 
-	// helloMagic is the first data in each direction of a Raft connection, so that other protocols
-	// are detected from their first bytes.
+	// helloMagic is the first data that each side sends on a Raft connection, so that other
+	// protocols can be detected from their first bytes.
 	helloMagic = "KVR1"
 
-	// maxRefusalBytes limits the length of a rejection reason. Longer ones are truncated.
+	// maxRefusalBytes limits the length of a rejection reason. Longer reasons are truncated.
 	maxRefusalBytes = 1 << 10
 )
 

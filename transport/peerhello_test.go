@@ -28,7 +28,7 @@ func TestHelloRoundTrip(t *testing.T) {
 	require.Equal(t, "raft follows", b.String(), "nothing after the hello is read")
 }
 
-func TestHelloErrors(t *testing.T) {
+func TestMalformedHelloIsRejected(t *testing.T) {
 	tests := []struct {
 		name, in string
 		want     error
@@ -53,7 +53,7 @@ func TestHelloErrors(t *testing.T) {
 	}
 }
 
-func TestHelloTooLargeToSend(t *testing.T) {
+func TestOversizedHelloIsNotSent(t *testing.T) {
 	h := &kvoncev1.PeerHello{Version: strings.Repeat("x", MaxPeerHelloBytes)}
 	var b bytes.Buffer
 	require.Error(t, writeHello(&b, h))

@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// peerListener yields connections of one purpose after their handshake. It closes with its layer.
+// peerListener is a listener for the connections of one purpose (Raft traffic or peer calls) that
+// have completed their handshake. It is closed when its stream layer is closed.
 type peerListener struct {
 	addr  net.Addr
 	conns chan net.Conn
@@ -43,7 +44,8 @@ func (in *peerListener) Close() error {
 // Addr returns the advertised address of the Raft port.
 func (in *peerListener) Addr() net.Addr { return in.addr }
 
-// Calls returns the listener for DialCalls connections, which are validated like Raft connections.
+// Calls returns the listener for the connections that peers open with DialCalls. These connections
+// are validated like Raft connections.
 func (l *StreamLayer) Calls() net.Listener { return l.calls }
 
 // DialCalls connects to the Peer service on a node's Raft port. It returns the same errors as Dial.
@@ -58,8 +60,9 @@ func (l *StreamLayer) DialCalls(ctx context.Context, addr string) (net.Conn, err
 	return c, nil
 }
 
-// NewPeerServer creates a gRPC server for the Peer service, to serve on [StreamLayer.Calls]. Close
-// the stream layer before stopping the server, which would otherwise wait for idle connections.
+// NewPeerServer creates a gRPC server for the Peer service. Run it on the listener from
+// [StreamLayer.Calls]. Close the stream layer before stopping the server, because the server would
+// otherwise wait for idle connections.
 func NewPeerServer(p kvoncev1.PeerServer) *grpc.Server {
 	s := grpc.NewServer(grpcOptions(nil)...)
 	kvoncev1.RegisterPeerServer(s, p)

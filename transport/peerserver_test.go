@@ -47,8 +47,8 @@ func (c *blockingPeer) Clock(ctx context.Context, _ *kvoncev1.ClockRequest) (*kv
 	return nil, ctx.Err()
 }
 
-// Close aborts calls in flight. It also closes connections that have not started gRPC's handshake,
-// which would otherwise delay stopping the gRPC server.
+// Closing the stream layer aborts calls in flight. It also closes connections that have not started
+// gRPC's handshake, which would otherwise delay stopping the gRPC server.
 func TestCloseAbortsPeerCalls(t *testing.T) {
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
@@ -78,9 +78,9 @@ func TestCloseAbortsPeerCalls(t *testing.T) {
 	require.Less(t, time.Since(began), ConnectionTimeout)
 }
 
-// A stopping gRPC server closes its listener and waits for Accept to return. That must not affect
-// Raft connections.
-func TestClosingCallsListenerKeepsRaftRunning(t *testing.T) {
+// When a gRPC server stops, it closes its listener and waits for Accept to return. Closing that
+// listener must not affect Raft connections.
+func TestClosingPeerServiceListenerKeepsRaftRunning(t *testing.T) {
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
 	ended := make(chan error, 1)

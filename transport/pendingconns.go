@@ -26,7 +26,7 @@ type pendingConns struct {
 func (p *pendingConns) add(c net.Conn) (remove func()) {
 	e, surplus := p.push(c)
 	if surplus != nil {
-		_ = surplus.Close() // its handshake goroutine reports the error
+		_ = surplus.Close() // The connection's handshake goroutine reports the error.
 	}
 	return func() {
 		p.mu.Lock()

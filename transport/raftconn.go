@@ -14,8 +14,9 @@ const (
 	// in flight.
 	userTimeout = 15 * time.Second
 
-	// CallSilence is how long the data of a call between nodes may remain unacknowledged. It is
-	// shorter than the timeout for Raft traffic, whose receiver may pause to restore a snapshot.
+	// CallSilence is how long data may remain unacknowledged on a connection for calls between
+	// nodes. It is shorter than the timeout for Raft traffic, because a node may stop reading Raft
+	// traffic while it restores a snapshot.
 	CallSilence = 5 * time.Second
 )
 
@@ -31,7 +32,7 @@ type raftConn struct {
 	err      error
 }
 
-// Close closes the connection. Repeated calls return the result of the first.
+// Close closes the connection. Repeated calls return the result of the first call.
 func (c *raftConn) Close() error {
 	c.once.Do(func() {
 		c.layer.untrack(c)
@@ -44,17 +45,17 @@ func (c *raftConn) Close() error {
 // next RPC.
 //
 // Raft sets no read deadline on the accepting side. A sender that hangs in the middle of a snapshot
-// would block the receiver's main loop indefinitely, and with it all votes and shutdown. A single
-// idle deadline for all reads does not work either: peers pool their connections and may reuse them
-// much later (a deposed leader reuses its connections in its next election), and each connection
-// that was closed as idle fails the next RPC on it.
+// would block the receiver's main loop indefinitely, which would also block voting and shutdown. A
+// single idle deadline for all reads does not work either, because peers pool their connections and
+// may reuse them much later. For example, a deposed leader reuses its connections in its next
+// election. If a connection had been closed as idle, the next RPC on it would fail.
 //
-// The two cases can be distinguished because a Raft connection carries one RPC at a time
+// The two kinds of read can be distinguished because a Raft connection carries one RPC at a time
 // (pipelining is off), and Raft does not read between the end of a request and its response. A read
-// that follows a write is therefore waiting for the next RPC, and any other read is in the middle
-// of one. That includes the first read, since peers connect only when they have something to send.
-// TCP keepalive detects a host that dies between RPCs. A peer that is only suspended ties up just
-// its few pooled connections.
+// that follows a write is therefore waiting for the next RPC. Any other read is in the middle of an
+// RPC, including the first read, since peers connect only when they have something to send. TCP
+// keepalive detects a host that dies between RPCs. A peer that is merely suspended ties up only its
+// few pooled connections.
 //
 // Writes have the same deadline. Responses are small, so a write blocks only if the peer is gone.
 type acceptedConn struct {

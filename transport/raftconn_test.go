@@ -19,7 +19,7 @@ func pipe(timeout time.Duration) (*acceptedConn, net.Conn) {
 
 // A peer that stalls in the middle of an RPC times out. A peer that is idle between RPCs does not,
 // because closing a pooled connection would fail the next RPC on it.
-func TestReadDeadlineIsForTheMiddleOfAnRPC(t *testing.T) {
+func TestReadDeadlineAppliesOnlyDuringRPC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 15 * time.Second
 		c, far := pipe(timeout)

@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// raftTransports returns Raft network transports on two stream layers. near dials, and far accepts.
+// raftTransports returns Raft network transports on two stream layers. The near transport dials,
+// and the far transport accepts.
 func raftTransports(t *testing.T, o StreamOptions) (near, far *raft.NetworkTransport, to raft.ServerAddress) {
 	t.Helper()
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, o)
@@ -63,7 +64,7 @@ func TestStalledSnapshotSenderTimesOut(t *testing.T) {
 	require.Error(t, <-sent)
 }
 
-// Closing the transport immediately unblocks a snapshot receiver. Otherwise Raft could not shut
+// Closing the transport must unblock a snapshot receiver immediately. Otherwise Raft could not shut
 // down.
 func TestCloseUnblocksSnapshotReceiver(t *testing.T) {
 	near, far, to := raftTransports(t, StreamOptions{ReadTimeout: time.Hour})

@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// RegistrationBurst and RegistrationsPerSecond limit each caller's client registrations. The
-	// burst allows a whole site to restart. Beyond the limit, registration fails with BUSY.
+	// RegistrationBurst and RegistrationsPerSecond limit the rate at which each caller can register
+	// clients. The burst is large enough for all clients at a site to restart at once. Above the
+	// limit, registration fails with BUSY.
 	RegistrationBurst      = 10_000
 	RegistrationsPerSecond = 1000
 
@@ -33,8 +34,9 @@ type UserNamer interface {
 	UserOf(Caller) string
 }
 
-// limitRegistration applies the rate limit and returns a rejection or nil. Each user has a separate
-// limit, so that anonymous callers behind the same proxy cannot exhaust it.
+// limitRegistration applies the rate limit and returns a rejection or nil. Each authenticated user
+// has a separate limit, so that anonymous callers behind the same proxy cannot exhaust a user's
+// limit.
 func (s *Server) limitRegistration(c Caller) *kvoncev1.Response {
 	key := c.Registrar
 	if users, ok := s.backend.(UserNamer); ok {

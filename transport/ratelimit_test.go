@@ -37,7 +37,7 @@ func TestRegistrationIsRateLimitedPerCaller(t *testing.T) {
 	require.Len(t, r.callers, 1)
 }
 
-func TestRegistrarIsIPAddressOrIPv6Network(t *testing.T) {
+func TestRateLimitKeyIsIPAddressOrIPv6Network(t *testing.T) {
 	for address, want := range map[string]string{
 		"10.0.0.1:4711": "10.0.0.1", "[::ffff:10.0.0.1]:1": "10.0.0.1", "[2001:db8::1]:1": "2001:db8::/64", "[fe80::1%eth0]:1": "fe80::/64"} {
 		a, err := net.ResolveTCPAddr("tcp", address)
@@ -57,7 +57,7 @@ func TestRegistrationsOverRateLimitAreRejected(t *testing.T) {
 		return out.GetResponse()
 	}
 	require.Equal(t, kvoncev1.Code_OK, register().GetCode())
-	later := time.Now().Add(time.Hour) // use up future tokens too, so the bucket stays empty
+	later := time.Now().Add(time.Hour) // Also consume the tokens of the next hour, so that the bucket stays empty.
 	for s.server.registrations.allow("bufconn", later) {
 	}
 	out := register()

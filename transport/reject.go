@@ -2,7 +2,8 @@ package transport
 
 import "github.com/kvonce/kvonce/transport/kvoncev1"
 
-// precheck returns a transport-level rejection, or nil. The backend validates the request's fields.
+// precheck returns a rejection if the request fails the transport's own checks, and nil otherwise.
+// The request's fields are validated later, by the backend.
 func (s *Server) precheck(c Caller, r *kvoncev1.Request) *kvoncev1.Response {
 	switch r.GetKind().(type) {
 	case nil:

@@ -13,13 +13,14 @@ import (
 type Places interface {
 	// Of returns a node's candidate addresses, most likely first.
 	Of(nodeID string) []string
-	// Found records the address at which a node responded. Missed records that all of them failed.
+	// Found records the address at which a node responded. Missed records that the node responded
+	// at none of its addresses.
 	Found(nodeID, addr string)
 	Missed(nodeID string)
 }
 
-// tryAddresses tries a node's candidate addresses in order. Each gets a share of the remaining
-// time, because a lost host never responds.
+// tryAddresses tries a node's candidate addresses in order. Each attempt gets only a share of the
+// remaining time, because an attempt to reach a dead host would otherwise use all of it.
 func tryAddresses[T any](ctx context.Context, places Places, id string, try func(ctx context.Context, addr string) (T, error)) (found T, err error) {
 	all := places.Of(id)
 	if len(all) == 0 {

@@ -21,8 +21,8 @@ type SnapshotSaver interface {
 
 var errStalledSave = status.Error(codes.ResourceExhausted, "backup aborted: the client stopped reading")
 
-// SaveSnapshot implements the Cluster service. Only the handler's return can interrupt a blocked
-// send, so another goroutine writes the backup.
+// SaveSnapshot implements the Cluster service. A blocked send can be interrupted only by returning
+// from the handler, so the backup is written in a separate goroutine.
 func (c clusterService) SaveSnapshot(r *kvoncev1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[kvoncev1.SaveSnapshotResponse]) error {
 	saver, ok := c.backend.(SnapshotSaver)
 	if !ok {

@@ -31,7 +31,7 @@ func (s *testServer) save(t *testing.T) kvoncev1.Cluster_SaveSnapshotClient {
 	return stream
 }
 
-// collect returns the data received from a backup stream and its error, if any.
+// collect returns the data received from a backup stream, and the stream's error, if any.
 func collect(stream kvoncev1.Cluster_SaveSnapshotClient) (data []byte, err error) {
 	for {
 		piece, err := stream.Recv()
@@ -60,8 +60,8 @@ func TestBackupIsStreamedInChunks(t *testing.T) {
 	require.Equal(t, codes.Unimplemented, status.Code(err))
 }
 
-// endlessBackup returns a backend that writes a backup until a write fails, and a channel that
-// receives that error.
+// endlessBackup returns a backend that keeps writing a backup until a write fails, and a channel
+// that receives the write error.
 func endlessBackup() (b Backend, ended chan error) {
 	ended = make(chan error, 1)
 	return backupBackend{newFakeBackend(), func(_ context.Context, w io.Writer) (err error) {

@@ -23,14 +23,14 @@ import (
 
 // Backend handles the requests that a Server receives. It must be safe for concurrent use.
 type Backend interface {
-	// Welcome checks the cluster ID of a well-formed Hello and describes the node, without
-	// blocking.
+	// Welcome checks the cluster ID in a well-formed Hello message, and returns a description of
+	// the node. It must not block.
 	Welcome(*kvoncev1.Hello) *kvoncev1.Welcome
 
-	// Do starts a request without blocking. It must call reply exactly once and in bounded time,
-	// even if the caller has disconnected. reply never blocks, and may be called from any
-	// goroutine, including before Do returns. The transport then owns the response and sets its
-	// tag. Strings in the response must be valid UTF-8.
+	// Do starts a request without blocking. It must call the reply function exactly once and in
+	// bounded time, even if the caller has disconnected. The reply function never blocks, and may
+	// be called from any goroutine, even before Do returns. After that call, the transport owns the
+	// response and sets its tag. Strings in the response must be valid UTF-8.
 	Do(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response))
 
 	// The remaining methods implement [kvoncev1.ClusterServer]. They must return when the context
@@ -46,8 +46,8 @@ type Backend interface {
 
 // ServerOptions configures a Server. The zero value selects the defaults.
 type ServerOptions struct {
-	// MaxConnections limits concurrent client connections; further ones wait in the listen backlog.
-	// 0 means DefaultMaxConnections.
+	// MaxConnections limits concurrent client connections. Additional connections wait in the
+	// listen backlog. 0 means DefaultMaxConnections.
 	MaxConnections int
 	// Credentials secures connections; nil means plaintext.
 	Credentials credentials.TransportCredentials
@@ -66,7 +66,8 @@ type Server struct {
 
 	registrations registrationLimiter
 
-	// streamOf returns gRPC's own stream of a call. Tests replace it to simulate other versions.
+	// streamOf returns the underlying gRPC stream of a call. Tests replace this function to
+	// simulate other versions of grpc-go.
 	streamOf     func(context.Context) grpc.ServerTransportStream
 	warnFallback sync.Once
 
@@ -74,7 +75,7 @@ type Server struct {
 	// streams tracks the receiver and sender goroutines of sessions, which briefly outlive their
 	// handlers.
 	streams sync.WaitGroup
-	// draining is cancelled when a graceful stop begins.
+	// The draining context is cancelled when a graceful stop begins.
 	draining context.Context
 	drain    context.CancelFunc
 }
@@ -119,7 +120,7 @@ func grpcOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
 		grpc.ConnectionTimeout(ConnectionTimeout),
 		grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			// Half of the shortest reasonable client ping interval, which is 10 s.
+			// MinTime is half of 10 s, the shortest reasonable ping interval for a client.
 			MinTime:             5 * time.Second,
 			PermitWithoutStream: true,
 		}),
@@ -183,8 +184,9 @@ func (s *Server) endOnDrain(srv any, stream grpc.ServerStream, info *grpc.Stream
 }
 
 // GracefulStop stops accepting connections, rejects new requests with SHUTTING_DOWN, and closes
-// each session after its last response. If ctx is done first, it closes all connections. Once it
-// returns, no handler is running and the backend gets no more requests. It cannot be undone.
+// each session after its last response. If ctx is done first, it closes all connections. Once
+// GracefulStop returns, no handler is running and the backend gets no more requests. A stopped
+// server cannot be restarted.
 func (s *Server) GracefulStop(ctx context.Context) {
 	s.health.Shutdown()
 	s.drain()

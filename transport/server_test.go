@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestCall(t *testing.T) {
+func TestUnaryCallValidatesAndExecutesRequest(t *testing.T) {
 	b := newFakeBackend()
 	b.do = func(w backendCall) { w.ok(1) }
 	s := serveTest(t, b, nil)
@@ -47,8 +47,8 @@ func TestCall(t *testing.T) {
 	}
 }
 
-// If a call's context is cancelled first, the call returns the context's status and the late
-// response is dropped.
+// If a call's context is cancelled before the backend responds, the call returns the context's
+// status and the late response is dropped.
 func TestCallReturnsWhenContextIsCancelled(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, nil)
@@ -81,7 +81,7 @@ func TestClusterServiceDelegatesToBackend(t *testing.T) {
 	require.Equal(t, codes.FailedPrecondition, status.Code(err))
 }
 
-func TestHealthServiceFollowsSetServing(t *testing.T) {
+func TestHealthServiceReportsServingStatus(t *testing.T) {
 	s := serveTest(t, newFakeBackend(), nil)
 	h := healthv1.NewHealthClient(s.conn)
 	for _, serving := range []bool{false, true, false} {
@@ -118,7 +118,7 @@ func TestReflectionIsEnabled(t *testing.T) {
 
 // A graceful stop rejects new requests, waits for requests in flight, and is not delayed by a
 // health watch.
-func TestGracefulStopDrains(t *testing.T) {
+func TestGracefulStopDrainsRequestsInFlight(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	watch, err := healthv1.NewHealthClient(s.conn).Watch(t.Context(), &healthv1.HealthCheckRequest{})
@@ -144,8 +144,9 @@ func TestGracefulStopDrains(t *testing.T) {
 	<-stopped
 }
 
-// A request that never gets a response delays GracefulStop only until its context expires.
-func TestGracefulStopIsBounded(t *testing.T) {
+// If a request never gets a response, GracefulStop waits only until the context passed to
+// GracefulStop expires.
+func TestGracefulStopReturnsWhenContextExpires(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream := s.session(t)
@@ -200,7 +201,7 @@ func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 }
 
 // At the connection limit, a new connection waits until another one closes.
-func TestConnectionLimit(t *testing.T) {
+func TestNewConnectionWaitsAtConnectionLimit(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	silent, err := net.Dial("tcp", lis.Addr().String())

@@ -22,9 +22,9 @@ func (k kvService) Session(stream kvoncev1.KV_SessionServer) error {
 	return newSession(k.server, stream).run()
 }
 
-// Call executes one request. A missing hello is treated as an empty one: the caller is unregistered
-// and accepts any cluster. If ctx is cancelled first, the response is dropped and the request's
-// outcome is unknown.
+// Call executes one request. A missing hello is treated as an empty hello, which means that the
+// caller is unregistered and accepts any cluster. If ctx is cancelled before the backend responds,
+// the response is dropped and the request's outcome is unknown.
 func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
 	caller, w := k.server.greet(ctx, c.GetHello())
 	if w.GetCode() != kvoncev1.Code_OK {
@@ -51,14 +51,15 @@ func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1
 	}
 }
 
-// chargeResponse charges a call's response to the connection's backlog until the call ends.
+// chargeResponse counts a call's response against the connection's backlog until the call ends.
 func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvoncev1.Response) (*kvoncev1.Response, error) {
 	b := &connOf(ctx).budget.backlog
 	a, err := b.add(s.limits.sizeResponse(q.GetTag(), r), &s.limits)
 	switch {
 	case err == nil:
 		b.releaseAfter(ctx, a.charge())
-	case q.GetUnregistered() != nil: // a retry cannot recover its outcome, so report it now
+	// A retry cannot recover the outcome of an unregistered write, so report the outcome now.
+	case q.GetUnregistered() != nil:
 		r = withoutResult(r, s.limits.heldBytes)
 		r.Message = backlogFull
 		return r, nil

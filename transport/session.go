@@ -20,15 +20,15 @@ var (
 )
 
 // session serves one client stream with three goroutines. The receiver reads frames and starts
-// requests, the sender sends the responses in the outbox, and gRPC's handler goroutine waits for
-// the session to end. The handler does neither job itself, because a server stream can be closed
-// only by returning from the handler, and a client can block both reads and sends indefinitely.
+// requests. The sender sends the responses in the outbox. gRPC's handler goroutine only waits for
+// the session to end. The handler must not read or send, because a client can block both
+// indefinitely, and a server stream can be closed only by returning from the handler.
 type session struct {
 	server *Server
 	stream kvoncev1.KV_SessionServer
 	in     *streamReader
 	out    *outbox
-	// greeting passes the welcome from the receiver to the handler.
+	// greeting passes the Welcome message from the receiver goroutine to the handler goroutine.
 	greeting chan *kvoncev1.Welcome
 	// finishing is set when no more requests will be executed. The session ends once all responses
 	// are sent.
@@ -36,7 +36,7 @@ type session struct {
 
 	once sync.Once
 	done chan struct{}
-	err  error // set before done is closed
+	err  error // set before the done channel is closed
 }
 
 func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
@@ -61,7 +61,7 @@ func (ss *session) run() error {
 	return ss.wait()
 }
 
-// welcome sends the welcome and reports whether the session should continue.
+// welcome sends the Welcome message and reports whether the session should continue.
 func (ss *session) welcome() (bool, error) {
 	limit := ss.server.limits.helloTimeout
 	timer := time.NewTimer(limit)
@@ -177,7 +177,9 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 			ss.end(err)
 		}
 	}
-	switch status.Code(err) { // reject in the stream: if it closed, the client would resend the request
+	// Reject an invalid request with a response. If the stream were closed instead, the client
+	// would resend the request.
+	switch status.Code(err) {
 	case codes.OK:
 		ss.server.start(caller, r, reply)
 	case codes.ResourceExhausted:
@@ -251,9 +253,10 @@ func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 	return nil
 }
 
-// stalled is called when sending a frame has taken too long. It ends the session if the outbox is
-// full, so that the client cannot send more requests, and reports whether it did. A slow client
-// whose outbox has capacity is tolerated; keepalive detects a dead one.
+// stalled is called when sending a frame has taken too long. If the outbox is full, which means
+// that the client cannot send more requests, the method ends the session. It reports whether it
+// ended the session. A slow client is tolerated while its outbox has capacity, and keepalive
+// detects a dead client.
 func (ss *session) stalled() bool {
 	if !ss.out.full() {
 		return false

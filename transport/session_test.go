@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// An invalid hello is rejected in the welcome message, never with a stream status (G4, G8: the
-// server makes no assumptions about a caller).
+// An invalid hello is rejected in the Welcome message, never with a stream status. The server makes
+// no assumptions about a caller (G4, G8).
 func TestHelloIsValidated(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -45,7 +45,7 @@ func TestHelloIsValidated(t *testing.T) {
 	}
 }
 
-func TestHelloHasADeadline(t *testing.T) {
+func TestSessionTimesOutWithoutHello(t *testing.T) {
 	s := serveTest(t, newFakeBackend(), func(l *limits) { l.helloTimeout = 10 * time.Millisecond })
 	stream, w := s.open(t, nil)
 	require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, w.GetCode())
@@ -59,9 +59,9 @@ func TestSecondHelloClosesStream(t *testing.T) {
 	requireEnd(t, stream, codes.InvalidArgument)
 }
 
-// The first frame may already contain requests. The backend gets each request's caller, with the
-// hash of the secret but never the secret itself.
-func TestCallerComesFromTheHello(t *testing.T) {
+// The first frame may already contain requests. With each request, the backend receives the
+// caller's identity, which includes the hash of the secret but never the secret itself.
+func TestCallerIdentityIsTakenFromHello(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, nil)
 	stream, _ := s.open(t, &kvoncev1.SessionRequest{Hello: registeredHello(), Requests: writes(5).GetRequests()})
@@ -71,7 +71,7 @@ func TestCallerComesFromTheHello(t *testing.T) {
 	require.EqualValues(t, 5, recvResponses(t, stream, 1)[0].GetTag())
 }
 
-// An invalid request gets a response with the outcome refused (G4), and the stream stays open.
+// An invalid request gets a response with the outcome "refused" (G4), and the stream stays open.
 func TestInvalidRequestsAreRejectedWithoutClosingStream(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, nil)
@@ -112,9 +112,9 @@ func TestResponsesAreSentInCompletionOrder(t *testing.T) {
 	require.Equal(t, []uint64{3, 1, 4, 2}, tags)
 }
 
-// The client would mistake a rejection with a duplicate tag for the final outcome of the first
-// request with that tag. The server therefore closes the stream and leaves both requests unresolved
-// (G4).
+// If the server rejected a request with a duplicate tag, the client would mistake the rejection for
+// the final outcome of the first request with that tag. The server therefore closes the stream and
+// leaves both requests unresolved (G4).
 func TestDuplicateTagClosesStream(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, nil)
@@ -166,7 +166,8 @@ func TestHalfClosedStreamGetsAllResponses(t *testing.T) {
 	requireEnd(t, stream, codes.OK)
 }
 
-// At the in-flight limit the session stops reading. Each response lets it read one more request.
+// At the in-flight limit, the session stops reading. After each response, it reads one more
+// request.
 func TestSessionStopsReadingAtInFlightLimit(t *testing.T) {
 	const limit = 8
 	b := newFakeBackend()
@@ -197,8 +198,8 @@ func TestResponsesAfterDisconnectAreDropped(t *testing.T) {
 	require.NoError(t, s.session(t).CloseSend())
 }
 
-// A client that disconnects while its session is at the in-flight limit leaks no goroutines.
-// GracefulStop waits for all session goroutines, so it would hang otherwise.
+// No goroutines leak if a client disconnects while its session is at the in-flight limit. A leak
+// would make GracefulStop hang, because it waits for all session goroutines.
 func TestDisconnectAtInFlightLimitLeaksNoGoroutines(t *testing.T) {
 	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) { l.inFlight = 1 })

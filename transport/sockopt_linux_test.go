@@ -19,8 +19,8 @@ func userTimeoutOf(t *testing.T, c net.Conn) time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-// Peer calls detect a partition within seconds. Raft connections have a longer timeout, so that
-// they survive while the receiver restores a snapshot.
+// Connections for peer calls detect a partition within seconds. Raft connections have a longer
+// timeout, so that they survive while the receiver restores a snapshot.
 func TestPeerConnectionsHaveTCPUserTimeout(t *testing.T) {
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()

@@ -5,15 +5,16 @@ import (
 	"time"
 )
 
-// stallWatch calls stalled if stop is not called within limit after start. It repeats the call at
-// the same interval until stalled returns true.
+// stallWatch detects operations that take too long. If an operation is started and not stopped
+// within the time limit, the watch calls its stalled callback. It repeats the call at the same
+// interval until the callback returns true.
 type stallWatch struct {
 	limit   time.Duration
 	stalled func() bool
 
 	mu    sync.Mutex
 	timer *time.Timer
-	since time.Time // time of the last start; zero while stopped
+	since time.Time // when the watch was last started; zero while it is stopped
 }
 
 func newStallWatch(limit time.Duration, stalled func() bool) *stallWatch {
@@ -53,7 +54,7 @@ func (w *stallWatch) check() {
 	if since.IsZero() {
 		return
 	}
-	// The timer may have fired for a previous start, so check the elapsed time.
+	// The timer may have been set by an earlier start of the watch, so check the elapsed time.
 	if left := w.limit - time.Since(since); left <= 0 && w.stalled() {
 		return
 	}

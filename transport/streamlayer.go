@@ -32,19 +32,22 @@ const (
 
 // StreamOptions configures a StreamLayer. The zero value selects the defaults.
 type StreamOptions struct {
-	// ReadTimeout bounds each mid-RPC read and each write on accepted connections. It should exceed
-	// the time a peer needs to read a snapshot chunk from disk. 0 means DefaultReadTimeout.
+	// ReadTimeout applies to accepted connections. It limits each write, and each read in the
+	// middle of an RPC. It should exceed the time that a peer needs to read a snapshot chunk from
+	// disk. 0 means DefaultReadTimeout.
 	ReadTimeout time.Duration
 	// DialMap, if set, maps a Raft address to the address to dial, for NAT or fault injection.
 	DialMap func(addr string) string
 	// Places, if set, resolves node IDs. Dial and DialCalls then take a node ID instead of an
 	// address, and reject a peer with a different ID.
 	Places Places
-	// Accept and Connect, if set, encrypt connections. Accept receives an unread connection with a
-	// deadline. Connect opens a connection to addr with dial, which it may call more than once.
+	// Accept and Connect, if set, encrypt connections. Accept receives a connection that has a
+	// deadline and has not been read from. Connect opens a connection to addr by calling the dial
+	// function, possibly more than once.
 	Accept  func(net.Conn) (net.Conn, error)
 	Connect func(ctx context.Context, addr string, dial func(context.Context) (net.Conn, error)) (net.Conn, error)
-	// Good, if set, reports whether a connection is allowed, after its handshake and on Recheck.
+	// Good, if set, reports whether a connection is allowed. It is called after the connection's
+	// handshake, and again by [StreamLayer.Recheck].
 	Good func(net.Conn) bool
 	// Lost, if set, is called in a new goroutine when a node's last inbound Raft connection closes.
 	Lost func(nodeID string)
@@ -67,9 +70,10 @@ type StreamLayer struct {
 	handshakeTimeout time.Duration
 
 	open atomic.Bool
-	// rafts and calls deliver Raft and Peer service connections after their handshake.
+	// The rafts and calls listeners deliver Raft connections and Peer service connections after
+	// their handshake.
 	rafts, calls *peerListener
-	// done is cancelled when the layer is closed.
+	// The done context is cancelled when the layer is closed.
 	done    context.Context
 	finish  context.CancelFunc
 	workers sync.WaitGroup
@@ -86,8 +90,9 @@ type advertised string
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
-// NewStreamLayer creates a stream layer that owns lis. advertise is the host:port that peers dial.
-// It accepts nothing before Run, and only probes before Open.
+// NewStreamLayer creates a stream layer that owns lis. The advertise argument is the host:port that
+// peers dial. The layer accepts no connections until Run is called, and accepts only probes until
+// Open is called.
 func NewStreamLayer(lis net.Listener, advertise string, h Hellos, o StreamOptions) *StreamLayer {
 	if o.ReadTimeout <= 0 {
 		o.ReadTimeout = DefaultReadTimeout
@@ -192,8 +197,8 @@ func (l *StreamLayer) shutdown() {
 }
 
 // track sets the TCP timeouts of an inbound or outbound connection, so that dead hosts are
-// detected, and registers it so that Close can close it. If the layer is already closed, track
-// closes the connection.
+// detected. It also registers the connection, so that closing the layer closes the connection. If
+// the layer is already closed, the connection is closed immediately.
 func (l *StreamLayer) track(c net.Conn) (*raftConn, error) {
 	l.setTCPTimeout(c, userTimeout)
 	rc := &raftConn{Conn: c, layer: l}
@@ -210,8 +215,8 @@ func (l *StreamLayer) track(c net.Conn) (*raftConn, error) {
 // errTLSRequired means that the cluster started requiring TLS after a connection was opened.
 var errTLSRequired = errors.New("the connection is not encrypted, but the cluster requires TLS")
 
-// registerPeer records the peer's hello for Recheck and then validates the connection. In this
-// order, a concurrent policy change is caught either here or by Recheck.
+// registerPeer records the peer's hello for use by Recheck, and then validates the connection. This
+// order ensures that a concurrent policy change is caught either here or by Recheck.
 func (l *StreamLayer) registerPeer(c *raftConn, remote *kvoncev1.PeerHello) error {
 	l.mu.Lock()
 	c.remote = remote
@@ -243,7 +248,7 @@ func (l *StreamLayer) untrack(c *raftConn) {
 	}
 }
 
-// Connected reports whether a node has an open inbound Raft connection to this one.
+// Connected reports whether this node has an open inbound Raft connection from the given node.
 func (l *StreamLayer) Connected(nodeID string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -260,8 +265,8 @@ func (l *StreamLayer) connectedLocked(nodeID string) bool {
 	return false
 }
 
-// admit performs the handshake on an accepted connection and passes it to the listener for its
-// purpose.
+// admit performs the handshake on an accepted connection, and passes the connection to the listener
+// that matches its purpose.
 func (l *StreamLayer) admit(raw net.Conn) {
 	encrypted, err := l.encrypt(raw)
 	if err != nil {
@@ -293,8 +298,8 @@ func (l *StreamLayer) admit(raw net.Conn) {
 	l.deliver(&acceptedConn{raftConn: c, timeout: l.options.ReadTimeout}, l.rafts)
 }
 
-// encrypt runs StreamOptions.Accept, which detects TLS and performs its handshake, within the
-// handshake timeout.
+// encrypt calls StreamOptions.Accept to detect TLS and perform the TLS handshake. The call must
+// finish within the handshake timeout.
 func (l *StreamLayer) encrypt(raw net.Conn) (net.Conn, error) {
 	defer l.pending.add(raw)()
 	defer context.AfterFunc(l.done, func() { _ = raw.Close() })()
@@ -312,12 +317,13 @@ func (l *StreamLayer) acceptHelloWithDeadline(c *raftConn) (*kvoncev1.PeerHello,
 	return l.acceptHello(c)
 }
 
-// deliver passes a connection to a listener, and closes it if Accept is not called in time.
+// deliver passes a connection to a listener. It closes the connection if the listener's Accept
+// method is not called in time.
 func (l *StreamLayer) deliver(c net.Conn, to *peerListener) {
 	timer := time.NewTimer(l.handshakeTimeout)
 	defer timer.Stop()
 	if err := c.SetDeadline(time.Time{}); err != nil {
-		_ = c.Close() // the peer has closed it
+		_ = c.Close() // the peer has closed the connection
 		return
 	}
 	select {
@@ -329,7 +335,8 @@ func (l *StreamLayer) deliver(c net.Conn, to *peerListener) {
 	}
 }
 
-// logRejection logs why an accepted connection was closed, unless it was a probe or sent no data.
+// logRejection logs why an accepted connection was closed, unless the connection was a probe or
+// sent no data.
 func (l *StreamLayer) logRejection(addr net.Addr, err error) {
 	if err == nil || errors.Is(err, io.EOF) || l.done.Err() != nil {
 		return
@@ -413,8 +420,8 @@ func (l *StreamLayer) connect(ctx context.Context, addr string, p kvoncev1.PeerH
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	remote, err := l.exchange(c, addr, p)
 	if !stop() {
-		// The AfterFunc has started and may expire the deadline at any moment, so the connection is
-		// unusable.
+		// The AfterFunc callback has started and may move the deadline into the past at any moment,
+		// so the connection is unusable.
 		err = fmt.Errorf("transport: handshake with %s: %w", addr, ctx.Err())
 	}
 	if err != nil {

@@ -25,8 +25,8 @@ type fakeHellos struct {
 	id string
 
 	mu      sync.Mutex
-	rejects map[string]string // id to reason
-	learned map[string]string // id to address
+	rejects map[string]string // rejection reason, by node ID
+	learned map[string]string // address, by node ID
 }
 
 func (n *fakeHellos) Local() *kvoncev1.PeerHello { return &kvoncev1.PeerHello{NodeId: n.id} }
@@ -247,7 +247,7 @@ func TestUnknownProtocolOrPurposeIsRejected(t *testing.T) {
 }
 
 // A node responds to probes before Open, and even to a peer whose Raft connections it would reject.
-func TestProbe(t *testing.T) {
+func TestProbeSucceedsEvenIfRaftConnectionWouldBeRejected(t *testing.T) {
 	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{})
 	b := runLayer(t, &fakeHellos{id: "b", rejects: map[string]string{"a": "no"}}, StreamOptions{})
 	got, err := a.Probe(t.Context(), b.port)
@@ -259,7 +259,7 @@ func TestProbe(t *testing.T) {
 	require.Zero(t, b.lines("rejected"))
 }
 
-func TestDialMap(t *testing.T) {
+func TestDialUsesMappedAddress(t *testing.T) {
 	b := runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	b.Open()
 	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{DialMap: func(addr string) string {
@@ -273,7 +273,7 @@ func TestDialMap(t *testing.T) {
 	require.Equal(t, "b.example:4200", a.node.knows("b"))
 }
 
-// Idle connections do not lock out real peers, even when they exceed MaxPendingHandshakes.
+// Idle connections do not lock out real peers, even when their number exceeds MaxPendingHandshakes.
 func TestIdleRaftConnectionsDoNotBlockPeers(t *testing.T) {
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayerWithin(t, &fakeHellos{id: "b"}, StreamOptions{}, time.Hour)
 	b.Open()
@@ -311,7 +311,8 @@ func TestUnacceptedConnectionIsClosed(t *testing.T) {
 	require.NoError(t, c.Close())
 }
 
-// Connections that use another protocol are closed immediately, and only the first is logged.
+// Connections that use another protocol are closed immediately, and only the first such connection
+// is logged.
 func TestNonRaftConnectionIsClosed(t *testing.T) {
 	b := runLayer(t, &fakeHellos{id: "b"}, StreamOptions{})
 	for _, garbage := range []string{"GET / HTTP/1.1\r\nHost: b\r\n\r\n", "\x16\x03\x01\x02\x00\x01", "KVR1\xff\xff\xff\xff", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"} {
@@ -327,7 +328,7 @@ func TestNonRaftConnectionIsClosed(t *testing.T) {
 }
 
 func TestDialAndProbeTimeOut(t *testing.T) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, but nothing responds
+	lis, err := net.Listen("tcp", "127.0.0.1:0") // The kernel accepts connections on this port, but nothing responds.
 	require.NoError(t, err)
 	defer func() { require.NoError(t, lis.Close()) }()
 	a := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{})
@@ -346,8 +347,8 @@ func TestDialFailsWithoutListener(t *testing.T) {
 	require.Error(t, err)
 }
 
-// Close unblocks Accept, a Dial that is in its handshake, and reads on inbound and outbound
-// connections.
+// Closing the stream layer unblocks a call to Accept, a call to Dial that is in its handshake, and
+// reads on inbound and outbound connections.
 func TestCloseUnblocksEverything(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -382,7 +383,7 @@ func TestCloseUnblocksEverything(t *testing.T) {
 }
 
 // A leader has several connections open, so it is reported as lost only when the last one closes.
-func TestLostIsCalledWhenLastConnectionCloses(t *testing.T) {
+func TestPeerIsReportedLostWhenLastConnectionCloses(t *testing.T) {
 	lost := make(chan string, 9)
 	a := runLayer(t, &fakeHellos{id: "n1"}, StreamOptions{})
 	b := runLayer(t, &fakeHellos{id: "n2"}, StreamOptions{Lost: func(id string) { lost <- id }})

@@ -18,15 +18,17 @@ import (
 
 var errTooManyParts = status.Errorf(codes.ResourceExhausted, "the request has more than %d nested messages and strings; split it", MaxParts)
 
-// rawStream exposes gRPC's two-step read, so that memory can be reserved between header and body.
-// By default, gRPC buffers whole messages on all streams at once, with no timeout.
+// rawStream exposes gRPC's two-step read, so that memory can be reserved after reading a message's
+// header and before reading its body. By default, gRPC buffers whole messages on all streams at
+// once, with no timeout.
 type rawStream interface {
 	ReadMessageHeader([]byte) error
 	Read(n int) (mem.BufferSlice, error)
 	WriteStatus(*status.Status) error
 }
 
-// streamReader receives a stream's messages within the memory budget. One goroutine uses it.
+// streamReader receives a stream's messages within the memory budget. It must be used by only one
+// goroutine.
 type streamReader struct {
 	ctx    context.Context
 	stream rawStream
@@ -49,8 +51,8 @@ func connOf(ctx context.Context) *clientConn {
 
 func readerOf(ctx context.Context) *streamReader { return ctx.Value(readerKey{}).(*streamReader) }
 
-// close releases the reader's reference to the last message. The memory is freed once all its
-// requests have completed.
+// close releases the reader's reference to the last message. The message's memory is freed once all
+// requests in the message have completed.
 func (in *streamReader) close() {
 	reservation{in.last, in.parts}.release()
 	in.last, in.parts = nil, 0
@@ -120,7 +122,8 @@ func (in *streamReader) decode(b []byte, shape *protocodec.Shape, m proto.Messag
 	return decodeError(protocodec.Decode(b, m))
 }
 
-// takeReservation transfers the last request's memory to its handler, which may outlive the stream.
+// takeReservation transfers the memory reservation of the last request to the request's handler,
+// which may outlive the stream.
 func (in *streamReader) takeReservation() reservation {
 	l := reservation{in.last, in.parts}
 	in.last.retain()
@@ -149,7 +152,7 @@ func (in *streamReader) setTimeout(d time.Duration) {
 		return
 	}
 	in.timer = time.AfterFunc(d, func() {
-		// Fails if the client has disconnected.
+		// WriteStatus fails if the client has disconnected.
 		_ = in.stream.WriteStatus(status.New(codes.DeadlineExceeded, "timed out waiting for the rest of the message"))
 	})
 }

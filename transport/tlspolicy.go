@@ -40,7 +40,7 @@ func tlsPolicyStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo
 	return h(srv, policyStream{stream})
 }
 
-// policyStream repeats the check for every message, because a stream can last for months.
+// policyStream checks the TLS policy again for every message, because a stream can last for months.
 type policyStream struct{ grpc.ServerStream }
 
 // RecvMsg implements grpc.ServerStream.

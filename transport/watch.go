@@ -13,16 +13,17 @@ import (
 
 // WatchServer is an optional Backend interface that serves watches.
 type WatchServer interface {
-	// Watch passes frames to send until the watch ends, and returns promptly when the context is
-	// cancelled. It reports its own failures in a last frame, and returns only the error of send or
-	// of the context. send must not retain a frame.
+	// Watch calls the send function with each frame until the watch ends, and returns promptly when
+	// the context is cancelled. It reports its own failures in a final frame, and returns an error
+	// only if the send function fails or the context is done. The send function must not retain a
+	// frame.
 	Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error
 }
 
 var errStalledWatch = status.Error(codes.ResourceExhausted, "watch closed: the client stopped reading")
 
-// Watch implements the KV service. Only the handler's return can interrupt a blocked send, so
-// another goroutine sends.
+// Watch implements the KV service. A blocked send can be interrupted only by returning from the
+// handler, so frames are sent from a separate goroutine.
 func (k kvService) Watch(r *kvoncev1.WatchRequest, stream grpc.ServerStreamingServer[kvoncev1.WatchResponse]) error {
 	backend, ok := k.server.backend.(WatchServer)
 	if !ok {
@@ -32,7 +33,7 @@ func (k kvService) Watch(r *kvoncev1.WatchRequest, stream grpc.ServerStreamingSe
 	if err := stream.Send(&kvoncev1.WatchResponse{Welcome: welcome}); err != nil || welcome.GetCode() != kvoncev1.Code_OK {
 		return err
 	}
-	readerOf(stream.Context()).close() // the request must not occupy the connection's budget for months
+	readerOf(stream.Context()).close() // Release the request's memory now, because a watch can last for months.
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
 	stall := newStallWatch(k.server.limits.stallTimeout, func() bool { cancel(errStalledWatch); return true })

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// watchBackend is a backend whose watches send frames of frameBytes bytes forever, or no frames if
-// frameBytes is 0.
+// watchBackend is a backend whose watches send frames of size frameBytes indefinitely. If
+// frameBytes is 0, the watches send no frames.
 type watchBackend struct {
 	*fakeBackend
 	frameBytes int

@@ -40,7 +40,7 @@ func (d dataset) writeBackup(w io.Writer) error {
 	if err := writeBackupHeader(w, s); err != nil {
 		return err
 	}
-	// These are the options of a real backup, so that the restore does the same work.
+	// Use the same compression options as a real backup, so that the restore does the same work.
 	z, err := zstd.NewWriter(w,
 		zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20))
 	if err != nil {
@@ -99,7 +99,7 @@ func (d dataset) logProgress(due *time.Ticker, written uint64) {
 
 // snapshotWriter extends a snapshot and maintains its row count, digest and checksum.
 type snapshotWriter struct {
-	out          *bufio.Writer // keeps its first error, so only the last write needs a check
+	out          *bufio.Writer // retains its first error, so only the last write needs a check
 	checksum     *xxhash.Digest
 	rows, digest uint64
 }
@@ -109,8 +109,8 @@ func newSnapshotWriter(w io.Writer) *snapshotWriter {
 	return &snapshotWriter{out: bufio.NewWriterSize(io.MultiWriter(checksum, w), 1<<18), checksum: checksum}
 }
 
-// copyState writes the state's snapshot up to its end record, and initializes the row count and
-// digest from it.
+// copyState writes the state's snapshot up to the end record, and initializes the row count and
+// digest from that snapshot.
 func (w *snapshotWriter) copyState(s *fsm.State) error {
 	var snapshot bytes.Buffer
 	if err := s.WriteSnapshot(&snapshot); err != nil {
@@ -139,7 +139,8 @@ func (w *snapshotWriter) record(kind byte, b []byte) error {
 	return err
 }
 
-// addFinished writes a finished record, which the digest counts like any other inbox record.
+// addFinished writes the record of a finished message. The digest includes it like any other inbox
+// record.
 func (w *snapshotWriter) addFinished(record []byte) error {
 	w.rows++
 	w.digest += cow.Hash(inbox.KindRecord, record)

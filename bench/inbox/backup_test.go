@@ -22,7 +22,8 @@ func backupOf(t *testing.T, d dataset) *bytes.Buffer {
 	return &file
 }
 
-// processIn applies the command that message.process would send directly to a state.
+// processIn applies a message directly to the state s, using the same command that message.process
+// would send.
 func processIn(t *testing.T, s *fsm.State, m message) *inbox.Answer {
 	call := inbox.Call{Kind: inbox.Process, Fingerprint: string(m.fingerprint()), Result: m.result()}
 	call.Name, call.Message = m.consumer(), m.key()
@@ -55,7 +56,7 @@ func TestRestoredMessagesAreDuplicates(t *testing.T) {
 	require.Equal(t, inbox.Processed, processIn(t, s, message(small.records)).Status)
 }
 
-func TestGeneratedRecordsEqualProcessedOnes(t *testing.T) {
+func TestGeneratedRecordsMatchRecordsOfProcessedMessages(t *testing.T) {
 	processed, err := emptyState()
 	require.NoError(t, err)
 	for m := range message(small.records) {

@@ -15,7 +15,7 @@ type benchmark struct {
 }
 
 func (b *benchmark) run(ctx context.Context) (err error) {
-	if b.needsPostgres() { // fail before minutes are spent on loading
+	if b.needsPostgres() { // Check for PostgreSQL now, before spending minutes on loading records.
 		if _, err := findPostgres(); err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (b *benchmark) measureLoadedCluster(ctx context.Context) (err error) {
 		{"throughput", b.measureThroughput},
 		{"footprint", b.measureFootprint},
 		{"restart", b.measureRestart},
-		{"catchup", b.measureCatchUp}, // last, because it stops the cluster
+		{"catchup", b.measureCatchUp}, // must be last, because it stops the cluster
 	} {
 		if !b.selected(m.name) {
 			continue

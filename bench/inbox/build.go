@@ -47,7 +47,8 @@ func (b *benchmark) buildNode(ctx context.Context, commit string) (string, error
 	return binary, err
 }
 
-// goBuild builds kvnode like a release, and returns the CPU-seconds of the whole toolchain.
+// goBuild builds kvnode in the same way as a release, and returns the CPU time that the whole
+// toolchain used, in seconds.
 func goBuild(ctx context.Context, source, binary string, env ...string) (float64, error) {
 	cmd := exec.CommandContext(ctx, "go", "build", "-C", source, "-trimpath", "-o", binary, "./cmd/kvnode")
 	cmd.Env = append(append(os.Environ(), "CGO_ENABLED=0"), env...)
@@ -58,7 +59,8 @@ func goBuild(ctx context.Context, source, binary string, env ...string) (float64
 }
 
 func (b *benchmark) measureBuild(ctx context.Context) error {
-	if _, err := b.buildNode(ctx, b.base); err != nil { // downloads modules, which must not be measured
+	// This first build downloads the modules, so that the download is not measured.
+	if _, err := b.buildNode(ctx, b.base); err != nil {
 		return err
 	}
 	current, err := b.coldBuild(ctx, workingTree)

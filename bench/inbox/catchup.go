@@ -14,8 +14,9 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
-// frequentSnapshots makes the leader compact its log every 10 s. By default, a moderate load may
-// not trigger a snapshot during the outage, and the follower would only replay the log.
+// frequentSnapshots makes the leader compact its log every 10 s. With the default settings, a
+// moderate load might not trigger a snapshot during the outage, and the follower would only replay
+// the log.
 const frequentSnapshots = "--snapshot-entries=1024"
 
 // installMessage is what the Raft library logs on a follower that has installed a snapshot.
@@ -26,13 +27,15 @@ type catchUps struct {
 	seconds, loadRate, installs series
 }
 
-// measureCatchUp compares the loaded cluster with one that has a tenth of its records.
+// measureCatchUp compares follower catch-up on the loaded cluster and on a cluster with 10% as many
+// records.
 func (b *benchmark) measureCatchUp(ctx context.Context, c *loadedCluster) error {
 	full, err := b.catchUpRounds(ctx, c)
 	if err != nil {
 		return err
 	}
-	if err := c.stop(ctx); err != nil { // its scrubs would slow down the smaller cluster
+	// Stop the large cluster, because its background scrubs would slow down the smaller one.
+	if err := c.stop(ctx); err != nil {
 		return err
 	}
 	tenth, err := b.catchUpInNewCluster(ctx, b.records/10)
@@ -98,7 +101,8 @@ func (b *benchmark) catchUpRound(ctx context.Context, c *loadedCluster, results 
 	return c.verify(ctx, n)
 }
 
-// outageUnderLoad stops a node for the outage, and keeps the load running until it has caught up.
+// outageUnderLoad stops a node for the duration of the outage. The load keeps running until the
+// node has caught up again.
 func (b *benchmark) outageUnderLoad(ctx context.Context, c *loadedCluster, n *localcluster.Node) (
 	catchUp time.Duration, done outcome, err error,
 ) {

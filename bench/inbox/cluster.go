@@ -46,7 +46,7 @@ func (b *benchmark) newCluster(binary string) (*cluster, error) {
 		defer releasePorts()
 		cancel()
 		if c.client != nil {
-			_ = c.client.Close(ctx) // deregistering is pointless: the cluster is being deleted
+			_ = c.client.Close(ctx) // A failure to deregister is irrelevant, because the cluster is being deleted.
 		}
 		return errors.Join(<-done, os.RemoveAll(dir))
 	}
@@ -107,7 +107,8 @@ func (c *cluster) restartWith(ctx context.Context, flags ...string) error {
 	return c.start(ctx)
 }
 
-// follower returns a node that is not the leader, or the only node.
+// follower returns a node that is not the leader. In a single-node cluster, it returns the only
+// node.
 func (c *cluster) follower(ctx context.Context) (*localcluster.Node, error) {
 	var leader *localcluster.Node
 	err := c.poll(ctx, func(ctx context.Context) (err error) {
@@ -133,7 +134,8 @@ func (c *cluster) perNode(measure func(*localcluster.Node) (float64, error)) (va
 	return values, nil
 }
 
-// logTails returns the end of every node's log, for an error message: close deletes the logs.
+// logTails returns the end of every node's log. Error messages include this text, because closing
+// the cluster deletes the logs.
 func (c *cluster) logTails() (text string) {
 	for _, n := range c.Nodes() {
 		text += fmt.Sprintf("\nlog of %s:\n%s", n.ID(), n.LogTail())

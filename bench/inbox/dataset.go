@@ -9,13 +9,15 @@ import (
 )
 
 const (
-	// history is the period over which the loaded messages finished: the default retention.
+	// history is the time span in which the loaded messages finished. It equals the default
+	// retention.
 	history = 14 * 24 * time.Hour
-	// idleRetention keeps every record while no load is running.
+	// idleRetention is long enough that no record expires while no load is running.
 	idleRetention = 2 * history
 )
 
-// dataset is the messages numbered from 0 to records-1, finished at even intervals.
+// dataset describes a set of messages that are numbered from 0 to records-1 and finished at regular
+// intervals.
 type dataset struct {
 	records int64
 	// interval is the time between two messages in milliseconds. It is at least 1, so that ordering
@@ -33,7 +35,8 @@ func (d dataset) since(m message) uint64 { return uint64(m+1) * d.interval }
 // end returns the cluster time of the backup, which is later than every record.
 func (d dataset) end() uint64 { return d.since(message(d.records)) }
 
-// appendRecord appends the record that Process stores if the messages are processed in order.
+// appendRecord appends to b the record that Process would store for m if all messages were
+// processed in order.
 func (d dataset) appendRecord(b []byte, consumer string, m message) []byte {
 	balance := amount * (int64(m)/accounts + 1)
 	response := fsm.Answer{Revision: uint64(m) + 1, Succeeded: true, Ops: []fsm.OpResult{{Number: balance}}}
@@ -45,7 +48,8 @@ func (d dataset) appendRecord(b []byte, consumer string, m message) []byte {
 	return r.Append(b)
 }
 
-// emptyState returns a state at cluster time 0 with the highest inbox quotas and the consumers.
+// emptyState returns a state at cluster time 0 in which the consumers are declared and the inbox
+// quotas are at their maximum.
 func emptyState() (*fsm.State, error) {
 	settings, infos := fsm.DefaultSettings(), fsm.SettingInfos()
 	for _, quota := range []fsm.Setting{fsm.InboxRecords, fsm.InboxBytes} {

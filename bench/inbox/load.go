@@ -11,7 +11,7 @@ import (
 // inFlight is the number of concurrent requests, as in the project's other benchmarks.
 const inFlight = 256
 
-// load describes a stream of requests. It ends after duration at the latest.
+// load describes a stream of requests that runs for at most the given duration.
 type load struct {
 	duration time.Duration
 	limit    int64           // maximum number of requests; 0 means no limit
@@ -59,7 +59,7 @@ func (l load) admit(ctx context.Context, start time.Time, i int64) bool {
 		select {
 		case <-time.After(due - time.Since(start)):
 		case <-l.stop:
-		case <-ctx.Done(): // the request reports the error
+		case <-ctx.Done(): // the request that follows reports the context's error
 		}
 	}
 	select {

@@ -22,8 +22,8 @@ const samples = 1000
 type loadedCluster struct {
 	*cluster
 	traffic
-	// started is when the nodes first started. Cluster time has advanced by at most the time since
-	// then, so a retention computed from it never expires records early.
+	// started is the time at which the nodes first started. Cluster time advances no faster than
+	// real time, so a retention computed from this field never expires records early.
 	started  time.Time
 	verified int64
 }
@@ -72,8 +72,8 @@ func (c *loadedCluster) stored(ctx context.Context) (int64, error) {
 	return int64(stats.GetRecords()), err
 }
 
-// verify checks that a node reports random unexpired loaded messages as duplicates. It makes the
-// node the leader first, because the leader computes the responses.
+// verify picks random loaded messages that have not expired, and checks that a node reports them as
+// duplicates. It makes the node the leader first, because the leader computes the responses.
 func (c *loadedCluster) verify(ctx context.Context, n *localcluster.Node) error {
 	if err := c.poll(ctx, func(ctx context.Context) error { return c.makeLeader(ctx, n) }); err != nil {
 		return err
@@ -90,7 +90,8 @@ func (c *loadedCluster) verify(ctx context.Context, n *localcluster.Node) error 
 	return nil
 }
 
-// makeLeader succeeds if the node is the leader. Otherwise it requests a transfer and fails.
+// makeLeader returns nil if the node is the leader. Otherwise it requests a leadership transfer and
+// returns an error.
 func (c *loadedCluster) makeLeader(ctx context.Context, n *localcluster.Node) error {
 	leader, _, err := c.Leader(ctx)
 	if err != nil || leader == n {
@@ -135,7 +136,8 @@ func (c *loadedCluster) expireBefore(ctx context.Context, m message) error {
 	return c.setRetention(ctx, time.Duration(now-c.since(m))*time.Millisecond)
 }
 
-// setRetention updates all consumers in parallel, because each request waits behind the load.
+// setRetention updates all consumers in parallel, because each update has to queue behind the
+// requests of the running load.
 func (c *loadedCluster) setRetention(ctx context.Context, retention time.Duration) error {
 	var group errgroup.Group
 	for i := range consumers {

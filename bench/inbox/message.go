@@ -16,8 +16,8 @@ const (
 	amount   = -100
 )
 
-// message is a payment. All its content derives from its number, so the loader and the client agree
-// on it without storing anything.
+// message is a payment. Its content is derived entirely from its number, so the loader and the
+// client generate identical messages without storing anything.
 type message int64
 
 func consumerName(i int) string { return "payments-" + strconv.Itoa(i) }

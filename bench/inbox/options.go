@@ -14,7 +14,8 @@ import (
 
 const (
 	minRecords = 10_000
-	// maxRecords leaves room for new messages below the maximum of inbox_records.
+	// maxRecords is below the maximum of the inbox_records setting, to leave capacity for new
+	// messages.
 	maxRecords = 900_000_000
 )
 

@@ -17,8 +17,9 @@ import (
 
 const postgresMaxWAL = 4 << 30
 
-// postgresSettings keep the default durability: every commit is synced. The defaults for memory and
-// WAL size would handicap a large table. Minimal WAL makes the bulk load faster.
+// postgresSettings keeps the default durability: every commit is synced. It raises the memory and
+// WAL size limits, because the defaults would slow down a large table. Minimal WAL makes the bulk
+// load faster.
 var postgresSettings = fmt.Sprintf("-c listen_addresses='' -c shared_buffers=1GB -c maintenance_work_mem=1GB "+
 	"-c max_wal_size=%dMB -c wal_level=minimal -c max_wal_senders=0", postgresMaxWAL>>20)
 
@@ -31,7 +32,7 @@ type postgres struct {
 }
 
 func findPostgres() (string, error) {
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pg_ctl") // the pattern is valid
+	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/pg_ctl") // Glob fails only if the pattern is invalid.
 	if len(found) == 0 {
 		return "", errors.New("PostgreSQL is not in /usr/lib/postgresql; install it, or use --postgres=false")
 	}
@@ -44,7 +45,7 @@ func startPostgres(ctx context.Context, parent string) (p *postgres, err error) 
 	if p.pgCtl, err = findPostgres(); err != nil {
 		return nil, err
 	}
-	// The directory is not inside workDir, which the postgres user cannot access.
+	// The directory must be outside workDir, because the postgres user cannot access workDir.
 	if p.dir, err = os.MkdirTemp(parent, "kvonce-postgres-"); err != nil {
 		return nil, err
 	}
@@ -69,11 +70,12 @@ func (p *postgres) start(ctx context.Context) (err error) {
 	if p.admin, err = pgx.Connect(ctx, address); err != nil {
 		return err
 	}
-	p.pool, err = pgxpool.New(ctx, address+" pool_max_conns=90") // the server accepts 100
+	p.pool, err = pgxpool.New(ctx, address+" pool_max_conns=90") // the server accepts 100 connections
 	return err
 }
 
-// dropRoot selects the user postgres if the current one is root, which the server rejects.
+// dropRoot selects the postgres user if the current user is root, because the server does not run
+// as root.
 func (p *postgres) dropRoot() error {
 	if os.Getuid() != 0 {
 		return nil
@@ -107,7 +109,7 @@ func (p *postgres) close() (err error) {
 		p.pool.Close()
 	}
 	if p.admin != nil {
-		_ = p.admin.Close(context.Background()) // the server is stopped next
+		_ = p.admin.Close(context.Background()) // The error is irrelevant, because the server is about to be stopped.
 	}
 	if p.control("status") == nil {
 		err = p.control("stop", "-m", "immediate")

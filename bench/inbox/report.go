@@ -18,7 +18,8 @@ func (s series) median() float64 {
 	return (sorted[(len(s)-1)/2] + sorted[len(s)/2]) / 2
 }
 
-// maxIncrease returns the most by which a value exceeds its counterpart in an earlier series.
+// maxIncrease returns the largest increase of any value over the corresponding value in an earlier
+// series.
 func (s series) maxIncrease(earlier series) (most float64) {
 	for i, v := range s {
 		most = max(most, v-earlier[i])

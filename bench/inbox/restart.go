@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// maxRestartLoad is long enough to leave a typical log tail to replay.
+// maxRestartLoad limits the load before a restart. It is long enough to leave a typical number of
+// log entries to replay.
 const maxRestartLoad = 5 * time.Second
 
 func (b *benchmark) measureRestart(ctx context.Context, c *loadedCluster) error {

@@ -53,12 +53,13 @@ func (c *cluster) restore(ctx context.Context, d dataset) (cost restoreCost, err
 	return cost, err
 }
 
-// startRestores returns the processes that it has started, even if it fails.
+// startRestores starts a restore process for each node. Even on error, it returns the processes
+// that it has started.
 func (c *cluster) startRestores(ctx context.Context) (started []*restoreProcess, err error) {
 	for _, n := range c.Nodes() {
 		p := &restoreProcess{cmd: exec.CommandContext(ctx, c.binary, "restore", "-",
 			"--id="+n.ID(), "--data-dir="+n.DataDir(), "--initial-cluster="+memberList(c.Nodes()))}
-		p.cmd.Env = []string{} // no KVNODE_ variable may change a default
+		p.cmd.Env = []string{} // Clear the environment, so that no KVNODE_ variable overrides a default setting.
 		p.cmd.Stdout, p.cmd.Stderr = &p.output, &p.output
 		if p.input, err = p.cmd.StdinPipe(); err != nil {
 			return started, err

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 )
 
-// site runs nodes on loopback. With a site, localcluster accepts data directories that it did not
-// create, and starts a node only on request.
+// site is a localcluster.Site that runs nodes on loopback. When a Site is set, localcluster accepts
+// data directories that it did not create, and starts a node only on request.
 type site struct {
 	dir   string
 	flags []string // added whenever a node starts
@@ -17,7 +17,8 @@ type site struct {
 // Host implements localcluster.Site.
 func (*site) Host(string) string { return "127.0.0.1" }
 
-// LogPath implements localcluster.Site. Logs stay outside the data directories, which are measured.
+// LogPath implements localcluster.Site. Logs are kept outside the data directories, because the
+// benchmark measures the size of those directories.
 func (s *site) LogPath(id string) string { return filepath.Join(s.dir, id+".log") }
 
 // Start implements localcluster.Site.

@@ -15,7 +15,7 @@ const maxWarmUp = 2 * time.Second
 // runs holds the results of one system, with one value per round.
 type runs struct {
 	rate    series // messages/s
-	expired series // records per new message
+	expired series // records expired per new message
 }
 
 func (r *runs) add(done outcome, expired int64) {
@@ -128,7 +128,8 @@ func (b *benchmark) runLoaded(ctx context.Context, c *loadedCluster) (done outco
 	return done, before + done.requests - after, c.awaitIdle(ctx)
 }
 
-// runEmpty uses a new cluster, because one that has served a round is no longer empty.
+// runEmpty runs one round on a new cluster, because a cluster that has already served a round is no
+// longer empty.
 func (b *benchmark) runEmpty(ctx context.Context, binary string) (done outcome, err error) {
 	c, err := b.startEmpty(ctx, binary)
 	if err != nil {
@@ -154,7 +155,8 @@ func (b *benchmark) runPostgres(ctx context.Context, t *inboxTable) (done outcom
 	if done, err = t.run(ctx, load{duration: b.duration}, t); err != nil {
 		return done, 0, err
 	}
-	// Otherwise the server would write its dirty pages during the next contender's turn.
+	// Force a checkpoint now. Otherwise the server would write its dirty pages during the next
+	// contender's turn.
 	_, err = t.db.admin.Exec(ctx, "checkpoint")
 	return done, t.deleted - before, err
 }

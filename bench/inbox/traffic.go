@@ -16,20 +16,20 @@ type store interface {
 	expireBefore(ctx context.Context, m message) error
 }
 
-// traffic keeps a store in a steady state: one loaded message expires for each new one, whatever
-// the throughput is.
+// traffic keeps a store in a steady state: one loaded message expires for each new message,
+// regardless of throughput.
 type traffic struct {
 	dataset
 	sent atomic.Int64 // new messages so far, in all runs
 }
 
-// expiryTarget returns the first message that should not have expired. The newest fifth of the
-// dataset never expires, so that even a small one has keys left to verify.
+// expiryTarget returns the oldest message that should still be retained. The newest 20% of the
+// dataset never expires, so that even a small dataset has keys left to verify.
 func (t *traffic) expiryTarget() message { return message(min(t.sent.Load(), t.records*4/5)) }
 
-// firstRetained returns a message such that neither it nor any later one has expired. The margin
-// covers the messages that expire between two adjustments of the retention, even if a request
-// stalls.
+// firstRetained returns a message that has not expired. No later message has expired either. The
+// result includes a margin for the messages that expire between two adjustments of the retention,
+// even if a request stalls.
 func (t *traffic) firstRetained() message {
 	return t.expiryTarget() + message(uint64(stallTimeout.Milliseconds())/t.interval) + 1
 }

@@ -68,7 +68,7 @@ func diskUsage(dir string) (total float64, err error) {
 		if err == nil {
 			total += float64(info.Sys().(*syscall.Stat_t).Blocks * blockBytes)
 		} else if path != dir && errors.Is(err, fs.ErrNotExist) {
-			return nil // a running node deletes files
+			return nil // a running node can delete files during the walk
 		}
 		return err
 	})

@@ -16,7 +16,8 @@ const (
 	pollInterval = 50 * time.Millisecond
 )
 
-// poll calls check until it succeeds. All nodes must be running: it fails as soon as one exits.
+// poll calls check until check succeeds. All nodes must be running, because poll fails as soon as a
+// node exits.
 func (c *cluster) poll(ctx context.Context, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
@@ -50,8 +51,9 @@ func (c *cluster) startAndCatchUp(ctx context.Context, n *localcluster.Node) (ti
 	return time.Since(start), err
 }
 
-// awaitCaughtUp waits until a node is ready and has applied what the leader had applied one poll
-// earlier. Under load, a healthy follower is always slightly behind the leader.
+// awaitCaughtUp waits until a node is ready and has reached the index that the leader had applied
+// at the previous poll. It uses that older index because, under load, even a healthy follower is
+// always slightly behind the leader.
 func (c *cluster) awaitCaughtUp(ctx context.Context, n *localcluster.Node) error {
 	var target uint64
 	return c.poll(ctx, func(ctx context.Context) error {
@@ -74,7 +76,7 @@ func (c *cluster) awaitCaughtUp(ctx context.Context, n *localcluster.Node) error
 func (c *cluster) awaitIdle(ctx context.Context) error {
 	const (
 		window  = 500 * time.Millisecond
-		idleCPU = 0.2 // of one core per node; a scrub uses 0.1 and can take minutes
+		idleCPU = 0.2 // fraction of one core per node; a scrub uses 0.1 and can take minutes
 		limit   = time.Minute
 	)
 	before, err := c.perNode(cpuSeconds)

@@ -11,12 +11,14 @@ import (
 const (
 	writeKeys       = 10_000
 	writeValueBytes = 100
-	// maxWriteTurn limits how long one cluster is loaded before switching to the other. It is short
-	// because the difference between them is smaller than the machine's drift over a whole round.
+	// maxWriteTurn limits how long one cluster receives writes before the benchmark switches to the
+	// other. Turns are short because the machine's speed drifts more over a whole round than the
+	// two clusters differ.
 	maxWriteTurn = time.Second
 )
 
-// measureWrites compares plain writes to empty clusters of the working tree and the base commit.
+// measureWrites compares plain writes on two empty clusters: one built from the working tree and
+// one from the base commit.
 func (b *benchmark) measureWrites(ctx context.Context) error {
 	baseBinary, err := b.buildNode(ctx, b.base)
 	if err != nil {

@@ -28,13 +28,15 @@ const (
 	backlogSize = 20_000
 	recordKeys  = 1000
 	valueBytes  = 256
-	// workerVariable contains a job in JSON if this process is a worker of BenchmarkWorkerMemory.
+	// workerVariable names the environment variable that passes a job, in JSON, to a worker process
+	// of BenchmarkWorkerMemory.
 	workerVariable = "KVKAFKA_BENCHMARK_JOB"
 )
 
-// BenchmarkRunVersusProcess compares Run on one partition with direct Process calls, on a cluster
-// of three processes. The two alternate, so a change in the machine's speed affects both. Run's
-// time includes connecting to Kafka, joining the group and shutting down. Use -benchtime=5x.
+// BenchmarkRunVersusProcess compares Consumer.Run on one partition with direct Consumer.Process
+// calls, on a cluster of three processes. The two measurements alternate, so a change in the
+// machine's speed affects both. The time for Run includes connecting to Kafka, joining the group
+// and shutting down. Use -benchtime=5x.
 func BenchmarkRunVersusProcess(b *testing.B) {
 	for _, concurrency := range []int{64, 256} {
 		b.Run(fmt.Sprint("concurrency=", concurrency), func(b *testing.B) {
@@ -62,8 +64,8 @@ func BenchmarkRunVersusProcess(b *testing.B) {
 }
 
 // BenchmarkWorkerMemory compares a worker's peak memory for backlogs of N and 10N records. The
-// worker is a separate process, because the emulator keeps the backlog in this one. Use
-// -benchtime=1x.
+// worker is a separate process, because the Kafka emulator keeps the backlog in the benchmark's own
+// process. Use -benchtime=1x.
 func BenchmarkWorkerMemory(b *testing.B) {
 	store, endpoints := startCluster(b)
 	measure := func(topic string, records int) memoryUsage {
@@ -160,7 +162,7 @@ func (j job) consume(ctx context.Context, store *client.Client) error {
 
 // memoryUsage is a worker's peak memory in bytes.
 type memoryUsage struct {
-	Heap  uint64 // live after a garbage collection
+	Heap  uint64 // live heap after a garbage collection
 	Total uint64 // obtained from the operating system
 }
 
@@ -175,7 +177,8 @@ func (j job) consumeInChild(b *testing.B) (usage memoryUsage) {
 	return usage
 }
 
-// runAsMemoryWorker runs the job from consumeInChild, and reports whether there was one.
+// runAsMemoryWorker runs the job that consumeInChild passed to this process. It returns false if
+// there is no such job.
 func runAsMemoryWorker() bool {
 	encoded, isWorker := os.LookupEnv(workerVariable)
 	if isWorker {

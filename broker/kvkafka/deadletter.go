@@ -16,9 +16,9 @@ import (
 type deadLetters struct {
 	kafka           *kgo.Client
 	topic, consumer string
-	// inFlight is a semaphore that allows one record in flight at a time. The broker's size limit
-	// applies to batches, and franz-go fails all buffered records of a partition together, so one
-	// large record would fail others.
+	// inFlight is a semaphore that allows only one record in flight at a time. The broker's size
+	// limit applies to batches, and franz-go fails all buffered records of a partition together.
+	// Without the semaphore, one oversized record would make other records fail too.
 	inFlight chan struct{}
 }
 
@@ -40,7 +40,8 @@ func (d *deadLetters) publish(ctx context.Context, record *kgo.Record, reason er
 	return nil
 }
 
-// annotate adds the dead-letter headers, replacing those of a record that was redriven.
+// annotate adds the dead-letter headers. If the record was redriven, they replace its old
+// dead-letter headers.
 func (d *deadLetters) annotate(headers []kgo.RecordHeader, reason error) []kgo.RecordHeader {
 	headers = slices.DeleteFunc(slices.Clone(headers), func(h kgo.RecordHeader) bool {
 		return h.Key == adapter.ReasonHeader || h.Key == adapter.ConsumerHeader
@@ -56,10 +57,10 @@ func (d *deadLetters) produce(ctx context.Context, record *kgo.Record, headers [
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// The copy gets a new timestamp, because retention counts from it.
+	// The copy gets a new timestamp, because Kafka measures retention from a record's timestamp.
 	letter := &kgo.Record{Topic: d.topic, Key: record.Key, Value: record.Value, Headers: headers}
 	result := make(chan error, 1)
-	go func() { // ProduceSync ignores ctx once the request is sent
+	go func() { // Use a goroutine, because ProduceSync ignores ctx once the request is sent.
 		defer func() { <-d.inFlight }()
 		err := d.kafka.ProduceSync(ctx, letter).FirstErr()
 		if errors.Is(err, kerr.UnknownTopicID) {

@@ -51,7 +51,7 @@ func TestDeadLetterKeepsTheWholeRecord(t *testing.T) {
 	}
 }
 
-func TestDeadLetterAtTheSizeLimit(t *testing.T) {
+func TestDeadLetterFailsOnlyIfTheRecordItselfIsTooLarge(t *testing.T) {
 	f := newFixture(t, 1)
 	f.recreate(f.topic+deadSuffix, map[string]string{"max.message.bytes": "4096"})
 	records := numbered(2)

@@ -114,7 +114,7 @@ func (f *fixture) open(opts ...kgo.Opt) *Source {
 	return source
 }
 
-// produce writes each record to the partition that it names.
+// produce writes each record to the partition in its Partition field.
 func (f *fixture) produce(records []*kgo.Record, opts ...kgo.Opt) {
 	producer := f.client(append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	require.NoError(f.t, producer.ProduceSync(f.ctx(), records...).FirstErr())
@@ -143,7 +143,8 @@ func (f *fixture) committed(partition int32) int64 {
 	return 0
 }
 
-// flush commits now what the background commit would, and returns the offset of partition 0.
+// flush commits the marked offsets without waiting for the background commit. It returns the
+// committed offset of partition 0.
 func (f *fixture) flush(source *Source) int {
 	require.NoError(f.t, source.config.Client.CommitMarkedOffsets(f.ctx()))
 	return int(f.committed(0))

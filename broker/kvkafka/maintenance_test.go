@@ -24,7 +24,7 @@ import (
 )
 
 // Each stage publishes every earlier message again, and 20 new ones.
-func TestOneRunSurvivesClusterMaintenance(t *testing.T) {
+func TestSingleRunCallSurvivesClusterMaintenance(t *testing.T) {
 	slow.Test(t)
 	m := newMaintenance(t)
 	m.start(m.initialCluster(1, 2, 3), 1, 2, 3)
@@ -65,8 +65,8 @@ func TestOneRunSurvivesClusterMaintenance(t *testing.T) {
 	m.requireAppliedOnce(120)
 }
 
-// maintenance is a topic, a worker, and numbered kvnode processes. It does not use localcluster,
-// whose membership is fixed.
+// maintenance is a fixture with a topic, a worker and numbered kvnode processes. It does not use
+// localcluster, because localcluster cannot change membership.
 type maintenance struct {
 	*fixture
 	binary, dir string
@@ -110,7 +110,7 @@ func (m *maintenance) start(membership string, nodes ...int) {
 		cmd := m.kvnode(node, append(clustertest.Steady(), membership, "--parent-pipe", "--disk-stall-timeout=10m",
 			"--listen-client="+m.clientAddress(node), "--listen-raft="+m.raftAddress(node),
 			"--listen-http="+freeport.Address(m.basePort+200+node))...)
-		_, err := cmd.StdinPipe() // the node exits when this closes
+		_, err := cmd.StdinPipe() // the node exits when this pipe closes
 		require.NoError(m.t, err)
 		require.NoError(m.t, cmd.Start())
 		m.killers[node] = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
@@ -154,7 +154,8 @@ func (m *maintenance) connect() *client.Client {
 	return c
 }
 
-// startWorker allows one attempt, so an outage that counted as a failure would cause a dead letter.
+// startWorker starts a worker that allows only one attempt per message. If an outage were counted
+// as a failure, it would therefore produce a dead letter.
 func (m *maintenance) startWorker() {
 	consumer := m.connect().Consumer("debits", client.WithMaxAttempts(1), client.WithObserver(func(d client.Decision) {
 		if d.Status == "inbox_full" {
@@ -172,7 +173,8 @@ func (m *maintenance) startWorker() {
 	m.t.Cleanup(func() { require.NoError(m.t, <-result) })
 }
 
-// publish sends the first count messages, and waits until the worker is handling messages.
+// publish sends messages from the start of the sequence, as many as count specifies, and waits
+// until the worker is handling messages.
 func (m *maintenance) publish(count int) {
 	before := m.handled.Load()
 	m.produce(numbered(count))

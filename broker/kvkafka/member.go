@@ -10,11 +10,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// revokeTimeout limits the final commit of a partition, for which the whole group waits.
+// revokeTimeout limits the final commit of a revoked partition, because the whole consumer group
+// waits for that commit.
 const revokeTimeout = 5 * time.Second
 
 // member tracks the partitions that one client owns, and marks the offsets that are safe to commit.
-// franz-go commits the marks in the background.
+// franz-go commits the marked offsets in the background.
 type member struct {
 	source atomic.Pointer[Source] // nil until Open
 
@@ -35,9 +36,9 @@ type partition struct {
 	disown    context.CancelFunc
 	// next is the offset after the last record received.
 	next kgo.EpochOffset
-	// unsettled has one element per unsettled record, in log order. Each holds the value that next
-	// had just before the record arrived. Offsets therefore need not be consecutive, and settled
-	// records take no memory.
+	// unsettled has one element per unsettled record, in log order. Each element holds the value
+	// that partition.next had just before the record arrived. Offsets therefore need not be
+	// consecutive, and settled records take no memory.
 	unsettled list.List
 }
 
@@ -63,9 +64,10 @@ func (m *member) track(record *kgo.Record) position {
 	return position{p, element}
 }
 
-// settle removes a record, and advances the partition's mark if it was the oldest unsettled one.
+// settle removes a record. If it was the oldest unsettled record, settle also advances the
+// partition's marked offset.
 func (m *member) settle(kafka *kgo.Client, at position) {
-	m.mu.Lock() // held while marking, so that a late mark cannot reach a newer assignment
+	m.mu.Lock() // Hold the lock while marking the offset, so that a late mark cannot affect a newer assignment.
 	defer m.mu.Unlock()
 	p := at.partition
 	wasOldest := p.unsettled.Front() == at.element
@@ -80,8 +82,8 @@ func (m *member) settle(kafka *kgo.Client, at position) {
 	kafka.MarkCommitOffsets(map[string]map[int32]kgo.EpochOffset{p.id.topic: {p.id.number: mark}})
 }
 
-// revoked commits for the last time before partitions move. It does not wait for running handlers:
-// the next owner receives their records again, and the inbox deduplicates them.
+// revoked makes the final commit before partitions move to another member. It does not wait for
+// running handlers: the next owner receives their records again, and the inbox deduplicates them.
 func (m *member) revoked(ctx context.Context, kafka *kgo.Client, topics map[string][]int32) {
 	if confirmProbe(ctx) || !m.serves(kafka) {
 		return
@@ -100,8 +102,8 @@ func (m *member) revoked(ctx context.Context, kafka *kgo.Client, topics map[stri
 	}
 }
 
-// lost handles a failed group session. Other members may own the partitions already, so it does not
-// commit.
+// lost handles a failed group session. It does not commit, because other members may already own
+// the partitions.
 func (m *member) lost(ctx context.Context, kafka *kgo.Client, _ map[string][]int32) {
 	if confirmProbe(ctx) || !m.serves(kafka) {
 		return
@@ -120,9 +122,9 @@ func (m *member) disownLocked(id partitionID) {
 	}
 }
 
-// serves reports whether kafka is the source's client. It is false for another client that was
-// created from the same options. Handling that client's rebalances would discard unsettled records
-// without rewinding their partitions.
+// serves reports whether the kafka argument is the source's own client, rather than another client
+// created from the same options. Handling the other client's rebalances would discard unsettled
+// records without rewinding their partitions.
 func (m *member) serves(kafka *kgo.Client) bool {
 	source := m.source.Load()
 	return source != nil && source.config.Client == kafka

@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// noBackgroundCommits leaves only the commits of rebalances, Close and fixture.flush.
+// noBackgroundCommits suppresses periodic commits, so that only rebalances, Close and fixture.flush
+// commit offsets.
 var noBackgroundCommits = kgo.AutoCommitInterval(time.Hour)
 
 func forEachProtocol(t *testing.T, test func(t *testing.T, protocol kgo.Opt)) {
@@ -30,7 +31,7 @@ func forEachProtocol(t *testing.T, test func(t *testing.T, protocol kgo.Opt)) {
 	}
 }
 
-func TestCommitsExactlyTheSettledPrefix(t *testing.T) {
+func TestSourceCommitsOnlyUpToTheFirstUnsettledRecord(t *testing.T) {
 	const rounds, size = 20, 8
 	f := newFixture(t, 1)
 	f.produce(numbered(rounds * size))
@@ -65,7 +66,7 @@ func TestCloseCommitsUpToAReleasedRecord(t *testing.T) {
 	})
 }
 
-func TestCommitsAcrossCompactedOffsets(t *testing.T) {
+func TestSourceCommitsAcrossOffsetGapsFromCompaction(t *testing.T) {
 	f := newFixture(t, 1)
 	f.recreate(f.topic, map[string]string{"cleanup.policy": "compact"})
 	records := numbered(5)
@@ -82,7 +83,7 @@ func TestCommitsAcrossCompactedOffsets(t *testing.T) {
 	require.Equal(t, 5, f.flush(source))
 }
 
-func TestSkipsAbortedRecordsAndCommitsPastMarkers(t *testing.T) {
+func TestSourceSkipsAbortedRecordsAndCommitsPastTransactionMarkers(t *testing.T) {
 	f := newFixture(t, 1)
 	producer := f.client(kgo.TransactionalID("producer"))
 	for i, record := range numbered(4) {
@@ -135,12 +136,12 @@ func TestRebalanceHandsOverUnsettledRecords(t *testing.T) {
 			}
 		}
 
-		// The first member does not poll, as when all its handlers are busy.
+		// The first member does not poll, which simulates a worker whose handlers are all busy.
 		moved := recordOf(f.receive(f.open(protocol), 1)[0])
 		require.EqualValues(t, 1, moved.Offset)
 		require.Error(t, held[moved.Partition].Ownership.Err())
 		kept := 1 - moved.Partition
-		if held[kept].Ownership.Err() != nil { // an eager rebalance revokes everything
+		if held[kept].Ownership.Err() != nil { // an eager rebalance revokes all partitions
 			f.ack(f.receive(first, 2)...)
 		}
 		f.ack(held[0], held[1])

@@ -13,8 +13,8 @@ const (
 	unlimitedBatchBytes = 1 << 30   // franz-go's maximum
 )
 
-// ClientOptions adds the options that a [Source] needs to yours, which must include
-// [kgo.ConsumerGroup]. Call it once for each client:
+// ClientOptions returns your options together with the options that a [Source] needs. Your options
+// must include [kgo.ConsumerGroup]. Call ClientOptions once for each client:
 //
 //	kafka, err := kgo.NewClient(kvkafka.ClientOptions(kgo.SeedBrokers(addr), kgo.ConsumerGroup("debits"))...)
 //
@@ -26,7 +26,7 @@ const (
 func ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 	m := &member{partitions: map[partitionID]*partition{}}
 	return append([]kgo.Opt{
-		kgo.WithHooks(m), // lets Open find m
+		kgo.WithHooks(m), // lets Source.Open find the member
 		kgo.AutoCommitMarks(),
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsRevoked(m.revoked),
@@ -39,8 +39,9 @@ func ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 	}, opts...)
 }
 
-// maxBatchBytes leaves the size limit of dead letters to the broker. Even with default settings, a
-// broker accepts records that exceed franz-go's limit.
+// maxBatchBytes returns the batch size limit for a topic. For the dead-letter topic it lifts the
+// client's limit, so that only the broker's limit applies. Even with default settings, a broker
+// accepts records that exceed franz-go's limit.
 func (m *member) maxBatchBytes(topic string) int32 {
 	if source := m.source.Load(); source != nil && topic == source.config.DeadLetterTopic {
 		return unlimitedBatchBytes
@@ -64,8 +65,9 @@ func memberOf(kafka *kgo.Client) (last *member) {
 
 type probeKey struct{}
 
-// callsMember reports whether a rebalance option still has the member's callback. Functions are not
-// comparable, so it calls the callback with no partitions, as franz-go itself may.
+// callsMember reports whether a rebalance option is still set to the member's callback. Go
+// functions are not comparable, so callsMember invokes the callback with no partitions, which
+// franz-go itself may also do.
 func callsMember(ctx context.Context, kafka *kgo.Client, option any) (called bool) {
 	if callback, _ := kafka.OptValue(option).(func(context.Context, *kgo.Client, map[string][]int32)); callback != nil {
 		callback(context.WithValue(ctx, probeKey{}, &called), kafka, nil)

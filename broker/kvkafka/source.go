@@ -24,13 +24,13 @@ import (
 
 // Config configures a [Source]. Every field except Prepare is required.
 type Config struct {
-	// Client must be created with [ClientOptions]. It serves one call of Run, because franz-go
-	// cannot rejoin a group that it has left. You can produce with it, but must not poll or commit.
-	// Close it after Run returns.
+	// Client must be created with [ClientOptions]. It can be used for only one call of Run, because
+	// franz-go cannot rejoin a group that it has left. You can use the client to produce records,
+	// but you must not poll or commit with it. Close it after Run returns.
 	Client *kgo.Client
 	// Topics are the topics to consume.
 	Topics []string
-	// Key returns a record's business key. If it fails, the record is dead-lettered. Key and
+	// Key returns a record's business key. If Key fails, the record is dead-lettered. Key and
 	// Prepare must not modify the record.
 	Key func(*kgo.Record) (string, error)
 	// Prepare sets other fields of the message, such as Fingerprint, Entity and Sequence.
@@ -102,7 +102,8 @@ func (s *Source) Close(ctx context.Context) error {
 	if s.member == nil {
 		return nil
 	}
-	// Leaving revokes every partition, and member.revoked commits.
+	// Leaving the group revokes every partition, and the member.revoked callback then commits the
+	// offsets.
 	if err := s.config.Client.LeaveGroupContext(ctx); err != nil {
 		return fmt.Errorf("kvkafka: leave the group (uncommitted records will be redelivered): %w", err)
 	}
@@ -124,14 +125,15 @@ func (s *Source) fetchError(ctx context.Context, fetches kgo.Fetches) error {
 	return nil
 }
 
-// fatalErrors persist until an operator changes the configuration or restarts the worker.
+// fatalErrors lists the errors that persist until an operator changes the configuration or restarts
+// the worker.
 var fatalErrors = []error{
 	kgo.ErrClientClosed,
 	kerr.SaslAuthenticationFailed, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed,
 	kerr.InvalidGroupID, kerr.InvalidSessionTimeout, kerr.InconsistentGroupProtocol, kerr.UnsupportedAssignor,
 	kerr.FencedInstanceID,
 	kerr.OffsetOutOfRange, // reported only with kgo.NoResetOffset
-	kerr.UnknownTopicID,   // the topic was deleted, and franz-go does not adopt a replacement
+	kerr.UnknownTopicID,   // the topic was deleted, and franz-go does not switch to a recreated topic
 }
 
 func isFatal(err error) bool {
@@ -139,8 +141,8 @@ func isFatal(err error) bool {
 	return tooLarge || slices.ContainsFunc(fatalErrors, func(fatal error) bool { return errors.Is(err, fatal) })
 }
 
-// cloneRecord detaches a record from its fetch response. Otherwise one waiting record would keep
-// megabytes of settled ones in memory.
+// cloneRecord returns a copy of a record that shares no memory with its fetch response. Otherwise
+// one waiting record would keep megabytes of settled records in memory.
 func cloneRecord(record *kgo.Record) *kgo.Record {
 	clone := *record
 	clone.Key, clone.Value, clone.Headers = bytes.Clone(record.Key), bytes.Clone(record.Value), nil
@@ -162,7 +164,7 @@ func (d *delivery) envelope() client.Envelope {
 	envelope := adapter.NewEnvelope(record, record.Value, config.Key, config.Prepare)
 	envelope.Settler, envelope.Ownership = d, d.position.partition.ownership
 	if record.Key != nil {
-		// Topic names cannot contain a slash, so this is unambiguous.
+		// Topic names cannot contain a slash, so the order key is unambiguous.
 		envelope.OrderKey = record.Topic + "/" + strconv.Itoa(int(record.Partition)) + "/" + string(record.Key)
 	}
 	return envelope
@@ -180,5 +182,6 @@ func (d *delivery) Ack(context.Context) error {
 	return nil
 }
 
-// Release leaves the record unsettled, so the partition's next owner starts at or before it.
+// Release leaves the record unsettled, so the partition's next owner starts at or before this
+// record.
 func (d *delivery) Release(context.Context) error { return nil }

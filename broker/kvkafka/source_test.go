@@ -29,7 +29,7 @@ func TestOrderIsPerPartitionAndRecordKey(t *testing.T) {
 	require.Empty(t, order["4"])
 }
 
-func TestCancelledReceiveLeavesRecordsOpen(t *testing.T) {
+func TestRecordsCanBeAcknowledgedAfterReceiveIsCancelled(t *testing.T) {
 	f := newFixture(t, 1)
 	f.produce(numbered(1))
 	source := f.open()
@@ -72,7 +72,7 @@ func TestReceiveReportsPermanentErrors(t *testing.T) {
 	}
 }
 
-// bufferWatcher reports the memory in which franz-go received each record.
+// bufferWatcher reports the buffer into which franz-go read each record.
 type bufferWatcher chan weak.Pointer[byte]
 
 func (w bufferWatcher) OnFetchRecordBuffered(record *kgo.Record) { w <- weak.Make(&record.Value[0]) }

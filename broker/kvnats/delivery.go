@@ -15,23 +15,25 @@ import (
 // subjectHeader holds a dead letter's original subject.
 const subjectHeader = "kvonce-subject"
 
-// Headers with serverPrefix are instructions to a stream, so dead letters get inertPrefix instead.
-// Otherwise Nats-Msg-Id could discard the dead letter, Nats-Expected-Stream could reject it,
-// Nats-TTL could expire it, and Nats-Rollup could delete other dead letters. Both prefixes have the
-// same length, so that a message of the maximum size still fits.
+// Headers that start with serverPrefix are instructions to a stream, so dead letters replace that
+// prefix with inertPrefix. Otherwise Nats-Msg-Id could discard the dead letter,
+// Nats-Expected-Stream could reject it, Nats-TTL could expire it, and Nats-Rollup could delete
+// other dead letters. Both prefixes have the same length, so that a message of the maximum size
+// still fits.
 const (
 	serverPrefix = "Nats-"
 	inertPrefix  = "Orig-"
 )
 
-// JetStream error codes that nats.go has no names for.
+// JetStream error codes for which nats.go defines no constants.
 const (
 	codeMessageTooLarge jetstream.ErrorCode = 10054
 	codeHeaderTooLarge  jetstream.ErrorCode = 10097
 )
 
-// delivery implements client.Settler. Acknowledgements are asynchronous, and Close flushes them.
-// They remain valid after a reconnect, so the envelope needs no Ownership.
+// delivery implements client.Settler. Acknowledgements are asynchronous, and Close flushes them. A
+// message can still be acknowledged after a reconnect, so the envelope does not need an Ownership
+// context.
 type delivery struct {
 	source *Source
 	msg    jetstream.Msg
@@ -41,7 +43,8 @@ func (d delivery) Heartbeat(context.Context) error { return d.msg.InProgress() }
 
 func (d delivery) Ack(context.Context) error { return d.msg.Ack() }
 
-// Release stops pulling first, so that the message goes to another worker.
+// Release returns the message to the broker. It stops pulling first, so that the message goes to
+// another worker.
 func (d delivery) Release(context.Context) error {
 	return errors.Join(d.source.stopPull(), d.msg.Nak())
 }

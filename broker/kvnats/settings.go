@@ -59,8 +59,8 @@ func (s *Source) openConsumer(ctx context.Context) (err error) {
 	return nil
 }
 
-// heartbeatInterval returns an interval that tolerates one lost heartbeat. If BackOff is set, it
-// replaces AckWait with a separate timeout for each delivery.
+// heartbeatInterval returns an interval that tolerates one lost heartbeat. If the consumer's
+// BackOff is set, JetStream uses those per-delivery timeouts instead of AckWait.
 func heartbeatInterval(c jetstream.ConsumerConfig) time.Duration {
 	if len(c.BackOff) > 0 {
 		return slices.Min(c.BackOff) / 3
@@ -94,7 +94,8 @@ func (s *Source) checkDeadLetterSubject(ctx context.Context) error {
 	return nil
 }
 
-// feedsSource reports whether the target is the source stream, or is copied directly into it.
+// feedsSource reports whether the target stream is the source stream, or whether its messages are
+// copied directly into the source stream.
 func (s *Source) feedsSource(ctx context.Context, target jetstream.StreamConfig) (bool, error) {
 	source, err := s.streamConfig(ctx, s.config.Stream)
 	if err != nil {
@@ -109,7 +110,7 @@ func (s *Source) feedsSource(ctx context.Context, target jetstream.StreamConfig)
 	if target.RePublish == nil {
 		return false, nil
 	}
-	// A destination that is a template, or that no stream stores, fails this lookup.
+	// This lookup fails if the destination is a template, or if no stream stores that subject.
 	name, err := s.config.JetStream.StreamNameBySubject(ctx, target.RePublish.Destination)
 	return err == nil && name == source.Name, nil
 }

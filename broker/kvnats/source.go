@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// pullTimeout bounds the delay after a reconnect, which silently drops the open pull request.
+	// pullTimeout limits how long receiving can stall after a reconnect, because a reconnect
+	// silently drops the open pull request.
 	pullTimeout  = 5 * time.Second
 	flushTimeout = 5 * time.Second
 )
@@ -29,19 +30,20 @@ const (
 // Config configures a [Source]. All fields except Prepare are required.
 type Config struct {
 	// JetStream is the caller's client, which the Source never closes. Connect with
-	// nats.MaxReconnects(-1): Run returns an error if the connection stops reconnecting.
+	// nats.MaxReconnects(-1), because Run returns an error if the connection stops reconnecting.
 	JetStream jetstream.JetStream
 	// Stream and Consumer name an existing pull consumer. It must have explicit acknowledgements
 	// and no MaxDeliver limit.
 	Stream, Consumer string
-	// Key returns the message's business key. After an error or an empty key, the message is
-	// dead-lettered. Key and Prepare must not modify or acknowledge the JetStream message.
+	// Key returns the message's business key. If it returns an error or an empty key, the message
+	// is dead-lettered. Key and Prepare must not modify or acknowledge the JetStream message.
 	Key func(jetstream.Msg) (string, error)
 	// Prepare sets other fields of the message, such as Entity and Sequence.
 	Prepare func(jetstream.Msg, *client.Message) error
-	// DeadLetterSubject receives the messages that cannot be processed. Another stream must store
-	// it. A copy keeps the body and headers, but "Nats-" headers get the prefix "Orig-" instead. It
-	// gains kvonce-subject, kvonce-consumer and kvonce-reason if the size limits allow.
+	// DeadLetterSubject receives the messages that cannot be processed. A stream other than the
+	// source stream must store this subject. A dead letter keeps the original body and headers,
+	// except that the header prefix "Nats-" becomes "Orig-". The headers kvonce-subject,
+	// kvonce-consumer and kvonce-reason are added if the size limits allow.
 	DeadLetterSubject string
 }
 
@@ -53,7 +55,8 @@ type Source struct {
 	settings jetstream.ConsumerConfig
 	backoff  adapter.Backoff
 
-	// A pull request outlives Receive, which returns as soon as it has one message.
+	// A pull request can outlive a Receive call, because Receive returns as soon as it has one
+	// message.
 	mu         sync.Mutex
 	pull       jetstream.MessageBatch // nil between requests
 	cancelPull context.CancelFunc
@@ -160,7 +163,8 @@ func (s *Source) stopPull() (err error) {
 		return nil
 	}
 	s.cancelPull()
-	// The channel closes after the subscription does. Until then, a released message could return.
+	// The channel closes only after the subscription has closed. Until then, a released message
+	// could be redelivered to this worker.
 	var buffered []jetstream.Msg
 	for msg := range s.pull.Messages() {
 		buffered = append(buffered, msg)

@@ -85,14 +85,15 @@ func TestPrepareCompletesTheMessage(t *testing.T) {
 	require.Equal(t, "orders", f.receiveOne(f.open(), 1).Message.Entity)
 }
 
-// AckWait is one hour, so only a negative acknowledgement can bring a message back.
+// AckWait is one hour, so only a negative acknowledgement can cause a redelivery.
 func TestShutdownHandsMessagesToAnotherWorker(t *testing.T) {
 	f := newFixture(t, defaults)
 	source := f.open()
 	f.publish("received", nil)
 	envelope := f.receiveOne(source, 10)
 	f.publish("buffered", nil)
-	expired := time.Now().Add(pullTimeout) // on a slow machine, the request can expire first
+	// On a slow machine, the pull request can expire before the message is buffered.
+	expired := time.Now().Add(pullTimeout)
 	require.Eventually(t, func() bool {
 		return len(source.pull.Messages()) == 1 || time.Now().After(expired)
 	}, waitTimeout, time.Millisecond)

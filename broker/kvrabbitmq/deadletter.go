@@ -16,26 +16,29 @@ import (
 
 const (
 	deliveryCountHeader = "x-delivery-count"
-	// propertiesReserve covers a header frame's fixed part and the properties other than headers.
+	// propertiesReserve is the space reserved in a header frame for its fixed part and for all
+	// message properties other than the headers.
 	propertiesReserve = 2048
 )
 
-// deadLetterQueue publishes on its own connection. During a resource alarm the broker stops reading
-// from connections that publish, which would also block acknowledgements.
+// deadLetterQueue publishes dead letters on a separate connection. During a resource alarm, the
+// broker stops reading from connections that publish, so a shared connection would also block
+// acknowledgements.
 type deadLetterQueue struct {
 	name     string
 	consumer string
 	dial     func() (*amqp.Connection, error)
-	// confirmTimeout keeps a publish that is never confirmed from blocking all later ones.
+	// confirmTimeout prevents an unconfirmed publish from blocking all later ones.
 	confirmTimeout time.Duration
 
-	// mu serializes reconnecting with close, which cannot acquire turn because a blocked publish
-	// may hold it.
+	// mu prevents a reconnect from racing with the close method. That method cannot use the turn
+	// semaphore, because a blocked publish may hold it.
 	mu     sync.Mutex
 	closed bool
 
-	// turn is a semaphore that guards the fields below. A returned message has no sequence number,
-	// so it can be matched to its publish only if one is in flight at a time.
+	// turn is a semaphore that guards the fields below. A message that the broker returns has no
+	// sequence number, so it can be matched to its publish call only if a single publish is in
+	// flight.
 	turn    *semaphore.Weighted
 	session *session
 	returns <-chan amqp.Return
@@ -69,7 +72,7 @@ func (q *deadLetterQueue) connect(ctx context.Context) error {
 	return nil
 }
 
-// store returns nil only if the queue contains a copy of message.
+// store publishes a copy of the message. It returns nil only if the queue contains that copy.
 func (q *deadLetterQueue) store(ctx context.Context, message amqp.Delivery, reason error) error {
 	if err := q.turn.Acquire(ctx, 1); err != nil {
 		return err
@@ -103,7 +106,8 @@ func (q *deadLetterQueue) publish(letter amqp.Publishing) error {
 		q.session.abort(err)
 		return err
 	}
-	// The broker confirms an unroutable message too, after it has returned it.
+	// The broker also confirms an unroutable message, but only after returning it, so check for a
+	// returned message.
 	select {
 	case returned, ok := <-q.returns:
 		if ok {
@@ -130,7 +134,8 @@ func (q *deadLetterQueue) close(ctx context.Context) {
 }
 
 // copyMessage returns a persistent copy without the fields that the broker would act on: Expiration
-// would delete it, another user's UserId would be rejected, and CC would route it to other queues.
+// would delete the copy, another user's UserId would be rejected, and CC would route the copy to
+// other queues.
 func copyMessage(m amqp.Delivery) amqp.Publishing {
 	headers := amqp.Table{}
 	maps.Copy(headers, m.Headers)
@@ -160,8 +165,8 @@ func (q *deadLetterQueue) annotations(m amqp.Delivery, reason error) amqp.Table 
 	return headers
 }
 
-// annotate adds annotations if they fit: all headers share one frame. A frameSize of 0 is
-// unlimited.
+// annotate adds the annotations to the headers if everything fits in a single frame. A frameSize of
+// 0 means no limit.
 func annotate(headers, annotations amqp.Table, frameSize int) {
 	if frameSize == 0 || maxEncodedSize(headers)+maxEncodedSize(annotations)+propertiesReserve <= frameSize {
 		maps.Copy(headers, annotations)

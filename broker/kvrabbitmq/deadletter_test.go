@@ -66,7 +66,7 @@ func testUnstoredDeadLetterFails(t *testing.T, f *fixture) {
 	require.Equal(t, "body of a", string(f.take(target).Body))
 }
 
-// lossyConn discards the write that contains a dead letter, once.
+// lossyConn discards the first write that contains a dead letter.
 type lossyConn struct {
 	net.Conn
 	dropped *atomic.Bool

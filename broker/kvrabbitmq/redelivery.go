@@ -9,9 +9,10 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
-// screen applies MaxRedeliveries to each message as it arrives. Receive cannot do that: while the
-// handlers are blocked, Run never requests the prefetched messages, but the broker counts their
-// deliveries. No send blocks, because each channel has room for the whole prefetch.
+// screen checks each message against MaxRedeliveries as it arrives. The check cannot be done in
+// Receive: while the handlers are blocked, Run never requests the prefetched messages, but the
+// broker still counts their deliveries. The channel sends never block, because each channel can
+// buffer all prefetched messages.
 func (s *subscription) screen(deliveries <-chan amqp.Delivery, overLimit chan<- *amqp.Delivery) {
 	defer close(overLimit)
 	for message := range deliveries {
@@ -29,14 +30,16 @@ func (s *subscription) screen(deliveries <-chan amqp.Delivery, overLimit chan<- 
 func (c Config) checkRedeliveries(message amqp.Delivery) error {
 	limit := int64(cmp.Or(c.MaxRedeliveries, defaultMaxRedeliveries))
 	count, _ := message.Headers[deliveryCountHeader].(int64)
-	// On a first delivery, the header is left over from another queue.
+	// Ignore the count on a first delivery, where the header can only be left over from another
+	// queue.
 	if message.Redelivered && limit > 0 && count > limit {
 		return fmt.Errorf("redelivered %d times (MaxRedeliveries is %d); republish it to retry", count, limit)
 	}
 	return nil
 }
 
-// deadLetterAll returns when overLimit is closed and empty, or the subscription is lost.
+// deadLetterAll dead-letters the messages from overLimit. It returns when that channel is closed
+// and empty, or when the subscription is lost.
 func (s *subscription) deadLetterAll(overLimit <-chan *amqp.Delivery) {
 	defer close(s.screened)
 	warned := false

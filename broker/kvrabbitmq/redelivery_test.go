@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 )
 
-// restartUntilDeadLettered publishes count messages, and restarts a source that prefetches them
-// without a Receive call, as when all handlers are blocked. Each must reach the dead-letter queue.
+// restartUntilDeadLettered publishes count messages and repeatedly restarts a source that
+// prefetches them. It never calls Receive, which simulates a worker whose handlers are all blocked.
+// Every message must reach the dead-letter queue.
 func (f *fixture) restartUntilDeadLettered(count int) {
 	batch, missing := make([]amqp.Publishing, count), map[string]bool{}
 	for i := range batch {
@@ -43,7 +44,8 @@ func (f *fixture) restartUntilDeadLettered(count int) {
 
 func testRestartsKeepPrefetched(_ *testing.T, f *fixture) { f.restartUntilDeadLettered(100) }
 
-// A worker that crashes at once never applies MaxRedeliveries, so only the documented policy helps.
+// A worker that crashes immediately never gets to enforce MaxRedeliveries, so only the documented
+// RabbitMQ dead-letter policy can save its messages.
 func testDeadLetterPolicy(f *fixture, broker *brokerserver.RabbitMQ) {
 	broker.Control("set_policy", "payments", "^payments$", "--apply-to", "quorum_queues",
 		`{"dead-letter-exchange": "", "dead-letter-routing-key": "payments-dead",

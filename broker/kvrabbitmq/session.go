@@ -15,8 +15,8 @@ import (
 const closeTimeout = 5 * time.Second
 
 var (
-	// The library's recovery reuses a Channel while the broker restarts its delivery tags at 1, so
-	// a late acknowledgement would remove a different message.
+	// The AMQP library's automatic recovery reuses a Channel, but the broker restarts the delivery
+	// tags at 1. A late acknowledgement would then remove a different message.
 	errRecoveryEnabled = errors.New("the connection has automatic recovery, which can acknowledge the wrong " +
 		"message; remove amqp.Config.Recovery, because the source reconnects automatically")
 	errNoConnection      = errors.New("Config.Dial returned no connection")
@@ -28,7 +28,7 @@ type session struct {
 	channel   *amqp.Channel
 	frameSize int
 	alive     context.Context
-	abort     context.CancelCauseFunc // cancels alive, which closes the connection
+	abort     context.CancelCauseFunc // cancels the alive context, which closes the connection
 	closed    chan struct{}
 }
 
@@ -60,7 +60,8 @@ func (s *session) connect(dial func() (*amqp.Connection, error)) error {
 		return errNoConnection
 	}
 	context.AfterFunc(s.alive, func() {
-		_ = conn.CloseDeadline(time.Now().Add(closeTimeout)) // closes the socket even if it fails
+		// CloseDeadline closes the socket even if it returns an error.
+		_ = conn.CloseDeadline(time.Now().Add(closeTimeout))
 		close(s.closed)
 	})
 	if conn.IsRecoveryEnabled() {
@@ -93,8 +94,8 @@ func (s *session) close(ctx context.Context) {
 	}
 }
 
-// await runs call and returns early if ctx is done. The library's calls cannot be interrupted, but
-// they return when their connection closes.
+// await runs the given function, and returns early if ctx is done. Calls to the AMQP library cannot
+// be interrupted, but they return when their connection closes.
 func await(ctx context.Context, call func() error) error {
 	result := make(chan error, 1)
 	go func() { result <- call() }()
@@ -106,14 +107,14 @@ func await(ctx context.Context, call func() error) error {
 	}
 }
 
-// isPermanent reports whether reconnecting cannot fix err.
+// isPermanent reports whether err would persist after a reconnect.
 func isPermanent(err error) bool {
 	failure, ok := errors.AsType[*amqp.Error](err)
 	// The library also reports ErrCredentials for a connection that drops during the handshake.
 	if !ok || !failure.Server {
 		return errors.Is(err, errRecoveryEnabled) || errors.Is(err, errNoConnection)
 	}
-	// NotFound with another reason means that the queue's node is down.
+	// A NotFound error with any reason other than "no queue" means that the queue's node is down.
 	deleted := failure.Code == amqp.NotFound && strings.Contains(failure.Reason, "no queue")
 	return deleted || failure.Code == amqp.AccessRefused
 }

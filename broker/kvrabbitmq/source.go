@@ -36,8 +36,8 @@ const (
 //	    "dead-letter-strategy": "at-least-once", "overflow": "reject-publish"}'
 type Config struct {
 	// Dial opens a new connection, which the source owns and closes. The source uses one connection
-	// to consume and one for dead letters, and dials again if either fails, possibly concurrently.
-	// Do not set [amqp.Config.Recovery].
+	// to consume and one for dead letters, and dials again if either fails. Dial may be called
+	// concurrently. Do not set [amqp.Config.Recovery].
 	Dial func() (*amqp.Connection, error)
 	// Queue is the existing queue to consume.
 	Queue string
@@ -50,9 +50,10 @@ type Config struct {
 	// Prefetch is the maximum number of unacknowledged messages, all of which are in memory. The
 	// default is 2,000, or Run's limit on pending messages if that is lower.
 	Prefetch int
-	// MaxRedeliveries dead-letters a message that a quorum queue has redelivered more often, before
-	// the queue's delivery limit (20 by default) drops it. Worker restarts, disconnects and
-	// consumer timeouts cause redeliveries. The default is 15; a negative value disables the check.
+	// MaxRedeliveries is how often a quorum queue may redeliver a message. Beyond this limit, the
+	// source dead-letters the message before the queue's delivery limit (20 by default) drops it.
+	// Worker restarts, disconnects and consumer timeouts cause redeliveries. The default is 15; a
+	// negative value disables the check.
 	MaxRedeliveries int
 }
 

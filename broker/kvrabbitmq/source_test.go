@@ -55,14 +55,14 @@ func TestOpenReportsAnOutage(t *testing.T) {
 	require.ErrorIs(t, err, amqp.ErrClosed)
 }
 
-func TestOutagesAreNotPermanent(t *testing.T) {
+func TestOutagesAreNotClassifiedAsPermanentErrors(t *testing.T) {
 	require.False(t, isPermanent(amqp.ErrCredentials))
 	require.False(t, isPermanent(&amqp.Error{Server: true, Code: amqp.ConnectionForced}))
 	require.False(t, isPermanent(&amqp.Error{Server: true, Code: amqp.NotFound, Reason: "home node is down"}))
 	require.True(t, isPermanent(&amqp.Error{Server: true, Code: amqp.AccessRefused}))
 }
 
-func TestWithBroker(t *testing.T) {
+func TestSourceWithRealBroker(t *testing.T) {
 	broker := brokerserver.StartRabbitMQ(t)
 	for name, test := range map[string]func(*testing.T, *fixture){
 		"FailedOpenConsumesNothing":    testFailedOpenConsumesNothing,
@@ -144,7 +144,8 @@ func testIdleCheck(t *testing.T, f *fixture) {
 	subscription.checkQueue(f.context())
 	require.NoError(t, subscription.channel.Qos(1, 0, false), "a successful check leaves the channel usable")
 
-	// To the source, this looks like a deletion without a consumer cancellation.
+	// Changing the queue name simulates a queue that was deleted without the broker cancelling the
+	// consumer.
 	subscription.config.Queue, source.config.Queue = "missing", "missing"
 	_, err := source.Receive(f.context(), 1)
 	require.ErrorContains(t, err, "no queue")
@@ -160,7 +161,8 @@ func testConsumerCancellation(t *testing.T, f *fixture) {
 	f.publish(keyed("b"))
 	require.Equal(t, "b", f.receive(source).Message.Key)
 
-	// Both messages have delivery tag 1. The late acknowledgement may fail, but must not remove b.
+	// Both messages have delivery tag 1. The late acknowledgement may fail, but it must not remove
+	// message b.
 	_ = old.Settler.Ack(f.context())
 	require.NoError(t, source.Close(f.context()))
 	source = f.open()

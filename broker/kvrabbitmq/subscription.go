@@ -20,7 +20,7 @@ type subscription struct {
 	config      Config
 	logger      *slog.Logger
 	deadLetters *deadLetterQueue
-	ready       chan *amqp.Delivery // prefetched messages within MaxRedeliveries
+	ready       chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
 	screened    chan struct{}       // closed when no more messages will be dead-lettered on arrival
 }
 
@@ -65,24 +65,27 @@ func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
 // closes the channel, which aborts the session.
 func (s *subscription) checkQueue(ctx context.Context) {
 	_ = await(ctx, func() error {
-		const noWait = true // a response could be mistaken for that of a concurrent close
+		// Do not request a response, because it could be mistaken for the response to a concurrent
+		// close.
+		const noWait = true
 		_, err := s.channel.QueueDeclarePassive(s.config.Queue, true, false, false, noWait, nil)
 		return err
 	})
 }
 
 func (s *subscription) close(ctx context.Context) {
-	_ = await(ctx, s.drain) // if it fails, the broker redelivers some duplicates
+	_ = await(ctx, s.drain) // If draining fails, the broker only redelivers some duplicates.
 	s.session.close(ctx)
 }
 
-// drain stops the deliveries, and waits until those over MaxRedeliveries are dead-lettered.
+// drain stops new deliveries, and waits until all messages that exceed MaxRedeliveries are
+// dead-lettered.
 func (s *subscription) drain() error {
 	if err := s.channel.Cancel(consumerTag, false); err != nil {
 		return err
 	}
 	<-s.screened
-	// Acknowledgements have no response, so this round trip flushes them.
+	// The broker does not respond to acknowledgements, so make one round trip to flush them.
 	return s.channel.Qos(1, 0, false)
 }
 
@@ -90,7 +93,8 @@ func (s *subscription) settler(message amqp.Delivery) *settler {
 	return &settler{message: message, channel: s.channel, deadLetters: s.deadLetters}
 }
 
-// settler settles a message on the channel that delivered it, the only one where its tag is valid.
+// settler settles a message on the channel that delivered it, because a delivery tag is valid only
+// on that channel.
 type settler struct {
 	message     amqp.Delivery
 	channel     *amqp.Channel
@@ -111,6 +115,7 @@ func (s *settler) Ack(ctx context.Context) error {
 	return await(ctx, func() error { return s.channel.Ack(s.message.DeliveryTag, false) })
 }
 
-// Release leaves the message to be requeued when its channel closes. After a nack, the broker could
-// send it straight back to this consumer, and one shutdown would count as two redeliveries.
+// Release does nothing, because the broker requeues the message when its channel closes. If Release
+// sent a nack, the broker could redeliver the message straight to this consumer, and one shutdown
+// would count as two redeliveries.
 func (*settler) Release(context.Context) error { return nil }

@@ -25,7 +25,8 @@ import (
 const (
 	testVisibility      = 6 * time.Second
 	testMaxReceiveCount = 10
-	// suffixVariable tells the worker processes which type of queue to consume.
+	// suffixVariable names the environment variable that selects the type of queue for the worker
+	// processes.
 	suffixVariable = "KVONCE_TEST_QUEUE_SUFFIX"
 )
 
@@ -51,7 +52,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-func TestDeletedQueues(t *testing.T) {
+func TestSourceFailsIfAQueueIsDeleted(t *testing.T) {
 	q, ctx := newMotoQueue(t, brokerserver.StartMoto(t), "payments"), t.Context()
 	source := NewSource(q.Config)
 	require.NoError(t, source.Open(ctx, client.SourceConfig{}))

@@ -18,7 +18,8 @@ const (
 	groupAttribute         = string(types.MessageSystemAttributeNameMessageGroupId)
 	deduplicationAttribute = string(types.MessageSystemAttributeNameMessageDeduplicationId)
 	traceAttribute         = string(types.MessageSystemAttributeNameAWSTraceHeader)
-	// originalIDAttribute contains the producer's deduplication ID, which the copy cannot keep.
+	// originalIDAttribute names the attribute that holds the producer's deduplication ID, because
+	// the dead-letter copy cannot reuse that ID.
 	originalIDAttribute = "kvonce-deduplication-id"
 )
 
@@ -73,7 +74,8 @@ func annotate(letter *sqs.SendMessageInput, maxBytes int, name, value string) {
 	}
 }
 
-// messageSize counts what SQS counts: the body, and each attribute's name, type and value.
+// messageSize returns the size of a message as SQS calculates it: the body plus each attribute's
+// name, type and value.
 func messageSize(letter *sqs.SendMessageInput) int {
 	size := len(aws.ToString(letter.MessageBody))
 	for name, value := range letter.MessageAttributes {

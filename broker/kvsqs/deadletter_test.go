@@ -20,7 +20,7 @@ func (f *fakeSQS) deadLetter(e client.Envelope) request {
 	return f.last()
 }
 
-func TestDeadLetterIsIntactAtTheLimits(t *testing.T) {
+func TestDeadLetterIsIntactAtSizeAndAttributeLimits(t *testing.T) {
 	const reason, consumer = "kvonce-reason", "kvonce-consumer"
 	const fitsReason = 1024 - len("0"+"Binary"+"x") - len(reason+"String"+"bad payment")
 	annotations := map[string]string{reason: "bad payment", consumer: "debits"}
@@ -81,7 +81,7 @@ func TestRedrivenDeadLetterGetsNewReason(t *testing.T) {
 	})
 }
 
-func TestUnstoredDeadLetterFails(t *testing.T) {
+func TestDeadLetterFailsIfTheCopyIsNotStored(t *testing.T) {
 	withFake(t, func(t *testing.T, f *fakeSQS) {
 		e := f.deliver(inGroup(""))[0]
 		f.failures = []string{"QueueDoesNotExist"}

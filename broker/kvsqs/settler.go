@@ -10,8 +10,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-// maxHold is SQS's limit on hiding a message after one receive, less a margin for request latency.
-// SQS rejects an extension beyond the limit instead of shortening it.
+// maxHold is the maximum time for which SQS hides a message after one receive, minus a margin for
+// request latency. SQS rejects an extension beyond its limit instead of shortening the extension.
 const maxHold = 12*time.Hour - time.Minute
 
 // ownership holds a context that stays active while SQS hides a message from other workers.
@@ -20,15 +20,16 @@ type ownership struct {
 	lose context.CancelFunc
 }
 
-// settler settles one receipt of a message.
+// settler settles one delivery of a message.
 type settler struct {
 	source   *Source
 	message  types.Message
 	received time.Time
 	owned    ownership
 	expiry   *time.Timer // gives up ownership when the visibility timeout expires
-	// copyID lets a FIFO dead-letter queue deduplicate retries of this copy, but never another
-	// message with the same body or deduplication ID.
+	// copyID is the deduplication ID of the dead-letter copy. It lets a FIFO dead-letter queue
+	// deduplicate retries of this copy without dropping other messages that have the same body or
+	// the same original deduplication ID.
 	copyID string
 }
 
@@ -43,7 +44,7 @@ func (s *settler) Heartbeat(ctx context.Context) error {
 	start := time.Now()
 	extension := min(s.source.visibility, maxHold-start.Sub(s.received)).Truncate(time.Second)
 	if extension <= 0 || s.owned.ctx.Err() != nil {
-		return nil // SQS redelivers the message
+		return nil // The timeout can no longer be extended, so SQS will redeliver the message.
 	}
 	err := s.setVisibility(ctx, extension)
 	switch {

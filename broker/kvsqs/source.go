@@ -24,11 +24,13 @@ import (
 
 const (
 	maxBatchSize = 10
-	// pollWait is short because a shutdown waits for the last long poll, for at most pollGrace.
+	// pollWait is the duration of a long poll. It is short because a shutdown waits up to pollGrace
+	// for the last poll to finish.
 	pollWait    = 2 * time.Second
 	pollGrace   = 2 * pollWait
 	pollTimeout = 30 * time.Second
-	// minVisibility leaves time for a heartbeat on a queue whose own timeout is as low as 0.
+	// minVisibility is the lowest visibility timeout that the source uses. It leaves time for a
+	// heartbeat even if the queue's own timeout is 0.
 	minVisibility = 5 * time.Second
 	// minReceiveCount is the lowest maxReceiveCount that Open accepts without a warning.
 	minReceiveCount = 5
@@ -127,8 +129,9 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, err
 	}
 }
 
-// poll lets its request finish after ctx is cancelled. SQS continues an abandoned long poll, and
-// the messages that it picks would stay hidden for a whole visibility timeout.
+// poll runs one long poll, and lets the request finish even after ctx is cancelled. SQS continues
+// an abandoned long poll, so the messages that it selected would otherwise stay hidden for a whole
+// visibility timeout.
 func (s *Source) poll(ctx context.Context, limit int) ([]types.Message, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -153,8 +156,8 @@ func (s *Source) poll(ctx context.Context, limit int) ([]types.Message, error) {
 
 func (s *Source) envelopes(messages []types.Message) []client.Envelope {
 	envelopes := make([]client.Envelope, len(messages))
-	// The messages of a group share one ownership, so that none is processed ahead of an earlier
-	// one whose visibility timeout has expired.
+	// The messages of a group share one ownership context, so that no message is processed ahead of
+	// an earlier message whose visibility timeout has expired.
 	groups := map[string]ownership{}
 	for i, message := range messages {
 		envelope := adapter.NewEnvelope(message, []byte(aws.ToString(message.Body)), s.config.Key, s.config.Prepare)
@@ -177,8 +180,8 @@ func (s *Source) envelopes(messages []types.Message) []client.Envelope {
 // Close does nothing, because the source buffers no messages or acknowledgements.
 func (*Source) Close(context.Context) error { return nil }
 
-// isPermanent reports whether err needs an operator. Unknown errors are retried, as are expired
-// credentials, which the SDK refreshes.
+// isPermanent reports whether only an operator can fix err. Unknown errors are retried. So are
+// expired credentials, because the SDK refreshes them.
 func isPermanent(err error) bool {
 	failure, ok := errors.AsType[smithy.APIError](err)
 	if !ok {

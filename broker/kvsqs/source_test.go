@@ -53,7 +53,7 @@ func TestReceiveRetriesOnlyTransientErrors(t *testing.T) {
 	})
 }
 
-func TestShutdownFinishesLongPoll(t *testing.T) {
+func TestShutdownLetsLongPollFinish(t *testing.T) {
 	withFake(t, func(t *testing.T, f *fakeSQS) {
 		source := f.open()
 		f.messages, f.latency = []types.Message{inGroup("")}, pollWait
@@ -115,7 +115,7 @@ func TestOwnershipExpiresWithVisibilityTimeout(t *testing.T) {
 	})
 }
 
-func TestOnlyFIFOGroupsShareOrderAndOwnership(t *testing.T) {
+func TestMessagesShareOrderAndOwnershipOnlyWithinAFIFOGroup(t *testing.T) {
 	for fifo, orderKey := range map[string]string{"true": "alice", "false": ""} {
 		withFake(t, func(t *testing.T, f *fakeSQS) {
 			f.attributes["source"]["FifoQueue"] = fifo

@@ -22,11 +22,12 @@ const (
 )
 
 // Handle processes one delivery, typically by calling [client.Consumer.Handle]. It must respond
-// through the message's Delivery, which [Twice] replaces.
+// through the message's Delivery field, which [Twice] replaces with a fake.
 type Handle func(context.Context, client.Message) (client.Receipt, error)
 
-// Twice delivers each message twice concurrently and, once both are acknowledged, twice more.
-// Retries are redelivered within 20 ms. It returns each message's last receipt.
+// Twice delivers each message twice concurrently. Once both deliveries are acknowledged, it
+// delivers the message twice more. If the handler requests a retry, the message is redelivered
+// within 20 ms. Twice returns each message's last receipt.
 //
 // The test fails if a message is dead-lettered, is not acknowledged within 30 s, is processed more
 // than once, or returns different results. The caller must check that side effects happened once.
@@ -38,7 +39,7 @@ func Twice(t testing.TB, handle Handle, messages ...client.Message) []client.Rec
 		if acknowledged(all) {
 			all = append(all, deliverConcurrently(t, handle, m)...)
 		}
-		if acknowledged(all) { // otherwise deliver has already failed the test
+		if acknowledged(all) { // If a delivery was not acknowledged, the deliver function has already failed the test.
 			check(t, m.Key, all)
 		}
 		last[i] = all[len(all)-1].receipt
@@ -115,8 +116,8 @@ func deliver(t testing.TB, handle Handle, m client.Message) deliveryResult {
 	}
 }
 
-// misconfigured reports whether the cluster or the client rejected the consumer's options or its
-// transaction as invalid, which no redelivery can fix.
+// misconfigured reports whether err means that the consumer's options or transaction are invalid,
+// according to either the cluster or the client. Redelivery cannot fix such an error.
 func misconfigured(err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	return ok && e.Is(client.ErrInvalid)

@@ -29,7 +29,7 @@ func (j *failureRecorder) Errorf(format string, args ...any) {
 	j.failures = append(j.failures, fmt.Sprintf(format, args...))
 }
 
-func TestTwice(t *testing.T) {
+func TestTwiceHelper(t *testing.T) {
 	var calls atomic.Int32
 	acked := func(r client.Receipt) clienttest.Handle {
 		return func(_ context.Context, m client.Message) (client.Receipt, error) { return r, m.Delivery.Ack() }
@@ -61,7 +61,7 @@ func TestTwice(t *testing.T) {
 
 // If a message is never acknowledged, Twice reports only that failure and skips the second round of
 // deliveries.
-func TestTwiceWithoutAck(t *testing.T) {
+func TestTwiceHelperReportsUnacknowledgedMessage(t *testing.T) {
 	for failure, handle := range map[string]clienttest.Handle{
 		`message "m" was dead-lettered: what is this?`: func(_ context.Context, m client.Message) (client.Receipt, error) {
 			return client.Receipt{}, m.Delivery.DeadLetter(errors.New("what is this?"))
@@ -81,7 +81,7 @@ func TestTwiceWithoutAck(t *testing.T) {
 	}
 }
 
-func TestTwiceRedeliversAfterRetry(t *testing.T) {
+func TestTwiceHelperRedeliversWhenHandlerRequestsRetry(t *testing.T) {
 	var calls atomic.Int32
 	clienttest.Twice(t, func(_ context.Context, m client.Message) (client.Receipt, error) {
 		if calls.Add(1) <= 5 {

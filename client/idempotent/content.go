@@ -44,7 +44,8 @@ func canonicalContent(r *http.Request, body []byte) []byte {
 	if err != nil {
 		mediaType = header
 	}
-	missing := len(body) == 0 && r.ContentLength != 0 // also true for an empty body of unknown length
+	// This condition is also true for an empty body of unknown length.
+	missing := len(body) == 0 && r.ContentLength != 0
 	content := body
 	switch {
 	case missing && hasParsedForm(r):
@@ -60,7 +61,7 @@ func canonicalContent(r *http.Request, body []byte) []byte {
 		content, err = kvjson.Canonical(body)
 	}
 	if err != nil {
-		content = body // malformed for its content type: compare the raw bytes
+		content = body // The body is not valid for its content type, so compare the raw bytes.
 	}
 	return idempotencykey.Joined([]byte(mediaType), []byte(r.Header.Get("Content-Encoding")), content)
 }
@@ -70,7 +71,7 @@ func multipartContent(body []byte, boundary string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = parts.RemoveAll() }() // the form is entirely in memory
+	defer func() { _ = parts.RemoveAll() }() // The form is entirely in memory, so there are no files to remove.
 	return formContent(parts.Value, parts)
 }
 
@@ -97,7 +98,7 @@ func hashOf(f *multipart.FileHeader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = file.Close() }() // read-only file
+	defer func() { _ = file.Close() }() // the file was only read
 	hash := sha256.New()
 	_, err = io.Copy(hash, file)
 	return hash.Sum(nil), err

@@ -38,9 +38,10 @@ func (h *handler) serveWithKeyFunc(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// customMessageKey returns the message key for a key from KeyFunc. Where possible it is the key
-// itself, so that an operator can look up a delivery by its provider's ID. Every other message key
-// of this package ends in a comma, so the two kinds cannot collide.
+// customMessageKey converts a key returned by KeyFunc to a message key. Where possible the key is
+// used unchanged, so that an operator can look up a delivery by the ID that the provider assigned.
+// All other message keys that this package builds end in a comma, so they cannot collide with an
+// unchanged key.
 func customMessageKey(principal, key string) string {
 	if principal != "" || strings.HasSuffix(key, ",") {
 		key = "key " + joinWithLengths(principal, key)

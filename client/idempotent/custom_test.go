@@ -33,13 +33,14 @@ func eventType(_ *http.Request, body []byte) ([]byte, error) {
 	return []byte(event.Type), err
 }
 
-// webhooks returns a middleware that deduplicates by the id field, under a new consumer name.
+// webhooks returns a middleware that deduplicates requests by the "id" field of their body. Each
+// call uses a new consumer name.
 func webhooks(c *client.Client) idempotent.Middleware {
 	return idempotent.Middleware{Client: c, Service: rand.Text(), KeyFunc: eventID,
 		Principal: func(r *http.Request) string { return r.URL.Query().Get("tenant") }}
 }
 
-// expect sends a JSON body and checks the status and summary that send returns.
+// expect sends a JSON body with the send function, and checks the resulting status and summary.
 func expect(t *testing.T, h http.Handler, target, body string, status int, summary string) {
 	t.Helper()
 	gotStatus, gotSummary := send(h, target, jsonType, body)
@@ -69,12 +70,12 @@ func recordCount(t *testing.T, c *client.Client) uint64 {
 	return stats.GetRecords()
 }
 
-func TestKeyFuncStoresOneRecordUnderTheProvidersID(t *testing.T) {
+func TestWebhookIsRecordedOnceUnderIDFromKeyFunc(t *testing.T) {
 	handled, m := &counter{}, webhooks(open(t))
 	h, before := m.Wrap(handled), recordCount(t, m.Client)
 	expect(t, h, "/hook", `{"id":"evt_1"}`, 200, "")
 	expect(t, h, "/hook", `{ "id": "evt_1" }`, 200, "true")
-	expect(t, h, "/hook", `{"id":"evt_2"}`, 200, "") // send uses one Idempotency-Key throughout
+	expect(t, h, "/hook", `{"id":"evt_2"}`, 200, "") // This request is new, even though all requests in this test have the same Idempotency-Key.
 	require.EqualValues(t, 2, handled.runs.Load())
 	require.Equal(t, before+2, recordCount(t, m.Client))
 	_, err := m.Client.Inbox().Message(t.Context(), m.Service, "evt_1")
@@ -136,7 +137,7 @@ func TestCustomKeysNeverCollide(t *testing.T) {
 	require.EqualValues(t, 1+len(requests), handled.runs.Load())
 }
 
-func TestDefaultFingerprintOfACustomKeyCoversTheWholeRequest(t *testing.T) {
+func TestDefaultFingerprintCoversWholeRequestWhenKeyFuncIsSet(t *testing.T) {
 	const event = `{"id":"evt_1"}`
 	handled := &counter{}
 	h := webhooks(open(t)).Wrap(handled)
@@ -151,7 +152,8 @@ func TestDefaultFingerprintOfACustomKeyCoversTheWholeRequest(t *testing.T) {
 	require.EqualValues(t, 1, handled.runs.Load())
 }
 
-// checkRetriesThatDiffer requires that only a different event type is a conflict.
+// checkRetriesThatDiffer sends retries that differ from the original request, and checks that only
+// a different event type causes a conflict.
 func checkRetriesThatDiffer(t *testing.T, m idempotent.Middleware) {
 	const conflicting = `{"id":"evt_1","type":"refunded"}`
 	handled := &counter{}
@@ -193,7 +195,7 @@ func TestFingerprintFuncWithTheIdempotencyKeyHeader(t *testing.T) {
 	}
 }
 
-func TestWebhookDuplicatesKeepTheirStatusWithoutTheBody(t *testing.T) {
+func TestDuplicateWebhookGetsOriginalStatusWithoutBody(t *testing.T) {
 	for _, status := range []int{http.StatusAccepted, http.StatusBadRequest} {
 		m, runs := webhooks(open(t)), 0
 		m.MaxResponse = 10
@@ -218,7 +220,7 @@ func TestWebhookDuplicatesSucceedAfterTheResponseHasExpired(t *testing.T) {
 	require.EqualValues(t, 1, handled.runs.Load())
 }
 
-func TestNothingDoneLetsARejectedWebhookRunAgain(t *testing.T) {
+func TestRejectedWebhookRunsAgainIfHandlerCalledNothingDone(t *testing.T) {
 	rejection := errors.New("unknown event type")
 	h := webhooks(open(t)).Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rejection != nil {
@@ -247,7 +249,8 @@ func connectAs(t *testing.T, admin *client.Client, address, user string, grant *
 func connect(t *testing.T, options ...client.Option) *client.Client {
 	c, err := client.Open(t.Context(), options...)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = c.Close(context.Background()) }) // an anonymous client can no longer deregister
+	// Close may fail, because an anonymous client cannot deregister once authentication is enabled.
+	t.Cleanup(func() { _ = c.Close(context.Background()) })
 	return c
 }
 
@@ -266,7 +269,7 @@ func TestWebhooksWithAuthentication(t *testing.T) {
 	_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 	require.NoError(t, err)
 
-	// The provider must retry while the receiver is misconfigured.
+	// A misconfigured receiver must respond with a status that makes the provider retry.
 	handled := &counter{}
 	expect(t, m.Wrap(handled), "/hook", `{"id":"evt_1"}`, 503, "NOT_ALLOWED refused")
 	expect(t, webhooks(anonymous).Wrap(handled), "/hook", `{"id":"evt_1"}`, 503, "UNAUTHENTICATED refused")

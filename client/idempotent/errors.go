@@ -21,7 +21,8 @@ const (
 	codeBodyConsumed  ownCode = "BODY_CONSUMED"
 )
 
-// storedGone is part of responses stored in the cluster, so its wording is fixed.
+// storedGone is an error message that is stored in the cluster as part of a response, so its
+// wording must not change.
 const storedGone = "the request was done before, and its answer is no longer kept"
 
 const bodyConsumed = "an outer handler consumed the request body; restore it, or run this middleware first"
@@ -30,7 +31,7 @@ func invalid(detail string, args ...any) problem.Details {
 	return problem.Details{Status: http.StatusBadRequest, Code: "INVALID_ARGUMENT", Detail: fmt.Sprintf(detail, args...)}
 }
 
-// keyName is how error messages refer to a request's key.
+// keyName returns the term that error messages use for a request's key.
 func (h *handler) keyName() string {
 	if h.KeyFunc != nil {
 		return "ID"
@@ -77,8 +78,8 @@ var errorResponses = []struct {
 	{client.ErrDead, problem.Details{Status: http.StatusConflict,
 		Detail: "the request was permanently rejected", Outcome: problem.NotApplied}},
 	{client.ErrUnavailable, unavailable},
-	// The middleware builds only valid messages, so its options are at fault. A 4xx status would
-	// make the sender drop the request.
+	// The middleware builds only valid messages, so this error means that its options are invalid.
+	// A 4xx status would make the sender drop the request.
 	{client.ErrInvalid, problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 60,
 		Detail: "the service's idempotency middleware is misconfigured; retry later"}},
 	{client.ErrKeyTooLong, problem.Details{Status: http.StatusRequestURITooLong, Detail: "the path is too long to record"}},
@@ -102,7 +103,7 @@ func (r *run) writeError(err error) {
 	}
 	switch {
 	case !errors.Is(err, client.ErrConflict):
-	case r.KeyFunc != nil: // a webhook provider does not act on the error, so an operator must see it
+	case r.KeyFunc != nil: // A webhook provider does not act on the error, so keep the dead letter for an operator.
 		p.Code, p.Detail = string(failure.Code), failure.Message
 	default:
 		r.discardDeadLetter()
@@ -118,10 +119,10 @@ func (r *run) writeError(err error) {
 }
 
 // discardDeadLetter discards the dead letter of a request that reused another request's key. The
-// caller receives the error, so no operator needs to see it.
+// caller receives the error, so no operator needs to see the dead letter.
 func (r *run) discardDeadLetter() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.request.Context()), time.Second)
 	defer cancel()
-	// On failure, an operator can discard it.
+	// If this call fails, an operator can still discard the dead letter.
 	_, _ = r.Client.Inbox().Discard(ctx, client.DeadLetter{Consumer: r.Service, Key: r.message.Key, Fingerprint: r.message.Fingerprint})
 }

@@ -1,6 +1,6 @@
 // Package idempotent provides HTTP middleware that makes handlers safe to retry. It deduplicates
-// requests by Idempotency-Key, or webhooks by their provider's ID, across all instances of a
-// service, and stores responses in kvonce.
+// requests across all instances of a service and stores their responses in kvonce. A request is
+// identified by its Idempotency-Key header, and a webhook by the ID that its provider assigned.
 package idempotent
 
 import (
@@ -28,15 +28,16 @@ import (
 //   - A retry gets the stored response, with an Idempotent-Replayed header and without cookies.
 //   - A retry gets 409 with Retry-After while the first attempt is running.
 //   - A different request with the same key gets 422.
-//   - Responses with a status below 500 are stored, except 408, 425 and 429. After those three, or
-//     after a call to [NothingDone], a retry runs the handler again.
+//   - Responses with a status below 500 are stored, except 408, 425 and 429. After one of those
+//     three statuses, or after a call to [NothingDone], a retry runs the handler again.
 //   - If the handler returns 5xx, panics or crashes, the request becomes uncertain, unless
 //     Rerunnable is set. Retries get 409 until an operator runs "kvclient inbox resolve".
 //
-// A handler sees only two differences. Its response is buffered until it is stored, even if it
-// flushes. It also keeps running when the client disconnects, so that a retry finds the response.
-// Outer handlers process a replayed response like the original. Responses are retained for 14 days
-// by default; configure the consumer named by Service to change that.
+// The middleware affects a handler in only two ways. First, the response is buffered until it has
+// been stored, even if the handler flushes. Second, the handler keeps running when the client
+// disconnects, so that a retry finds the response. Outer handlers process a replayed response in
+// the same way as the original. Responses are retained for 14 days by default; to change the
+// retention, configure the consumer named by Service.
 //
 // To configure routes differently, copy the Middleware. Do not change fields after calling Wrap.
 type Middleware struct {
@@ -44,51 +45,56 @@ type Middleware struct {
 	Client *client.Client
 	// Service is the inbox consumer name that all instances of the service share. It is required.
 	Service string
-	// Principal returns the authenticated caller, such as a tenant or user. It is required. Keys
-	// and responses are scoped to it: return "" only if all callers may see each other's responses.
+	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
+	// principal has its own keys and responses, so return "" only if all callers may see each
+	// other's responses.
 	Principal func(*http.Request) string
-	// KeyFunc, if set, returns the request's key in place of the Idempotency-Key header, such as a
-	// webhook's delivery ID. It must not modify body. An error, whose text the caller sees, or a
-	// key such as "undefined" or "null" results in 400. An empty key counts as missing; see
-	// Required.
+	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
+	// webhook's delivery ID. It must not modify body. If it returns an error, the caller gets 400
+	// with the error text. A key such as "undefined" or "null" also results in 400. An empty key
+	// counts as missing; see Required.
 	//
 	// Verify a webhook's signature in an outer handler. Otherwise a forged request can claim the
 	// key.
 	//
-	// Such a key is scoped to Service and Principal but not to the path, so give each webhook
-	// endpoint its own Service. Because providers read only the status, a duplicate never gets 410:
-	// it gets an empty body, with the original status if the response was too large and 200 if it
-	// has expired. A different request with the same key gets 422 and is kept as a dead letter.
+	// A key from KeyFunc is scoped to Service and Principal but not to the path, so give each
+	// webhook endpoint its own Service. Because providers read only the status, a duplicate never
+	// gets 410. It gets an empty body instead, with the original status if the response was too
+	// large to store, or with 200 if the response has expired. A different request with the same
+	// key gets 422 and is kept as a dead letter.
 	KeyFunc func(r *http.Request, body []byte) (string, error)
-	// FingerprintFunc, if set, returns the data that a request and its retries must have in common,
-	// of any length. Return nil to treat all requests with the same key as duplicates. It must not
-	// modify body, and an error results in 400. The default is the method, path, query, content and
-	// Deciding headers. If you change the fingerprint, retries of earlier requests get 422.
+	// FingerprintFunc, if set, returns the data that a request and its retries must have in common.
+	// The data may have any length. Return nil to treat all requests with the same key as
+	// duplicates. The function must not modify body, and an error results in 400. By default, the
+	// fingerprint covers the method, path, query, content and the headers listed in Deciding. If
+	// you change the fingerprint, retries of earlier requests get 422.
 	FingerprintFunc func(r *http.Request, body []byte) ([]byte, error)
-	// Required lists the methods that are rejected without a key; nil means POST and PATCH. The key
-	// is ignored for GET, HEAD, OPTIONS and TRACE, and optional for other methods.
+	// Required lists the HTTP methods that require a key; nil means POST and PATCH. The key is
+	// ignored for GET, HEAD, OPTIONS and TRACE, and is optional for other methods.
 	Required []string
 	// Deciding lists application headers that affect what a request does, such as Account. Like
 	// If-Match and other standard headers, they must be equal in a request and its retries.
 	Deciding []string
 	// NoOlderProcess turns off compatibility with version 0.1.0 of this package. Set it only after
-	// all instances have run a later version for a full retention period. Until then each request
-	// costs one extra write, and a key is scoped to the route pattern instead of a single path.
-	// KeyFunc implies it.
+	// all instances have run a later version for a full retention period. While compatibility is
+	// on, each request costs one extra write, and a key is scoped to the route pattern instead of a
+	// single path. Setting KeyFunc implies NoOlderProcess.
 	NoOlderProcess bool
 	// Rerunnable lets a retry run the handler again after a failure. Set it only if every side
-	// effect is idempotent or is deduplicated downstream by [Key].
+	// effect is idempotent, or is deduplicated by a downstream system using the result of [Key].
 	Rerunnable bool
 	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s.
 	Lease time.Duration
-	// MaxRequest limits the body of a request with a key (default 8 MiB). Larger ones get 413.
+	// MaxRequest is the maximum body size of a request that has a key (default 8 MiB). Larger
+	// requests get 413.
 	MaxRequest int64
-	// MaxResponse limits the stored response body (default 256 KiB). For a larger one only a digest
-	// is stored, and retries get 410. The cluster setting inbox_result_bytes must allow this size.
+	// MaxResponse is the maximum size of a stored response body (default 256 KiB). If a body is
+	// larger, only its digest is stored, and retries get 410. The cluster setting
+	// inbox_result_bytes must allow this size.
 	MaxResponse int
 }
 
-// maxServiceBytes is the limit for a consumer name.
+// maxServiceBytes is the maximum length of a consumer name.
 const maxServiceBytes = 1024
 
 type contextKey struct{}
@@ -137,7 +143,7 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 
 func (m *Middleware) setDefaults() {
 	if m.KeyFunc != nil {
-		m.NoOlderProcess = true // version 0.1.0 stored no such keys
+		m.NoOlderProcess = true // version 0.1.0 did not support KeyFunc
 	}
 	if m.Required == nil {
 		m.Required = []string{http.MethodPost, http.MethodPatch}
@@ -153,7 +159,7 @@ func (m *Middleware) setDefaults() {
 	}
 }
 
-// handler is the HTTP handler behind Wrap.
+// handler is the HTTP handler that Wrap returns.
 type handler struct {
 	Middleware
 	next     http.Handler
@@ -244,8 +250,8 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 	}
 }
 
-// clusterTimeout is how long the cluster may take to admit a request, and again to store its
-// response. Consumer.Handle adds its grace period to the latter.
+// clusterTimeout is how long the cluster may take to admit a request. The same timeout applies
+// separately to storing the response, where Consumer.Handle adds its own grace period.
 const clusterTimeout = 10 * time.Second
 
 // inspect calls f, which may read the request's body or parse its form, and then discards the
@@ -262,7 +268,8 @@ func inspect(r *http.Request, body []byte, f func()) {
 	f()
 }
 
-// newBody returns body as a request body. Like net/http, it uses http.NoBody for an empty one.
+// newBody wraps body for use in an http.Request. Like net/http, it represents an empty body as
+// http.NoBody.
 func newBody(body []byte) io.ReadCloser {
 	if len(body) == 0 {
 		return http.NoBody
@@ -275,7 +282,8 @@ func newBody(body []byte) io.ReadCloser {
 var errNotStored = errors.New("response not stored")
 
 // errAdmitTimeout means that the context was cancelled before the handler could start. The handler
-// is not run, because its side effects up to the cancellation would be unknown.
+// is not run, because there would be no way to know which side effects it had caused before it
+// noticed the cancellation.
 var errAdmitTimeout = errors.New("timed out waiting for the cluster to admit the request; retry later")
 
 // run holds the state of one execution of the wrapped handler.
@@ -314,9 +322,9 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	return r.response.record(r.MaxResponse), nil
 }
 
-// callHandler calls the wrapped handler and copies its changes back to the original request. As
-// without this middleware, outer handlers then see the route pattern, and the server removes the
-// temporary files of a parsed form.
+// callHandler calls the wrapped handler and copies the handler's changes back to the original
+// request. This lets outer handlers see the route pattern and lets the server remove the temporary
+// files of a parsed form, just as they would without this middleware.
 func (r *run) callHandler(ctx context.Context) {
 	request := r.request.WithContext(ctx)
 	request.Body = newBody(r.body)
@@ -342,8 +350,8 @@ func logPanic(r *http.Request, panicked any) {
 // transientStatuses are the statuses that mean the request had no effect and a retry may succeed.
 var transientStatuses = []int{http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests}
 
-// downstreamKey returns the idempotency key for downstream systems. It prefers the grant's key,
-// which is the one that operators see.
+// downstreamKey returns the idempotency key for downstream systems. It prefers the grant's
+// idempotency key, because operators see that key.
 func downstreamKey(service string, w *client.Work) string {
 	if key := w.Grant.IdempotencyKey(); key != "" {
 		return key

@@ -36,7 +36,7 @@ func newShop(t *testing.T, processes int) *shop {
 		require.NoError(t, err)
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() {
-			_ = cmd.Process.Kill() // it may have exited already
+			_ = cmd.Process.Kill() // the process may have exited already
 			_ = cmd.Wait()
 		})
 		address, err := bufio.NewReader(out).ReadString('\n')
@@ -78,7 +78,7 @@ func (s *shop) postWith(ctx context.Context, process int, path, tenant, key, bod
 	return a, err
 }
 
-// mustPost is like post but fails the test on error.
+// mustPost is like the post method but fails the test on error.
 func (s *shop) mustPost(process int, path, tenant, key, body string) httpResult {
 	s.t.Helper()
 	a, err := s.post(process, path, tenant, key, body)
@@ -157,8 +157,8 @@ func TestKeysAreScopedToTenantAndRoute(t *testing.T) {
 	require.Len(t, slices.Compact(lines), 3, "each request must have its own downstream key")
 }
 
-// Concurrent duplicates sent to different processes have one side effect, and all eventually get
-// the same response.
+// When duplicates are sent concurrently to different processes, the side effect happens only once,
+// and all duplicates eventually get the same response.
 func TestConcurrentDuplicatesRunOnce(t *testing.T) {
 	s := newShop(t, 2)
 	var callers sync.WaitGroup
@@ -168,7 +168,7 @@ func TestConcurrentDuplicatesRunOnce(t *testing.T) {
 				a, err := s.post(i%2, "/charges", "a", "same-time", "same-time")
 				switch {
 				case err == nil && a.status == http.StatusConflict && a.retryAfter == "1":
-					<-time.After(5 * time.Millisecond) // still in progress
+					<-time.After(5 * time.Millisecond) // the first attempt is still running
 					continue
 				case err != nil || a.status != http.StatusCreated:
 					t.Errorf("%+v %v", a, err)

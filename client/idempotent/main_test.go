@@ -18,8 +18,8 @@ import (
 // cluster is the client option for connecting to the shared test cluster.
 var cluster client.Option
 
-// serviceClusterEnv names an environment variable that holds a cluster address. If it is set, the
-// test binary runs as a service process for that cluster.
+// serviceClusterEnv is the name of an environment variable that holds a cluster address. If the
+// variable is set, the test binary runs as a service process that connects to that cluster.
 const serviceClusterEnv = "KVONCE_TEST_SERVICE_OF"
 
 func TestMain(m *testing.M) {

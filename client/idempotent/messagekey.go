@@ -87,9 +87,10 @@ func (h *handler) handle(ctx context.Context, r *run, legacy client.Message) (re
 // errOutcomeExpired means that the request was received before, but its outcome is no longer known.
 var errOutcomeExpired = errors.New("the request was received before, but its outcome is no longer known")
 
-// checkKnown returns errOutcomeExpired unless the inbox has a record for m, the legacy message for
-// the request's current route. A reference is stored as a result, and results may expire before
-// keys. If the route was renamed in the meantime, the request would otherwise run again.
+// checkKnown returns errOutcomeExpired unless the inbox has a record for m, which is the legacy
+// message for the request's current route. The reference to the legacy key is stored as a message
+// result, so it may expire before the message key does. Without this check, the request would run
+// again if the reference had expired and the route had been renamed.
 func (h *handler) checkKnown(ctx context.Context, m *client.Message) error {
 	_, err := h.Client.Inbox().Message(ctx, h.Service, m.Key)
 	if errors.Is(err, client.ErrNotFound) {
@@ -98,8 +99,8 @@ func (h *handler) checkKnown(ctx context.Context, m *client.Message) error {
 	return err
 }
 
-// referencePrefix marks a stored result as a reference to the request's legacy key instead of a
-// response.
+// referencePrefix marks a stored result that holds a reference to the request's legacy key rather
+// than a response.
 const referencePrefix = "idempotent: see "
 
 type legacyReference struct{ Key, Fingerprint []byte }

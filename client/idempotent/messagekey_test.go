@@ -54,8 +54,8 @@ func routed(pattern string, h http.Handler) http.Handler {
 	return mux
 }
 
-// A new version of the service may be deployed between a request and its retry, with the middleware
-// in a different position or with renamed routes.
+// A new version of the service may be deployed between a request and its retry. That version may
+// rename routes or move the middleware within the handler chain.
 func TestRetryIsRecognizedAfterRoutesChange(t *testing.T) {
 	for _, noOlderProcess := range []bool{false, true} {
 		charge := &counter{}
@@ -108,7 +108,7 @@ func TestEquivalentBodiesHaveSameFingerprint(t *testing.T) {
 			plain.ServeHTTP(w, r)
 		})
 		unsized := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			r.ContentLength = -1 // as for a chunked body
+			r.ContentLength = -1 // simulate a chunked body
 			parsing.ServeHTTP(w, r)
 		})
 		const reused = "IDEMPOTENCY_KEY_REUSED refused"
@@ -121,7 +121,8 @@ func TestEquivalentBodiesHaveSameFingerprint(t *testing.T) {
 	}
 }
 
-// A body that an outer handler has consumed cannot be fingerprinted, so the request is rejected.
+// If an outer handler has consumed the body, the middleware cannot compute a fingerprint, so it
+// rejects the request.
 func TestConsumedBodyIsRejected(t *testing.T) {
 	charge := &counter{}
 	h := newMiddleware(t, "consumed").Wrap(charge)
@@ -133,8 +134,8 @@ func TestConsumedBodyIsRejected(t *testing.T) {
 	require.Zero(t, charge.runs.Load())
 }
 
-// Version 0.1.0 identifies a request by its route pattern. Neither version may repeat a request
-// that the other has processed.
+// Version 0.1.0 identifies a request by its route pattern. A request that either 0.1.0 or the
+// current version has processed must not be run again by the other version.
 func TestDeduplicationIsCompatibleWithFirstRelease(t *testing.T) {
 	charge, keys := &counter{}, newMiddleware(t, "upgraded")
 	h := routed("POST /{kind}", keys.Wrap(charge))
@@ -163,8 +164,8 @@ func TestDeduplicationIsCompatibleWithFirstRelease(t *testing.T) {
 	require.Contains(t, string(receipt.Result), "charged")
 }
 
-// Results may expire before keys, and the reference to a request's legacy key is stored as a
-// result.
+// The reference to a request's legacy key is stored as a message result, so it may expire before
+// the message key does.
 func TestRequestIsNotRerunAfterLegacyReferenceExpires(t *testing.T) {
 	t.Parallel()
 	const service = "forgetful"

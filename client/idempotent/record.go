@@ -21,8 +21,8 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
-// omittedHeader is a header in stored responses. It lists the headers that the handler deleted
-// after an outer handler had set them, or that it prevented net/http from adding.
+// omittedHeader is the name of a header in stored responses. It lists the headers that the wrapped
+// handler removed: either an outer handler had set them, or net/http would have added them.
 const omittedHeader = "Idempotent-Without"
 
 // privateHeaders are specific to one caller or connection, and are never stored.
@@ -88,7 +88,7 @@ func (r *response) headerToRecord() http.Header {
 }
 
 // sniffedContentType returns the Content-Type that net/http would detect from the bytes written
-// before the first flush, or nil if there are none.
+// before the first flush, or nil if no bytes were written by then.
 func (r *response) sniffedContentType() []string {
 	first := slices.IndexFunc(r.steps, func(b []byte) bool { return b == nil })
 	if first < 0 {
@@ -117,8 +117,8 @@ func (r *response) trailer() http.Header {
 	return t
 }
 
-// replay writes the stored response. A result supplied by an operator is not in HTTP format and is
-// sent as the body.
+// replay writes the stored response. If an operator supplied the result, it is not in HTTP format,
+// so it is sent as the response body.
 func replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
 	w.Header().Set("Idempotent-Replayed", "true")
 	if receipt.ResultGone {
@@ -130,7 +130,7 @@ func replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
 		_, _ = w.Write(receipt.Result) // a write error means the caller has disconnected
 		return
 	}
-	defer func() { _ = stored.Body.Close() }() // in-memory body
+	defer func() { _ = stored.Body.Close() }() // the body is in memory
 	if err := decodeIfNeeded(stored, r); err != nil {
 		problem.Write(w, problem.Details{Status: http.StatusNotAcceptable, Code: string(codeAnswerEncoded), Outcome: problem.Applied, Detail: err.Error()})
 		return
@@ -156,7 +156,8 @@ var decoders = map[string]func(io.Reader) (io.ReadCloser, error){
 	"deflate": zlib.NewReader,
 }
 
-// decodeIfNeeded decompresses a stored response if the retry r does not accept its content coding.
+// decodeIfNeeded decompresses a stored response if r, the retried request, does not accept the
+// response's content coding.
 func decodeIfNeeded(stored *http.Response, r *http.Request) error {
 	coding := strings.ToLower(stored.Header.Get("Content-Encoding"))
 	if coding == "" || coding == "identity" || accept.Coding(r.Header.Values("Accept-Encoding"), coding) {

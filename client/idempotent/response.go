@@ -10,12 +10,12 @@ import (
 )
 
 // response is the http.ResponseWriter passed to the wrapped handler. It buffers writes and flushes,
-// and later replays them in order to the underlying writer. It shares that writer's header, so the
-// handler sees and extends the headers set by outer handlers.
+// and later replays them in order to the underlying writer. It shares the underlying writer's
+// header map, so the handler can read and add to the headers set by outer handlers.
 type response struct {
 	inner http.ResponseWriter
-	// before is the header as outer handlers left it. written is the header at the start of the
-	// response, or nil if the response has not started.
+	// The before field is the header as outer handlers left it. The written field is the header at
+	// the start of the response, or nil if the response has not started.
 	before, written http.Header
 	status          int // 0 if the handler did not call WriteHeader
 	steps           [][]byte
@@ -38,7 +38,8 @@ func (r *response) WriteHeader(status int) {
 	switch {
 	case r.written != nil || r.hijacked:
 	case status < 100 || status > 999:
-		panic(fmt.Sprintf("invalid WriteHeader code %v", status)) // like net/http; fail before the response is stored
+		// Panic as net/http does, and do so before the response is stored.
+		panic(fmt.Sprintf("invalid WriteHeader code %v", status))
 	case status < http.StatusOK && status != http.StatusSwitchingProtocols:
 		r.inner.WriteHeader(status)
 	default:
@@ -118,9 +119,9 @@ func replace(h, with http.Header) {
 	maps.Copy(h, with)
 }
 
-// difference returns the changes that turn the header from into the header to. A deleted field has
-// a nil value. A field that is present without values, which stops net/http from adding it, has an
-// empty slice.
+// difference returns the changes between two headers, from and to. In the result, a deleted field
+// has a nil value. An empty slice represents a field that is present but has no values, which stops
+// net/http from adding that field.
 func difference(from, to http.Header) http.Header {
 	d := http.Header{}
 	for name, values := range to {

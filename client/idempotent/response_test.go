@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// A handler may spell a header name in any case, and HTTP parsers treat all spellings as equal.
+// A handler may write a header name in upper or lower case, and HTTP parsers treat all such
+// spellings as equal.
 func TestCookiesAreNotStored(t *testing.T) {
 	for _, name := range []string{"Set-Cookie", "set-cookie", "SET-COOKIE"} {
 		r := newResponse(httptest.NewRecorder())

@@ -39,8 +39,8 @@ func serve(cluster string) error {
 	return http.Serve(l, mux)
 }
 
-// charge logs a side effect with the request's body and downstream key. The body then selects how
-// the handler behaves.
+// charge logs a side effect that consists of the request's body and downstream key. The content of
+// the body determines what the handler does next.
 func charge(w http.ResponseWriter, r *http.Request) {
 	body, err := logEffect(r)
 	if err != nil {
@@ -51,7 +51,7 @@ func charge(w http.ResponseWriter, r *http.Request) {
 	switch body {
 	case "die":
 		if countEffects(r) == 1 {
-			p, _ := os.FindProcess(os.Getpid()) // cannot fail for this process
+			p, _ := os.FindProcess(os.Getpid()) // finding the current process cannot fail
 			log.Fatal(p.Kill(), errors.New("alive"))
 		}
 	case "panic":

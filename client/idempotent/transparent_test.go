@@ -217,8 +217,8 @@ func exchange(t *testing.T, s *httptest.Server, encoding string) observedRespons
 	return a
 }
 
-// A retry gets the same response as the first attempt, including the effects of outer handlers, in
-// a content coding that it accepts.
+// A retry gets the same response as the first attempt, including any changes made by outer
+// handlers. The response uses a content coding that the retry accepts.
 func TestReplayedResponseMatchesOriginal(t *testing.T) {
 	t.Parallel()
 	c := open(t)

@@ -67,8 +67,8 @@ var roleSetCommand = &command{
 	},
 }
 
-// clusterGrantFlags defines the flags for cluster-wide permissions. The function that it returns
-// lists those that were given.
+// clusterGrantFlags defines the flags for cluster-wide permissions. The returned function lists the
+// permissions whose flags were set.
 func clusterGrantFlags(fs *pflag.FlagSet) func() []*kvoncev1.Grant {
 	flags := []struct {
 		permission access.Right
@@ -160,7 +160,7 @@ func (a *app) changeAccessWith(ctx context.Context, c *client.Client, changes ..
 	return a.printResult("OK\n", fields{}, m)
 }
 
-// withAccessRules fetches the users, roles and tokens and passes them to show.
+// withAccessRules fetches the users, roles and tokens and passes them to the show callback.
 func (a *app) withAccessRules(ctx context.Context, show func(*kvoncev1.Access) error) error {
 	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		rules, err := c.Access(ctx)
@@ -189,7 +189,7 @@ func (a *app) listRoles(ctx context.Context) error {
 	})
 }
 
-// grantText formats a grant like the "role set" flag that creates it.
+// grantText formats a grant in the syntax of the "role set" flag that creates it.
 func grantText(g *kvoncev1.Grant) string {
 	permission := strings.ToLower(g.GetRight().String())
 	if g.GetSpace() == kvoncev1.Grant_SPACE_UNSPECIFIED {

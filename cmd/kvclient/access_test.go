@@ -10,8 +10,8 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 )
 
-// If "auth enable" gets no response, it may still have taken effect, and the operator would be
-// locked out without the token.
+// If "auth enable" gets no response, the command may still have taken effect. The token must
+// therefore be printed, or the operator could be locked out.
 func TestTokenIsPrintedWhenOutcomeIsUnknown(t *testing.T) {
 	for outcome, printed := range map[client.Outcome]string{client.Unknown: "secret\n", client.NotApplied: ""} {
 		var out, hint strings.Builder

@@ -37,8 +37,8 @@ type app struct {
 
 	endpoints []string
 	tls       secure.Files
-	// autoDetectedCA reports that --tls-ca was not set and the CA of the local cluster in the
-	// working directory is used.
+	// autoDetectedCA is true if --tls-ca was not set and kvclient uses the CA of the local cluster
+	// in the working directory instead.
 	autoDetectedCA bool
 	// tlsOptions holds the client option that enables TLS. It is nil for plaintext connections.
 	tlsOptions []client.Option
@@ -48,7 +48,7 @@ type app struct {
 	// journal and journalTTL are set only for write commands.
 	journal    string
 	journalTTL time.Duration
-	// fence is the key of the lock that a write requires, if any.
+	// fence is the key of the lock that must be held for a write to succeed, if any.
 	fence string
 	// jsonErrors selects JSON error output. It is set before the flags are parsed, so that it
 	// applies to usage errors too.
@@ -95,7 +95,8 @@ func (a *app) dispatch(ctx context.Context) error {
 		switch {
 		case !ok:
 			return err
-		case unknown.GetSpecifiedShortnames() != "" && c.maxArgs != 0: // such as a negative number
+		// The unknown flag may actually be a value, such as a negative number.
+		case unknown.GetSpecifiedShortnames() != "" && c.maxArgs != 0:
 			return &syntaxError{usagef("%w (put -- before a value that starts with -)", err), c}
 		}
 		return &syntaxError{err, c}
@@ -105,14 +106,14 @@ func (a *app) dispatch(ctx context.Context) error {
 	}
 	err = run(ctx, a, fs.Args())
 	if failed, ok := errors.AsType[*client.Error](err); ok && !a.jsonErrors {
-		failed.Op = c.name // what the user typed, rather than the library call
+		failed.Op = c.name // Report the command that the user typed, not the name of the library call.
 	}
 	return err
 }
 
 var errNoCommand = errors.New("missing command; see 'kvclient help'")
 
-// command returns the command that args name, and the remaining arguments. Flags may appear
+// command returns the command specified in args, and the remaining arguments. Flags may appear
 // anywhere. A nil command with a nil error means that the user requested help.
 func (a *app) command(args []string) (*command, []string, error) {
 	args, err := cli.CommandFirst(a.allFlags(), args)
@@ -166,7 +167,9 @@ func (a *app) withNewClient(ctx context.Context, f func(context.Context, *client
 		return err
 	}
 	err = f(ctx, c)
-	_ = c.Close(ctx) // calls report their own errors; an unclosed client expires
+	// Ignore the error: each call has reported its own errors, and a client that fails to close
+	// eventually expires.
+	_ = c.Close(ctx)
 	return err
 }
 

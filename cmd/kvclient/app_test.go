@@ -91,7 +91,7 @@ func TestUsageErrorsSendNothing(t *testing.T) {
 	}
 }
 
-func TestCommandsExitUnavailableWhenNoNodeIsReachable(t *testing.T) {
+func TestExitCodeIsUnavailableWhenNoNodeIsReachable(t *testing.T) {
 	for _, args := range [][]string{{"put", "a", "b"}, {"get", "a"}, {"incr", "a"}, {"list"}, {"delete", "a"}, {"status"}, {"clients"}, {"member", "list"}} {
 		t.Run(args[0], func(t *testing.T) {
 			t.Parallel()
@@ -212,8 +212,8 @@ func TestStatusReportsWhyNodeHasNoLeader(t *testing.T) {
 }
 
 // When a transaction's comparison fails, its else branch may have been applied. The error's outcome
-// reports that.
-func TestFailedCompareReportsWhetherElseWasApplied(t *testing.T) {
+// shows whether that happened.
+func TestFailedComparisonReportsWhetherElseBranchWasApplied(t *testing.T) {
 	require.Equal(t, client.NotApplied, client.OutcomeOf(compareFailedError(client.TxnResult{})))
 	err := compareFailedError(client.TxnResult{Ops: make([]client.OpResult, 1)})
 	require.Equal(t, client.Applied, client.OutcomeOf(err))

@@ -54,7 +54,8 @@ func (a *app) enableAuth(ctx context.Context, user, file string) error {
 	return a.issueToken(ctx, token, user, file, append(kvoncev1.NewAdministrator(user, hash), setAuthEnabled(true))...)
 }
 
-// enableWithSavedToken never registers the token in the file, which may have been revoked.
+// enableWithSavedToken enables authentication using the token in an existing file. It never
+// registers that token, because the token may have been revoked.
 func (a *app) enableWithSavedToken(ctx context.Context, file string) error {
 	a.caller = credentials{file: file, source: "--save-token " + file}
 	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
@@ -91,7 +92,8 @@ func (a *app) issueToken(ctx context.Context, token, user, file string, changes 
 	return err
 }
 
-// saveToken durably creates a file that only its owner can read. It never replaces a file.
+// saveToken durably writes the token to a new file that only the file's owner can read. It never
+// replaces an existing file.
 func saveToken(file, token string) error {
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -104,7 +106,8 @@ func saveToken(file, token string) error {
 	return nil
 }
 
-// showToken reports a new token even if the outcome is unknown: it may be the only valid one.
+// showToken reports a new token. It does so even if the outcome is unknown, because the new token
+// may be the only valid one.
 func (a *app) showToken(token, user, file string, m client.Meta, err error) error {
 	switch outcome := client.OutcomeOf(err); {
 	case outcome == client.NotApplied:
@@ -126,12 +129,12 @@ func (a *app) showToken(token, user, file string, m client.Meta, err error) erro
 	return a.printResult("OK\n", fields{"id": id, "user": user}, m)
 }
 
-// deniedMessage matches the NOT_ALLOWED message of nodes running 0.3.0 or older, which report the
-// user nowhere else.
+// deniedMessage matches the NOT_ALLOWED message of nodes running 0.3.0 or older. Those nodes report
+// the user name only in the message text.
 var deniedMessage = regexp.MustCompile(`(?s)^user (.+) needs `)
 
-// deniedUser returns the user whom a NOT_ALLOWED error names. This is how callers without the
-// administer permission learn their own name.
+// deniedUser returns the user name from a NOT_ALLOWED error. This is how callers without the
+// "administer" permission learn their own user name.
 func deniedUser(err error) string {
 	if denied, ok := errors.AsType[*client.Error](err); ok && denied.User != "" {
 		return denied.User
@@ -142,7 +145,8 @@ func deniedUser(err error) string {
 	return ""
 }
 
-// showAuthStatus derives the status from the response to a read of the access rules.
+// showAuthStatus prints the authentication status, which it derives from the result of reading the
+// access rules.
 func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
 	on, user := true, ""
 	var rejected error
@@ -166,7 +170,7 @@ func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
 	return cmp.Or(a.printRecord("AUTHENTICATION USER", row, fields{"enabled": on, "user": user}), rejected)
 }
 
-// userIn returns the user whom the credentials identify, or "".
+// userIn looks up the credentials in rules and returns the matching user, or "" if there is none.
 func (c *credentials) userIn(rules *kvoncev1.Access) string {
 	hash := access.HashOf(c.token)
 	for _, t := range rules.GetTokens() {

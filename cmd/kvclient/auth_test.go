@@ -21,7 +21,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// console runs a command line, requires its exit code, and returns both of its outputs.
+// console runs a command line, checks its exit code, and returns its standard output and standard
+// error.
 type console func(code int, line string, env ...string) string
 
 // newConsole changes to an empty directory and returns a console for the given endpoints.
@@ -50,7 +51,7 @@ func tokenID(t *testing.T, file string) string {
 
 const asRoot = "KVCLIENT_TOKEN_FILE=root.token"
 
-func TestAuthEnableTwiceKeepsTheToken(t *testing.T) {
+func TestEnablingAuthenticationTwiceKeepsTheToken(t *testing.T) {
 	for _, block := range doctest.Blocks(t, "docs/guides/cli.md", "auth-enable") {
 		endpoints := startOneNode(t, localcluster.Config{})
 		script := `kvclient() { "$0" "$@"; }` + "\n" + block.Text + block.Text + "kvclient token list"
@@ -63,7 +64,7 @@ func TestAuthEnableTwiceKeepsTheToken(t *testing.T) {
 	}
 }
 
-func TestSaveToken(t *testing.T) {
+func TestSaveTokenFlag(t *testing.T) {
 	run := newConsole(t, startOneNode(t, localcluster.Config{})...)
 	run(exitUsage, "auth enable --save-token missing/root.token")
 	require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
@@ -84,7 +85,7 @@ func TestSaveToken(t *testing.T) {
 	require.Equal(t, id, tokenID(t, "root.token"))
 }
 
-func TestRejectedTokensNameTheCause(t *testing.T) {
+func TestErrorExplainsWhyTokenWasRejected(t *testing.T) {
 	run := newConsole(t, startOneNode(t, localcluster.Config{})...)
 	for _, line := range []string{
 		"auth enable --save-token root.token", "role set reader --read *", "user set anna reader",
@@ -140,7 +141,8 @@ func TestUnusableTokensFailBeforeConnecting(t *testing.T) {
 	run(exitUsage, "auth enable --save-token=")
 	run(exitOK, "version", asRoot)
 
-	notLoopback := strings.Replace(unreachableAddress, "127.0.0.1", "0.0.0.0", 1) // still this process's port
+	// This address is not loopback, but its port still belongs to this process.
+	notLoopback := strings.Replace(unreachableAddress, "127.0.0.1", "0.0.0.0", 1)
 	require.Contains(t, run(exitUsage, "status --token t --endpoints "+notLoopback), "without TLS; set --tls-ca")
 	require.NotContains(t, run(exitUsage, "status --token-file "+token+" --endpoints "+notLoopback), token)
 }
@@ -156,7 +158,7 @@ func TestSettingsAcceptUnits(t *testing.T) {
 	run(exitOK, "inbox list mail --state In-Progress --consistency SERIALIZABLE")
 }
 
-func TestAuthStatusOnReleasedNodes(t *testing.T) {
+func TestAuthStatusOnNodesFromEarlierReleases(t *testing.T) {
 	slow.Test(t)
 	for _, version := range released.Versions {
 		t.Run(version, func(t *testing.T) {
@@ -168,7 +170,7 @@ func TestAuthStatusOnReleasedNodes(t *testing.T) {
 			run := newConsole(t, startOneNode(t, localcluster.Config{Binary: programs.Node})...)
 			require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
 			if released.Levels[version] < 2 {
-				return // it has no authentication
+				return // this release does not support authentication
 			}
 			run(exitOK, "auth enable --save-token root.token")
 			run(exitOK, "user set anna", asRoot)

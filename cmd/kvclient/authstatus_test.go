@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-func TestDeniedUserFallsBackToTheMessageOfOlderNodes(t *testing.T) {
+func TestUserNameIsParsedFromErrorMessageOfOlderNodes(t *testing.T) {
 	const message = "user anna needs the administer permission"
 	require.Equal(t, "bruno", deniedUser(&client.Error{User: "bruno", Message: message}))
 	require.Equal(t, "anna", deniedUser(&client.Error{Message: message}))

@@ -15,7 +15,7 @@ import (
 // command describes a kvclient subcommand.
 type command struct {
 	name, args, summary string
-	// details follow the summary in the command's own help.
+	// details is the text that follows the summary in the command's own help.
 	details string
 	// examples are shown in the help, one per line.
 	examples string
@@ -32,8 +32,8 @@ type command struct {
 
 type runner func(ctx context.Context, a *app, args []string) error
 
-// commands lists the top-level commands in the order that the help shows them. It is set in init to
-// avoid an initialization cycle, because the help code refers to it.
+// commands lists the top-level commands in the order in which the help shows them. The list is
+// assigned in init to avoid an initialization cycle, because the help code refers to the list.
 var commands []*command
 
 func init() {
@@ -62,7 +62,7 @@ func allCommands() (all []*command) {
 	return all
 }
 
-// subcommand returns the group's subcommand named word, or nil if there is none.
+// subcommand returns the group's subcommand with the given name, or nil if there is none.
 func (c *command) subcommand(word string) *command {
 	for _, m := range c.commands {
 		if m.name == c.name+" "+word {
@@ -117,7 +117,8 @@ Put -- before an argument that starts with a dash.
 `
 }
 
-// splitFlags separates a command's own flags from the global flags that it does not redefine.
+// splitFlags separates a command's own flags from the global flags. A global flag that the command
+// redefines counts as the command's own.
 func splitFlags(fs *pflag.FlagSet) (own, global *pflag.FlagSet) {
 	own, global = cli.NewFlagSet(""), cli.NewFlagSet("")
 	common := new(app).globalFlags("")
@@ -180,13 +181,15 @@ func group(name, summary, examples string, members []*command) *command {
 	return c
 }
 
-// synonyms maps the command names of other tools to ours, for suggestions only.
+// synonyms maps command names from other tools to their kvclient equivalents. It is used only for
+// suggestions.
 var synonyms = map[string][]string{
 	"set": {"put"}, "ls": {"list"}, "rm": {"delete", "remove"}, "remove": {"delete"}, "delete": {"remove"},
 	"add": {"set", "create"}, "create": {"set"}, "revoke": {"delete"}, "increment": {"incr"}, "backup": {"snapshot"},
 }
 
-// unknownCommand suggests the nearest of names. parent is empty for a top-level command.
+// unknownCommand returns an error that suggests the most similar of the given names. The parent
+// argument is empty for a top-level command.
 func unknownCommand(parent, word string, names []string) error {
 	hint := cli.Suggest(word, names...)
 	for _, synonym := range synonyms[word] {

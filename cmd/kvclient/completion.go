@@ -70,7 +70,7 @@ func (a *app) complete(words []string) {
 	}
 }
 
-// candidates returns the words that may follow before on a command line.
+// candidates returns the words that may come next on a command line, given the preceding words.
 func (a *app) candidates(before []string, last string) []string {
 	if n := len(before); n > 0 && flagValues[before[n-1]] != nil {
 		return flagValues[before[n-1]]
@@ -84,7 +84,7 @@ func (a *app) candidates(before []string, last string) []string {
 	case err != nil:
 		return nil
 	case c == nil:
-		return commandNames() // arguments for "help"
+		return commandNames() // the "help" command takes a command name
 	case dashed:
 		fs, _ := a.flags(c)
 		return flagNames(fs)

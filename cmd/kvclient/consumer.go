@@ -21,7 +21,8 @@ var inboxConsumersCommand = &command{
 	}),
 }
 
-// Scripts split the plain list into exactly the columns of retentionHeading.
+// Scripts parse the plain output of the consumer list, so that output must have exactly the columns
+// in retentionHeading.
 const (
 	retentionHeading = "NAME DECLARED RETENTION RESULT-RETENTION REDELIVERY-HORIZON ENTITY-RETENTION"
 	consumerHeading  = retentionHeading + " PAUSED"
@@ -47,8 +48,9 @@ func (a *app) listConsumers(ctx context.Context, x client.Inbox, options []clien
 	return printRecords(a, "consumers", heading, x.Consumers(ctx, options...), row, consumerFields)
 }
 
-// hintIfUnknown points out a misspelled consumer, for which a command would succeed silently. The
-// command's own request reports any other error.
+// hintIfUnknown prints a hint if the consumer does not exist, because a command with a misspelled
+// name would otherwise succeed silently. It ignores other errors, which the command's own request
+// will report.
 func (a *app) hintIfUnknown(ctx context.Context, x client.Inbox, name string, options ...client.ReadOption) {
 	if _, err := x.Consumer(ctx, name, options...); errors.Is(err, client.ErrNotFound) {
 		a.hint("consumer %s is not declared and has no messages; check the name with 'kvclient inbox consumers'", quoted(name))
@@ -99,14 +101,15 @@ func (a *app) consumer(ctx context.Context, args []string) error {
 	})
 }
 
-// retentionFlags are the durations to declare. Omitted ones keep their current value.
+// retentionFlags holds the retention periods to declare for a consumer. A period whose flag is
+// omitted keeps its current value.
 type retentionFlags struct {
 	given client.Spans
 	reset bool
 	set   func(flag string) bool
 }
 
-// retentionFlag is one of the flags, with its field in client.Spans.
+// retentionFlag describes one retention flag and the corresponding field of client.Spans.
 type retentionFlag struct {
 	name, usage string
 	of          func(*client.Spans) *time.Duration
@@ -153,9 +156,10 @@ func (s *retentionFlags) declare(ctx context.Context, x client.Inbox, name strin
 	return meta, err
 }
 
-// applyTo returns the consumer's current retention periods, overridden by the given flags. It keeps
-// the periods even of an undeclared consumer, because the cluster default may have been shortened
-// since. A period that equals the retention continues to track it.
+// applyTo returns the consumer's current retention periods, overridden by the flags that were set.
+// It keeps the current periods even if the consumer is undeclared, because the cluster default may
+// have been shortened in the meantime. If the result or entity retention equals the main retention,
+// it continues to follow the main retention.
 func (s *retentionFlags) applyTo(current client.ConsumerSettings) client.Spans {
 	next := current.Spans
 	for _, follower := range []*time.Duration{&next.ResultRetention, &next.EntityRetention} {

@@ -15,29 +15,32 @@ import (
 	"github.com/kvonce/kvonce/internal/typed"
 )
 
-// credentials identify the caller, and record where they came from for error messages.
+// credentials identifies the caller. It also records the source of the credentials, for use in
+// error messages.
 type credentials struct {
 	token, file string
 	// source names the flag or environment variable that supplied the token or its file.
 	source string
 	// certificate is the common name of the client certificate.
 	certificate string
-	// option sends the token. It is nil until load has run.
+	// option is the client option that sends the token. It is nil until the load method has run.
 	option client.Option
 }
 
-// generatedToken matches the tokens of client.NewToken. Programs may register other tokens, so a
-// mismatch only explains a rejection and never causes one.
+// generatedToken matches the tokens that client.NewToken generates. Programs may register tokens in
+// other formats, so kvclient uses this pattern to explain why a token was rejected, but never to
+// reject a token.
 var generatedToken = regexp.MustCompile(`^kvonce_[A-Z2-7]{52,}$`)
 
-// choose selects the token source. A flag takes precedence over the environment, and otherwise a
-// token over a file.
+// choose selects the token source. A flag takes precedence over an environment variable. Otherwise
+// a token takes precedence over a token file.
 func (c *credentials) choose(fs *pflag.FlagSet, env []string) {
 	isFlag := func(name string) bool { return fs.Changed(name) && cli.Where(fs, name) == "--"+name }
 	c.token = strings.TrimSpace(c.token)
 	switch {
 	case isFlag("token-file") && !isFlag("token"), c.token == "" && c.file != "":
-		name := generatedToken.ReplaceAllString(c.file, "") // never show a token given as a file name
+		// The user may have passed a token as the file name by mistake, so never print it.
+		name := generatedToken.ReplaceAllString(c.file, "")
 		c.token, c.source = "", strings.TrimSpace(cli.Where(fs, "token-file")+" "+name)
 	case fs.Changed("token"):
 		c.file, c.source = "", cli.Where(fs, "token")
@@ -67,7 +70,7 @@ func (c *credentials) load() error {
 	}
 	c.option = client.WithToken(c.token)
 	if info, err := os.Stat(c.file); err == nil && info.Mode().IsRegular() {
-		c.option = client.WithTokenFile(c.file) // picks up a rotated token
+		c.option = client.WithTokenFile(c.file) // this option picks up a rotated token
 	}
 	return nil
 }
@@ -92,13 +95,15 @@ func (c *credentials) explain(err error) {
 	case errors.Is(failed, client.ErrUnauthenticated):
 		failed.Message = c.whyRejected(failed.Message)
 	case errors.Is(failed, client.ErrNotAllowed) && !c.hasToken() && c.certificate == "":
-		failed.Message = c.whyRejected(failed.Message) // version 0.2.0 gives no cause with a denied status
+		// When a 0.2.0 node denies a status request, it does not report the cause.
+		failed.Message = c.whyRejected(failed.Message)
 	case errors.Is(failed, client.ErrNotAllowed):
 		failed.Message += "; an administrator can grant it (see 'kvclient help role set')"
 	}
 }
 
-// whyRejected refines a node's reason with what only the caller knows. It never includes the token.
+// whyRejected adds details that only the client knows to a node's reason for rejecting the
+// credentials. The result never includes the token.
 func (c *credentials) whyRejected(reason string) string {
 	switch {
 	case !c.hasToken() && c.certificate != "":

@@ -57,7 +57,7 @@ func letterFields(d *client.DeadLetter, withPayload bool) fields {
 type letterFlag struct {
 	fingerprint string
 	set         func(flag string) bool
-	// preferReason selects the dead letters with this reason, if there are any.
+	// preferReason restricts the selection to dead letters with this reason, if any exist.
 	preferReason string
 }
 
@@ -173,9 +173,9 @@ var inboxRedriveCommand = &command{
 	},
 }
 
-// printPayload prints a redriven payload. A truncated or missing payload is printed only as JSON,
-// which includes the original size. Otherwise a program reading from a pipe would mistake it for
-// the complete message.
+// printPayload prints the payload of a redriven message. A truncated or missing payload is printed
+// only in JSON output, which includes the original size. In other formats, a program reading from a
+// pipe would mistake the output for the complete message.
 func (a *app) printPayload(r client.Redriven) error {
 	f := fields{"payload_bytes": r.PayloadBytes}
 	f.bytes("payload", r.Payload)

@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/codes"
 )
 
-// Process exit codes. codes.Exits describes their meanings.
+// Process exit codes. Their meanings are documented in codes.Exits.
 const (
 	exitOK          = 0
 	exitOther       = 1
@@ -46,7 +46,7 @@ func (e *usageError) Unwrap() error { return e.err }
 
 func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// syntaxError is a usage error that the command's usage line and examples help to correct.
+// syntaxError is a usage error that is printed together with the command's usage line and examples.
 type syntaxError struct {
 	error
 	command *command
@@ -54,7 +54,7 @@ type syntaxError struct {
 
 func (e *syntaxError) Unwrap() error { return e.error }
 
-// exitError sets the exit code explicitly, for example to that of a child process.
+// exitError is an error with an explicit exit code, such as the exit code of a child process.
 type exitError struct {
 	error
 	code int
@@ -64,8 +64,8 @@ type exitError struct {
 
 func (e *exitError) Unwrap() error { return e.error }
 
-// codeDegraded is the error code of "status" when the cluster is available but degraded, as when a
-// node is down.
+// codeDegraded is the error code that the "status" command returns when the cluster is available
+// but degraded, for example when a node is down.
 const codeDegraded client.Code = "DEGRADED"
 
 // failure returns an error raised by kvclient itself, in the same form as an error from the
@@ -74,8 +74,8 @@ func failure(op string, code client.Code, o client.Outcome, format string, args 
 	return &client.Error{Op: op, Code: code, Outcome: o, Message: fmt.Sprintf(format, args...)}
 }
 
-// exitCode returns the exit code for a command's error. If the error code has no exit code of its
-// own, the outcome determines it.
+// exitCode returns the exit code for a command's error. If no exit code is assigned to the error
+// code, the error's outcome determines the exit code.
 func exitCode(err error) int {
 	var usage *usageError
 	var failed *client.Error
@@ -94,7 +94,7 @@ func exitCode(err error) int {
 	}
 	exit := codes.Of(string(failed.Code)).Exit
 	if exit == 0 && failed.Outcome == client.NotApplied && failed.Cause != nil {
-		return exitUnavailable // timed out; every attempt was refused or none was sent
+		return exitUnavailable // The request timed out, and either every attempt was refused or no attempt was sent.
 	}
 	return cmp.Or(exit, exitOther)
 }

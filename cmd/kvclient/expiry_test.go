@@ -20,10 +20,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// TestG10DrillWithExpiries repeatedly suspends the drill for longer than its clients' TTL. The
-// outcome of each in-flight request is resolved, requests known not to have been applied are resent
-// under a new client, and the counter stays exact.
-func TestG10DrillWithExpiries(t *testing.T) {
+// TestG10DrillSurvivesClientExpiry repeatedly suspends the drill for longer than its clients' TTL.
+// The drill resolves the outcome of each in-flight request, and uses a new client to resend the
+// requests that were definitely not applied. The counter stays exact.
+func TestG10DrillSurvivesClientExpiry(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{})
 	b := newBinary(t, c)

@@ -72,7 +72,7 @@ func (a *app) globalFlags(name string) *pflag.FlagSet {
 // never what it does.
 var envFlags = []string{"endpoints", "tls-ca", "tls-cert", "tls-key", "token", "token-file", "timeout", "output", "journal", "journal-ttl", "consistency", "max-age"}
 
-// parse parses the flags and fills unset ones from the environment.
+// parse parses the flags, and reads the values of unset flags from the environment.
 func (a *app) parse(fs *pflag.FlagSet, args []string) error {
 	if err := cli.Parse(fs, args); errors.Is(err, pflag.ErrHelp) {
 		return err

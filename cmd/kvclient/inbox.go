@@ -174,7 +174,7 @@ var inboxResolveCommand = &command{
 	},
 }
 
-// resolveFlags holds the flags of "inbox resolve", with which an operator specifies a message's
+// resolveFlags holds the flags of "inbox resolve", which an operator uses to specify a message's
 // outcome.
 type resolveFlags struct {
 	applied, notApplied, dead bool

@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// worker sends inbox calls for one consumer over raw gRPC, as a client in any language could.
+// worker sends inbox calls for one consumer over raw gRPC, to simulate a client written in any
+// language.
 type worker struct {
 	t      *testing.T
 	leader kvoncev1.KVClient
@@ -88,7 +89,7 @@ func resolveUncertain(t *testing.T, c *localcluster.Cluster) {
 	b, w := newBinary(t, c), newWorker(t, c)
 	downstream := w.makeUncertain("order-1", 10*time.Second)
 
-	// The worker's lease has not expired yet.
+	// The command is rejected because the worker's lease has not expired yet.
 	b.runInbox(exitRejected, "resolve", "payments", "order-1", "--not-applied")
 	row := strings.Split(strings.TrimSpace(b.runInbox(exitOK, "list", "payments")), "\t")
 	require.Equal(t, []string{"order-1", "uncertain"}, row[:2])
@@ -143,7 +144,8 @@ func declareRetention(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	b.runInbox(exitNotFound, "consumer", "invoices")
 	require.Equal(t, "OK\n", b.runInbox(exitOK, "consumer", "invoices", "--retention", "720h", "--redelivery-horizon", "336h"))
-	// The broker could redeliver a message whose record has expired.
+	// This retention is rejected because the broker could redeliver a message after its record has
+	// expired.
 	b.runInbox(exitUsage, "consumer", "invoices", "--retention", "240h")
 	require.Contains(t, b.runInbox(exitOK, "consumer", "invoices"), "retention          720h0m0s\n")
 	require.Equal(t, "OK\n", b.runInbox(exitOK, "consumer", "invoices", "--retention", "400h"))

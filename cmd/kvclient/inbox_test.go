@@ -60,7 +60,7 @@ func TestGroupHelpListsSubcommands(t *testing.T) {
 	}
 }
 
-// renderFormats returns what print writes in each output format.
+// renderFormats returns the output of the print callback in each output format.
 func renderFormats(t *testing.T, print func(*app) error) (plain, table, json string) {
 	t.Helper()
 	var forms []string
@@ -143,8 +143,8 @@ func TestTruncatedPayloadIsPrintedOnlyAsJSON(t *testing.T) {
 	require.Contains(t, out.String(), `"payload":"begin","payload_bytes":10`)
 }
 
-// If a message key has several dead letters, the user must select one, and the error lists their
-// fingerprints.
+// If a message key has several dead letters, the user must select one. The error lists the
+// fingerprints to choose from.
 func TestMultipleDeadLettersRequireFingerprint(t *testing.T) {
 	_, err := singleLetter(nil)
 	require.Equal(t, exitNotFound, exitCode(err))
@@ -153,8 +153,8 @@ func TestMultipleDeadLettersRequireFingerprint(t *testing.T) {
 	require.ErrorContains(t, err, `--fingerprint: "01", ""`)
 }
 
-// Omitted flags keep their declared values, so a shorter retention is still checked against the
-// redelivery horizon.
+// If a flag is omitted, the consumer keeps the value that was declared earlier. A shorter retention
+// is therefore still checked against the redelivery horizon.
 func TestOmittedRetentionFlagsKeepTheirValues(t *testing.T) {
 	declared := client.ConsumerSettings{Declared: true, Spans: client.Spans{Retention: 720 * time.Hour, ResultRetention: 720 * time.Hour,
 		RedeliveryHorizon: 336 * time.Hour, EntityRetention: 800 * time.Hour}}

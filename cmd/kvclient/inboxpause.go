@@ -27,7 +27,8 @@ var inboxResumeCommand = &command{
 		"resume every consumer, including those that were paused individually"),
 }
 
-// forOneOrAll requires an explicit --all, so that an unset shell variable cannot select everything.
+// forOneOrAll builds a command that acts on one consumer or on all consumers. It requires an
+// explicit --all, so that an unset shell variable cannot select all consumers by accident.
 func forOneOrAll(
 	one func(client.Inbox, context.Context, string) (client.Meta, error),
 	every func(client.Inbox, context.Context) (client.Meta, error),

@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// inboxUser calls a node through kvclient and HTTP with one user's token.
+// inboxUser sends requests to a node with one user's token, through either kvclient or HTTP.
 type inboxUser struct {
 	*binary
 	address, token string
@@ -73,7 +73,7 @@ func (u *inboxUser) awaitMetric(line string) {
 	}
 }
 
-// inboxUsers are the callers of a one-node cluster with authentication.
+// inboxUsers holds a single-node cluster with authentication enabled, and the users that call it.
 type inboxUsers struct {
 	cluster                                    *localcluster.Cluster
 	anonymous, root, operator, monitor, worker *inboxUser
@@ -132,7 +132,7 @@ func TestPauseAndResume(t *testing.T) {
 	u.anonymous.awaitMetric("inbox_paused 0")
 }
 
-func TestReleasedMessageShowsItsFailures(t *testing.T) {
+func TestMessageShowsFailuresAfterWorkerReleasesIt(t *testing.T) {
 	u := startInboxUsers(t)
 	const begin = `{"owner":%q,"external":true,"span_ms":86400000}`
 	first := u.worker.post(200, "begin/payments/1", begin, "a")
@@ -155,7 +155,7 @@ func TestReleasedMessageShowsItsFailures(t *testing.T) {
 	}
 }
 
-func TestRetryReadmitsARejectedMessage(t *testing.T) {
+func TestInboxRetryCommandReadmitsRejectedMessage(t *testing.T) {
 	u := startInboxUsers(t)
 	u.root.cli(exitOK, "settings set inbox_payload_bytes=128KiB")
 	body := strings.Repeat("x", 200<<10)
@@ -179,7 +179,8 @@ func TestRetryReadmitsARejectedMessage(t *testing.T) {
 			require.Equal(t, status, u.worker.post(200, "process/payments/"+key, `{"body":%q}`, body)["status"])
 		}
 	}
-	u.operator.cli(exitRejected, "inbox retry payments 1") // only the conflict is left
+	// The only remaining dead letter is a conflict, which cannot be retried.
+	u.operator.cli(exitRejected, "inbox retry payments 1")
 	u.operator.cli(exitNotFound, "inbox retry payments 2")
 	u.operator.runInboxJSON("redrive", "payments", "3", "--as", "3b")
 	u.operator.cli(exitRejected, "inbox retry payments 3")

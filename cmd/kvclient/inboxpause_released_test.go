@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-func TestDataFromOlderReleasesCanStartPaused(t *testing.T) {
+func TestConsumersCanStartPausedOnDataFromOlderReleases(t *testing.T) {
 	slow.Test(t)
 	for _, version := range released.Versions {
 		t.Run(version, func(t *testing.T) {
@@ -25,7 +25,7 @@ func TestDataFromOlderReleasesCanStartPaused(t *testing.T) {
 				t.Skip(err)
 			}
 			require.NoError(t, err)
-			// With two voters, each has every acknowledged write.
+			// With two voters, both nodes have every acknowledged write.
 			c, stop := clustertest.StartUntil(t, localcluster.Config{Binary: programs.Node, Nodes: 2, Flags: clustertest.Steady()})
 			u, n, backup := newInboxUser(t, c, ""), c.Nodes()[0], filepath.Join(dir, "backup")
 			u.cli(exitOK, "inbox process payments old")
@@ -47,8 +47,8 @@ func TestDataFromOlderReleasesCanStartPaused(t *testing.T) {
 	}
 }
 
-// requirePausedStart runs a kvnode command with --pause-consumers, then starts dir at n's
-// addresses.
+// requirePausedStart runs a kvnode command with --pause-consumers. It then starts a node that uses
+// the data directory dir and the addresses of node n.
 func requirePausedStart(u *inboxUser, n *localcluster.Node, dir string, command ...string) {
 	t, kvnode := u.t, clustertest.Build(u.t)
 	out, err := exec.Command(kvnode, append(command, "--pause-consumers", "--id=n1", "--data-dir="+dir)...).CombinedOutput()

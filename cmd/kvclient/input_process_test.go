@@ -32,8 +32,8 @@ func TestCommandLineEdgeCasesOnCluster(t *testing.T) {
 	}
 }
 
-// An empty, unquoted shell variable disappears from the command line. put then reads standard input
-// and consumes the lines meant for an enclosing loop.
+// An empty, unquoted shell variable disappears from the command line. The "put" command then reads
+// standard input and consumes the lines meant for an enclosing loop.
 func testStdinHint(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	r := b.run("two\nthree\n", "put", "one")
@@ -94,7 +94,8 @@ func testLongList(t *testing.T, c *localcluster.Cluster) {
 	require.Equal(t, keys, strings.Count(r.stdout, "\n"))
 }
 
-// The commands must fail immediately. Waiting for the 10-minute --timeout would fail the test.
+// When the cluster has reached max_clients, commands must fail immediately. If they waited for the
+// 10-minute --timeout, the test would fail.
 func testClientsFull(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	holder, err := client.Open(t.Context(), client.WithEndpoints(c.Endpoints()...), client.WithEagerRegistration())

@@ -57,8 +57,8 @@ func TestNumericFlagParsing(t *testing.T) {
 	require.Contains(t, withEnv(nil, "get", "k", "--timeout", "5").stderr, `--timeout is "5", must be a duration with a unit`)
 }
 
-// An empty environment variable counts as unset. A script can create one by copying an unset
-// variable.
+// An empty environment variable counts as unset. A script can accidentally create an empty variable
+// by copying an unset one.
 func TestEmptyEnvironmentVariablesAreIgnored(t *testing.T) {
 	var env []string
 	for _, name := range envFlags {
@@ -99,8 +99,8 @@ func TestFlagsMayAppearAnywhere(t *testing.T) {
 	}
 }
 
-// The parser can find the command name among the flags only if each flag takes a value either in
-// all commands or in none.
+// Each flag must take a value in all commands or in none. Otherwise the parser cannot find the
+// command name among the flags.
 func TestFlagsWithSameNameHaveSameSyntax(t *testing.T) {
 	a := &app{}
 	all := a.allFlags()
@@ -113,7 +113,7 @@ func TestFlagsWithSameNameHaveSameSyntax(t *testing.T) {
 	}
 }
 
-// Windows editors add a byte order mark, and a bare echo writes only a newline.
+// Windows editors add a byte order mark, and echo without arguments writes only a newline.
 func TestReadTxnAcceptsByteOrderMarkAndBlankInput(t *testing.T) {
 	const text = `{"then":[{"put":{"key":"a","value":"é"}}]}`
 	for name, input := range map[string]string{"plain": text, "marked": "\ufeff" + text + "\r\n"} {

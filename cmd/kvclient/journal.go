@@ -19,7 +19,7 @@ func (a *app) journalFlags(fs *pflag.FlagSet) {
 		"in cluster time; at most the setting client_ttl_max_ms")
 }
 
-// fenced applies --fence.
+// fenced makes writes conditional on the lock given by --fence, if that flag is set.
 func (a *app) fenced(c client.Commands) client.Commands {
 	if a.fence == "" {
 		return c

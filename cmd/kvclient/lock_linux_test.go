@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// shortTTL is for tests that wait for an expiry.
+// shortTTL is the flag for tests that wait for a lock to expire.
 const shortTTL = "--ttl=8s"
 
 func TestLockCommands(t *testing.T) {

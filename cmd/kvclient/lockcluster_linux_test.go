@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// lockCluster runs nodes n1 and n2 one by one, as an operator would.
+// lockCluster starts and stops nodes n1 and n2 individually, as an operator would.
 type lockCluster struct {
 	*jobFixture
 	kvnode string
@@ -52,7 +52,8 @@ func (c *lockCluster) userClient() *client.Client {
 	return user
 }
 
-// A key that cannot be deleted must not be renewed forever.
+// If the client is not permitted to delete a lock's key, it must stop renewing the lock. Otherwise
+// the lock would be held forever.
 func (c *lockCluster) requireDeniedReleaseEndsRenewal(ctx context.Context, user *client.Client) {
 	c.admin("role", "set", "temporary", "--read", "temp/*", "--write", "temp/*")
 	c.admin("user", "set", "worker", "worker", "temporary")
@@ -67,7 +68,7 @@ func (c *lockCluster) requireDeniedReleaseEndsRenewal(ctx context.Context, user 
 	require.ErrorContains(c.t, context.Cause(sibling.Context()), "could not be released")
 }
 
-func TestLocksThroughRestartReplacementAndRestore(t *testing.T) {
+func TestLocksAcrossRestartNodeReplacementAndRestore(t *testing.T) {
 	slow.Test(t)
 	c := &lockCluster{kvnode: clustertest.Build(t), base: freeport.Block(t)}
 	c.jobFixture = &jobFixture{dir: clustertest.TempDir(t), binary: &binary{t: t, path: clustertest.BuildClient(t),

@@ -44,7 +44,9 @@ func (a *app) followHolder(ctx context.Context, name string) error {
 			if err != nil {
 				return err
 			}
-			a.watchdog.Pause() // never resumed, because the timeout limits only the start
+			// The watchdog is never resumed, because --timeout applies only until the watch has
+			// started.
+			a.watchdog.Pause()
 			if err := a.printHolder(holder); err != nil || a.outputErr() != nil {
 				return err
 			}

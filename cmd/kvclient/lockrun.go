@@ -21,7 +21,8 @@ type lockRun struct {
 	noWait, quiet bool
 
 	lock *client.Lock
-	// abandoned reports that processes survived the command, so the lock is left to expire.
+	// abandoned is true if some processes outlived the command. The lock is then left to expire
+	// instead of being released.
 	abandoned bool
 }
 
@@ -42,7 +43,8 @@ func (r *lockRun) run(ctx context.Context) error {
 	return runSupervised(ctx, r, r.args, env, r.finish)
 }
 
-// acquire starts with TryLock, so that --timeout detects an unavailable cluster.
+// acquire acquires the lock. It calls TryLock before it starts waiting, so that --timeout detects
+// an unavailable cluster.
 func (r *lockRun) acquire(ctx context.Context, c *client.Client) (*client.Lock, error) {
 	options := []client.LockOption{client.LockTTL(r.ttl), client.LockValue([]byte(r.value))}
 	if r.wait > 0 {
@@ -87,7 +89,9 @@ func (r *lockRun) notAcquired(ctx context.Context, err error) error {
 
 func (r *lockRun) grace() time.Duration { return min(r.ttl/6, maxGrace) }
 
-// deadline reads the supervisor's clock first, so that a pause in between can only shorten it.
+// deadline returns the time at which the lock expires. It reads the supervisor's clock before it
+// computes the remaining time, so that a pause between the two steps can only make the deadline
+// earlier.
 func (r *lockRun) deadline() supervise.Instant {
 	now := supervise.Now()
 	left := time.Until(r.lock.ValidUntil())
@@ -97,8 +101,8 @@ func (r *lockRun) deadline() supervise.Instant {
 	return now.Add(left)
 }
 
-// renewUntilDone only forwards the lock's deadline to the command, because the client renews the
-// lock.
+// renewUntilDone forwards the lock's deadline to the command. It does not need to renew the lock,
+// because the client does that.
 func (r *lockRun) renewUntilDone(ctx context.Context, cmd *supervise.Command) error {
 	for ticks := time.Tick(r.ttl / 30); ; {
 		select {
@@ -113,7 +117,8 @@ func (r *lockRun) renewUntilDone(ctx context.Context, cmd *supervise.Command) er
 	}
 }
 
-// finish releases the lock, unless processes survive, and returns the error to exit with.
+// finish releases the lock, unless some of the command's processes are still running. It returns
+// the error that kvclient should exit with.
 func (r *lockRun) finish(result supervise.Result) error {
 	if r.abandoned = len(result.Survivors) > 0; r.abandoned {
 		return failure("lock", client.CodeHandlerFailed, client.Unknown,
@@ -135,7 +140,8 @@ func (r *lockRun) finish(result supervise.Result) error {
 	return nil
 }
 
-// unlock returns why the lock was lost, or "" if it was held to the end.
+// unlock releases the lock. It returns the reason that the lock was lost, or "" if the lock was
+// held to the end.
 func (r *lockRun) unlock() (lost string) {
 	ctx, cancel := context.WithTimeout(context.Background(), r.app.timeout)
 	defer cancel()

@@ -12,7 +12,9 @@ import (
 )
 
 func main() {
-	debug.SetTraceback("crash") // die by signal on a panic, because exit code 2 means a usage error
+	// Make a panic terminate the process with a signal. By default a panic exits with code 2, which
+	// kvclient reserves for usage errors.
+	debug.SetTraceback("crash")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	a := &app{args: os.Args[1:], env: os.Environ(), stdin: os.Stdin, stdout: &cli.Output{Writer: os.Stdout}, stderr: os.Stderr}
 	code := a.run(ctx)

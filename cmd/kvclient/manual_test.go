@@ -17,10 +17,12 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Blocks marked "run" succeed and print what the blocks marked "output" show.
+// Every code block marked "run" in the docs must succeed, and its output must match the
+// corresponding block marked "output".
 func TestDocumentedCommands(t *testing.T) {
 	slow.Test(t)
-	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()}) // curl does not retry
+	// Keep the leader stable, because curl does not retry.
+	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
 	binary := newBinary(t, c)
 	path := filepath.Dir(binary.path) + string(filepath.ListSeparator) + os.Getenv("PATH")
 	for _, page := range append([]string{"README.md"}, doctest.Pages(t)...) {
@@ -47,7 +49,8 @@ curl() { command curl -sS --fail-with-body "$@"; }
 `
 )
 
-// scriptOf joins the runnable blocks, points them at the test cluster and shortens long loads.
+// scriptOf joins the runnable blocks into one script. It points the commands at the test cluster
+// and shortens long-running workloads.
 func scriptOf(blocks []doctest.Block, c *localcluster.Cluster) (script string) {
 	for _, b := range blocks {
 		if b.Marker == "run" {
@@ -63,8 +66,8 @@ func scriptOf(blocks []doctest.Block, c *localcluster.Cluster) (script string) {
 	return strings.NewReplacer(pairs...).Replace(script)
 }
 
-// checkOutputs requires the documented lines, in order. The output of the nth runnable block is
-// outputs[n].
+// checkOutputs checks that the output contains the documented lines, in order. The output of the
+// nth runnable block is outputs[n].
 func checkOutputs(t *testing.T, blocks []doctest.Block, outputs []string) {
 	ran := 0
 	for _, b := range blocks {

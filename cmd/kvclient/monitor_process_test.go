@@ -43,7 +43,8 @@ func TestMonitorPermissionIsReadOnly(t *testing.T) {
 	}
 	monitor, operator, reader := tokenFor("prometheus", "--monitor"), tokenFor("oncall", "--operate"), tokenFor("reader", "--read=*")
 
-	for _, path := range []string{"/v1/kv/k", "/v1/snapshot"} { // the first makes the node catch up
+	// The request for the first path also makes the node catch up with the leader.
+	for _, path := range []string{"/v1/kv/k", "/v1/snapshot"} {
 		require.Equal(t, http.StatusForbidden, get(monitor, path), path)
 	}
 	for _, path := range []string{"/metrics", "/v1/status", "/v1/cluster", "/v1/clients"} {

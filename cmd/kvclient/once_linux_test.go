@@ -16,10 +16,11 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// shortLease is for tests that wait for an expiry. It leaves margins of 3 s or more.
+// shortLease is the flag for tests that wait for a lease to expire. It leaves timing margins of at
+// least 3 s.
 const shortLease = "--lease=9s"
 
-func TestOnce(t *testing.T) {
+func TestOnceCommand(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	for name, test := range map[string]func(*testing.T, *jobFixture){
@@ -84,7 +85,8 @@ func testOnceTerminal(t *testing.T, f *jobFixture) {
 	_, err := keyboard.WriteString("typed\n")
 	require.NoError(t, err)
 	f.pid("started")
-	// Suspending kvclient keeps a forwarded SIGINT from merging with the terminal's.
+	// Suspend kvclient, so that the SIGINT that it forwards cannot merge with the SIGINT from the
+	// terminal.
 	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
 	_, err = keyboard.WriteString("\x03")
 	require.NoError(t, err)
@@ -123,7 +125,8 @@ func testOnceNohup(_ *testing.T, f *jobFixture) {
 	f.requireDoneOnce()
 }
 
-// The command outlasts both --timeout and its first lease, even while it handles SIGTERM.
+// The command may run for longer than both --timeout and its initial lease, even while it is
+// handling SIGTERM.
 func testOnceLongCommand(t *testing.T, f *jobFixture) {
 	p := f.running("trap '' TERM; echo $$ > started; sleep 11; "+effectScript, shortLease, "--timeout=10s")
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
@@ -154,7 +157,8 @@ func testOnceKilled(t *testing.T, f *jobFixture) {
 	f.requireDoneOnce()
 }
 
-// The supervisor survives, and stops the orphan without waiting for the lease.
+// When kvclient's process group is killed, the supervisor survives. It stops the orphaned processes
+// without waiting for the lease to expire.
 func testOnceKilledGroup(t *testing.T, f *jobFixture) {
 	p := f.running(treeScript, "--lease=1h")
 	f.await("the supervisor to leave the group", func() bool {
@@ -174,7 +178,7 @@ func testOnceKilledSupervisor(t *testing.T, f *jobFixture) {
 	f.requireDoneOnce()
 }
 
-// A command that exits with 0 when its lease is lost has not succeeded.
+// If the lease is lost, the run does not count as a success, even if the command exits with code 0.
 func testOnceSuspended(t *testing.T, f *jobFixture) {
 	p := f.running("trap 'exit 0' TERM; "+treeScript, shortLease)
 	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
@@ -224,7 +228,7 @@ func testOnceCrontab(t *testing.T, f *jobFixture) {
 	require.Regexp(t, `\d{4}-\d\d-\d\d\s+completed`, f.admin("inbox", "list", "nightly-report", "--state", "completed"))
 }
 
-func TestOnceRecordsSuccessThroughFailover(t *testing.T) {
+func TestOnceCommandRecordsSuccessDespiteFailover(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{})
 	f := newJobFixture(t, c)
@@ -236,7 +240,7 @@ func TestOnceRecordsSuccessThroughFailover(t *testing.T) {
 	f.requireDoneOnce()
 }
 
-func TestOnceDuringOutage(t *testing.T) {
+func TestOnceCommandDuringOutage(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	stopped, delayed := newJobFixture(t, c), newJobFixture(t, c)
@@ -258,7 +262,7 @@ func TestOnceDuringOutage(t *testing.T) {
 	stopped.requireDoneOnce()
 }
 
-func TestOnceWithAuthentication(t *testing.T) {
+func TestOnceCommandWithAuthentication(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	root, f := newJobFixture(t, c), newJobFixture(t, c)

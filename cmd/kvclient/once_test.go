@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnceRejectsInvalidArguments(t *testing.T) {
+func TestOnceCommandRejectsInvalidArguments(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		want string
@@ -27,13 +27,13 @@ func TestOnceRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-func TestOnceHelpStatesTheLimits(t *testing.T) {
+func TestHelpForOnceCommandStatesItsLimits(t *testing.T) {
 	help := kvclient("", "help", "once").stdout
 	require.Contains(t, help, "A retry repeats any partial effects")
 	require.Contains(t, help, "Completed keys expire")
 }
 
-func TestShellWord(t *testing.T) {
+func TestShellWordQuoting(t *testing.T) {
 	for word, want := range map[string]string{
 		"2027-01-31T03:00": "2027-01-31T03:00", "a $b": "'a $b'", "it's": `'it'\''s'`, "\x1b[2J": "KEY", "\xff": "KEY",
 	} {

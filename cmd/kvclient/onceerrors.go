@@ -11,7 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// notGranted explains an error from Begin in terms of the job.
+// notGranted converts an error from Consumer.Begin to an error that explains why the job did not
+// run.
 func (j *job) notGranted(err error) error {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok {
@@ -34,7 +35,8 @@ func (j *job) notGranted(err error) error {
 	return e
 }
 
-// failed describes an unsuccessful run. releaseErr is why its lease was not released, or nil.
+// failed returns the error for an unsuccessful run. releaseErr is the reason that the lease was not
+// released, or nil if it was released.
 func (j *job) failed(result supervise.Result, releaseErr error) error {
 	advice := "the next invocation retries it"
 	switch {
@@ -60,7 +62,7 @@ func (j *job) failed(result supervise.Result, releaseErr error) error {
 	return &exitError{error: e, code: result.Code}
 }
 
-// notRecorded describes a success that Complete could not confirm.
+// notRecorded returns the error for a successful run whose completion the cluster did not confirm.
 func (j *job) notRecorded(cause error) error {
 	advice := "to prevent a rerun, use `kvclient once " + j.identity() + " -- true` when the lease has expired"
 	switch {
@@ -78,7 +80,8 @@ func (j *job) resolveAdvice() string {
 		"` with --not-applied to allow a rerun or --applied to mark it as done"
 }
 
-// identity returns JOB and KEY for a command line that the operator can paste.
+// identity returns the JOB and KEY arguments, formatted for a command line that the operator can
+// paste.
 func (j *job) identity() string { return shellWord(j.name, "JOB") + " " + shellWord(j.key, "KEY") }
 
 var plainShellWord = regexp.MustCompile(`^[\w./:@+-]+$`)

@@ -25,16 +25,17 @@ const jobTestTimeout = 2 * time.Minute
 // Shell scripts for test jobs. Each one exits eventually even if its test fails.
 const (
 	effectScript = "echo ran >> effects"
-	// gatedScript has its effect once the test has created the file "proceed".
+	// gatedScript waits for the test to create the file "proceed", and then performs its side
+	// effect.
 	gatedScript = `echo $$ > started; for i in $(seq 2400); do [ -e proceed ] && break; sleep 0.05; done; ` + effectScript
-	// treeScript has a child, and an orphan in another session.
+	// treeScript starts a child process, and also leaves an orphaned process in another session.
 	treeScript = `echo $PPID > supervisor; echo $$ >> pids; (setsid sleep 150 & echo $! >> pids)
 sh -c 'echo $$ >> pids; echo $$ > started; exec sleep 150'; ` + effectScript
 	// successorScript fails if a process of an earlier attempt still exists.
 	successorScript = `for p in $(cat pids); do kill -0 $p 2>/dev/null && exit 99; done; ` + effectScript
 )
 
-// jobFixture runs kvclient once for one job and key, in a temporary directory.
+// jobFixture runs the "kvclient once" command for one job and key, in a temporary directory.
 type jobFixture struct {
 	*binary
 	name, dir string
@@ -46,7 +47,7 @@ func newJobFixture(t *testing.T, c *localcluster.Cluster) *jobFixture {
 	return f
 }
 
-// jobProcess is a process in its own session, without a terminal, as under cron.
+// jobProcess is a process that runs in its own session without a terminal, like a cron job.
 type jobProcess struct {
 	*exec.Cmd
 	t              *testing.T
@@ -83,7 +84,7 @@ func (p *jobProcess) start() *jobProcess {
 	return p
 }
 
-// exitCode starts the process if necessary, and waits for it.
+// exitCode starts the process if necessary, waits for it to exit, and returns its exit code.
 func (p *jobProcess) exitCode() int {
 	if p.Process == nil {
 		p.start()
@@ -106,7 +107,7 @@ func (f *jobFixture) await(what string, condition func() bool) {
 	}
 }
 
-// takeOver repeats an invocation until the lease is free.
+// takeOver reruns "kvclient once" until the previous attempt's lease has expired.
 func (f *jobFixture) takeOver(script string, flags ...string) (p *jobProcess) {
 	f.await("the lease to expire", func() bool {
 		p = f.script(script, flags...)
@@ -120,7 +121,7 @@ func (f *jobFixture) read(name string) string {
 	return string(content)
 }
 
-// pid waits for a file that contains a process ID.
+// pid waits until the named file contains a process ID, and returns that ID.
 func (f *jobFixture) pid(name string) (pid int) {
 	f.await("the file "+name, func() bool {
 		pid, _ = strconv.Atoi(strings.TrimSpace(f.read(name)))
@@ -133,14 +134,14 @@ func (f *jobFixture) proceed() {
 	require.NoError(f.t, os.WriteFile(filepath.Join(f.dir, "proceed"), nil, 0o600))
 }
 
-// requireDoneOnce checks that the run is recorded and has had exactly one effect.
+// requireDoneOnce checks that the run is recorded and that its side effect happened exactly once.
 func (f *jobFixture) requireDoneOnce() {
 	f.t.Helper()
 	f.script(effectScript).requireExit(0, "skipped")
 	require.Equal(f.t, "ran\n", f.read("effects"))
 }
 
-// admin runs another kvclient command, which must succeed.
+// admin runs a kvclient command other than the job itself, and requires it to succeed.
 func (f *jobFixture) admin(args ...string) string {
 	f.t.Helper()
 	return strings.TrimSpace(f.process(f.path, args...).requireExit(0, "").stdout.String())

@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/internal/watchdog"
 )
 
-// job is one invocation of kvclient once. In the inbox, the job is a consumer and the run a
-// message.
+// job is one invocation of "kvclient once". In the inbox, each job is represented by a consumer,
+// and each run of the job by a message.
 type job struct {
 	app               *app
 	name, key         string
@@ -21,7 +21,8 @@ type job struct {
 	atMostOnce, quiet bool
 }
 
-// run does not use app.with, which applies --timeout to its whole callback and may call it twice.
+// run executes the job. It does not use app.withClient, because that method applies --timeout to
+// its whole callback and may call the callback twice.
 func (j *job) run(ctx context.Context) error {
 	starting := watchdog.New(ctx, j.app.timeout)
 	defer starting.End()
@@ -60,14 +61,14 @@ func (j *job) consumer(c *client.Client) *client.Consumer {
 	return c.Consumer(j.name, client.WithLease(j.lease))
 }
 
-// message omits the command line, which may contain secrets, differ between machines, or be
-// corrected before a retry.
+// message returns the inbox message for this run. The message omits the command line, which may
+// contain secrets, differ between machines, or be corrected before a retry.
 func (j *job) message() client.Message {
 	return client.Message{Key: j.key, CorrelationID: processName()}
 }
 
-// recordSuccess marks the run as completed. It keeps trying beyond --timeout, because a run whose
-// success is not recorded may be repeated.
+// recordSuccess marks the run as completed. It keeps trying even after --timeout has passed,
+// because the run may be repeated if its success is not recorded.
 func (j *job) recordSuccess(grant *client.Grant) error {
 	limit := j.app.timeout + j.lease
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -82,7 +83,8 @@ func (j *job) recordSuccess(grant *client.Grant) error {
 	return nil
 }
 
-// recordFailure releases the lease, unless processes survive, and returns the error to exit with.
+// recordFailure releases the lease, unless some of the command's processes are still running. It
+// returns the error that kvclient should exit with.
 func (j *job) recordFailure(grant *client.Grant, result supervise.Result) error {
 	if len(result.Survivors) > 0 {
 		return j.failed(result, fmt.Errorf("processes %v could not be killed; stop them before a retry", result.Survivors))
@@ -95,7 +97,7 @@ func (j *job) recordFailure(grant *client.Grant, result supervise.Result) error 
 	}
 	err := grant.Abandon(ctx, reason)
 	if errors.Is(err, client.ErrUncertain) && !result.NotStarted {
-		err = nil // the intended state with --at-most-once
+		err = nil // With --at-most-once, a failed run is supposed to become uncertain.
 	}
 	return j.failed(result, err)
 }

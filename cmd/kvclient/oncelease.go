@@ -10,11 +10,12 @@ import (
 )
 
 // jobLease ties a command's deadline to a grant. The lease is renewed after a sixth of its
-// duration. The last sixth is a safety margin, in which the command is already dead.
+// duration. The last sixth is a safety margin: the command is killed before that period begins.
 type jobLease struct {
 	grant    *client.Grant
 	duration time.Duration
-	// renewed is when the last successful request was sent. The cluster's lease began no earlier.
+	// renewed is the time at which the last successful request was sent. The lease in the cluster
+	// cannot have started before this time.
 	renewed supervise.Instant
 }
 
@@ -24,7 +25,8 @@ func (l *jobLease) grace() time.Duration { return min(l.interval(), maxGrace) }
 
 func (l *jobLease) deadline() supervise.Instant { return l.renewed.Add(l.duration - l.interval()) }
 
-// renewIfDue also covers a grant or renewal whose response was delayed by a failover.
+// renewIfDue renews the lease if the renewal interval has passed. A renewal can be due immediately
+// if a failover delayed the response to the grant or to the previous renewal.
 func (l *jobLease) renewIfDue(ctx context.Context) error {
 	now := supervise.Now()
 	if now < l.renewed.Add(l.interval()) {

@@ -80,7 +80,8 @@ func (a *app) json(v any) error {
 	return nil
 }
 
-// printResult prints plain or, with JSON output, f plus the response metadata.
+// printResult prints the plain text. With JSON output, it prints the fields in f and the response
+// metadata instead.
 func (a *app) printResult(plain string, f fields, m client.Meta) error {
 	if a.output == "json" {
 		return a.json(f.meta(m))
@@ -93,7 +94,7 @@ func (a *app) printResult(plain string, f fields, m client.Meta) error {
 func (a *app) table(heading string, rows [][]string) error {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	_, _ = fmt.Fprintln(w, strings.ReplaceAll(heading, " ", "\t")) // Flush returns the error
+	_, _ = fmt.Fprintln(w, strings.ReplaceAll(heading, " ", "\t")) // Flush reports any write error
 	for _, r := range rows {
 		_, _ = fmt.Fprintln(w, strings.Join(r, "\t"))
 	}
@@ -102,7 +103,8 @@ func (a *app) table(heading string, rows [][]string) error {
 	return err
 }
 
-// printList prints a list as a table or, with JSON output, as the field name of an object.
+// printList prints a list as a table. With JSON output, it prints an object that holds the list
+// under the given name.
 func (a *app) printList(name string, list []fields, heading string, rows [][]string) error {
 	if a.output == "json" {
 		return a.json(fields{name: list})
@@ -110,8 +112,8 @@ func (a *app) printList(name string, list []fields, heading string, rows [][]str
 	return a.table(heading, rows)
 }
 
-// quoted returns key unchanged if all its characters are printable, and quoted otherwise. It also
-// quotes a key that starts with a quote, so that no two keys look the same.
+// quoted returns key unchanged if all its characters are printable, and in quotes otherwise. It
+// also quotes a key that starts with a quotation mark, so that no two keys look the same.
 func quoted(key string) string {
 	if strings.HasPrefix(key, `"`) {
 		return strconv.Quote(key)

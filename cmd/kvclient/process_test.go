@@ -66,7 +66,7 @@ type step struct {
 	out   string
 }
 
-// largeValue exceeds the cluster's default limit on value size.
+// largeValue is a value that exceeds the cluster's default size limit.
 var largeValue = strings.Repeat("v", 1<<20+1)
 
 // steps returns the commands that TestCommandsOnACluster runs, in order.
@@ -158,7 +158,7 @@ func TestCommandsOnACluster(t *testing.T) {
 }
 
 // checkIncrementWithMinimum checks that a counter cannot drop below --min. It first waits for the
-// new cluster to reach the feature level that supports this.
+// new cluster to reach the feature level that supports --min.
 func (b *binary) checkIncrementWithMinimum() {
 	b.t.Helper()
 	require.Eventually(b.t, func() bool { return b.run("", "incr", "stock", "--by", "5", "--min", "5").code == exitOK }, time.Minute, 50*time.Millisecond)
@@ -262,11 +262,11 @@ func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (dri
 	return d, r.code
 }
 
-// maxDrills is how many drills a test may run to get a conclusive result. On a busy machine, a
-// single drill sees few leader kills.
+// maxDrills is the maximum number of drills that a test runs to get a conclusive result. On a busy
+// machine, a single drill may include too few leader kills.
 const maxDrills = 4
 
-func TestG1DrillIsExactUnderKills(t *testing.T) {
+func TestG1DrillCounterStaysExactWhenLeadersAreKilled(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	changes, replayed := 0, int64(0)

@@ -13,8 +13,8 @@ import (
 
 const defaultEphemeralTTL = 10 * time.Second
 
-// putEphemeral holds a key until a signal arrives or the key is lost. ttl is the TTL of the client
-// registration.
+// putEphemeral writes an ephemeral key and keeps it alive until a signal arrives or the key is
+// lost. The ttl argument is the TTL of the client registration.
 func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl time.Duration, prev bool) error {
 	if ttl = cmp.Or(ttl, defaultEphemeralTTL); ttl < time.Second {
 		return usagef("--ttl is %v, must be at least 1s with --ephemeral", ttl)
@@ -36,7 +36,7 @@ func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl ti
 	if err := a.holdKey(ctx, c, key, r); err != nil {
 		return err
 	}
-	// Closing deletes the key only if this client still owns it.
+	// Closing the client deletes the key, but only if this client still owns the key.
 	closing, cancel := context.WithTimeout(context.Background(), a.timeout)
 	defer cancel()
 	if err := c.Close(closing); err != nil {

@@ -25,8 +25,8 @@ func (r *readFlags) defineConsistency(fs *pflag.FlagSet) {
 	cli.Enum(fs, "consistency", flagValues["--consistency"]...)
 }
 
-// define defines the flags of a command that lists no keys. It ignores --consistent, but must
-// accept it for compatibility.
+// define defines the flags for a read command that does not list keys. Such a command ignores
+// --consistent, but must accept the flag for compatibility.
 func (r *readFlags) define(fs *pflag.FlagSet) {
 	r.defineForListing(fs)
 	fs.Lookup("consistent").Hidden = true

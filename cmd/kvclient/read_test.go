@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConsistentIsOfferedOnlyByCommandsThatListKeys(t *testing.T) {
+func TestConsistentFlagIsOfferedOnlyByCommandsThatListKeys(t *testing.T) {
 	var offering, accepting []string
 	for _, c := range allCommands() {
 		fs, _ := new(app).flags(c)

@@ -21,8 +21,9 @@ func (a *app) printRecord(heading string, row []string, f fields) error {
 	return nil
 }
 
-// printRecords prints records: as tab-separated lines in plain output, as a table, or as a JSON
-// array in the field name. Plain and table output show only as many columns as the heading has.
+// printRecords prints records as tab-separated lines (plain output), as a table, or as a JSON
+// object that holds an array under the given name. Plain and table output show only as many columns
+// as the heading has.
 func printRecords[T any](a *app, name, heading string, all iter.Seq2[T, error], row func(*T) []string, object func(*T) fields) error {
 	objects, rows, columns := []fields{}, [][]string{}, len(strings.Fields(heading))
 	for x, err := range all {

@@ -46,7 +46,8 @@ func (a *app) settings(ctx context.Context) error {
 	})
 }
 
-// settingUnit returns the unit of a setting or, if this version does not know it, a suggestion.
+// settingUnit returns the unit of a setting. If this version does not know the setting, settingUnit
+// returns a suggestion for the error message instead.
 func settingUnit(name string) (unit, suggestion string) {
 	var names []string
 	for _, s := range fsm.SettingInfos() {
@@ -58,7 +59,8 @@ func settingUnit(name string) (unit, suggestion string) {
 	return "", cmp.Or(cli.Suggest(name, names...), "; see 'kvclient settings'")
 }
 
-// setSettings also sends unknown names that have an integer value: the cluster may be newer.
+// setSettings changes cluster settings. It also sends settings that this version does not know,
+// provided that their value is an integer, because the cluster may run a newer version.
 func (a *app) setSettings(ctx context.Context, args []string) error {
 	changes, hint := map[string]uint64{}, ""
 	for _, arg := range args {

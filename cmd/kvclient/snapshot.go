@@ -130,7 +130,7 @@ var snapshotInspectCommand = &command{
 
 // inspect reads and verifies an entire backup.
 func (a *app) inspect(name string, r io.Reader) (*fsm.Contents, backup.Header, error) {
-	if isTerminal(a.stderr) { // scripts expect only errors there
+	if isTerminal(a.stderr) { // Write to standard error only on a terminal, because scripts expect only errors there.
 		r = io.TeeReader(r, report.NewCounter(func(n uint64) { _, _ = fmt.Fprintf(a.stderr, "%d MiB of the backup read\n", n>>20) }))
 	}
 	c, h, err := backup.Inspect(r)

@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// statusTimeout limits the status request to one node.
+// statusTimeout is the timeout for the status request to each node.
 const statusTimeout = 2 * time.Second
 
 var versionCommand = &command{
@@ -53,7 +53,8 @@ type nodeStatus struct {
 // collectStatus queries the given endpoints, and then any other members that their responses list.
 func collectStatus(ctx context.Context, c *client.Client, endpoints []string) ([]nodeStatus, error) {
 	all := queryStatuses(ctx, c, endpoints)
-	// A node that lags may not know a new token, so a denial is final only if no node accepts it.
+	// A lagging node may not know a new token yet, so a denial is final only if no node accepts the
+	// token.
 	accepted := slices.ContainsFunc(all, func(s nodeStatus) bool { return s.err == nil })
 	for _, s := range all {
 		if !accepted && exitCode(s.err) == exitNotAllowed {
@@ -157,8 +158,8 @@ func checkHealth(all []nodeStatus) error {
 	return nil
 }
 
-// majorityClusterID returns the cluster ID that most nodes report. In a tie, the earliest node's ID
-// wins.
+// majorityClusterID returns the cluster ID that most nodes report. In a tie, it returns the ID
+// reported by the node that comes first in the list.
 func majorityClusterID(all []nodeStatus) (winner string) {
 	counts := map[string]int{}
 	for _, s := range all {
@@ -226,7 +227,8 @@ func errorMessage(err error) string {
 	return err.Error()
 }
 
-// nodesWhere returns the comma-separated IDs of the nodes whose status satisfies matches.
+// nodesWhere returns the comma-separated IDs of the nodes for which the matches function returns
+// true.
 func nodesWhere(all []nodeStatus, matches func(*kvoncev1.StatusResponse) bool) string {
 	var list []string
 	for _, s := range all {

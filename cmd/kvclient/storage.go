@@ -18,7 +18,8 @@ func storageCells(s *kvoncev1.Storage) (archive, free string) {
 	return archive, free
 }
 
-// approximateSize formats bytes as one word, so that scripts can split a row at spaces.
+// approximateSize formats a size in bytes without any spaces, so that scripts can split a row on
+// whitespace.
 func approximateSize(bytes uint64) string {
 	value, units := float64(bytes)/1024, []string{"KiB", "MiB", "GiB", "TiB"}
 	for value >= 1024 && len(units) > 1 {

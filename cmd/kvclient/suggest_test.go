@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMistakesGetSuggestions(t *testing.T) {
+func TestCommandLineMistakesProduceSuggestions(t *testing.T) {
 	for line, want := range map[string]string{
 		"stauts": "status", "help stauts": "status", "set k v": "put", "auth enabel --user x": "enable",
 		"user add anna": "set", "member promot n4": "promote", "settings lsit": "list", "get k --prefx": "--prefix",
@@ -19,7 +19,7 @@ func TestMistakesGetSuggestions(t *testing.T) {
 	}
 }
 
-func TestVersionFlagAndLetterCase(t *testing.T) {
+func TestVersionFlagAndCaseInsensitiveOutputFormat(t *testing.T) {
 	require.Equal(t, kvclient("", "version"), kvclient("", "--version"))
 	for _, flag := range []string{"--output=JSON", "--json"} {
 		require.Contains(t, kvclient("", "--version", flag).stdout, `{"version":`)
@@ -42,7 +42,7 @@ func TestSyntaxErrorsShowUsageAndExamples(t *testing.T) {
 	}
 }
 
-func TestErrorsNameTheCommand(t *testing.T) {
+func TestErrorsIncludeTheCommandName(t *testing.T) {
 	t.Parallel()
 	require.Contains(t, kvclient("", "list").stderr, "kvclient: list: UNAVAILABLE")
 	require.Contains(t, kvclient("", "user", "set", "anna").stderr, "kvclient: user set: UNAVAILABLE")

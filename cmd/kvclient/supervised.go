@@ -16,22 +16,25 @@ import (
 // maxGrace is the longest time between SIGTERM and SIGKILL.
 const maxGrace = 10 * time.Second
 
-// permit is the time-limited right to run a command: a job's lease, or a lock.
+// permit is a time-limited authorization to run a command. It is either a job's lease or a lock.
 type permit interface {
-	// deadline is when the command must be dead unless the permit is renewed.
+	// deadline returns the time by which the command must have stopped unless the permit is
+	// renewed.
 	deadline() supervise.Instant
-	// grace is how long before the deadline the command receives SIGTERM.
+	// grace returns how long before the deadline the command receives SIGTERM.
 	grace() time.Duration
-	// renewUntilDone keeps the command's deadline current. It returns why the permit is in doubt,
-	// if it is.
+	// renewUntilDone keeps the command's deadline up to date. If the permit may have been lost, it
+	// returns an error that explains why.
 	renewUntilDone(ctx context.Context, cmd *supervise.Command) error
 }
 
-// runSupervised runs a command for as long as the permit is valid, passes its result to finish, and
-// returns finish's error. Background processes survive only if that error is nil. Once the command
-// has started, signals are forwarded to it and interrupt neither renewal nor finish.
+// runSupervised runs a command for as long as the permit is valid. It passes the command's result
+// to the finish callback and returns the callback's error. Background processes are left running
+// only if that error is nil. Once the command has started, signals are forwarded to the command,
+// and they do not interrupt the permit's renewal or the finish callback.
 func runSupervised(ctx context.Context, p permit, args, env []string, finish func(supervise.Result) error) error {
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // a closed stderr must not prevent finish
+	// A closed standard error must not prevent the finish callback from running.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	cmd, err := supervise.Start(ctx, supervise.Config{Args: args, Env: env, Deadline: p.deadline(), Grace: p.grace()})
 	if err != nil {
 		return finish(supervise.NotStarted(supervise.ExitCannotStart, err))
@@ -54,18 +57,20 @@ func runSupervised(ctx context.Context, p permit, args, env []string, finish fun
 
 var errNoResponse = errors.New("the cluster did not respond in time")
 
-// closeTimeout lets a client return a grant or lock that arrives after its request was interrupted.
+// closeTimeout is how long a client may take to close. It gives the client time to release a grant
+// or lock that arrives after the request for it was interrupted.
 const closeTimeout = 2 * time.Second
 
-// closeBriefly closes the client of a command that outlasts --timeout.
+// closeBriefly closes a client with a short timeout of its own. It is meant for commands that may
+// run for longer than --timeout.
 func (a *app) closeBriefly(c *client.Client) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(a.timeout, closeTimeout))
 	defer cancel()
 	_ = c.Close(ctx) // each call has reported its own outcome
 }
 
-// processName identifies this process to operators.
+// processName returns a name by which operators can identify this process.
 func processName() string {
-	host, _ := os.Hostname() // only informational
+	host, _ := os.Hostname() // the host name is only informational
 	return fmt.Sprintf("%s[%d]", host, os.Getpid())
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // kvclient uses the CA of the local cluster in the working directory, unless --tls-ca specifies
-// another CA or none. If the connection then fails, a hint mentions that CA.
+// another CA or is explicitly empty. If a connection with the detected CA fails, a hint mentions
+// that CA.
 func TestLocalClusterCAIsDetectedInWorkingDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
 	port := freeport.Block(t)

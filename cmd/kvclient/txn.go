@@ -45,7 +45,7 @@ func compareFailedError(r client.TxnResult) error {
 }
 
 // readTxn reads a transaction from standard input. It returns nil if the input is blank. If the
-// input is invalid, advice is appended to the error message.
+// input is invalid, the advice argument is appended to the error message.
 func (a *app) readTxn(advice string) (*kvoncev1.Txn, error) {
 	text, err := a.readStdin("the transaction as JSON")
 	if err != nil || kvjson.IsBlank(text) {

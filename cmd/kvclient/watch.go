@@ -93,7 +93,9 @@ func (a *app) watch(ctx context.Context, key string, f *watchFlags) error {
 			if err != nil {
 				return err
 			}
-			a.watchdog.Pause() // never resumed, because the timeout limits only the start
+			// The watchdog is never resumed, because --timeout applies only until the watch has
+			// started.
+			a.watchdog.Pause()
 			last := f.count > 0 && takeChanges(&batch, &left)
 			if len(batch.Events) > 0 || batch.Listing || f.progress {
 				err = a.printBatch(batch)
@@ -113,9 +115,9 @@ func (a *app) watch(ctx context.Context, key string, f *watchFlags) error {
 	return err
 }
 
-// takeChanges subtracts a batch's changes from those left to print, and reports whether they are
-// the last. The batch then ends with the revision of the last one, so that it is still a resume
-// point.
+// takeChanges subtracts the number of changes in a batch from the number left to print, and reports
+// whether this is the last batch to print. If so, it truncates the batch at the end of a revision,
+// so that the batch's revision is still a valid point from which to resume the watch.
 func takeChanges(b *client.WatchBatch, left *uint64) (last bool) {
 	if b.Listing {
 		return false

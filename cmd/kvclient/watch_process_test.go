@@ -103,7 +103,7 @@ func TestWatchCommand(t *testing.T) {
 	require.Equal(t, exitNotAllowed, w.status().ExitStatus())
 }
 
-func TestWatchWithAReleasedNode(t *testing.T) {
+func TestWatchWithNodeFromEarlierRelease(t *testing.T) {
 	slow.Test(t)
 	dir := clustertest.TempDir(t)
 	programs, err := released.Build(t.Context(), released.V020, dir)
@@ -111,7 +111,7 @@ func TestWatchWithAReleasedNode(t *testing.T) {
 		t.Skip(err)
 	}
 	require.NoError(t, err)
-	// The node n2 runs this version.
+	// Node n2 runs the current version, and node n1 runs release 0.2.0.
 	launcher := dir + "/mixed"
 	script := "#!/bin/sh\ncase \"$*\" in *id?n2*) exec " + clustertest.Build(t) + ` "$@";; esac` + "\nexec " + programs.Node + ` "$@"` + "\n"
 	require.NoError(t, os.WriteFile(launcher, []byte(script), 0o700))

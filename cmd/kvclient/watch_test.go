@@ -31,7 +31,7 @@ func TestWatchTimesOutWithoutANode(t *testing.T) {
 	require.Contains(t, r.stderr, "timed out (--timeout 50ms)")
 }
 
-func TestWatchCountKeepsTransactionsWhole(t *testing.T) {
+func TestWatchCountFlagDoesNotSplitTransactions(t *testing.T) {
 	batch := func(revisions ...uint64) *client.WatchBatch {
 		b := &client.WatchBatch{Revision: 9}
 		for _, r := range revisions {

@@ -4,5 +4,6 @@ package main
 
 import "context"
 
-// cancelOnClosedPipe does nothing here: the next write finds out that the pipe is closed.
+// cancelOnClosedPipe does nothing on this platform. A closed pipe is detected only by the next
+// write.
 func (a *app) cancelOnClosedPipe(context.Context, func()) {}

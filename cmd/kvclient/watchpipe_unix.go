@@ -11,8 +11,9 @@ import (
 
 const pipePollMilliseconds = 200
 
-// cancelOnClosedPipe ends a watch whose reader has exited, as in "kvclient watch KEY | head -1".
-// Otherwise the command would find out only with the next change, which may never come.
+// cancelOnClosedPipe stops a watch when the process that reads its output has exited, as in
+// "kvclient watch KEY | head -1". Otherwise kvclient would detect the closed pipe only when it
+// printed the next change, which may never come.
 func (a *app) cancelOnClosedPipe(ctx context.Context, cancel func()) {
 	file, ok := a.stdout.Writer.(*os.File)
 	if !ok {
@@ -27,7 +28,7 @@ func (a *app) cancelOnClosedPipe(ctx context.Context, cancel func()) {
 			continue
 		}
 		if pipe[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
-			a.stdout.Printf("\n") // raises SIGPIPE, exactly as the next change would
+			a.stdout.Printf("\n") // This write raises SIGPIPE, exactly as printing the next change would.
 			cancel()
 		}
 		return

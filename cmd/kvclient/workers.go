@@ -12,10 +12,12 @@ import (
 	"github.com/kvonce/kvonce/internal/clientpool"
 )
 
-// defaultIdleTimeout replaces the default --timeout under load. It is longer than a failover.
+// defaultIdleTimeout is the default for --timeout while a command is generating load. It is longer
+// than the time that a failover takes.
 const defaultIdleTimeout = time.Minute
 
-// idleTimeoutFlag makes --timeout an idle timeout, and returns a function that yields its value.
+// idleTimeoutFlag redefines --timeout as an idle timeout, and returns a function that reports the
+// timeout to use.
 func idleTimeoutFlag(fs *pflag.FlagSet) func(timeout time.Duration) time.Duration {
 	given := fs.Lookup("timeout")
 	given.Usage = "maximum time without a response; by default 5s for the first response, then 1m"
@@ -38,7 +40,7 @@ func checkLoad(workers int, duration time.Duration) error {
 	return nil
 }
 
-// opener returns a function that opens the clients of a command that makes many requests at once.
+// opener returns a function that opens clients for a command that sends many concurrent requests.
 func (a *app) opener(name string, more ...client.Option) clientpool.Opener {
 	return func(ctx context.Context) (*client.Client, error) { return a.open(ctx, name, more...) }
 }
@@ -62,7 +64,8 @@ func (a *app) showProgress(verbose bool, line func(since time.Duration) string) 
 				return
 			}
 			since := time.Since(begin)
-			_, _ = fmt.Fprintf(a.stderr, "%3.0f s  %s\n", since.Seconds(), line(since)) // informational only
+			// Progress output is only informational.
+			_, _ = fmt.Fprintf(a.stderr, "%3.0f s  %s\n", since.Seconds(), line(since))
 		}
 	})
 	return func() { cancel(); shown.Wait() }

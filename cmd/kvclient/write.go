@@ -22,8 +22,8 @@ func requireKey(key string) error {
 	return nil
 }
 
-// readStdin reads all of standard input. If that is a terminal, it returns a usage error that uses
-// what to describe the expected input.
+// readStdin reads all of standard input. If standard input is a terminal, it returns a usage error
+// instead. The "what" argument describes the expected input in that error.
 func (a *app) readStdin(what string) ([]byte, error) {
 	if isTerminal(a.stdin) {
 		return nil, usagef("standard input is a terminal; supply %s through a pipe or a redirect", what)
@@ -38,9 +38,10 @@ func (a *app) readStdin(what string) ([]byte, error) {
 	return b, nil
 }
 
-// value returns the value for put: the second argument, or standard input if that argument is "-"
-// and does not follow "--". If the argument is missing, value also reads standard input but prints
-// a hint. The cause may be an empty shell variable, in which case put would consume the input of an
+// value returns the value for the "put" command, which is normally the second argument. If that
+// argument is "-" and does not follow "--", the value is read from standard input. If the argument
+// is missing, the value is also read from standard input, but a hint is printed. A missing argument
+// may be caused by an empty shell variable, in which case the command would consume the input of an
 // enclosing loop.
 func (a *app) value(args []string, literal bool) ([]byte, error) {
 	switch {

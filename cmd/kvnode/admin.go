@@ -37,14 +37,14 @@ func (o *adminOptions) flags() *pflag.FlagSet {
 	return fs
 }
 
-// adminClient has the services of the admin socket.
+// adminClient is a client for the services on the admin socket.
 type adminClient struct {
 	kvoncev1.AdminClient
 	health healthpb.HealthClient
 }
 
 // adminCalls maps each admin subcommand to its implementation, which returns the output fields in
-// print order.
+// the order in which they are printed.
 var adminCalls = map[string]func(context.Context, adminClient) ([]field, error){
 	"ready": adminReady, "state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm, "token": adminToken,
 }

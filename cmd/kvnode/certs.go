@@ -60,7 +60,7 @@ func (m *Main) runCerts(args []string) error {
 }
 
 // invalidHost reports whether host is clearly neither a DNS name nor an IP address. A certificate
-// would accept such a value, but no client could connect to it.
+// could be issued for such a host, but no client could connect to that host.
 func invalidHost(host string) bool {
 	return net.ParseIP(host) == nil && strings.ContainsAny(host, ":/[] ")
 }

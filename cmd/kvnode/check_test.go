@@ -36,7 +36,7 @@ func TestConfigCheckRejectsUnwritablePaths(t *testing.T) {
 	}
 }
 
-func TestConfigCreatesNoFiles(t *testing.T) {
+func TestConfigCommandCreatesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, command := range []string{"check", "show"} {
 		code, errs := runConfigIn(dir, command, "--audit-log", filepath.Join(dir, "audit"), "--backup-dir", filepath.Join(dir, "backups"))
@@ -47,7 +47,7 @@ func TestConfigCreatesNoFiles(t *testing.T) {
 	}
 }
 
-func TestConfigRejectsASecondDocument(t *testing.T) {
+func TestConfigRejectsASecondYAMLDocument(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "kvnode.yaml")
 	for text, want := range map[string]int{

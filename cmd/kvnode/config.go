@@ -47,8 +47,8 @@ func (m *Main) showConfig(fs *pflag.FlagSet) error {
 	return err
 }
 
-// flagsAsYAML encodes the flags selected by include as a --config file. If origins is true, a
-// comment shows the source of each value.
+// flagsAsYAML encodes flags in the format of a --config file. The include function selects the
+// flags. If origins is true, a comment shows the source of each value.
 func flagsAsYAML(fs *pflag.FlagSet, include func(*pflag.Flag) bool, origins bool) ([]byte, error) {
 	doc := &yaml.Node{Kind: yaml.MappingNode}
 	fs.VisitAll(func(f *pflag.Flag) {

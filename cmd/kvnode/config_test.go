@@ -52,8 +52,8 @@ func TestConfigFile(t *testing.T) {
 	require.Contains(t, errs, "kvnode.yaml, line 2, data_dri: unknown option; did you mean data-dir?")
 }
 
-// A node with existing data restarts without its address and cluster flags. A flag that is given
-// overrides only its own saved value.
+// A node with existing data can restart without its address and cluster flags, because their values
+// are saved. Passing one of these flags overrides the saved value of only that flag.
 func TestNetworkFlagsAreSavedInDataDir(t *testing.T) {
 	dir := t.TempDir()
 	base := freeport.Block(t)

@@ -35,8 +35,8 @@ const (
 	kubernetesSchemas = "sigs.k8s.io/kubectl-validate@v0.0.4"
 )
 
-// schema compiles the JSON schema at pointer in a file of a Go module. If strict is true, the
-// schema rejects unknown fields.
+// schema compiles a JSON schema from a file in a Go module. The pointer argument locates the schema
+// within the file. If strict is true, the schema rejects unknown fields.
 func schema(t *testing.T, module, file, pointer string, strict bool) *jsonschema.Schema {
 	out, err := exec.Command("go", "mod", "download", "-json", module).Output()
 	require.NoError(t, err, "%s", out)
@@ -90,7 +90,7 @@ type image struct {
 	env, health []string
 }
 
-// instruction returns the arguments of the last Dockerfile instruction named word.
+// instruction returns the arguments of the last Dockerfile instruction with the given keyword.
 func instruction(t *testing.T, file, word string) string {
 	found := regexp.MustCompile(`(?m)^`+word+` (.*)$`).FindAllStringSubmatch(file, -1)
 	require.NotEmpty(t, found, word)
@@ -175,7 +175,7 @@ func TestComposeFileIsValid(t *testing.T) {
 		}
 		requireValidConfig(t, env)
 	}
-	slow.Test(t) // downloads the schema
+	slow.Test(t) // the rest of the test downloads the schema
 	var whole map[string]any
 	require.NoError(t, yaml.Unmarshal(text, &whole))
 	require.NoError(t, schema(t, composeSchemas, "schema/compose-spec.json", "", false).Validate(asJSON(t, whole)))
@@ -187,7 +187,8 @@ type container struct {
 	Env  []struct{ Name, Value string }
 }
 
-// environment returns the variables as NAME=value, with placeholders replaced in the values.
+// environment returns the container's environment variables in the form NAME=value, with
+// placeholders replaced in the values.
 func (c container) environment(r *strings.Replacer) (env []string) {
 	for _, e := range c.Env {
 		env = append(env, e.Name+"="+r.Replace(e.Value))

@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/internal/node"
 )
 
-func TestWindowsUsersAreSentToWSL(t *testing.T) {
+func TestErrorOnWindowsRecommendsWSL(t *testing.T) {
 	for _, args := range [][]string{nil, {"local"}, {"restore", "file"}, {"recover"}} {
 		require.ErrorContains(t, checkPlatform("windows", args), "WSL")
 		require.NoError(t, checkPlatform("darwin", args))

@@ -96,8 +96,8 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	return fs
 }
 
-// tuningFlags defines the flags for t. The ranges in their help must match those that
-// replica.Tuning documents and Validate enforces.
+// tuningFlags defines the flags for t. The ranges in the flags' help text must match the ranges
+// that are documented in replica.Tuning and enforced by its Validate method.
 func tuningFlags(fs *pflag.FlagSet, t *replica.Tuning) {
 	d := replica.DefaultTuning()
 	fs.DurationVar(&t.HeartbeatTimeout, "heartbeat-timeout", d.HeartbeatTimeout, "how long a follower waits for the leader before starting an election, 200ms to 10s")
@@ -239,7 +239,8 @@ func (o *nodeOptions) logger(w io.Writer) (*slog.Logger, error) {
 	return slog.New(slog.NewTextHandler(w, options)), nil
 }
 
-// badSubcommand reports arguments that match none of a command's forms, such as "client NAME".
+// badSubcommand returns the error for arguments that match none of a command's valid forms. An
+// example of a form is "client NAME".
 func badSubcommand(command, word string, forms ...string) error {
 	var names []string
 	for _, form := range forms {

@@ -52,8 +52,8 @@ func TestFlagsMayPrecedeCommand(t *testing.T) {
 	}
 }
 
-// The parser can find the command name among the flags only if each flag takes a value either in
-// all commands or in none.
+// Each flag must take a value in all commands or in none. Otherwise the parser cannot find the
+// command name among the flags.
 func TestFlagsWithSameNameHaveSameSyntax(t *testing.T) {
 	var l localOptions
 	var a adminOptions
@@ -76,7 +76,7 @@ func TestFailureToWriteOutputIsAnError(t *testing.T) {
 	}
 }
 
-func TestUnitsAndLetterCaseFromEverySource(t *testing.T) {
+func TestFlagsEnvironmentAndFileAcceptUnitsAndMixedCase(t *testing.T) {
 	var args, env []string
 	var yaml string
 	for name, value := range map[string]string{
@@ -115,7 +115,7 @@ func TestUnitsAndLetterCaseFromEverySource(t *testing.T) {
 	}
 }
 
-func TestSettingsHelpShowsValuesThatParse(t *testing.T) {
+func TestValuesShownInSettingsHelpCanBeParsed(t *testing.T) {
 	code, stdout, _ := runMain(nil, "help", "settings")
 	require.Zero(t, code)
 	require.Contains(t, stdout, "require_tls (true or false; default false)")
@@ -130,7 +130,7 @@ func TestSettingsHelpShowsValuesThatParse(t *testing.T) {
 	}
 }
 
-func TestHelpFitsItsWidth(t *testing.T) {
+func TestHelpLinesDoNotExceedMaximumWidth(t *testing.T) {
 	for _, topic := range append(commandNames(), "settings") {
 		code, stdout, _ := runMain(nil, "help", topic)
 		require.Zero(t, code, topic)

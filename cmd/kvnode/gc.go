@@ -16,9 +16,9 @@ const (
 	// the whole live heap, and with the default GOGC=100 a node under load would spend a sixth of
 	// its time collecting.
 	smallHeapBytes = 32 << 20
-	// largeHeapDivisor limits garbage on larger heaps: live bytes beyond smallHeapBytes allow only
-	// 1/largeHeapDivisor as much extra garbage. Collections stay rare, because that much garbage
-	// takes longer to accumulate.
+	// largeHeapDivisor limits garbage on larger heaps. Each live byte beyond smallHeapBytes adds
+	// only 1/largeHeapDivisor bytes to the amount of garbage allowed. Collections stay rare,
+	// because the larger allowance takes longer to fill.
 	largeHeapDivisor = 4
 )
 

@@ -160,7 +160,8 @@ func commandHelps() map[string]commandHelp {
 	}
 }
 
-// help prints the help for a topic: a command, "settings", or none.
+// help prints the help for a command or for the topic "settings". Without a topic, it prints the
+// general help.
 func (m *Main) help(args []string) error {
 	c, known := commandHelp{nodeHelp, new(nodeOptions).flags()}, true
 	switch {
@@ -196,7 +197,7 @@ func settingsHelp() string {
 // descriptionLine matches as many words as fit in helpWidth after the indentation.
 var descriptionLine = regexp.MustCompile(`(.{1,94})(?: |$)`)
 
-// booleanUnit is the fsm.SettingInfo.Unit of a switch.
+// booleanUnit is the value of fsm.SettingInfo.Unit for a boolean setting.
 const booleanUnit = "0 or 1"
 
 func settingRange(s fsm.SettingInfo) string {
@@ -215,7 +216,8 @@ var settingUnits = map[string][]struct {
 	"milliseconds": {{"d", 86_400_000}, {"h", 3_600_000}, {"m", 60_000}, {"s", 1000}},
 }
 
-// formatSetting formats a value as --setting accepts it, in the largest unit that is exact.
+// formatSetting formats a value in the syntax of --setting, using the largest unit that represents
+// the value exactly.
 func formatSetting(s fsm.SettingInfo, value uint64) string {
 	if s.Unit == booleanUnit {
 		return fmt.Sprint(value != 0)

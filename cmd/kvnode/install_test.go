@@ -19,9 +19,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// installStubs replaces the system commands in docs/operations/install.md, so that its three
-// machines can be simulated on this one. The service user, the package and systemd are tested
-// elsewhere. TestDebianPackage installs the same files.
+// installStubs replaces the system commands in docs/operations/install.md with stubs, so that the
+// guide's three machines can be simulated on the local machine. The service user, the package and
+// systemd are tested elsewhere. TestDebianPackage installs the same files.
 const installStubs = `
 apt() { :; }
 install() { shift 2; command install "$@"; }
@@ -43,7 +43,7 @@ func TestInstallGuideProducesSecureCluster(t *testing.T) {
 		nodeDir := filepath.Join(dir, fmt.Sprint("n", n))
 		require.NoError(t, os.Mkdir(nodeDir, 0o700))
 		forNode := strings.NewReplacer("n1", fmt.Sprint("n", n), "10.0.0.1", fmt.Sprint("10.0.0.", n), "/etc/kvonce", nodeDir, "/var/lib/kvonce", nodeDir+"/data")
-		config := regexp.MustCompile(`(?m)^[a-z].*$`).ReplaceAllStringFunc(string(sample), forNode.Replace) // leaves the indented member list unchanged
+		config := regexp.MustCompile(`(?m)^[a-z].*$`).ReplaceAllStringFunc(string(sample), forNode.Replace) // The pattern skips indented lines, so the member list stays unchanged.
 		require.NoError(t, os.WriteFile(filepath.Join(nodeDir, "kvnode.yaml"), []byte(loopback(config)), 0o600))
 		script += "(cd kvonce-certs; MACHINE=" + nodeDir + "\n" + forNode.Replace(installStep(t, "install-node")) + ")\n"
 	}
@@ -67,7 +67,8 @@ if KVCLIENT_TLS_CA= kvclient get greeting; then exit 1; fi
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(clustertest.Build(t))+":"+filepath.Dir(clustertest.BuildClient(t))+":"+os.Getenv("PATH"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	out, err := os.Create(filepath.Join(dir, "out")) // not a pipe, which the background nodes would keep open
+	// Use a file rather than a pipe, because the background nodes would keep a pipe open.
+	out, err := os.Create(filepath.Join(dir, "out"))
 	require.NoError(t, err)
 	defer out.Close()
 	cmd.Stdout, cmd.Stderr = out, out

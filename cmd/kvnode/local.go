@@ -113,7 +113,7 @@ func forwardedFlags(args, env []string) (flags []string, caFile string, err erro
 		if fs.Changed(name) {
 			return nil, "", usagef("after --: --%s is managed by kvnode local and cannot be set", name)
 		}
-		fs.Lookup(name).Hidden = true // ignore its environment variable, which is meant for a single node
+		fs.Lookup(name).Hidden = true // Ignore this flag's environment variable, which is meant for a single node.
 	}
 	if err := fromEnv(fs, env); err != nil {
 		return nil, "", err
@@ -162,7 +162,7 @@ func (m *Main) supervise(ctx context.Context, cluster *localcluster.Cluster, o *
 }
 
 // announce waits until the cluster is ready and then prints example commands. It returns false if
-// the cluster stops first.
+// the cluster stops before it becomes ready.
 func (m *Main) announce(ctx context.Context, cluster *localcluster.Cluster, o *localOptions) bool {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, notReadyInterval)

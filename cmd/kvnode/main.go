@@ -23,7 +23,9 @@ import (
 
 func main() {
 	superviseIfPID1()
-	debug.SetTraceback("crash") // die by signal on a panic, because exit code 2 means invalid flags
+	// Make a panic terminate the process with a signal. By default a panic exits with code 2, which
+	// kvnode reserves for invalid flags.
+	debug.SetTraceback("crash")
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	ctx := stopOn(signals, func() { os.Exit(node.ExitOther) })
@@ -31,7 +33,8 @@ func main() {
 	os.Exit(m.Run(ctx))
 }
 
-// stopOn returns a context that is cancelled by the first signal. The second signal calls exit.
+// stopOn returns a context that is cancelled when the first signal arrives. When a second signal
+// arrives, it calls the exit function.
 func stopOn(signals <-chan os.Signal, exit func()) context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -91,7 +94,7 @@ func (m *Main) Run(ctx context.Context) int {
 	return code
 }
 
-// helpCommand returns the command line that shows the help for what the user tried to run.
+// helpCommand returns the help command to suggest for the command that the user tried to run.
 func (m *Main) helpCommand() string {
 	if args, _ := cli.CommandFirst(allFlags(), m.Args); len(args) > 0 && commandHelps()[args[0]].text != "" {
 		return "kvnode help " + args[0]
@@ -129,8 +132,8 @@ func (m *Main) run(ctx context.Context) error {
 	return usagef("unknown command %q%s", args[0], cli.Suggest(args[0], commandNames()...))
 }
 
-// checkPlatform rejects commands that use a data directory on Windows, which cannot sync
-// directories.
+// checkPlatform returns an error on Windows for any command that uses a data directory, because
+// Windows cannot sync directories.
 func checkPlatform(goos string, args []string) error {
 	if goos != "windows" || len(args) > 0 && slices.Contains([]string{"help", "version", "certs"}, args[0]) {
 		return nil

@@ -179,7 +179,7 @@ func TestFlagWinsOverEnvironment(t *testing.T) {
 	require.False(t, o.parentPipe, "hidden flags must not be set from the environment")
 }
 
-func TestLocalForwardsNodeFlags(t *testing.T) {
+func TestLocalCommandForwardsFlagsToNodes(t *testing.T) {
 	env := []string{"KVNODE_ID=n7", "KVNODE_LISTEN_RAFT=nonsense", "KVNODE_NODES=5", "KVNODE_BATCH_BYTES=8192", "KVNODE_LOG_LEVEL=warn"}
 	got, authority, err := forwardedFlags([]string{"--setting=window=7", "--setting", "max_clients=9", "--log-level=debug"}, env)
 	require.NoError(t, err)
@@ -197,7 +197,8 @@ func TestQuickStartShowsNonDefaultEndpoints(t *testing.T) {
 	require.Contains(t, quickStart(cluster(1, 5100)), "--endpoints 127.0.0.1:5101 put")
 }
 
-// An in-process node serves HTTP, and stops when it reads "stop" or when its parent pipe closes.
+// An in-process node serves HTTP, and stops when it reads "stop" from the pipe to its parent or
+// when that pipe closes.
 func TestNodeStopsWithItsParent(t *testing.T) {
 	for _, last := range []string{"stop\n", "nonsense\n", ""} {
 		base := freeport.Block(t)

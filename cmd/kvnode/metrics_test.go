@@ -41,7 +41,7 @@ func requireMentionedMetricsExist(t *testing.T, exported string) {
 	named := 0
 	for _, page := range append(pages, deploy+"alerts.yaml", deploy+"grafana.json") {
 		if filepath.Base(page) == "metrics.md" {
-			continue // generated; it also lists metrics that only some platforms export
+			continue // This page is generated, and includes metrics that only some platforms export.
 		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
@@ -55,7 +55,8 @@ func requireMentionedMetricsExist(t *testing.T, exported string) {
 	require.Greater(t, named, 50)
 }
 
-// requireDocumented requires that the reference lists every exported metric with its type.
+// requireDocumented checks that the metrics reference page lists every exported metric with its
+// type.
 func requireDocumented(t *testing.T, exported string) {
 	reference := doctest.Read(t, "docs/reference/metrics.md")
 	families := regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllStringSubmatch(exported, -1)

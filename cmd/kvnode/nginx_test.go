@@ -24,8 +24,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// nginxMainConfig runs the example in one process that writes only to its prefix directory. The
-// X-Upstream header tells the test which node serves a stream.
+// nginxMainConfig runs the example configuration in a single nginx process that writes only to its
+// prefix directory. The X-Upstream header shows which node serves a stream.
 const nginxMainConfig = `daemon off;
 master_process off;
 pid nginx.pid;
@@ -76,7 +76,7 @@ func TestNginxExample(t *testing.T) {
 	source.await("flags/c")
 }
 
-// killNodes kills the selected nodes, of which there must be at least one.
+// killNodes kills the selected nodes. At least one node must be selected.
 func killNodes(t *testing.T, cluster *localcluster.Cluster, selected func(*localcluster.Node) bool) {
 	killed := 0
 	for _, n := range cluster.Nodes() {
@@ -109,12 +109,12 @@ func startNginx(t *testing.T, cluster *localcluster.Cluster) nginxProxy {
 	cmd := exec.CommandContext(t.Context(), "nginx", "-p", dir, "-c", config, "-e", "stderr")
 	cmd.Stderr = t.Output()
 	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context has killed it
+	t.Cleanup(func() { _ = cmd.Wait() }) // Cancelling the test's context has already killed nginx.
 	return nginxProxy{t, "http://" + address}
 }
 
-// status sends a request without a body and returns its status, or 0 if there is no response. An
-// empty host stands for the proxy's address.
+// status sends a request without a body and returns the response status, or 0 if there is no
+// response. If host is empty, the proxy's address is used.
 func (p nginxProxy) status(method, path, host string) int {
 	request, err := http.NewRequestWithContext(p.t.Context(), method, p.url+path, nil)
 	require.NoError(p.t, err)
@@ -138,8 +138,8 @@ func (p nginxProxy) put(key string) {
 	require.Contains(p.t, []int{http.StatusOK, http.StatusCreated, http.StatusNoContent}, status)
 }
 
-// eventSource reconnects like a browser's EventSource. It fails the test where a browser would stop
-// permanently: on any response that is not an event stream with status 200.
+// eventSource reconnects like a browser's EventSource. A browser stops permanently on any response
+// other than an event stream with status 200, so such a response fails the test.
 type eventSource struct {
 	t        *testing.T
 	url      string
@@ -167,7 +167,8 @@ func (s *eventSource) connect() {
 	require.Equal(s.t, "text/event-stream", response.Header.Get("Content-Type"))
 }
 
-// await reads until an event with an ID mentions key, and returns all that it has read.
+// await reads the stream until it finds an event that has an ID and mentions key. It returns all
+// the text that it has read.
 func (s *eventSource) await(key string) (text string) {
 	s.t.Helper()
 	for deadline := time.Now().Add(clustertest.ReadyTimeout); ; {

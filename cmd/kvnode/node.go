@@ -149,8 +149,8 @@ func closeHTTP(server *http.Server) error {
 	return nil
 }
 
-// newMetrics returns a registry with the third-party metrics: those of the process, and those of
-// Raft and its log store, which report to the global go-metrics sink.
+// newMetrics returns a registry with the metrics from third-party libraries: the process metrics,
+// and the metrics that Raft and its log store report to the global go-metrics sink.
 func newMetrics() (*prometheus.Registry, error) {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

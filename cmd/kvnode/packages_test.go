@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// nfpm is the tool with which goreleaser builds the packages described in .goreleaser.yaml.
+// nfpm is the tool that goreleaser uses to build the packages described in .goreleaser.yaml.
 const nfpm = "github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0"
 
 // makePackages builds deb and rpm packages with the given version and returns the directory that
@@ -49,8 +49,8 @@ func makePackages(t *testing.T, version string) string {
 	return dir
 }
 
-// The Debian package installs a user, a valid systemd unit, and a configuration file whose local
-// changes survive an upgrade. The test installs it into a temporary directory.
+// The Debian package installs a user, a valid systemd unit and a configuration file. Local changes
+// to that file survive an upgrade. The test installs the package into a temporary directory.
 func TestDebianPackage(t *testing.T) {
 	slow.Test(t)
 	root := t.TempDir()

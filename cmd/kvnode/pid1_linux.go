@@ -8,21 +8,22 @@ import (
 	"syscall"
 )
 
-// superviseIfPID1 reruns the program as a child and exits with its status, if this is the first
-// process of a container. The kernel does not let PID 1 abort itself, so the Go runtime would end a
-// crash with exit code 2, which tells supervisors that the flags are wrong and a restart is
-// useless.
+// superviseIfPID1 does nothing unless this process is PID 1, as in a container. In that case it
+// reruns the program as a child process and exits with the child's status. The kernel does not let
+// PID 1 abort itself, so after a crash the Go runtime would exit with code 2. Supervisors take that
+// code to mean that the flags are invalid and that a restart is useless.
 func superviseIfPID1() {
 	if os.Getpid() != 1 {
 		return
 	}
 	self, err := os.Executable()
-	if err != nil { // no /proc
+	if err != nil { // /proc is not mounted
 		self = os.Args[0]
 	}
 	child := exec.Command(self, os.Args[1:]...)
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, os.Stdout, os.Stderr
-	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // or Ctrl-C would reach it twice
+	// Start a new session, so that the child does not receive Ctrl-C twice.
+	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT)
 	if err := child.Start(); err != nil {

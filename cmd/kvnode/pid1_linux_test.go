@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// SIGQUIT takes the same path through the Go runtime as a panic.
+// The test simulates a panic with SIGQUIT, because the Go runtime handles both in the same way.
 func TestExitCodesAsPID1(t *testing.T) {
 	slow.Test(t)
 	if os.Getuid() != 0 {
@@ -27,7 +27,7 @@ func TestExitCodesAsPID1(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), clustertest.Build(t), nodeArgs(t.TempDir(), freeport.Block(t))...)
 		cmd.Dir, cmd.Stderr = t.TempDir(), &log
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
-		_, err := cmd.StdinPipe() // the node stops when it closes
+		_, err := cmd.StdinPipe() // the node stops when this pipe closes
 		require.NoError(t, err)
 		require.NoError(t, cmd.Start())
 		require.Eventually(t, func() bool { return strings.Contains(log.String(), "msg=leading") },

@@ -2,5 +2,5 @@
 
 package main
 
-// superviseIfPID1 is needed only in Linux containers.
+// superviseIfPID1 does nothing on this platform. It is needed only in Linux containers.
 func superviseIfPID1() {}

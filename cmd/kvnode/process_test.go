@@ -86,8 +86,8 @@ func (p *program) pids() (list []int) {
 	return list
 }
 
-// hasExited reports whether a process has exited. That includes zombies, which remain on systems
-// where no init process reaps orphans.
+// hasExited reports whether a process has exited. A zombie process counts as exited, because
+// zombies remain on systems where no init process reaps orphans.
 func hasExited(pid int) bool {
 	if p, err := os.FindProcess(pid); err != nil || p.Signal(syscall.Signal(0)) != nil {
 		return true
@@ -193,7 +193,7 @@ func TestG2KillingLocalSupervisorStopsAllNodes(t *testing.T) {
 	next.requireExit(0)
 }
 
-func TestLocalRejectsBusyOrMismatchedDataDirAndPorts(t *testing.T) {
+func TestLocalCommandRejectsBusyOrMismatchedDataDirAndPorts(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	p := l.start(t)
@@ -220,7 +220,7 @@ func TestLocalRejectsBusyOrMismatchedDataDirAndPorts(t *testing.T) {
 }
 
 // A node whose data directory was deleted is not restarted, and the other nodes keep serving.
-func TestG2LocalDoesNotRestartNodeThatLostItsData(t *testing.T) {
+func TestG2LocalCommandDoesNotRestartNodeThatLostItsData(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	p := l.start(t)
@@ -237,7 +237,7 @@ func TestG2LocalDoesNotRestartNodeThatLostItsData(t *testing.T) {
 	p.requireExit(0)
 }
 
-func TestLocalKillsAndRestartsLeaders(t *testing.T) {
+func TestLocalCommandKillsAndRestartsLeaders(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)
 	p := l.start(t, "--kill-leader-every=1s", "--", "--log-format=json")

@@ -22,7 +22,7 @@ func quickStart(cluster *localcluster.Cluster) string {
 	}
 	if caFile := cluster.Authority(); caFile != "" {
 		if localcluster.AuthorityFor(localcluster.DefaultDataDir, cluster.Endpoints()) == caFile {
-			where = ", in this directory" // kvclient detects the CA from there
+			where = ", in this directory" // kvclient detects the CA automatically when it runs in this directory.
 		} else {
 			command += " --tls-ca " + shellPath(caFile)
 		}
@@ -46,8 +46,9 @@ func shellPath(path string) string {
 	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
-// clientCommand returns the command line for running kvclient. It prefers the binary next to this
-// one, by its bare name if PATH resolves to it, and falls back to "go run".
+// clientCommand returns the command line for running kvclient. It prefers the kvclient binary in
+// the same directory as kvnode, and omits the directory if PATH resolves to that binary. If there
+// is no such binary, it falls back to "go run".
 func clientCommand() string {
 	self, err := os.Executable()
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// The example commands that kvnode local prints work when pasted, even with non-default ports.
+// The example commands printed by "kvnode local" work when pasted, even with non-default ports.
 func TestPrintedCommandsWork(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
@@ -49,8 +49,9 @@ func runShell(t *testing.T, dir, line string) string {
 	return string(out)
 }
 
-// --secure switches an existing cluster to TLS permanently. The cluster then rejects plaintext, and
-// kvclient finds the CA without a flag when it runs next to the data directory.
+// --secure switches an existing cluster to TLS permanently. The cluster then rejects plaintext
+// connections. When kvclient runs in the parent of the data directory, it finds the CA without a
+// flag.
 func TestLocalSecureFlagSwitchesExistingClusterToTLS(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 3)

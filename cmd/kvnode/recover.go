@@ -67,7 +67,7 @@ func (m *Main) runRecover(args []string) error {
 	return nil
 }
 
-// warnOfSplit reports signs that a recovery would leave two clusters running.
+// warnOfSplit prints a warning if there are signs that a recovery would leave two clusters running.
 func (m *Main) warnOfSplit(s *datadir.Survivor) {
 	if s.Superseded {
 		_, _ = fmt.Fprintln(m.Stderr, "warning: this node's cluster was already restored or recovered elsewhere; "+

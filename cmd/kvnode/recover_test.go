@@ -99,8 +99,8 @@ func TestRecoveryGuideRebuildsCluster(t *testing.T) {
 	require.NotRegexp(t, `(?m)^n3\s`, members)
 }
 
-// The usual fix for a corrupt node, replacing it, requires a quorum. During a recovery there is
-// none, so the error suggests using another surviving node.
+// A corrupt node is usually replaced, but replacement requires a quorum. During a recovery there is
+// no quorum, so the error suggests using another surviving node.
 func TestRecoverOnCorruptNodeSuggestsAnotherNode(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "node.json"), []byte("{"), 0o600))

@@ -37,7 +37,7 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.LogStore, "log-store", "", "Raft log `store`: wal (the default) or boltdb")
 	cli.Enum(fs, "log-store", datadir.LogInWAL, datadir.LogInBolt)
 	nodeFlags := new(nodeOptions).flags()
-	for _, name := range safeguards { // not part of a backup; saved in the new data directory
+	for _, name := range safeguards { // These flags are not part of a backup. They are saved in the new data directory.
 		fs.AddFlag(nodeFlags.Lookup(name))
 	}
 	configFlag(fs)
@@ -103,7 +103,8 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	if configFile != "" {
 		rest = "--config " + configFile
 	}
-	_ = parse(start.flags(), []string{"--config=" + configFile}, m.Env) // the node reports errors when it starts
+	// Ignore errors here, because the node reports them when it starts.
+	_ = parse(start.flags(), []string{"--config=" + configFile}, m.Env)
 	m.out.Printf("cluster  %x (%s)\ndigest   %016x, the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
 		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
 	m.out.Printf("\nRestore and start every member; the cluster serves requests once all have connected:\n"+

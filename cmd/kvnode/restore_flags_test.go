@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
-func TestRestoreKeepsTheBackupDirectoryOrWarns(t *testing.T) {
+func TestRestoreSavesBackupDirOrWarnsThatBackupsAreOff(t *testing.T) {
 	const warning = "Scheduled backups are off"
 	dir, list := t.TempDir(), "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+1)
 	file, config, backups := filepath.Join(dir, "backup"), filepath.Join(dir, "kvnode.yaml"), filepath.Join(dir, "scheduled")
@@ -37,7 +37,7 @@ func TestRestoreKeepsTheBackupDirectoryOrWarns(t *testing.T) {
 	require.Contains(t, out, warning)
 }
 
-func TestRestoreAdviceFollowsTheConfigFile(t *testing.T) {
+func TestInstructionsAfterRestoreReflectConfigFile(t *testing.T) {
 	const hint = "needs a certificate"
 	s, genesis := fsm.New(), fsm.Genesis{ClusterName: "shop", Settings: fsm.DefaultSettings()}
 	genesis.Settings[fsm.RequireTLS] = 1

@@ -41,8 +41,8 @@ func documentedRestore(t *testing.T) string {
 	return strings.TrimPrefix(doctest.Commands(t, "docs/operations/backup.md", "restore")[0], "kvnode ")
 }
 
-// Each node of a new cluster is restored with the documented command, and started with the command
-// that restore prints.
+// Each node of a new cluster is restored with the documented command, and then started with the
+// command printed by "kvnode restore".
 func TestDocumentedRestoreCreatesWorkingCluster(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
@@ -94,8 +94,8 @@ func TestRestoreRejectsFileThatIsNotABackup(t *testing.T) {
 	require.Contains(t, errs, "the file is empty", "standard input is read")
 }
 
-// The restore, recover and admin commands accept a node's configuration file, and the restored data
-// directory stores the cluster name.
+// The "restore", "recover" and "admin" commands accept a node's configuration file, and the
+// restored data directory stores the cluster name.
 func TestSubcommandsAcceptNodeConfigFile(t *testing.T) {
 	dir := t.TempDir()
 	saved, config, data := filepath.Join(dir, "backup"), filepath.Join(dir, "kvnode.yaml"), filepath.Join(dir, "data")

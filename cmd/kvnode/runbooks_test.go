@@ -61,11 +61,11 @@ func TestKubernetesRunbooks(t *testing.T) {
 // operator follows the runbooks in docs/operations/containers.md.
 type operator struct {
 	*statefulSet
-	count int // the value of replicas before all pods are stopped
+	count int // the number of replicas before all pods are stopped
 }
 
-// steps returns a runbook's manifest edits, which are indented, and its commands. A chain of && is
-// one step.
+// steps returns a runbook's commands and manifest edits. Manifest edits can be recognized by their
+// indentation. Commands joined by && count as one step.
 func (o *operator) steps(runbook string) (steps []string) {
 	for _, block := range doctest.Blocks(o.t, containersPage, runbook) {
 		lines := block.Commands()
@@ -125,7 +125,8 @@ func (o *operator) run(command string) {
 		o.exec(ordinal(words[2]), strings.Join(words[4:], " "))
 	case words[0] == "offline":
 		require.Empty(o.t, o.pods)
-		if _, err := os.Stat(o.volume(ordinal(words[1]))); err == nil { // only on remaining volumes
+		// Skip the command if the pod's volume no longer exists.
+		if _, err := os.Stat(o.volume(ordinal(words[1]))); err == nil {
 			o.runOffline(ordinal(words[1]), strings.Join(words[2:], " "))
 		}
 	default:
@@ -153,7 +154,7 @@ func (o *operator) await(pod int, command string, wanted func(string) bool) stri
 	}
 }
 
-// runOffline runs kvnode as the shell function offline does.
+// runOffline runs kvnode in the same way as the runbooks' shell function "offline".
 func (o *operator) runOffline(pod int, command string) {
 	args, input, redirected := strings.Cut(command, " < ")
 	cmd := o.command(pod, o.offline, "kvnode", strings.Fields(args)...)
@@ -172,7 +173,7 @@ func (o *operator) resumeConsumers() {
 	o.exec(0, "kvclient inbox process payments after-resume")
 }
 
-// requireCluster waits until every pod is a ready voter that has the value.
+// requireCluster waits until every pod is a ready voter and holds the expected value.
 func (o *operator) requireCluster(size int, value string) {
 	require.Len(o.t, o.pods, size)
 	for pod := range size {
@@ -183,7 +184,8 @@ func (o *operator) requireCluster(size int, value string) {
 	o.await(0, "kvclient member list", func(out string) bool { return len(voter.FindAllString(out, -1)) == size })
 }
 
-// requireNoDeletionWithoutQuorum checks that a command that now fails guards every deletion.
+// requireNoDeletionWithoutQuorum checks that a runbook cannot delete a volume while the cluster has
+// no quorum. Each deletion must be guarded by a command that fails without a quorum.
 func (o *operator) requireNoDeletionWithoutQuorum(runbook string) {
 	for _, step := range o.steps(runbook) {
 		if !strings.Contains(step, "delete pvc") {

@@ -24,11 +24,13 @@ var networkFlags = []string{"cluster-name", "initial-cluster", "join", "listen-c
 // accident, the node still starts, and the mistake may go unnoticed until it is too late.
 var safeguards = []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes", "tls-peer-ca", "tls-peer-names"}
 
-// savedFlags are the flags that keep their value from the last start unless they are given.
+// savedFlags are the flags that keep their value from the previous start unless they are set
+// explicitly.
 var savedFlags = slices.Concat(networkFlags, safeguards)
 
-// loadSavedFlags fills unset flags from the last start. A --config file with any network flag is
-// authoritative instead, so that deleting a line from it takes effect.
+// loadSavedFlags fills unset flags with the values saved at the previous start. If the --config
+// file contains any network flag, the saved values are ignored, so that deleting a line from that
+// file takes effect.
 func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 	written := new(nodeOptions).flags()
 	var err error

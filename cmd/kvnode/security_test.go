@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-func TestDocumentedAuthenticationCanBeRepeated(t *testing.T) {
+func TestDocumentedAuthenticationSetupCanBeRepeated(t *testing.T) {
 	slow.Test(t)
 	l := newLocal(t, 1)
 	dir := filepath.Dir(l.dir)

@@ -20,14 +20,14 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// shipped returns a file by its path relative to deploy/.
+// shipped returns the contents of a deployment file. The name is relative to deploy/.
 func shipped(t *testing.T, name string) string {
 	text, err := os.ReadFile(deploy + name)
 	require.NoError(t, err)
 	return string(text)
 }
 
-// shippedNumber returns the number that the pattern captures in a shipped file.
+// shippedNumber returns the number that the pattern captures in a file under deploy/.
 func shippedNumber(t *testing.T, name, pattern string) float64 {
 	match := regexp.MustCompile(pattern).FindStringSubmatch(shipped(t, name))
 	require.NotNil(t, match, "%s lacks %s", name, pattern)
@@ -36,7 +36,8 @@ func shippedNumber(t *testing.T, name, pattern string) float64 {
 	return n
 }
 
-// This applies the formulas of docs/operations/capacity.md to full quotas.
+// This test applies the formulas from docs/operations/capacity.md, assuming that every quota is
+// fully used.
 func TestShippedQuotasFitMemoryAndDisk(t *testing.T) {
 	const statedDisk = `(\d+) GiB of disk`
 	for name, gib := range map[string]struct{ memory, disk string }{
@@ -51,7 +52,8 @@ func TestShippedQuotasFitMemoryAndDisk(t *testing.T) {
 		goMemLimit := 0.9 * shippedNumber(t, name, gib.memory) * (1 << 30)
 		require.Less(t, memory/1.25, 0.7*goMemLimit, "%s: live data would raise the memory warning", name)
 
-		// Large results take their full size on disk, so inbox_bytes is the archive's worst case.
+		// Large results occupy their full size on disk, so in the worst case the archive grows to
+		// inbox_bytes.
 		disk := 1.5e9 + 3*resident + 1.25*quota("inbox_bytes")
 		usable := 0.9 * shippedNumber(t, name, gib.disk) * (1 << 30)
 		require.Less(t, disk, usable, name)
@@ -64,7 +66,7 @@ func TestShippedQuotasFitMemoryAndDisk(t *testing.T) {
 }
 
 // Kubernetes rejects any change to the volumeClaimTemplates of an existing StatefulSet.
-func TestVolumeClaimKeepsItsReleasedSize(t *testing.T) {
+func TestVolumeClaimSizeIsUnchangedFromEarlierReleases(t *testing.T) {
 	require.EqualValues(t, 10, shippedNumber(t, "kubernetes.yaml", `storage: (\d+)Gi`))
 }
 
@@ -86,8 +88,9 @@ func TestHealthCheckFailsOutsideACluster(t *testing.T) {
 	require.Contains(t, errs, "not ready")
 }
 
-// The default directories hold private keys and data, and may be created at any depth.
-func TestDefaultDirectoriesAreIgnored(t *testing.T) {
+// The default directories hold private keys and data, and may be created anywhere in the source
+// tree.
+func TestDefaultDirectoriesAreIgnoredByGitAndDocker(t *testing.T) {
 	for _, topic := range []string{"certs", "local", "restore"} {
 		_, help, _ := runMain(nil, "help", topic)
 		dir := regexp.MustCompile(`default\s+"?(?:\./)?(kvonce-\w+)`).FindStringSubmatch(help)
@@ -97,7 +100,7 @@ func TestDefaultDirectoriesAreIgnored(t *testing.T) {
 	}
 }
 
-// Parallel builds of one tag conflict.
+// Parallel builds of the same image tag conflict with each other.
 func TestComposeBuildsEachTagOnce(t *testing.T) {
 	var file struct {
 		Services map[string]struct {
@@ -118,7 +121,7 @@ func TestComposeBuildsEachTagOnce(t *testing.T) {
 }
 
 // Go reads the listen backlog from /proc/sys, which ProcSubset=pid hides.
-func TestUnitDoesNotCapTheListenBacklog(t *testing.T) {
+func TestSystemdUnitDoesNotCapTheListenBacklog(t *testing.T) {
 	require.NotRegexp(t, `(?m)^\s*ProcSubset\s*=\s*pid`, shipped(t, "kvonce.service"))
 }
 
@@ -136,7 +139,7 @@ func TestSnapshotVersionsSortByCommitTime(t *testing.T) {
 		require.NoError(t, parsed.Execute(&out, map[string]any{"CommitTimestamp": seconds, "ShortCommit": hash}))
 		return out.String()
 	}
-	// Numbers of equal length sort as text the same way as in dpkg and rpm.
+	// For numbers of equal length, string comparison gives the same order as dpkg and rpm.
 	older, newer := version(1_800_000_000, "fffffff"), version(1_800_000_001, "aaaaaaa")
 	require.Less(t, older, newer)
 	require.Regexp(t, `^\d+\.\d+\.\d+-dev\.`, older, "a snapshot is a prerelease of the next version")

@@ -20,15 +20,15 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
-// statefulSet runs the Kubernetes manifest without Kubernetes: a pod is a process on loopback, and
-// a volume is a directory.
+// statefulSet runs the Kubernetes manifest without Kubernetes. It simulates each pod with a process
+// on the loopback interface, and each volume with a directory.
 type statefulSet struct {
 	t             *testing.T
 	dir           string
 	base          int
 	node, offline container
-	files         map[string]string // the ConfigMap as edited; it takes effect in apply
-	replicas      int               // also takes effect in apply
+	files         map[string]string // the edited ConfigMap, which takes effect when the apply method is called
+	replicas      int               // takes effect when the apply method is called
 	pods          map[int]*exec.Cmd
 	clientEnv     []string
 }
@@ -64,7 +64,7 @@ func ordinal(name string) int {
 
 func (s *statefulSet) volume(pod int) string { return filepath.Join(s.dir, fmt.Sprint("volume", pod)) }
 
-// mounts replaces the placeholders and paths of a pod.
+// mounts returns a replacer for the placeholders and paths of a pod.
 func (s *statefulSet) mounts(pod int) *strings.Replacer {
 	return strings.NewReplacer("$(POD)", podName(pod), "POD", podName(pod), "$(NAMESPACE)", "NAMESPACE",
 		"/etc/kvonce", s.dir, "/tls", s.dir, "/var/lib/kvonce", s.volume(pod))
@@ -96,7 +96,8 @@ func (s *statefulSet) command(pod int, c container, name string, args ...string)
 	return cmd
 }
 
-// apply publishes the ConfigMap and scales. As in Kubernetes, running pods are not restarted.
+// apply publishes the ConfigMap and adjusts the number of pods. As in Kubernetes, running pods are
+// not restarted.
 func (s *statefulSet) apply() {
 	for name, text := range s.files {
 		require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(s.mounts(ordinal(name)).Replace(text)), 0o600))
@@ -120,7 +121,7 @@ func (s *statefulSet) start(pod int) {
 	require.NoError(s.t, cmd.Start())
 	s.pods[pod] = cmd
 	s.t.Cleanup(func() {
-		_ = cmd.Wait() // the end of the test's context kills it
+		_ = cmd.Wait() // Cancelling the test's context kills the process.
 		if s.t.Failed() {
 			s.t.Logf("log of %s:\n%s", podName(pod), &log)
 		}
@@ -129,7 +130,7 @@ func (s *statefulSet) start(pod int) {
 
 func (s *statefulSet) kill(pod int) {
 	if cmd := s.pods[pod]; cmd != nil {
-		_ = cmd.Process.Kill() // it may have exited already
+		_ = cmd.Process.Kill() // the process may have exited already
 		_ = cmd.Wait()
 		delete(s.pods, pod)
 	}

@@ -26,5 +26,6 @@ func notifySystemd(ctx context.Context, s *service.Service) {
 			return
 		}
 	}
-	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady+"\nSTATUS=serving") // the first notification succeeded
+	// Ignore the error, because the first notification has shown that systemd is reachable.
+	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady+"\nSTATUS=serving")
 }

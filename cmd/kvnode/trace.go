@@ -20,10 +20,11 @@ import (
 // traceTimeout is how long a node may take to export its remaining spans at shutdown.
 const traceTimeout = time.Second
 
-// traceResource describes the node. OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence.
+// traceResource returns the OpenTelemetry resource that describes the node. OTEL_SERVICE_NAME and
+// OTEL_RESOURCE_ATTRIBUTES take precedence over the defaults.
 func traceResource(c *node.Config) *resource.Resource {
 	defaults := resource.NewSchemaless(semconv.ServiceName("kvonce"), semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))
-	merged, _ := resource.Merge(defaults, resource.Environment()) // fails only if both have a schema
+	merged, _ := resource.Merge(defaults, resource.Environment()) // Merge fails only if both resources have a schema.
 	return merged
 }
 
@@ -45,7 +46,8 @@ func startTracing(endpoint string, c *node.Config, log *slog.Logger) (stop func(
 		}
 	}))
 	limits := sdktrace.NewSpanLimits()
-	limits.LinkCountLimit = c.Tuning.BatchRequests // a log entry's span links to each of its requests
+	// The span of a log entry has one link for each request in the entry.
+	limits.LinkCountLimit = c.Tuning.BatchRequests
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithRawSpanLimits(limits),
 		sdktrace.WithResource(traceResource(c)))
 	c.Tracer = provider.Tracer("github.com/kvonce/kvonce")

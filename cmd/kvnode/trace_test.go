@@ -43,8 +43,8 @@ func (c *spanCollector) Export(_ context.Context, r *collector.ExportTraceServic
 	return &collector.ExportTraceServiceResponse{}, nil
 }
 
-// requireTrace checks that the given span has a child span for the write request, and that a log
-// entry span links to that child.
+// requireTrace checks that the given span has a child span for the write request, and that the span
+// of a log entry links to that child.
 func (c *spanCollector) requireTrace(t require.TestingT, traceID, spanID string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
-// A binary reports the tag that it was built from, or else the commit. The packages and the
-// container image need no other version stamping.
+// A binary reports the Git tag that it was built from, or the commit if there is no tag. The
+// packages and the container image need no other version stamping.
 func TestBinariesReportTheirVersion(t *testing.T) {
 	slow.Test(t)
 	if err := exec.Command("git", "ls-files", "--error-unmatch", "main.go").Run(); err != nil {

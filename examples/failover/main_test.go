@@ -22,7 +22,7 @@ const readme = "README.md"
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-func TestReadmeShowsTheBodyOfCount(t *testing.T) {
+func TestReadmeSnippetMatchesExampleSource(t *testing.T) {
 	_, body, found := strings.Cut(doctest.Read(t, "examples/failover/main.go"), "key string) error {")
 	require.True(t, found)
 	body = strings.TrimSuffix(strings.ReplaceAll(body, "\n\t", "\n")[1:], "}\n")
@@ -43,7 +43,8 @@ func TestRetryAcrossALeaderChangeIsAppliedOnce(t *testing.T) {
 	defer killer.Wait()
 	defer cancel()
 
-	// The README's first command starts the cluster.
+	// Run only the README's second command. The first one starts a cluster, which this test has
+	// already done.
 	cmd := exec.Command("sh", "-c", doctest.Commands(t, readme, "failover-command")[1])
 	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), t.Output()
 	cmd.Env = append(os.Environ(), "KVONCE_ENDPOINTS="+strings.Join(cluster.Endpoints(), ","))
@@ -53,7 +54,8 @@ func TestRetryAcrossALeaderChangeIsAppliedOnce(t *testing.T) {
 	requireRetryAppliedOnce(t, string(out))
 }
 
-// killLeaders does what kvnode local --kill-leader-every 1s does, until ctx is done.
+// killLeaders kills the leader every second until ctx is done, like "kvnode local
+// --kill-leader-every 1s".
 func killLeaders(ctx context.Context, cluster *localcluster.Cluster) {
 	for range time.Tick(time.Second) {
 		if _, err := cluster.KillLeader(ctx); err != nil {

@@ -23,8 +23,8 @@ const inboxSchema = `
 	create table accounts (id bigint primary key, balance bigint not null);
 	insert into accounts select id, 0 from generate_series(0, 999) id`
 
-// process records a message and debits an account, unless the message is a duplicate. It is a
-// single statement, so it is atomic.
+// process is an SQL statement that records a message and debits an account, unless the message is a
+// duplicate. Because it is a single statement, it is atomic.
 const process = `
 	with new as (insert into inbox values ('payments', $1, $2, 'paid') on conflict do nothing returning 1)
 	update accounts set balance = balance - 100 where id = $3 and exists (select from new)`

@@ -48,8 +48,9 @@ func startDatabase(t testing.TB) *pgxpool.Pool {
 	return db
 }
 
-// dropRoot returns attributes that run a process as the user postgres, and makes that user the
-// owner of dir. It does so only if the test runs as root, which PostgreSQL rejects.
+// dropRoot lets PostgreSQL start when the test runs as root, which PostgreSQL does not allow. In
+// that case it makes the "postgres" user the owner of dir, and returns attributes that run a
+// process as that user.
 func dropRoot(t testing.TB, dir string) *syscall.SysProcAttr {
 	if os.Getuid() != 0 {
 		return nil
@@ -74,7 +75,7 @@ func TestCustomersAreChargedOnce(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, k.Close(context.Background())) }()
 	charges := k.Consumer("charges", client.WithLease(3*time.Second), client.WithExtension(),
-		client.WithExternal(24*time.Hour)) // the table keeps its rows for longer than this
+		client.WithExternal(24*time.Hour)) // the table keeps its rows for more than 24 hours
 	handle := func(ctx context.Context, m client.Message) (client.Receipt, error) {
 		return charges.Handle(ctx, m, charge(db))
 	}

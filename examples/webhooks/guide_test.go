@@ -35,8 +35,8 @@ func countedLines(text string) (lines []string) {
 	return lines
 }
 
-// A receiver's kvonce code is its excerpt in the guide: the excerpt's lines appear in the source in
-// the same order, and no other line uses kvonce.
+// The guide's excerpt contains all of a receiver's kvonce code. The excerpt's lines appear in the
+// source file in the same order, and no other line of that file uses kvonce.
 func TestGuideShowsAllKvonceCodeInTenLines(t *testing.T) {
 	for _, r := range receivers {
 		t.Run(r.name, func(t *testing.T) {

@@ -31,7 +31,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 // receiver describes one of the examples.
 type receiver struct {
 	name, source string
-	requires     string // an environment variable, or ""
+	requires     string // the name of a required environment variable, or ""
 	command      func(t *testing.T) []string
 	endpoint     func(*localcluster.Node) string
 }
@@ -55,7 +55,9 @@ func fastAPICommand(*testing.T) []string {
 	return []string{os.Getenv("KVONCE_TEST_PYTHON"), "fastapi/receiver.py"}
 }
 
-// expressCommand runs a copy, because Node.js resolves imports relative to the importing file.
+// expressCommand returns a command that runs a copy of the Express receiver, placed next to a link
+// to node_modules. The copy is needed because Node.js resolves imports relative to the importing
+// file.
 func expressCommand(t *testing.T) []string {
 	dir := t.TempDir()
 	source, err := os.ReadFile("express/receiver.mjs")
@@ -78,7 +80,7 @@ func installedReceivers(t *testing.T) (installed []receiver) {
 	return installed
 }
 
-// service is the running instances of one receiver.
+// service represents the running instances of one receiver.
 type service struct {
 	name      string
 	addresses []string
@@ -105,7 +107,7 @@ func (r receiver) start(t *testing.T, c *localcluster.Cluster, token string, ins
 		}
 		cmd.Stdout, cmd.Stderr = stdout, t.Output()
 		require.NoError(t, cmd.Start())
-		t.Cleanup(func() { _ = cmd.Wait() }) // the context has killed it
+		t.Cleanup(func() { _ = cmd.Wait() }) // Cancelling the context has already killed the process.
 		s.processes = append(s.processes, cmd.Process)
 		s.addresses = append(s.addresses, freeport.Address(port))
 	}
@@ -120,7 +122,8 @@ func isListening(address string) bool {
 	return err == nil && conn.Close() == nil
 }
 
-// handled returns how often each delivery ID with the prefix was handled.
+// handled returns the number of times that each delivery was handled, for the delivery IDs that
+// start with prefix.
 func (s *service) handled(t *testing.T, prefix string) map[string]int {
 	out, err := os.ReadFile(s.stdout)
 	require.NoError(t, err)
@@ -142,13 +145,14 @@ func sign(secret, body string) string {
 	return "sha256=" + hex.EncodeToString(mac.Sum(nil))
 }
 
-// signed returns a valid delivery. Its signature breaks if a receiver re-encodes the JSON.
+// signed returns a delivery with a valid signature. The signature no longer matches if a receiver
+// re-encodes the JSON.
 func signed(id string) delivery {
 	const body = "{ \"action\":  \"opened\",\n\"title\": \"caf\u00e9\" }"
 	return delivery{id, body, sign(secret, body)}
 }
 
-// Like a provider, the sender uses a new connection for each delivery.
+// Like a real webhook provider, this HTTP client uses a new connection for each delivery.
 var sender = &http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // post sends d to an instance and returns the status.

@@ -91,7 +91,8 @@ func (s *scenario) requireHandledOnce(t *testing.T, n int) {
 	require.Equal(t, want, s.handled(t, s.prefix))
 }
 
-// requireNoEffect requires that send neither stores a record nor runs the handler.
+// requireNoEffect checks that calling the send function neither stores a record nor runs the
+// handler.
 func (s *scenario) requireNoEffect(t *testing.T, send func()) {
 	records := func() uint64 {
 		stats, err := s.inbox.Stats(t.Context())
@@ -145,7 +146,7 @@ func (s *scenario) differentBody(t *testing.T) {
 	s.requireHandledOnce(t, 1)
 }
 
-// largeBody sends more than the cluster accepts in one request.
+// largeBody sends a delivery whose body exceeds the cluster's request size limit.
 func (s *scenario) largeBody(t *testing.T) {
 	body := `{"diff": "` + strings.Repeat("x", 10<<20) + `"}`
 	for instance := range 2 {
@@ -154,7 +155,7 @@ func (s *scenario) largeBody(t *testing.T) {
 	s.requireHandledOnce(t, 1)
 }
 
-// deliverConcurrently sends copies of a delivery to both instances. Once any of them is
+// deliverConcurrently sends duplicates of a delivery to both instances. As soon as any duplicate is
 // acknowledged, the side effect must have happened.
 func (s *scenario) deliverConcurrently(t *testing.T, id string, copies int) {
 	var senders sync.WaitGroup
@@ -201,7 +202,8 @@ func (s *scenario) leaderKill(t *testing.T) {
 	s.requireHandledOnce(t, int(sent.Load()))
 }
 
-// clusterDown tests all receivers at once, because each waits 10 s for the cluster.
+// clusterDown tests the receivers while the cluster is down. It tests them concurrently, because
+// each receiver waits 10 s for the cluster.
 func clusterDown(t *testing.T, cluster *localcluster.Cluster, services []*service) {
 	clustertest.WaitReady(t, cluster)
 	for _, n := range cluster.Nodes() {

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// shutdown checks that a receiver finishes the deliveries in flight after SIGTERM. An interrupted
+// shutdown checks that a receiver finishes its in-flight deliveries after SIGTERM. An interrupted
 // delivery could become uncertain.
 func shutdown(t *testing.T, s *service) {
 	d := signed(s.name + "-shutdown")

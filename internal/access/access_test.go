@@ -12,8 +12,9 @@ import (
 
 const anna, bill = "anna", "bill"
 
-// sampleRules returns rules with two users who each have a token. anna is an administrator. bill
-// may read config/, and write orders/ and the messages of consumer "payments".
+// sampleRules returns rules with two users who each have a token. The user "anna" is an
+// administrator. The user "bill" may read keys under config/, write keys under orders/, and process
+// the messages of consumer "payments".
 func sampleRules(t testing.TB) *Rules {
 	t.Helper()
 	r, why, about := (&Rules{}).With(0, []Change{
@@ -31,7 +32,7 @@ func sampleRules(t testing.TB) *Rules {
 
 func hash(c byte) Hash { return Hash(strings.Repeat(string(c), hashBytes)) }
 
-func TestMayChecksGrants(t *testing.T) {
+func TestGrantsDetermineWhatAUserMayDo(t *testing.T) {
 	r := sampleRules(t)
 	user := func(name string) *User {
 		u, ok := r.Who(Claim{Name: name}, 0)
@@ -47,7 +48,7 @@ func TestMayChecksGrants(t *testing.T) {
 		{key(Write, "config/a"), false},
 		{key(Read, "config"), false},
 		{key(Read, "Config/a"), false},
-		{key(Read, "config/../secret"), true}, // keys are opaque bytes, so this has the prefix config/
+		{key(Read, "config/../secret"), true}, // keys are opaque bytes, so this key has the prefix config/
 		{key(Write, "orders/1"), true},
 		{key(Read, "orders/1"), true},
 		{key(Write, "one"), true},
@@ -68,8 +69,8 @@ func TestMayChecksGrants(t *testing.T) {
 	}
 }
 
-// A grant covers a range if and only if it covers every key in the range. The test keys use one
-// more letter than the grants and ranges, and that letter sorts last.
+// A grant covers a range if and only if it covers every key in the range. The alphabet of the test
+// keys has one extra letter, which sorts after all the letters used in the grants and ranges.
 func TestGrantCoversRangeOnlyIfItCoversEveryKey(t *testing.T) {
 	words := func(letters string, maxLen int) []string {
 		all := []string{""}
@@ -103,7 +104,7 @@ func TestGrantCoversRangeOnlyIfItCoversEveryKey(t *testing.T) {
 	}
 }
 
-func TestWhoAuthenticatesTokensAndCertificates(t *testing.T) {
+func TestUsersAreAuthenticatedByTokenOrCertificate(t *testing.T) {
 	r := sampleRules(t)
 	for _, x := range []struct {
 		claim Claim
@@ -128,7 +129,7 @@ func TestWhoAuthenticatesTokensAndCertificates(t *testing.T) {
 	}
 }
 
-func TestWithValidatesChanges(t *testing.T) {
+func TestChangesToRulesAreValidated(t *testing.T) {
 	r := sampleRules(t)
 	before := r.Append(nil)
 	for name, x := range map[string]struct {
@@ -206,7 +207,7 @@ func FuzzClaimOf(f *testing.F) {
 	})
 }
 
-func TestExpiredTokensAreBoundedAndNotEncoded(t *testing.T) {
+func TestListOfExpiredTokensIsBoundedAndNotEncoded(t *testing.T) {
 	r, token := &Rules{}, HashOf("")
 	for range maxExpired + 1 {
 		token = HashOf(string(token))

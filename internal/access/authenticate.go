@@ -10,11 +10,13 @@ import (
 type Claim struct {
 	// Token is the hash of the bearer token. It takes precedence over Name.
 	Token Hash
-	// Malformed marks a header that is not "Bearer TOKEN". It only affects the error message.
+	// Malformed is true if the Authorization header is not of the form "Bearer TOKEN". This field
+	// affects only the error message.
 	Malformed bool
 	// Name is the common name of the verified client certificate.
 	Name string
-	// Local marks a request from the node itself or its admin socket, which has full access.
+	// Local is true if the request comes from the node itself or from its admin socket. Such a
+	// request has full access.
 	Local bool
 	// Address is the caller's network address. No permission depends on it.
 	Address string
@@ -42,7 +44,7 @@ func ClaimOf(authorization, certificate string) Claim {
 	return c
 }
 
-// Who returns the user that the credentials authenticate at a cluster time.
+// Who returns the user that the credentials identify at the given cluster time.
 func (r *Rules) Who(c Claim, now uint64) (*User, bool) {
 	name := c.Name
 	if c.Token != "" {
@@ -59,8 +61,8 @@ func (r *Rules) Who(c Claim, now uint64) (*User, bool) {
 	return &r.Users[i], true
 }
 
-// Diagnose explains why Who rejected the credentials. The text goes to an unauthenticated caller,
-// so it describes only what that caller sent, and never names the owner of a token.
+// Diagnose explains why [Rules.Who] rejected the credentials. The text goes to an unauthenticated
+// caller, so it describes only what that caller sent, and never names the owner of a token.
 func (r *Rules) Diagnose(c Claim) string {
 	_, stored := find(r.Tokens, string(c.Token))
 	switch {

@@ -18,7 +18,7 @@ type Need struct {
 	Operators bool
 }
 
-// String names the permission and its resource, as in: the write permission for key "a".
+// String describes the permission and its resource, for example: the write permission for key "a".
 func (n Need) String() string {
 	if n.Space == 0 {
 		return fmt.Sprintf("the %v permission", n.Right)
@@ -77,7 +77,7 @@ func (g *Grant) covers(n Need) bool {
 	case g.Right == Monitor:
 		return false
 	case g.Right == Operate:
-		// Resolving messages requires reading them.
+		// Operators must be able to read messages in order to resolve them.
 		return n.Right == Operate || n.Operators || n.Right == Read && n.Space == Messages
 	case g.Right < n.Right || g.Space != n.Space:
 		return false
@@ -89,14 +89,14 @@ func (g *Grant) covers(n Need) bool {
 	return n.Name == g.Name
 }
 
-// withinPrefix reports whether a range that starts with a name that has the prefix, and ends at end
-// (exclusive), contains only names with that prefix.
+// withinPrefix reports whether every name in a range has the given prefix. It assumes that the
+// start of the range has the prefix. The end of the range is exclusive.
 func withinPrefix(end, prefix string) bool {
 	for prefix != "" && prefix[len(prefix)-1] == 0xff {
 		prefix = prefix[:len(prefix)-1]
 	}
 	if prefix == "" {
-		return true // no name sorts after the names with this prefix
+		return true // no name sorts after all the names that have this prefix
 	}
 	last := len(prefix) - 1
 	return end != "" && end <= prefix[:last]+string([]byte{prefix[last] + 1})

@@ -10,12 +10,12 @@ const (
 	MaxName = 256
 	// MaxGranted is the maximum length of a key or consumer name in a grant, in bytes.
 	MaxGranted = 4096
-	// MaxItems is the maximum number of roles, of users and of tokens, counted separately.
+	// MaxItems is the maximum number of roles, users or tokens. Each type is counted separately.
 	MaxItems = 10_000
 	// MaxParts is the maximum number of grants per role, roles per user and changes per request.
 	MaxParts = 1000
-	// MaxBytes limits the total encoded size of the rules. They must fit in one snapshot record and
-	// in one response, and every change copies them.
+	// MaxBytes limits the total encoded size of the rules, because the rules must fit in one
+	// snapshot record and in one response, and because every change copies them.
 	MaxBytes = 8 << 20
 	// MaxTTL is the maximum TTL of a token, in milliseconds (100 years).
 	MaxTTL = 100 * 365 * 24 * 3600 * 1000
@@ -42,8 +42,8 @@ type Change struct {
 	Verb Verb
 	Role Role // RemoveRole uses only the name
 	User User // RemoveUser uses only the name
-	// Token is the token to add or remove. Here its End field holds a TTL in milliseconds, not an
-	// expiry time. RemoveToken uses only the hash.
+	// Token is the token to add or remove. In a change, Token.End holds a TTL in milliseconds, not
+	// an expiry time. RemoveToken uses only the hash.
 	Token Token
 }
 
@@ -63,15 +63,15 @@ const (
 	NoAdministrator
 )
 
-// With returns the rules that result from applying changes at the given cluster time, or the reason
-// why a change was rejected. The string about names what was rejected. It is stored in replicated
-// responses, so its wording must never change.
+// With returns the rules that result from applying the changes at the given cluster time, or the
+// reason why a change was rejected. The third result names what was rejected. That text is stored
+// in replicated responses, so its wording must never change.
 func (r *Rules) With(now uint64, changes []Change) (next *Rules, reason Reason, about string) {
 	if len(changes) > MaxParts {
 		return nil, Invalid, "changes of rights"
 	}
 	x := *r
-	// Copy once for all changes.
+	// Copy the lists once for the whole batch of changes.
 	x.Roles, x.Users, x.Tokens = slices.Clone(r.Roles), slices.Clone(r.Users), slices.Clone(r.Tokens)
 	for i := range changes {
 		if reason, about := x.change(now, &changes[i]); reason != None {

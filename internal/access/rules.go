@@ -26,7 +26,7 @@ const (
 	Monitor Right = 5
 )
 
-// String returns the name of the permission as users type it.
+// String returns the name of the permission as it is written on the command line.
 func (r Right) String() string {
 	return [...]string{"nothing", "read", "write", "operate", "administer", "monitor"}[min(r, Monitor+1)%(Monitor+1)]
 }
@@ -37,14 +37,14 @@ type Space uint8
 // The namespaces. Monitor, Operate and Administer are cluster-wide and have no namespace.
 const (
 	Keys     Space = 1
-	Messages Space = 2 // identified by consumer name
+	Messages Space = 2 // a grant for messages names a consumer
 )
 
 // Grant gives a permission to a role.
 type Grant struct {
 	Right Right
 	Space Space
-	// Name is a key or a consumer name. If Beginning is set, Name is a prefix.
+	// Name is a key or a consumer name. If the Beginning field is true, Name is a prefix.
 	Name      string
 	Beginning bool
 }
@@ -93,8 +93,8 @@ type Token struct {
 	End uint64
 }
 
-// Rules holds all roles, users and tokens, sorted by name or hash. It is immutable: With returns a
-// modified copy.
+// Rules holds all roles, users and tokens, sorted by name or hash. It is immutable: [Rules.With]
+// returns a modified copy.
 type Rules struct {
 	// Enabled reports whether the rules are enforced. If not, every request is allowed.
 	Enabled bool
@@ -103,8 +103,9 @@ type Rules struct {
 	Tokens  []Token
 
 	nextExpiry uint64 // earliest expiry of any token, or 0 if none expires
-	// expired lists the last maxExpired tokens that expired, for Diagnose. It is not part of the
-	// digest or of snapshots, so it differs between nodes and must affect nothing but error text.
+	// expired lists the most recently expired tokens, up to maxExpired, for use by Diagnose. The
+	// list is not part of the digest or of snapshots, so it differs between nodes and must affect
+	// only error messages.
 	expired []Hash
 }
 
@@ -117,7 +118,7 @@ func (r *Role) id() string  { return r.Name }
 func (u *User) id() string  { return u.Name }
 func (t *Token) id() string { return string(t.Hash) }
 
-// item is a pointer to a role, user or token, which has a unique ID.
+// item is a pointer to a role, user or token, each of which has a unique ID.
 type item[E any] interface {
 	*E
 	id() string
@@ -128,8 +129,8 @@ func find[E any, P item[E]](list []E, name string) (int, bool) {
 	return i, i < len(list) && P(&list[i]).id() == name
 }
 
-// put inserts e into the sorted list, or replaces the element with the same ID. It modifies list,
-// so the caller must use only the result.
+// put inserts e into the sorted list, or replaces the element with the same ID. It modifies the
+// list in place, so the caller must use only the returned slice.
 func put[E any, P item[E]](list []E, e E) []E {
 	i, found := find[E, P](list, P(&e).id())
 	if found {
@@ -139,7 +140,8 @@ func put[E any, P item[E]](list []E, e E) []E {
 	return slices.Insert(list, i, e)
 }
 
-// without returns a copy of list without the elements for which remove returns true.
+// without returns a copy of the list that omits the elements for which the remove function returns
+// true.
 func without[E any](list []E, remove func(*E) bool) []E {
 	return slices.DeleteFunc(slices.Clone(list), func(e E) bool { return remove(&e) })
 }
@@ -147,8 +149,8 @@ func without[E any](list []E, remove func(*E) bool) []E {
 // Due returns the cluster time at which the next token expires.
 func (r *Rules) Due() (end uint64, ok bool) { return r.nextExpiry, r.nextExpiry > 0 }
 
-// WithoutEnded returns a copy of the rules without the tokens that have expired at cluster time
-// now.
+// WithoutEnded returns a copy of the rules without the tokens that have expired by the given
+// cluster time.
 func (r *Rules) WithoutEnded(now uint64) *Rules {
 	next := *r
 	next.Tokens = without(r.Tokens, func(t *Token) bool { return t.expiredAt(now) })

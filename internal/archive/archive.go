@@ -1,8 +1,9 @@
 // Package archive stores a node's finished inbox records in a Pebble database.
 //
 // The archive holds only committed records, and the state's [inbox.Extent] determines which of them
-// are live. Rows can therefore be written before the state refers to them and deleted after it no
-// longer does, without a transaction that includes the Raft log. See docs/internals/archive.md.
+// are live. Rows can therefore be written before the state refers to them, and deleted after the
+// state stops referring to them. No transaction has to span both the archive and the Raft log. See
+// docs/internals/archive.md.
 package archive
 
 import (
@@ -32,10 +33,11 @@ var ErrClosed = errors.New("the message archive is closed")
 
 // Options configures a store. All fields are optional.
 type Options struct {
-	// Owner is the ID of the node's data directory. Another member's archive is rejected, because
-	// it may lack records that had expired when that member archived or received them.
+	// Owner is the ID of the node's data directory. An archive from another member is rejected,
+	// because it may lack records that had already expired by the time that member would have
+	// archived or received them.
 	Owner [16]byte
-	// Failed receives the first storage error or stall. The store is unusable afterwards.
+	// Failed is called with the first storage error or stall. The store is unusable afterwards.
 	Failed func(error)
 	// StallTimeout is how long one read, write or sync may take; 0 for no limit.
 	StallTimeout time.Duration
@@ -52,14 +54,14 @@ type pebbleStore struct {
 	options Options
 	fs      vfs.FS
 
-	// open is read-locked by every operation and write-locked by Close.
+	// Every operation holds a read lock on the open mutex, and Close holds the write lock.
 	open   sync.RWMutex
 	closed bool
 	db     atomic.Pointer[database] // nil until the first write
 
 	writing  sync.Mutex // serializes writes, which may read the data that they replace
 	metadata atomic.Pointer[metadata]
-	stripped markers // guarded by writing
+	stripped markers // guarded by the writing mutex
 
 	lookups   lookupCache
 	latency   lookupLatency
@@ -67,15 +69,15 @@ type pebbleStore struct {
 
 	failOnce sync.Once
 	failed   chan struct{}
-	failure  error // set before failed is closed
+	failure  error // set before the failed channel is closed
 }
 
 // Open opens the archive in a parent directory. It creates no files until the first write. Call
-// [Store.Check] before a state uses it.
+// [Store.Check] before using the archive with a replicated state.
 func Open(parent string, o Options) (Store, error) {
 	s, err := openStore(parent, o)
 	if err != nil {
-		return nil, err // not a nil pointer in a non-nil interface
+		return nil, err // avoid returning a nil pointer in a non-nil interface
 	}
 	return s, nil
 }
@@ -93,7 +95,7 @@ func openStore(parent string, o Options) (*pebbleStore, error) {
 	}
 	s.metadata.Store(&metadata{})
 	serial, err := s.readSerial()
-	if errors.Is(err, fs.ErrNotExist) { // Check reports it if the state needs an archive
+	if errors.Is(err, fs.ErrNotExist) { // there is no archive yet; Store.Check returns an error if the state needs one
 		return s, nil
 	} else if err == nil {
 		err = s.supervise(func() error { return s.openExisting(serial) })
@@ -106,9 +108,9 @@ func openStore(parent string, o Options) (*pebbleStore, error) {
 
 func (s *pebbleStore) path(name string) string { return s.fs.PathJoin(s.parent, name) }
 
-// openExisting opens an existing database, validating it in read-only mode first. Pebble treats a
-// corrupt manifest tail as an interrupted write, and a writable open would delete the tables that
-// the lost tail refers to.
+// openExisting opens an existing database, after validating it in read-only mode. Pebble treats
+// corruption at the end of the manifest as an interrupted write, so opening the database for
+// writing would delete the tables that the corrupt part refers to.
 func (s *pebbleStore) openExisting(serial uint64) error {
 	if _, err := s.fs.Stat(s.path(databaseDir)); errors.Is(err, fs.ErrNotExist) {
 		return corrupt("its directory is missing")
@@ -219,7 +221,8 @@ func (s *pebbleStore) Close() error {
 	return nil
 }
 
-// read calls f with the database, if there is one. An error from f makes the store fail.
+// read calls f with the database, if the database exists. An error from f marks the store as
+// failed.
 func (s *pebbleStore) read(f func(*pebble.DB) error) error {
 	s.open.RLock()
 	defer s.open.RUnlock()

@@ -53,8 +53,8 @@ func TestCleanupRemovesResultsAndThenRows(t *testing.T) {
 	require.Equal(t, inbox.Processed, f.status("c", messageName(3)))
 }
 
-// A consumer must not be deleted while it has archived records. Without its retention settings,
-// they would expire immediately.
+// A consumer must not be deleted while it has archived records. Without the consumer's retention
+// settings, those records would expire immediately.
 func TestFullyArchivedConsumerKeepsItsRetention(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, newFS(t), fsm.Change{Setting: fsm.InboxRetention, Value: 1000})
@@ -100,7 +100,7 @@ func TestArchiveHandlesManyConsumers(t *testing.T) {
 	manyConsumers(t, 500)
 }
 
-func TestArchiveHandlesDefaultMaximumOfConsumers(t *testing.T) {
+func TestArchiveHandlesAsManyConsumersAsDefaultQuotaAllows(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	manyConsumers(t, 100_000)

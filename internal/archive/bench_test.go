@@ -16,8 +16,8 @@ import (
 
 var retained = flag.Int("retained", 1_000_000, "records that BenchmarkSteadyState retains")
 
-// BenchmarkSteadyState finishes one message and expires one per operation, with and without
-// archiving.
+// BenchmarkSteadyState measures the inbox with and without archiving. In each operation, one
+// message finishes and another expires.
 func BenchmarkSteadyState(b *testing.B) {
 	for _, name := range []string{"memory", "archive"} {
 		b.Run(name, func(b *testing.B) {
@@ -36,7 +36,7 @@ func BenchmarkSteadyState(b *testing.B) {
 	}
 }
 
-// stream applies 10 messages per millisecond of cluster time, in entries of 100.
+// stream applies 10 messages per millisecond of cluster time, with 100 messages per log entry.
 type stream struct {
 	*fixture
 	archives bool

@@ -11,17 +11,18 @@ const chunkVersion = 1
 
 // chunk is one request of a transfer. Its encoding ends with a checksum.
 type chunk struct {
-	// The snapshot that the transfer is for.
+	// These fields identify the snapshot that is being transferred.
 	cluster      [16]byte
 	index, bound uint64
-	// wanted echoes the follower's last response. The records continue from that position.
+	// wanted is the position that the follower requested in its last response. The records continue
+	// from that position.
 	wanted  progress
-	last    bool // no more records remain in wanted's time range
+	last    bool // no more records remain in the requested time range
 	count   int
 	records []byte // length-prefixed records
 }
 
-// fill reads the next records that the follower wants.
+// fill reads the next records that the follower needs into the chunk.
 func (c *chunk) fill(a inbox.Archive, live inbox.Extent, maxBytes int) (err error) {
 	c.records, c.count, c.last = c.records[:0], 0, true
 	live.Queues(c.wanted.queue, func(q inbox.Queue) bool {

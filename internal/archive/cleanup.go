@@ -15,9 +15,9 @@ import (
 
 const (
 	endOfTime = math.MaxUint64
-	// Excising a range frees its space immediately, but fsyncs the manifest. A cleanup step with at
-	// most fewRanges ranges excises all of them. Otherwise it excises only those with at least
-	// largeRangeRows rows, and writes range tombstones for the rest.
+	// Excising a key range in Pebble frees its space immediately, but fsyncs the manifest. If a
+	// cleanup step has at most fewRanges ranges, it excises all of them. Otherwise it excises only
+	// the ranges with at least largeRangeRows rows, and writes range tombstones for the rest.
 	fewRanges      = 32
 	largeRangeRows = 4096
 )
@@ -78,8 +78,8 @@ type rowRange struct {
 
 func (s *sweepStep) full() bool { return s.visited >= BatchRecords || s.bytes >= BatchBytes }
 
-// collect gathers the work for one step, starting at key from. It returns the key at which the next
-// step resumes, or nil at the end.
+// collect gathers the work for one step, starting at the given key. It returns the key at which the
+// next step resumes, or nil if no work remains.
 func (s *sweepStep) collect(from []byte) (resume []byte, err error) {
 	if s.rows, err = s.db.NewIter(within(rowTag)); err != nil {
 		return nil, err
@@ -141,8 +141,9 @@ func (s *sweepStep) strip(q inbox.Queue) error {
 	return nil
 }
 
-// visit calls f for a queue's rows in [from, before). Once the step is full, it stops at the next
-// millisecond boundary. It returns the time before which all rows were visited.
+// visit calls f for a queue's rows in the time range [from, before). Once the step has reached its
+// size limit, visit stops at the next millisecond boundary. It returns the time up to which all
+// rows were visited (exclusive).
 func (s *sweepStep) visit(q inbox.Queue, from, before uint64, f func(rowKey) error) (uint64, error) {
 	if from >= before {
 		return before, nil
@@ -164,8 +165,9 @@ func (s *sweepStep) visit(q inbox.Queue, from, before uint64, f func(rowKey) err
 	return before, s.rows.Error()
 }
 
-// apply deletes index entries before their rows. If the node crashes in between, the next sweep
-// finds the rows again. With the opposite order, it could not find the leftover index entries.
+// apply deletes index entries before it deletes their rows. If the node crashes in between, the
+// next sweep finds the rows again. In the opposite order, the next sweep could not find the
+// leftover index entries.
 func (s *sweepStep) apply() error {
 	if len(s.ranges)+len(s.markers) == 0 {
 		return nil

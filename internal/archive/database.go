@@ -17,7 +17,8 @@ const (
 	cacheBytesPer10Records = 25
 	minCacheBytes          = 64 << 20
 	maxCacheBytes          = min(64<<30, math.MaxInt/2)
-	// Pebble splits the cache into 4 shards per CPU, and a table's filter must fit into one.
+	// Pebble splits the cache into 4 shards per CPU, and a table's Bloom filter must fit into one
+	// shard.
 	minCacheBytesPerCPU = 4 << 20
 	tableBytes          = 4 << 20
 
@@ -75,10 +76,10 @@ func (db *database) sizeCache(records uint64) {
 func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 	o := &pebble.Options{
 		FS: s.fs, Comparer: comparer, Cache: pebble.NewCache(maxCacheBytes), Logger: pebbleLogger{s},
-		FormatMajorVersion: pebble.FormatTableFormatV6, // the first with checksums on table footers
+		FormatMajorVersion: pebble.FormatTableFormatV6, // the first format with checksums on table footers
 		ReadOnly:           mode == openReadOnly, ErrorIfNotExists: mode != openNew,
 		MaxOpenFiles: max(s.options.MaxOpenFiles, minOpenFiles),
-		// All data is ingested as tables.
+		// No WAL is needed, because all data is ingested as tables.
 		DisableWAL: true, MemTableSize: 256 << 10,
 		LBaseMaxBytes: 16 << 20,
 		EventListener: &pebble.EventListener{
@@ -87,7 +88,8 @@ func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 		},
 	}
 	o.Experimental.ReadSamplingMultiplier = -1
-	o.Experimental.TombstoneDenseCompactionThreshold = -1 // the default triples write CPU during expiry
+	// The default threshold triples the CPU cost of writes during expiry.
+	o.Experimental.TombstoneDenseCompactionThreshold = -1
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.TargetFileSizes[i] = tableBytes
@@ -96,8 +98,8 @@ func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 	return o
 }
 
-// backgroundError fails the store and then sleeps. Pebble retries immediately and indefinitely, so
-// without the delay it would keep the CPUs busy until the process exits.
+// backgroundError marks the store as failed and then sleeps. Pebble retries immediately and
+// indefinitely, so without the delay Pebble would keep the CPUs busy until the process exits.
 func (s *pebbleStore) backgroundError(err error) {
 	_ = s.fail(err)
 	time.Sleep(backgroundRetryDelay)
@@ -114,8 +116,8 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 	l.store.options.Log.Warn("message archive: " + fmt.Sprintf(format, args...))
 }
 
-// Fatalf fails the store and blocks forever. It must not return, because Pebble calls it when the
-// state on disk is unknown.
+// Fatalf marks the store as failed and blocks forever. It must not return, because Pebble calls it
+// when the state on disk is unknown.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
 	_ = l.store.fail(fmt.Errorf(format, args...))
 	select {}

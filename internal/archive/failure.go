@@ -28,8 +28,9 @@ func classify(err error) error {
 	return fmt.Errorf("the message archive failed (%w); check the disk and its free space, then restart the node", err)
 }
 
-// classifyOpen is like classify for errors at startup. It treats unrecognized errors as corruption,
-// because Pebble does not mark all corruption that it finds while opening.
+// classifyOpen is like the classify function, but for errors at startup. It treats unrecognized
+// errors as corruption, because Pebble does not always label the corruption that it finds while
+// opening.
 func classifyOpen(err error) error {
 	if _, stalled := errors.AsType[*stallError](err); stalled || isSystemError(err) || errors.Is(err, inbox.ErrArchiveCorrupt) {
 		return err
@@ -51,7 +52,8 @@ func (s *pebbleStore) Err() error {
 	}
 }
 
-// fail makes the store unusable unless err is nil, and returns the first such error.
+// fail marks the store as unusable, and returns the first error that caused it to fail. It does
+// nothing if err is nil.
 func (s *pebbleStore) fail(err error) error {
 	if err == nil {
 		return nil
@@ -66,8 +68,8 @@ func (s *pebbleStore) fail(err error) error {
 	return s.failure
 }
 
-// supervise returns the result of f, or the store's failure if that comes first. After a stall or a
-// fatal error in Pebble, f may never return.
+// supervise runs f and returns its result. If the store fails first, supervise returns that failure
+// instead. After a stall or a fatal error in Pebble, f may never return.
 func (s *pebbleStore) supervise(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()

@@ -68,8 +68,8 @@ func filesIn(t *testing.T, fs vfs.FS, part string) (paths []string) {
 	return paths
 }
 
-// closedArchive returns a fixture whose closed archive holds 200 messages, and a copy of its files
-// from when it held 100.
+// closedArchive returns a fixture whose archive is closed and holds 200 messages. It also returns
+// an older copy of the archive's files, with only 100 messages.
 func closedArchive(t *testing.T) (f *fixture, older vfs.FS) {
 	f = newFixture(t, newFS(t))
 	f.fill(0, 100)
@@ -168,8 +168,8 @@ func TestCorruptFilesNeverMakeAMessageLookNew(t *testing.T) {
 	require.Greater(t, noticed, 20)
 }
 
-// injectable wraps a file system for fault injection. While the returned pointer is set, every
-// operation first calls that function and fails with its error.
+// injectable wraps a file system for fault injection. While the returned pointer holds a function,
+// every operation first calls that function and fails if it returns an error.
 func injectable(inner vfs.FS) (vfs.FS, *atomic.Pointer[func(errorfs.Op) error]) {
 	var inject atomic.Pointer[func(errorfs.Op) error]
 	return errorfs.Wrap(inner, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -202,7 +202,7 @@ func TestReadErrorIsNotTreatedAsMissingRecord(t *testing.T) {
 	require.ErrorIs(t, f.state.WriteSnapshot(io.Discard), syscall.EIO)
 }
 
-func TestStalledDiskFailsTheStore(t *testing.T) {
+func TestStalledDiskMarksStoreAsFailed(t *testing.T) {
 	t.Parallel()
 	fs, inject := injectable(newFS(t))
 	failed, resume := make(chan error, 1), make(chan struct{})
@@ -212,7 +212,7 @@ func TestStalledDiskFailsTheStore(t *testing.T) {
 	inject.Store(new(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileSync {
 			<-resume
-			select {} // a failed store is never closed, as in a real node
+			select {} // block forever, because a real node never closes a failed store
 		}
 		return nil
 	}))
@@ -292,7 +292,7 @@ func TestArchiveSurvivesPowerLossAtEveryWrite(t *testing.T) {
 	}
 }
 
-func TestScrubDetectsCorruptionWithValidChecksums(t *testing.T) {
+func TestScrubDetectsCorruptionDespiteValidChecksums(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(w *writer, r *inbox.Record) error{
 		"missing index entry": func(w *writer, r *inbox.Record) error {

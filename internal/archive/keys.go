@@ -30,7 +30,8 @@ const (
 	sinceBytes          = 8
 )
 
-// comparer makes the Bloom filter prefix of an index key end after the hash.
+// comparer defines the Bloom filter prefix of an index key as everything up to and including the
+// hash.
 var comparer = func() *pebble.Comparer {
 	c := *pebble.DefaultComparer
 	c.Name = "kvonce.archive.1"
@@ -43,7 +44,7 @@ var comparer = func() *pebble.Comparer {
 	return &c
 }()
 
-// consumerBytes returns the length of a key's tag and consumer.
+// consumerBytes returns the combined length of the tag and consumer parts of a key.
 func consumerBytes(key []byte) int {
 	return consumerHeaderBytes + int(binary.BigEndian.Uint16(key[2:]))
 }
@@ -89,12 +90,12 @@ func appendRowKey(b []byte, q inbox.Queue, p inbox.Place) []byte {
 	return append(binary.BigEndian.AppendUint64(b, p.Since), p.Message...)
 }
 
-// rowsAt returns the lowest row key of a queue at a cluster time.
+// rowsAt returns the lowest possible row key for the given queue and cluster time.
 func rowsAt(q inbox.Queue, since uint64) []byte {
 	return appendRowKey(nil, q, inbox.Place{Since: since})
 }
 
-// rowKey is the key of a row. Its methods require that it is valid.
+// rowKey is the key of a row. Its methods assume that the key is valid.
 type rowKey []byte
 
 func parseRowKey(key []byte) (rowKey, error) {

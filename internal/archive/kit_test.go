@@ -64,7 +64,7 @@ func backupOf(t require.TestingT, s *fsm.State) []byte {
 	return b.Bytes()
 }
 
-// fixture is one state at feature level 3, with its archive.
+// fixture is a replicated state at feature level 3, together with its archive.
 type fixture struct {
 	t     testing.TB
 	fs    vfs.FS
@@ -126,7 +126,7 @@ func (f *fixture) archive() {
 	f.state.MarkArchived(batch)
 }
 
-// redeliver returns the response to a message on a copy of the state.
+// redeliver delivers a message to a copy of the state and returns the response.
 func (f *fixture) redeliver(consumer, message string) (a *inbox.Answer, err error) {
 	err = inbox.CatchArchiveError(func() error {
 		s, entry := f.state.Copy(), fsm.Entry{Items: []fsm.Item{process(consumer, message, nil)}}
@@ -140,7 +140,7 @@ func (f *fixture) redeliver(consumer, message string) (a *inbox.Answer, err erro
 	return a, err
 }
 
-// stored counts the keys of one kind, and the size of their values.
+// stored returns the number of keys with the given tag, and the total size of their values.
 func stored(t require.TestingT, s *pebbleStore, tag byte) (keys, valueBytes int) {
 	db := s.db.Load()
 	if db == nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// markers maps each consumer whose results expire before its records to the time before which its
-// rows no longer contain results. Markers are persisted so that the first cleanup after a restart
-// does not have to reread those rows.
+// markers maps a consumer to a cluster time. The consumer's rows before that time no longer contain
+// results. Only consumers whose results expire before their records have a marker. Markers are
+// persisted so that the first cleanup after a restart does not have to reread those rows.
 type markers map[inbox.ConsumerKey]uint64
 
 func readMarkers(db *pebble.DB) (m markers, err error) {

@@ -17,7 +17,8 @@ const metadataVersion = 1
 // metadata is stored atomically with every write. It lets a node detect an archive that is outdated
 // or belongs to another node. Such an archive would otherwise silently lack records.
 type metadata struct {
-	// serial counts the writes. It is copied to a file outside the database after each one.
+	// serial counts the writes. After each write, the count is copied to a file outside the
+	// database.
 	serial         uint64
 	cluster, owner [16]byte
 	// bound is the highest extent bound reached by a completed batch or transfer.
@@ -59,7 +60,7 @@ func readMetadata(db *pebble.DB) (*metadata, error) {
 
 func appendChecksum(b []byte) []byte { return binary.BigEndian.AppendUint64(b, xxhash.Sum64(b)) }
 
-// cutChecksum removes the trailing checksum from b and reports whether it is valid.
+// cutChecksum removes the trailing checksum from b and reports whether the checksum is valid.
 func cutChecksum(b []byte) (content []byte, valid bool) {
 	end := len(b) - 8
 	if end < 0 || binary.BigEndian.Uint64(b[end:]) != xxhash.Sum64(b[:end]) {

@@ -8,9 +8,9 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Applying entries performs lookups sequentially, so throughput is low if each lookup waits for the
-// disk. Prefetching overlaps those waits but doubles the CPU cost, so it is used only while lookups
-// are slow.
+// The state machine performs lookups one at a time as it applies entries, so throughput is low if
+// each lookup waits for the disk. Prefetching overlaps those waits but doubles the CPU cost, so it
+// is used only while lookups are slow.
 const (
 	slowLookup = 150 * time.Microsecond
 	// The archive is considered cold when at least 1 in slowShare lookups is slow.

@@ -16,8 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Nodes archive, clean up, lose power, transfer, restore and recover at random. None of it may
-// change a response, a digest or a backup, compared with a state that keeps everything in memory.
+// Nodes archive, clean up, lose power, transfer, restore and recover at random. Their responses,
+// digests and backups must always match those of a state that keeps everything in memory.
 func TestArchivingMatchesInMemoryState(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
@@ -34,7 +34,7 @@ func TestArchivingMatchesInMemoryState(t *testing.T) {
 }
 
 var (
-	consumers = []string{"a", "bb", "c"} // sorted differently by name and by row key
+	consumers = []string{"a", "bb", "c"} // these names sort in a different order than their row keys
 	messages  = []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14"}
 )
 
@@ -58,7 +58,7 @@ type simulatedNode struct {
 	dir       string
 	store     *pebbleStore
 	state     *fsm.State
-	snapshots [][]byte   // the two newest
+	snapshots [][]byte   // the two newest snapshots
 	pinned    *fsm.State // state held by a simulated backup
 	// A batch is first captured, then written, and then marked as archived in parts.
 	batch   []*inbox.Record
@@ -131,7 +131,7 @@ func (s *simulation) randomCall(box *inbox.Inbox) inbox.Call {
 		c.Kind, c.Fence, c.Result = inbox.Complete, known.Fence, result
 	case known != nil && known.State == inbox.InProgress:
 		c.Kind, c.Fence, c.GiveUp = inbox.Abandon, known.Fence, r.IntN(2) == 0
-	case known != nil && known.State == inbox.Uncertain: // completes it without any result
+	case known != nil && known.State == inbox.Uncertain: // resolving the message completes it without a result
 		c.Kind, c.Verdict = inbox.Resolve, inbox.WasApplied
 	case known != nil && known.State == inbox.Dead:
 		c.Kind = pick(r, inbox.Retry, inbox.Discard)
@@ -236,7 +236,8 @@ func (s *simulation) powerCut(n *simulatedNode) {
 	survived := n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: s.random.IntN(100), RNG: s.random})
 	require.NoError(s.t, n.store.Close())
 	n.fs, n.state, n.batch, n.pinned = survived, fsm.New(), nil, nil
-	if len(n.snapshots) == 2 && s.random.IntN(4) == 0 { // the newest is corrupt, and the log has its entries
+	// Simulate a corrupt newest snapshot, whose entries are still in the log.
+	if len(n.snapshots) == 2 && s.random.IntN(4) == 0 {
 		n.snapshots = n.snapshots[:1]
 	}
 	if len(n.snapshots) > 0 {
@@ -299,7 +300,7 @@ func (s *simulation) replaceCluster(n *simulatedNode) {
 	}
 	s.open(first)
 	s.snapshot(first)
-	for i := range s.nodes[1:] { // the new log lacks older entries, so they need a snapshot
+	for i := range s.nodes[1:] { // the new log lacks older entries, so the other nodes need a snapshot
 		s.nodes[i+1] = s.newNode()
 		for s.nodes[i+1].state.Index() == 0 {
 			s.transfer(s.nodes[i+1])

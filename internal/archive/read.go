@@ -27,7 +27,9 @@ func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err
 		return nil, err
 	case !searched:
 		return nil, corrupt("it does not exist")
-	case orphaned: // also happens to a state older than the last cleanup, so the store does not fail
+	// This also happens when reading a state older than the last cleanup, so the store is not
+	// marked as failed.
+	case orphaned:
 		return nil, corrupt("message %q of consumer %q is in the index but has no row", k.Message, k.Name)
 	}
 	return r, nil
@@ -74,8 +76,8 @@ func getRow(db *pebble.DB, q inbox.Queue, p inbox.Place) (*inbox.Record, error) 
 	return r, errors.Join(err, closer.Close())
 }
 
-// hasRowWithHash reports whether the queue has a row at time since whose message key has the given
-// hash. It distinguishes a hash collision from an orphaned index entry.
+// hasRowWithHash reports whether the queue has a row with the given timestamp and message key hash.
+// It is used to distinguish a hash collision from an orphaned index entry.
 func hasRowWithHash(db *pebble.DB, q inbox.Queue, since uint64, hash messageHash) (found bool, err error) {
 	err = eachRow(db, rowsAt(q, since), rowsAt(q, since+1), func(key rowKey, _ *pebble.Iterator) (bool, error) {
 		found = hashOf(key.message()) == hash
@@ -84,13 +86,14 @@ func hasRowWithHash(db *pebble.DB, q inbox.Queue, since uint64, hash messageHash
 	return found, err
 }
 
-// eachRow calls f for the rows in [from, to) until it returns false or an error.
+// eachRow calls f for each row in [from, to) until f returns false or an error.
 func eachRow(db *pebble.DB, from, to []byte, f func(rowKey, *pebble.Iterator) (bool, error)) (err error) {
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, it.Close()) }() // includes any error that ended the iteration
+	// The error from Close includes any error that ended the iteration.
+	defer func() { err = errors.Join(err, it.Close()) }()
 	for ok := it.First(); ok; ok = it.Next() {
 		key, err := parseRowKey(it.Key())
 		if err != nil {
@@ -131,8 +134,9 @@ func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uin
 	return records, err
 }
 
-// lookupCache keeps one idle iterator, because creating one costs more than a lookup that misses.
-// An iterator does not see later writes, so each write starts a new generation.
+// lookupCache keeps one idle iterator, because creating an iterator costs more than a lookup that
+// finds nothing. An iterator does not see later writes, so each write starts a new cache
+// generation.
 type lookupCache struct {
 	mu         sync.Mutex
 	idle       *lookup
@@ -148,7 +152,7 @@ func (c *lookupCache) get(db *pebble.DB) (*lookup, error) {
 		return l, nil
 	}
 	options := within(indexTag)
-	options.UseL6Filters = true // most lookups miss
+	options.UseL6Filters = true // most lookups find nothing
 	it, err := db.NewIter(options)
 	return &lookup{index: it, generation: generation}, err
 }

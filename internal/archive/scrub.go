@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// scrubStep is the number of rows or index entries between two calls of a scrub's pace function.
+// scrubStep is the number of rows or index entries that a scrub reads between calls to its pace
+// function.
 const scrubStep = 10_000
 
 func (s *pebbleStore) Scrub(live inbox.Extent, pace func(records int) error) (err error) {
@@ -35,7 +36,7 @@ type scrub struct {
 // only sequential reads. The sums can also differ when messages share an index entry, so it
 // confirms a mismatch by looking up each record.
 func (s *scrub) run() error {
-	// The index does not show which entries of the first millisecond are live.
+	// In the queue's oldest millisecond, the index does not show which entries are still live.
 	firstTime, _ := s.live.Obsolete(s.queue)
 	var expected uint64
 	var key []byte
@@ -75,8 +76,8 @@ func (s *scrub) lookUp(r *inbox.Record) error {
 	return err
 }
 
-// indexSum returns the sum of the hashes of the queue's index keys between cluster time from and
-// the extent's bound.
+// indexSum returns the sum of the hashes of the queue's index keys, from the given cluster time up
+// to the extent's bound.
 func (s *scrub) indexSum(from uint64) (sum uint64, err error) {
 	prefix := appendConsumer(nil, indexTag, s.queue.ConsumerKey)
 	add := func(key []byte) error {

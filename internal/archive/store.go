@@ -8,12 +8,13 @@ import (
 
 // Store is the archive of one node. It is safe for concurrent use.
 //
-// It is an interface to keep builds fast: an importer that could reach Pebble's types through a
-// struct would compile Pebble's generic containers again.
+// Store is an interface to keep builds fast. If it were a struct, every package that imports this
+// one could reach Pebble's types, and would compile Pebble's generic containers again.
 type Store interface {
 	inbox.Archive
 
-	// Check returns an error if the archive cannot hold all the records that a stored state needs.
+	// Check returns an error if it detects that the archive may lack records that a stored state
+	// needs.
 	Check(state State) error
 	// Cold reports whether many recent lookups were slow, so that [Store.Prefetch] is worthwhile.
 	Cold() bool
@@ -23,23 +24,23 @@ type Store interface {
 	// Add durably stores a batch. The batch must hold all of the cluster's finished records between
 	// the previous extent bound and the new one.
 	Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error
-	// Clean deletes the rows and results that neither the given state nor any later one needs. The
-	// caller must make sure that no earlier state will be read or restored again.
+	// Clean deletes the rows and results that are not needed by the given state or by any later
+	// state. The caller must make sure that no earlier state will be read or restored again.
 	Clean(ctx context.Context, oldest State) error
-	// Scrub reads every live record and checks it against the totals and the index. It calls pace
-	// regularly, with the number of records read since the last call, and stops if that fails. The
-	// extent's records must be protected from cleanup.
+	// Scrub reads every live record and checks it against the totals and the index. It regularly
+	// calls the pace function with the number of records read since the last call, and stops if
+	// that function returns an error. The extent's records must be protected from cleanup.
 	Scrub(live inbox.Extent, pace func(records int) error) (err error)
 	// Maintain sizes the cache for the number of live records, releases obsolete files and updates
 	// DiskBytes. Call it about once per second.
 	Maintain(records uint64)
 	// DiskBytes returns the size of the archive's files.
 	DiskBytes() uint64
-	// Covers reports whether the archive of a node in state own holds all records that snapshot
-	// needs.
+	// Covers reports whether the archive holds all the records that a snapshot needs. The first
+	// argument is the node's own state.
 	Covers(own, snapshot State) bool
-	// Send transfers the records that a follower needs for a snapshot. The function call must
-	// deliver each request to the follower's [Store.Receive] and return the response; its records
+	// Send transfers the records that a follower needs for a snapshot. The callback must deliver
+	// each request to the follower's [Store.Receive] and return the response. The callback's second
 	// argument is the number of records in the request. The snapshot's records must be protected
 	// from cleanup.
 	Send(snapshot State, call func(request []byte, records int) ([]byte, error)) error
@@ -59,6 +60,6 @@ type Store interface {
 
 	// importBatch stores records for an [Importer], without assigning them to a cluster.
 	importBatch(batch []*inbox.Record) error
-	// assign makes the archive belong to the first state of a new cluster.
+	// assign associates the archive with the first state of a new cluster.
 	assign(first State) error
 }

@@ -22,7 +22,7 @@ type Importer struct {
 // NewImporter returns an importer for an empty store.
 func NewImporter(s Store) *Importer { return &Importer{store: s} }
 
-// Add buffers a record. It is written once the batch is full, or by Finish.
+// Add buffers a record. The record is written when the batch is full or when Finish is called.
 func (m *Importer) Add(r *inbox.Record) error {
 	m.batch, m.bytes = append(m.batch, r), m.bytes+r.Size()
 	if len(m.batch) < BatchRecords && m.bytes < BatchBytes {

@@ -24,17 +24,18 @@ var ErrBadTransfer = errors.New("invalid transfer of archived messages")
 // progress tracks which archived records a follower has received. It is stored with the records, so
 // a transfer can resume after a restart or a leader change.
 type progress struct {
-	// index is the log index of the oldest snapshot that this progress is valid for. An older
+	// index is the log index of the oldest snapshot for which this progress is valid. An older
 	// snapshot may need records that were not sent.
 	index uint64
-	// All records before cluster time from are stored. Those in [from, to) arrive in queue order.
+	// All records with a cluster time below the range [from, to) are already stored. The records
+	// within that range arrive in queue order.
 	from, to uint64
 	queue    inbox.Queue
 	next     inbox.Place
 }
 
-// plan returns the records that a node in state own still needs for the snapshot with the given
-// index and bound.
+// plan returns the range of records that a node still needs for the snapshot with the given index
+// and bound. The first argument is the node's own state.
 func (p progress) plan(own State, index, bound uint64) progress {
 	if index < p.index {
 		p = progress{}
@@ -84,7 +85,7 @@ func (s *pebbleStore) Receive(own State, request []byte) (response []byte, store
 		return nil, 0, fmt.Errorf("%w: %w", ErrBadTransfer, err)
 	case m.belongsToAnother(c.cluster), own.Cluster != [16]byte{} && own.Cluster != c.cluster:
 		return nil, 0, fmt.Errorf("%w: this node has data from a cluster other than %x", ErrBadTransfer, c.cluster)
-	case c.index < own.Index: // such a snapshot is never installed
+	case c.index < own.Index: // a snapshot that is older than the node's state is never installed
 		return progress{}.append(nil), 0, nil
 	}
 	p := m.transfer.plan(own, c.index, c.bound)

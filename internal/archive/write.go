@@ -28,8 +28,8 @@ const (
 	// overlaps no other, so it is never rewritten. Smaller queues share a table, to limit the
 	// number of files.
 	busyQueueBytes = 1 << 20
-	// maxSublevels is the compaction backlog at which writes wait. Pebble does not limit ingestion,
-	// and each sublevel slows down every lookup.
+	// maxSublevels is the compaction backlog at which writes start to wait. Pebble does not
+	// throttle ingestion, and each sublevel slows down every lookup.
 	maxSublevels = 12
 	backlogPoll  = 10 * time.Millisecond
 )
@@ -72,7 +72,7 @@ func (w *writer) add(records []*inbox.Record) error {
 	return w.commit()
 }
 
-// inRowOrder compares records as their row keys compare.
+// inRowOrder compares two records in the order of their row keys.
 func inRowOrder(a, b *inbox.Record) int {
 	switch {
 	case a.ConsumerKey != b.ConsumerKey:
@@ -85,9 +85,9 @@ func inRowOrder(a, b *inbox.Record) int {
 	return strings.Compare(a.Message, b.Message)
 }
 
-// withoutStoredResults filters out records whose result has expired and that already have a row.
-// The existing row may still hold the result, which an older state needs, so only cleanup may
-// remove it.
+// withoutStoredResults filters out the records that have an expired result and already have a row.
+// That row must not be overwritten, because it may still hold a result that an older state needs.
+// Only cleanup may remove the result.
 func (w *writer) withoutStoredResults(sorted []*inbox.Record) ([]*inbox.Record, error) {
 	it, err := w.db.NewIter(within(rowTag))
 	if err != nil {
@@ -191,7 +191,7 @@ func (w *writer) writeTable(filtered bool, fill func(*sstable.Writer) error) err
 	if !filtered {
 		options.FilterPolicy = nil
 	}
-	// One large sync at the end could look like a stall.
+	// Sync periodically, because one large sync at the end could look like a stall.
 	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: w.db.options.BytesPerSync})
 	table := sstable.NewWriter(objstorageprovider.NewFileWritable(f), options)
 	return errors.Join(fill(table), table.Close())

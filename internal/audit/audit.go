@@ -24,8 +24,8 @@ const (
 	// which rejected requests are logged. The rate amounts to 22 MB per day.
 	refusedBurst     = 1 << 20
 	refusedPerSecond = 256
-	// flushInterval is how often the number of dropped events is logged and a failed write is
-	// retried.
+	// flushInterval is how often the log reports the number of dropped events and retries a failed
+	// write.
 	flushInterval = 10 * time.Second
 )
 
@@ -42,8 +42,8 @@ type Event struct {
 	// Address is the caller's network address.
 	Address string `json:"address"`
 	Action  string `json:"action"`
-	// About names the objects of the action. docs/operations/security.md lists them for each
-	// action.
+	// About names the objects that the action applies to. See docs/operations/security.md for the
+	// objects of each action.
 	About []string `json:"about,omitempty"`
 	// Outcome and Code are copied from the response.
 	Outcome string `json:"outcome,omitempty"`
@@ -65,8 +65,8 @@ type Options struct {
 	Writes bool
 }
 
-// Log is an audit log. Events are written only while Run is running. A nil *Log means that audit
-// logging is disabled.
+// Log is an audit log. Events are written only while [Log.Run] is running. A nil *Log means that
+// audit logging is disabled.
 type Log struct {
 	node    string
 	options Options
@@ -76,14 +76,14 @@ type Log struct {
 	mu             sync.Mutex
 	pending        []byte
 	refusedLimiter *rate.Limiter
-	withheld, lost uint64 // events dropped by the rate limit, and by a full buffer
-	lostTotal      uint64 // unlike lost, never reset
+	withheld, lost uint64 // events dropped by the rate limit and by a full buffer, respectively
+	lostTotal      uint64 // like the lost field, but never reset
 	err            error  // error from the last write
 }
 
-// New returns the audit log for a node, or nil if the options disable it. An error names the
-// invalid flag. The file is not created until Run is called, so that checking a configuration
-// leaves nothing behind.
+// New returns the audit log for a node, or nil if the options disable audit logging. If an option
+// is invalid, the error names its flag. The file is not created until Run is called, so that
+// checking a configuration creates no files.
 func New(node string, o Options, log *slog.Logger) (*Log, error) {
 	switch {
 	case o.File == "" && o.Writes:
@@ -158,7 +158,9 @@ func (l *Log) Run(ctx context.Context) {
 	if l == nil {
 		return
 	}
-	_, _ = l.append(nil) // creates the file for log shippers; the first event reports a failure
+	// Create the file early for log shippers; if this fails, writing the first event reports the
+	// error.
+	_, _ = l.append(nil)
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
 	var lines []byte

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// startLog runs a Log inside a synctest bubble. The stop function shuts it down and returns once
+// startLog runs a Log inside a synctest bubble. The returned function stops the log and waits until
 // all events are written.
 func startLog(t *testing.T, file string) (l *Log, stop func()) {
 	t.Helper()

@@ -10,7 +10,7 @@ import (
 // Policy is a sequence of retry delays.
 type Policy struct{ base, limit time.Duration }
 
-// New returns the policy whose delays start at base and double up to limit.
+// New returns a policy whose delays start at the base and double until they reach the limit.
 func New(base, limit time.Duration) Policy { return Policy{base, limit} }
 
 // Delay returns the delay before attempt n, counted from 0. It is a random duration between d/2 and

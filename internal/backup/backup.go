@@ -1,10 +1,12 @@
-// Package backup implements the backup file format and the retention of scheduled backups. A file
-// is a header line and a compressed snapshot. It is streamed, so it may be larger than memory.
+// Package backup implements the backup file format and the retention of scheduled backups. A backup
+// file consists of a header line and a compressed snapshot. The file is streamed, so it may be
+// larger than memory.
 //
 //	kvonce backup 1 {"cluster_name":"kvonce",...} 0123456789abcdef
 //
-// The line ends with the XXH64 of the text before its last space. One Zstandard frame (RFC 8878)
-// follows. The snapshot in it has its own checksum and digest.
+// The last field of the header line is the XXH64 hash of the text before the last space. One
+// Zstandard frame (RFC 8878) follows the line. The snapshot in that frame has its own checksum and
+// digest.
 package backup
 
 import (
@@ -38,14 +40,15 @@ type Header struct {
 	ClusterName string `json:"cluster_name"`
 	// Cluster is the cluster's ID (incarnation) in hexadecimal.
 	Cluster string `json:"cluster"`
-	// Node and Version identify the node that took the backup. Time is when it did so, according to
-	// that node's clock.
+	// Node and Version identify the node that took the backup. Time is the time of the backup,
+	// according to that node's clock.
 	Node    string    `json:"node"`
 	Version string    `json:"version"`
 	Time    time.Time `json:"time"`
 	// Index is the index of the last log entry in the backup.
 	Index uint64 `json:"index"`
-	// FeatureLevel is the feature level that a version must support to restore the backup.
+	// FeatureLevel is the feature level that a kvonce version must support in order to restore the
+	// backup.
 	FeatureLevel uint64 `json:"feature_level"`
 }
 
@@ -56,7 +59,8 @@ func (e *InvalidError) Error() string { return e.Reason }
 
 func invalid(format string, args ...any) error { return &InvalidError{fmt.Sprintf(format, args...)} }
 
-// Write writes a backup of an immutable state. Node and version identify the writer.
+// Write writes a backup of an immutable state. The node and version arguments identify the node
+// that takes the backup.
 func Write(w io.Writer, s *fsm.State, node, version string, now time.Time) error {
 	cluster := s.Incarnation()
 	h := Header{ClusterName: s.ClusterName(), Cluster: hex.EncodeToString(cluster[:]), Node: node, Version: version, Time: now.UTC().Truncate(time.Second),
@@ -139,8 +143,8 @@ func parseHeader(text string) (h Header, err error) {
 // Read returns the state that a backup holds. It verifies the whole file first.
 func Read(r io.Reader) (*fsm.State, Header, error) { return read(r, fsm.ReadSnapshot) }
 
-// Import is like Read, but passes finished messages to archive instead of loading them into memory;
-// see [fsm.ImportSnapshot].
+// Import is like Read, but passes finished messages to the archive function instead of loading them
+// into memory; see [fsm.ImportSnapshot].
 func Import(r io.Reader, archive func(*inbox.Record) error) (*fsm.State, Header, error) {
 	var archiveErr error
 	s, h, err := read(r, func(content io.Reader) (*fsm.State, error) {
@@ -149,7 +153,7 @@ func Import(r io.Reader, archive func(*inbox.Record) error) (*fsm.State, Header,
 			return archiveErr
 		})
 	})
-	return s, h, cmp.Or(archiveErr, err) // a failed write does not make the backup invalid
+	return s, h, cmp.Or(archiveErr, err) // a failed write to the archive does not mean that the backup is invalid
 }
 
 // Inspect verifies a backup and counts its contents without loading them into memory.

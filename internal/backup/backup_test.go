@@ -19,7 +19,7 @@ import (
 func sampleState(t testing.TB) *fsm.State {
 	s := fsm.New()
 	settings := fsm.DefaultSettings()
-	settings[fsm.InboxRecords], settings[fsm.InboxBytes] = 10_000_000, 4<<30 // as in the golden file
+	settings[fsm.InboxRecords], settings[fsm.InboxBytes] = 10_000_000, 4<<30 // the values in the golden file
 	e := &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Settings: settings}}}}
 	for _, key := range []string{"a", "b", "c"} {
 		c := fsm.Command{Kind: fsm.Put, Op: fsm.Op{Kind: fsm.Put, Key: []byte(key), Value: []byte("value")}}
@@ -94,7 +94,7 @@ func TestCorruptBackupIsRejected(t *testing.T) {
 	for i := range file {
 		corrupt := bytes.Clone(file)
 		corrupt[i] ^= 1
-		// A harmless bit, such as the zstd window size.
+		// Flipping some bits is harmless, such as those of the zstd window size.
 		if got, _, err := Inspect(bytes.NewReader(corrupt)); err == nil {
 			require.Equal(t, whole, got)
 			unnoticed++
@@ -120,7 +120,7 @@ func requireInvalid(t *testing.T, err error, wantMessage string) {
 	require.ErrorContains(t, err, wantMessage)
 }
 
-func TestReadExplainsWhyFileIsNotAValidBackup(t *testing.T) {
+func TestErrorExplainsWhyFileIsNotAValidBackup(t *testing.T) {
 	var snapshot bytes.Buffer
 	require.NoError(t, sampleState(t).WriteSnapshot(&snapshot))
 	for content, wantMessage := range map[string]string{

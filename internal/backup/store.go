@@ -52,7 +52,8 @@ func (s *Store) complete(name string) bool {
 	return ok
 }
 
-// unfinished matches the temporary files of backups, including the NAME.tmp of version 0.2.0.
+// unfinished reports whether name is a temporary file of a backup. This includes the NAME.tmp files
+// that version 0.2.0 wrote.
 func (s *Store) unfinished(name string) bool {
 	target, temporary := strings.CutSuffix(name, ".tmp")
 	return temporary && s.complete(cmp.Or(durable.Target(name), target))
@@ -64,7 +65,7 @@ func (s *Store) timeOf(name string) (time.Time, bool) {
 	return t, ours && err == nil
 }
 
-// rank returns 0 for a backup dated after now, and 1 otherwise.
+// rank returns 0 for a backup that is dated in the future, and 1 otherwise.
 func (s *Store) rank(name string, now time.Time) int {
 	if t, _ := s.timeOf(name); t.After(now) {
 		return 0
@@ -72,7 +73,8 @@ func (s *Store) rank(name string, now time.Time) int {
 	return 1
 }
 
-// Newest returns the time of the newest backup, or zero. It ignores backups dated after now.
+// Newest returns the time of the newest backup, or the zero time if there is none. It ignores
+// backups that are dated in the future.
 func (s *Store) Newest(now time.Time) (time.Time, error) {
 	names, err := s.list(s.complete)
 	for _, name := range slices.Backward(names) {
@@ -83,9 +85,10 @@ func (s *Store) Newest(now time.Time) (time.Time, error) {
 	return time.Time{}, err
 }
 
-// Add stores the output of write as a new backup, and then removes the oldest backups in excess of
-// Keep. In case the disk is full, it first removes unfinished and excess backups. A file that
-// cannot be removed is reported as an error but does not prevent the backup.
+// Add stores the output of the write function as a new backup, and then removes the oldest backups
+// until at most s.Keep remain. Because the disk may be full, it also removes unfinished and excess
+// backups before writing. A file that cannot be removed is reported as an error but does not
+// prevent the backup.
 func (s *Store) Add(now time.Time, write func(io.Writer) error) error {
 	if err := durable.MkdirAll(s.Dir); err != nil {
 		return err
@@ -109,8 +112,9 @@ func (s *Store) save(now time.Time, write func(io.Writer) error) error {
 	return s.prune(now)
 }
 
-// prune removes the oldest backups in excess of Keep. Backups that a wrong clock dated in the
-// future are removed first. Otherwise they would displace every new backup until that date.
+// prune removes the oldest backups until at most s.Keep remain. Backups that are dated in the
+// future, because a clock was wrong, are removed first. Otherwise they would displace every new
+// backup until that date.
 func (s *Store) prune(now time.Time) error {
 	old, err := s.list(s.complete)
 	if err != nil {
@@ -120,8 +124,9 @@ func (s *Store) prune(now time.Time) error {
 	return s.remove(old, s.Keep)
 }
 
-// Trim removes the oldest backups in excess of Keep. It ignores backups dated after now: if this
-// node's clock is behind, they are the newest ones, and Trim creates no backup to replace them.
+// Trim removes the oldest backups that exceed the s.Keep limit. It ignores backups that are dated
+// in the future: if this node's clock is behind, they are the newest backups, and Trim creates no
+// backup to replace them.
 func (s *Store) Trim(now time.Time) error {
 	old, err := s.list(func(name string) bool { return s.complete(name) && s.rank(name, now) > 0 })
 	if err != nil {
@@ -130,8 +135,9 @@ func (s *Store) Trim(now time.Time) error {
 	return s.remove(old, s.Keep)
 }
 
-// remove deletes all but the last keep files in names. It ignores missing files, because nodes that
-// share the directory may delete them concurrently.
+// remove deletes the named files, except for the last ones in the list; the keep argument specifies
+// how many to retain. It ignores missing files, because nodes that share the directory may delete
+// them concurrently.
 func (s *Store) remove(names []string, keep int) error {
 	var errs []error
 	for _, name := range names[:max(0, len(names)-keep)] {

@@ -49,8 +49,8 @@ func TestStoreKeepsNewestBackups(t *testing.T) {
 	require.Equal(t, []string{"kvonce-00000000-20260102T020405Z.backup", two[1], "kvonce-ab000000-20260102T050405Z.backup", "kvonce-ab000000-notes.backup"}, names())
 }
 
-// A wrong clock has dated some backups years ahead. Backups taken after the clock was corrected
-// must still be kept.
+// Some backups are dated years in the future because the clock was wrong. Backups taken after the
+// clock was corrected must still be kept.
 func TestFutureDatedBackupsDoNotDisplaceNewBackups(t *testing.T) {
 	s := &Store{Dir: t.TempDir(), Keep: 2}
 	text := func(w io.Writer) error { _, err := io.WriteString(w, "x"); return err }
@@ -70,7 +70,7 @@ func TestFutureDatedBackupsDoNotDisplaceNewBackups(t *testing.T) {
 	require.Len(t, names, 2)
 }
 
-func TestLowerKeepFreesSpaceOnAFullDisk(t *testing.T) {
+func TestKeepingFewerBackupsFreesSpaceOnAFullDisk(t *testing.T) {
 	s := &Store{Dir: t.TempDir(), Keep: 4}
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for range s.Keep {
@@ -86,7 +86,7 @@ func TestLowerKeepFreesSpaceOnAFullDisk(t *testing.T) {
 		now  time.Time
 		left []string
 	}{
-		{now.AddDate(-1, 0, 0), before}, // a slow clock must not remove the newest backups
+		{now.AddDate(-1, 0, 0), before}, // a node whose clock is behind must not remove the newest backups
 		{now, before[2:]},
 	} {
 		require.ErrorIs(t, s.Add(step.now, func(io.Writer) error { return full }), full)

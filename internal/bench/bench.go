@@ -1,4 +1,5 @@
-// Package bench generates the load of kvclient bench, and measures throughput and latency.
+// Package bench generates the load for the "kvclient bench" command, and measures throughput and
+// latency.
 package bench
 
 import (
@@ -29,8 +30,8 @@ type Bench struct {
 	open    clientpool.Opener
 	clients clientpool.Pool
 	value   []byte
-	// runID prefixes this run's numbered message keys, to distinguish them from those of other
-	// runs.
+	// runID is the prefix of this run's numbered message keys. It distinguishes them from the keys
+	// of other runs.
 	runID    string
 	messages atomic.Uint64
 }
@@ -46,10 +47,11 @@ type Result struct {
 
 // Reporter receives the output of [Bench.Measure].
 type Reporter interface {
-	// Progress is called when the measurement starts, and stop when it ends. In between, counts
-	// returns the numbers of requests so far.
+	// Progress is called when the measurement starts, and the function that it returns is called
+	// when the measurement ends. In between, the counts function returns the numbers of requests so
+	// far.
 	Progress(counts func() (succeeded, failed uint64)) (stop func())
-	// Result is called after the measurement, even if that was cut short.
+	// Result is called after the measurement, even if the measurement ended early.
 	Result(*Result) error
 }
 
@@ -75,7 +77,7 @@ func Open(ctx context.Context, open clientpool.Opener, o Options) (*Bench, error
 	return b, nil
 }
 
-// interruption returns the error of a benchmark whose context is done, or nil.
+// interruption returns the error to report if the benchmark's context is done, and nil otherwise.
 func interruption(ctx context.Context) error {
 	if ctx.Err() == nil {
 		return nil
@@ -169,7 +171,8 @@ func (b *Bench) runLoad(ctx context.Context, l *load) error {
 }
 
 // Close closes the clients, so that no request can still write, and then deletes the benchmark's
-// keys. After a failure it waits only for [Options.Timeout], because the cluster may be down.
+// keys. If the benchmark failed, Close waits for at most [Options.Timeout], because the cluster may
+// be down.
 func (b *Bench) Close(succeeded bool) error {
 	limit := b.Timeout
 	if succeeded {

@@ -32,8 +32,8 @@ func (l *Latencies) Add(d time.Duration) {
 	l.buckets[latencyBucket(d)]++
 }
 
-// latencyBucket returns the index of the bucket for d. Each small duration has its own bucket.
-// Above those, every power of two is divided into the same number of buckets.
+// latencyBucket returns the index of the bucket for d. Each small duration has its own bucket. For
+// larger durations, every power-of-two range is divided into the same number of buckets.
 func latencyBucket(d time.Duration) int {
 	scale := max(0, bits.Len64(uint64(d))-latencyBits-1)
 	return scale<<latencyBits + int(d>>scale)
@@ -53,8 +53,8 @@ func (l *Latencies) Mean() time.Duration {
 	return l.sum / time.Duration(l.Count)
 }
 
-// Percentile returns the latency at the given percentile, in thousandths, rounded up to its
-// bucket's upper bound.
+// Percentile returns the latency at the given rank, which is in thousandths. The latency is rounded
+// up to its bucket's upper bound.
 func (l *Latencies) Percentile(permille uint64) time.Duration {
 	rank := (l.Count*permille + 999) / 1000
 	for bucket, n := range l.buckets[:] {

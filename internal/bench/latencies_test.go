@@ -10,7 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A percentile from the histogram equals the exact one from sorting, rounded up by less than 1%.
+// A percentile from the histogram is at least the exact value from a sorted list, and exceeds that
+// value by less than 1%.
 func TestLatencyPercentilesMatchSortedValues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		magnitude := rapid.Custom(func(t *rapid.T) time.Duration {

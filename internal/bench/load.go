@@ -19,7 +19,8 @@ type load struct {
 	// rate is the number of requests scheduled per second, or 0 to send as fast as the cluster
 	// responds.
 	rate uint64
-	// request sends one request for a worker and returns its type, as an index into tallies.
+	// request sends one request for a worker and returns the request's type, as an index into the
+	// tallies array.
 	request func(ctx context.Context, worker int) (kind int, err error)
 	// afterRequest is called after each request returns.
 	afterRequest func()
@@ -43,8 +44,8 @@ type Tally struct {
 	Unknown uint64
 }
 
-// run generates the load and returns once all in-flight requests have finished. Cancelling until
-// stops new requests. Cancelling ctx also aborts those in flight.
+// run generates the load and returns once all in-flight requests have finished. Cancelling the
+// "until" context stops new requests. Cancelling ctx also aborts the requests in flight.
 func (l *load) run(ctx, until context.Context) {
 	until, stop := context.WithCancel(until)
 	defer stop()
@@ -75,7 +76,7 @@ func (l *load) run(ctx, until context.Context) {
 func (l *load) work(ctx, until context.Context, worker int) {
 	for {
 		due, ok := l.next(until)
-		if !ok || ctx.Err() != nil { // until is cancelled slightly later than ctx
+		if !ok || ctx.Err() != nil { // the "until" context is cancelled slightly later than ctx
 			return
 		}
 		kind, err := l.request(ctx, worker)
@@ -85,8 +86,8 @@ func (l *load) work(ctx, until context.Context, worker int) {
 }
 
 // next waits until the next request is due and returns its scheduled time. That time is in the past
-// if all workers were busy. Latency is measured from it, so requests delayed by a stall show the
-// latency that users would see.
+// if all workers were busy. Latency is measured from the scheduled time, so requests that a stall
+// delayed show the latency that users would see.
 func (l *load) next(until context.Context) (due time.Time, ok bool) {
 	n := l.taken.Add(1) - 1
 	if l.ops > 0 && n >= l.ops {
@@ -106,7 +107,7 @@ func (l *load) next(until context.Context) (due time.Time, ok bool) {
 	case <-timer.C:
 	case <-until.Done():
 	}
-	return due, !time.Now().Before(due) // send a due request even if the worker woke up late
+	return due, !time.Now().Before(due) // send a request that is due, even if the worker woke up late
 }
 
 // due returns the number of requests scheduled before t.

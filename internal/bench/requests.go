@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// Consumer is the inbox consumer for all benchmark messages. It retains them for Retention.
+	// Consumer is the inbox consumer for all benchmark messages, and Retention is how long it
+	// retains them.
 	Consumer  = "kvclient bench"
 	Retention = time.Minute
 )

@@ -1,7 +1,8 @@
 // Package canon implements a canonical binary encoding: each value has exactly one valid form.
 //
 // Integers are minimal base-128 varints, and byte strings are length-prefixed. The log, snapshots,
-// digests and fingerprints use it, so it must never change and depends on no serialization library.
+// digests and fingerprints all use this encoding, so it must never change. For that reason, it does
+// not depend on a serialization library.
 package canon
 
 import (
@@ -15,7 +16,8 @@ import (
 var (
 	// ErrShort means that the input ended in the middle of a value.
 	ErrShort = errors.New("unexpected end of encoded data")
-	// ErrNotCanonical means that a value is not in its one valid encoding, such as a padded varint.
+	// ErrNotCanonical means that a value does not use its only valid encoding. A padded varint is
+	// one example.
 	ErrNotCanonical = errors.New("encoding is not canonical")
 	// ErrTooLong means that a length or count exceeds the limit given by the caller.
 	ErrTooLong = errors.New("encoded value exceeds its length limit")
@@ -34,7 +36,8 @@ func AppendBytes[T ~string | ~[]byte](b []byte, v T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
 }
 
-// AppendMade is like AppendBytes for the bytes that body appends, but needs no intermediate buffer.
+// AppendMade is like AppendBytes, but takes a function that appends the content, so it needs no
+// intermediate buffer.
 func AppendMade(b []byte, body func([]byte) []byte) []byte {
 	at := len(b)
 	b = body(b)
@@ -95,7 +98,7 @@ func (r *Reader) Int() int64 {
 }
 
 // consume removes an n-byte varint from the input and returns its value v. It rejects a multi-byte
-// varint whose last byte is 0, which is not minimal.
+// varint whose last byte is 0, because that encoding is not minimal.
 func consume[T any](r *Reader, v T, n int) T {
 	var zero T
 	switch {
@@ -112,7 +115,7 @@ func consume[T any](r *Reader, v T, n int) T {
 	return v
 }
 
-// Count reads an unsigned integer of at most limit.
+// Count reads an unsigned integer that must not exceed the given limit.
 func (r *Reader) Count(limit uint64) int {
 	v := r.Uint()
 	if v > limit {
@@ -122,8 +125,8 @@ func (r *Reader) Count(limit uint64) int {
 	return int(v)
 }
 
-// Bytes reads a length-prefixed byte string of at most limit bytes. It returns nil for an empty
-// string.
+// Bytes reads a length-prefixed byte string whose length must not exceed the given limit. It
+// returns nil for an empty string.
 func (r *Reader) Bytes(limit uint64) []byte {
 	return r.Fixed(r.Count(limit))
 }
@@ -167,8 +170,9 @@ func AppendList[T any](b []byte, list []T, appendElem func(*T, []byte) []byte) [
 	return b
 }
 
-// ReadList reads a list of at most limit elements, calling readElem for each. It checks the length
-// against the remaining input before it allocates. It returns nil for an empty list.
+// ReadList reads a list whose length must not exceed the given limit, and calls readElem for each
+// element. It checks the length against the remaining input before it allocates. It returns nil for
+// an empty list.
 func ReadList[T any](r *Reader, limit int, readElem func(*Reader) T) []T {
 	n := r.Count(uint64(min(limit, r.Len())))
 	list := make([]T, 0, min(n, 256))
@@ -184,8 +188,8 @@ func ReadList[T any](r *Reader, limit int, readElem func(*Reader) T) []T {
 	return list
 }
 
-// AppendLater is like AppendList for a trailing list that was added in a later version. It appends
-// nothing for an empty list, which preserves the earlier encoding.
+// AppendLater is like AppendList, but for a trailing list that a later version added to the format.
+// It appends nothing for an empty list, which preserves the earlier encoding.
 func AppendLater[T any](b []byte, list []T, appendElem func(*T, []byte) []byte) []byte {
 	if len(list) == 0 {
 		return b
@@ -193,8 +197,8 @@ func AppendLater[T any](b []byte, list []T, appendElem func(*T, []byte) []byte) 
 	return AppendList(b, list, appendElem)
 }
 
-// ReadLater reads a list written by AppendLater. Because an empty list is omitted, it must not be
-// followed by a non-empty one.
+// ReadLater reads a list written by AppendLater. Because AppendLater omits empty lists, an empty
+// list must not be followed by a non-empty list.
 func ReadLater[T any](r *Reader, readElem func(*Reader) T) []T {
 	if r.Len() == 0 {
 		return nil

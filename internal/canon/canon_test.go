@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestEncodingIsStable pins the encoding of every kind of value to the bytes of the first release.
-// Logs, snapshots, digests and fingerprints depend on it.
+// TestEncodingIsStable checks that every kind of value encodes to the same bytes as in the first
+// release. Logs, snapshots, digests and fingerprints depend on this.
 func TestEncodingIsStable(t *testing.T) {
 	for _, test := range []struct {
 		got  []byte

@@ -64,8 +64,9 @@ func Init(dir, cluster string) error {
 	return issue(dir, authorityName, template, nil, nil)
 }
 
-// Issue creates a certificate signed by the CA in dir, and writes it and its key there as NAME.crt
-// and NAME.key. hosts lists the DNS names and IP addresses at which a node is reached.
+// Issue creates a certificate signed by the CA in dir, and writes the certificate and its key to
+// dir as NAME.crt and NAME.key. The hosts argument lists the DNS names and IP addresses at which a
+// node is reached.
 func Issue(dir, name string, kind Kind, hosts []string) error {
 	if err := checkAbsent(dir, name); err != nil {
 		return err
@@ -118,8 +119,8 @@ func template(name string, years int) *x509.Certificate {
 	return &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-backdate), NotAfter: now.AddDate(years, 0, 0)}
 }
 
-// issue generates a key, signs a certificate for it and writes both. The certificate is self-signed
-// if authority is nil.
+// issue generates a key, signs a certificate for it and writes both to files. The certificate is
+// self-signed if the authority argument is nil.
 func issue(dir, name string, template, authority *x509.Certificate, signer *ecdsa.PrivateKey) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

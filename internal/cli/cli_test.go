@@ -58,7 +58,7 @@ func TestFlagsAndEnvironmentVariablesParseAlike(t *testing.T) {
 	}
 }
 
-func TestEnvironment(t *testing.T) {
+func TestEnvironmentVariablesSetOnlyUnsetFlags(t *testing.T) {
 	e := Environment{Prefix: "TEST_", Variables: []string{"TEST_N=5", "TEST_LIST=", "TEST_TEXT=variable", "TEST_HOST=10.0.0.1", "test_by=3"}}
 	o := newOptions()
 	require.NoError(t, Parse(o.FlagSet, []string{"-t", "flag"}))
@@ -71,7 +71,7 @@ func TestEnvironment(t *testing.T) {
 	require.EqualError(t, e.Fill(newOptions().FlagSet), "TEST_N is not supported as an environment variable; unset it and use --n")
 }
 
-func TestCommandFirst(t *testing.T) {
+func TestFlagsMayPrecedeTheCommand(t *testing.T) {
 	for typed, want := range map[string]string{
 		"put a":                    "put a",
 		"--n 3 put a":              "put --n 3 a",

@@ -15,8 +15,9 @@ import (
 // maxFile is the maximum size of a configuration file, in bytes.
 const maxFile = 1 << 20
 
-// FillFile sets unset flags from a YAML file whose keys are flag names. A list flag also accepts a
-// sequence or a mapping. Keys without a value are ignored.
+// FillFile reads a YAML file whose keys are flag names, and uses it to fill in the flags that are
+// not set yet. The value of a list flag may also be a YAML sequence or mapping. Keys without a
+// value are ignored.
 func FillFile(fs *pflag.FlagSet, path string) error {
 	root, err := readYAML(path)
 	if err != nil {
@@ -42,7 +43,8 @@ func FillFile(fs *pflag.FlagSet, path string) error {
 	return nil
 }
 
-// readYAML returns the top-level mapping of a YAML file. The mapping is empty if the file is.
+// readYAML returns the top-level mapping of a YAML file. For an empty file, it returns an empty
+// mapping.
 func readYAML(path string) (*yaml.Node, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -68,7 +70,8 @@ func readYAML(path string) (*yaml.Node, error) {
 	return doc.Content[0], nil
 }
 
-// requireEnd rejects further documents unless they are empty: their options would be ignored.
+// requireEnd returns an error if the file contains another non-empty YAML document, because the
+// options in that document would be ignored.
 func requireEnd(decoder *yaml.Decoder) error {
 	for {
 		var doc yaml.Node

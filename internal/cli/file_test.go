@@ -17,7 +17,7 @@ func fileWith(t *testing.T, text string) string {
 	return path
 }
 
-func TestFillFileSetsOnlyUnsetFlags(t *testing.T) {
+func TestConfigFileSetsOnlyUnsetFlags(t *testing.T) {
 	const text = "# a comment\nn: 056534\nMax_Wait: 1m 30s\nlist:\n  - a\n  - b\ntext: from the file\nlimit:\nprefix: true\n"
 	wide := []byte{0xff, 0xfe}
 	for _, u := range utf16.Encode([]rune(text)) {
@@ -37,7 +37,7 @@ func TestFillFileSetsOnlyUnsetFlags(t *testing.T) {
 	}
 }
 
-func TestFillFileAcceptsEveryListSyntax(t *testing.T) {
+func TestConfigFileAcceptsEveryListSyntax(t *testing.T) {
 	for _, text := range []string{"list: a=1, b=2", "list: [a=1, b=2]", "list: {a: 1, b: 2}", "list:\n  a: 1\n  b: 2\n"} {
 		o := newOptions()
 		require.NoError(t, FillFile(o.FlagSet, fileWith(t, text)), text)
@@ -45,7 +45,7 @@ func TestFillFileAcceptsEveryListSyntax(t *testing.T) {
 	}
 }
 
-func TestFillFileErrorsDescribeTheProblem(t *testing.T) {
+func TestConfigFileErrorsDescribeTheProblem(t *testing.T) {
 	for text, want := range map[string]string{
 		"n: 1\nmaxwait: 1s":            "test.yaml, line 2, maxwait: unknown option; did you mean max-wait?",
 		"something: 1":                 "something: unknown option",

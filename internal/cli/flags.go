@@ -26,7 +26,8 @@ func Parse(fs *pflag.FlagSet, args []string) error {
 	return withSuggestion(fs, fs.ParseAll(args, func(f *pflag.Flag, text string) error { return set(fs, f, "--"+f.Name, text) }))
 }
 
-// withSuggestion adds the nearest flag to an unknown-flag error, even if it had a single dash.
+// withSuggestion adds the most similar flag name to an error about an unknown flag, even if the
+// unknown flag was written with a single dash.
 func withSuggestion(fs *pflag.FlagSet, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
@@ -37,8 +38,9 @@ func withSuggestion(fs *pflag.FlagSet, err error) error {
 }
 
 // CommandFirst moves the first non-flag argument to the front, so that flags may precede a command.
-// The result is empty if there is no command. --version without a command is the command "version".
-// fs must define every flag that may precede a command; no values are set.
+// The result is empty if there is no command, except that --version without a command becomes the
+// command "version". The flag set must define every flag that may precede a command. CommandFirst
+// does not set any flag values.
 func CommandFirst(fs *pflag.FlagSet, args []string) ([]string, error) {
 	fs.SetInterspersed(false)
 	ignore := func(*pflag.Flag, string) error { return nil }
@@ -54,13 +56,14 @@ func CommandFirst(fs *pflag.FlagSet, args []string) ([]string, error) {
 	return slices.Concat(fs.Args()[:1], before, fs.Args()[1:]), nil
 }
 
-// Environment sets flags from environment variables: --data-dir from PREFIX_DATA_DIR.
+// Environment sets flags from environment variables. For example, PREFIX_DATA_DIR sets --data-dir.
 type Environment struct {
-	// Prefix starts every variable name, for example KVNODE_.
+	// Prefix is the prefix of every variable name, for example KVNODE_.
 	Prefix string
 	// Variables is the whole environment, as NAME=value.
 	Variables []string
-	// Only lists the flags that may be set, or is nil for all. Setting another is an error.
+	// Only lists the flags that environment variables may set. Setting any other flag is an error.
+	// If the list is nil, all flags may be set.
 	Only []string
 }
 
@@ -69,7 +72,8 @@ func (e *Environment) Variable(flag string) string {
 	return e.Prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// Fill sets unset flags. It ignores empty variables and hidden flags.
+// Fill assigns values from the environment to the flags that are not set yet. It ignores empty
+// variables and hidden flags.
 func (e *Environment) Fill(fs *pflag.FlagSet) (err error) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		variable := e.Variable(f.Name)

@@ -6,10 +6,11 @@ import (
 	"sync"
 )
 
-// Output is a command's standard output. It records the first write error, for the exit code, and
-// writes nothing after it. It is safe for concurrent use.
+// Output is a command's standard output. It records the first write error, so that the exit code
+// can reflect it, and discards all later writes. It is safe for concurrent use.
 //
-// A closed pipe is not recorded: SIGPIPE terminates the process, as with other tools.
+// A write to a closed pipe is not recorded, because SIGPIPE terminates the process, as with other
+// tools.
 type Output struct {
 	Writer io.Writer
 
@@ -27,7 +28,7 @@ func (o *Output) Write(p []byte) (n int, err error) {
 	return n, o.err
 }
 
-// Printf writes formatted text. Err reports a failure.
+// Printf writes formatted text. If the write fails, [Output.Err] returns the error.
 func (o *Output) Printf(format string, args ...any) { _, _ = fmt.Fprintf(o, format, args...) }
 
 // Err returns the first write error.

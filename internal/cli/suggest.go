@@ -11,13 +11,15 @@ import (
 )
 
 const (
-	// maxTypos is the largest edit distance of a suggestion. Short names allow half their length.
+	// maxTypos is the maximum edit distance between a word and a suggested name. For short names,
+	// the maximum is half the length.
 	maxTypos = 3
-	// minAbbreviation is the length from which a prefix of a name counts as an abbreviation.
+	// minAbbreviation is the minimum length of a prefix that counts as an abbreviation of a name.
 	minAbbreviation = 3
 )
 
-// Suggest returns "; did you mean NAME?" for the name nearest to word, or "" if none is near.
+// Suggest returns "; did you mean NAME?" with the name that is most similar to the given word, or
+// "" if no name is similar enough.
 func Suggest(word string, names ...string) (hint string) {
 	bare := func(s string) string { return typed.Name(strings.TrimLeft(s, "-")) }
 	word = bare(word)
@@ -30,7 +32,8 @@ func Suggest(word string, names ...string) (hint string) {
 	return hint
 }
 
-// distance is the edit distance, except that an abbreviation or a swap of two letters counts as 1.
+// distance returns the edit distance between two strings, except that an abbreviation or a swap of
+// two letters counts as 1.
 func distance(word, name string) int {
 	letters := func(s string) string { return string(slices.Sorted(slices.Values([]rune(s)))) }
 	d := levenshtein.ComputeDistance(word, name)
@@ -50,9 +53,9 @@ func suggestFlag(fs *pflag.FlagSet, dashes, word string) string {
 	return Suggest(word, names...)
 }
 
-// SwitchHint explains an unexpected argument that comes from writing "--flag false" for a boolean
-// flag, and returns "" if there is none. That form cannot be accepted, because in
-// "delete --prefix false" the last word is a key.
+// SwitchHint returns a hint if an unexpected argument comes from writing "--flag false" for a
+// boolean flag, and "" otherwise. That syntax cannot be supported, because in "delete --prefix
+// false" the word "false" is a key.
 func SwitchHint(fs *pflag.FlagSet, args []string) string {
 	for i := 1; i < len(args); i++ {
 		name, isFlag := strings.CutPrefix(args[i-1], "--")

@@ -43,7 +43,7 @@ var integerRanges = map[string]string{
 	"uint64": "a non-negative integer that fits in 64 bits",
 }
 
-// set assigns text to a flag. An error names where the text came from.
+// set parses text and assigns it to a flag. If the text is invalid, the error names its source.
 func set(fs *pflag.FlagSet, f *pflag.Flag, where, text string) error {
 	value, err := normalize(f, text)
 	if err != nil {

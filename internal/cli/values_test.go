@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestUnitsWorkInEverySource(t *testing.T) {
+func TestUnitSuffixesWorkInFlagsFilesAndEnvironment(t *testing.T) {
 	for source, set := range map[string]func(o *options, flag, text string) error{
 		"flag": func(o *options, flag, text string) error { return Parse(o.FlagSet, []string{"--" + flag + "=" + text}) },
 		"file": func(o *options, flag, text string) error { return FillFile(o.FlagSet, fileWith(t, flag+": "+text)) },
@@ -29,7 +29,7 @@ func TestUnitsWorkInEverySource(t *testing.T) {
 	}
 }
 
-func TestSuggest(t *testing.T) {
+func TestSimilarNameIsSuggestedForTypo(t *testing.T) {
 	names := []string{"put", "get", "delete", "status", "snapshot"}
 	for word, want := range map[string]string{"gte": "get", "PUT": "put", "del": "delete", "stats": "status"} {
 		require.Equal(t, "; did you mean "+want+"?", Suggest(word, names...))

@@ -1,8 +1,9 @@
 package cli
 
-// version is the product's version. The packages and SDKs repeat it in their own files, and
-// TestVersionIsTheSameEverywhere lists those.
+// version is the kvonce version. The packages and SDKs repeat it in their own files;
+// TestVersionIsTheSameEverywhere lists those files.
 const version = "0.4.0-dev"
 
-// Version returns the version of kvnode and kvclient, which does not depend on how they were built.
+// Version returns the version of kvnode and kvclient. The value does not depend on how the programs
+// were built.
 func Version() string { return version }

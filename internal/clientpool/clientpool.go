@@ -34,11 +34,14 @@ func Open(ctx context.Context, open Opener, workers int) (Pool, error) {
 // For returns the client of a worker. Workers are numbered from 0.
 func (p Pool) For(worker int) *client.Client { return p[worker%len(p)] }
 
-// Close closes the clients, waiting at most limit for their outstanding requests to be resolved.
+// Close closes the clients. It waits up to the given time limit for their outstanding requests to
+// be resolved.
 func (p Pool) Close(limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	for _, c := range p {
-		_ = c.Close(ctx) // outcomes are already known or reported; an unclosed client expires
+		// The error is ignored, because all outcomes are already known or reported, and a client
+		// that fails to close expires eventually.
+		_ = c.Close(ctx)
 	}
 }

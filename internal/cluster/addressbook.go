@@ -11,17 +11,21 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// addressBook tracks the Raft addresses of other nodes. It implements transport.Places. In order of
-// precedence: where a node responded, what it advertises, the membership in the log, what other
-// peers report, and --initial-cluster, which may be long out of date.
+// addressBook tracks the Raft addresses of other nodes. It implements transport.Places. It uses
+// these sources, in order of precedence:
+//   - The address at which the node last responded.
+//   - The address that the node advertises.
+//   - The membership in the Raft log.
+//   - The addresses that other peers report.
+//   - The --initial-cluster flag, which may be long out of date.
 type addressBook struct {
 	listed  []datadir.Peer
 	members func() []raft.Server
 
 	mu         sync.Mutex
 	found      map[string]string // where each node last responded
-	advertised map[string]string // by the node itself
-	reported   map[string]string // by other peers
+	advertised map[string]string // the address that each node advertises for itself
+	reported   map[string]string // addresses that other peers reported
 }
 
 func newAddressBook(self, address string, listed []datadir.Peer, members func() []raft.Server) *addressBook {
@@ -70,8 +74,8 @@ func (b *addressBook) Missed(id string) {
 	delete(b.found, id)
 }
 
-// learn records the addresses in a peer's hello. If the peer advertises a new address, the address
-// at which it last responded is dropped.
+// learn records the addresses in a peer's hello message. If the peer advertises a new address,
+// learn drops the address at which the peer last responded.
 func (b *addressBook) learn(h *kvoncev1.PeerHello) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -98,7 +102,8 @@ func (b *addressBook) verified(members []raft.Server) (list []*kvoncev1.PeerAddr
 	return list
 }
 
-// ownAddress returns the Raft address that a node advertises. 0.1.0 sends only its initial cluster.
+// ownAddress returns the Raft address that a node advertises. A 0.1.0 node sends only its initial
+// cluster list, so the address is taken from that list.
 func ownAddress(h *kvoncev1.PeerHello) string {
 	for _, a := range slices.Concat(h.GetAddresses(), h.GetInitialCluster()) {
 		if a.GetNodeId() == h.GetNodeId() {

@@ -20,8 +20,9 @@ import (
 // probeInterval is how often a node probes the other founders while it waits to bootstrap.
 const probeInterval = 250 * time.Millisecond
 
-// Bootstrap returns once the data directory may run Raft. On the first start, and after a restore,
-// it waits for the other founders. A node that joins gets empty stores instead.
+// Bootstrap returns once the data directory is ready for Raft to start. On the first start, and
+// after a restore, it waits for the other founders (initial members). On a node that joins an
+// existing cluster, it creates empty stores instead.
 func (p *Peers) Bootstrap(ctx context.Context) (err error) {
 	c, own := p.config, p.dir.Identity()
 	switch {
@@ -40,8 +41,8 @@ func (p *Peers) Bootstrap(ctx context.Context) (err error) {
 	return p.loadFounders(p.dir)
 }
 
-// bootstrapNew agrees with the other nodes on the founders (initial members) of a new cluster, and
-// writes its initial configuration.
+// bootstrapNew reaches agreement with the other nodes about the founders (initial members) of a new
+// cluster, and writes the cluster's initial configuration.
 func (p *Peers) bootstrapNew(ctx context.Context, own datadir.Identity) error {
 	b := &bootstrapper{own: own, founders: p.config.InitialCluster, probe: p.Layer.Probe, log: p.config.Log}
 	m, err := b.agree(ctx, b.decide)
@@ -61,7 +62,7 @@ func (p *Peers) bootstrapRestored(ctx context.Context, own datadir.Identity) err
 	founders := own.AwaitedFounders
 	probe := func(ctx context.Context, address string) (*kvoncev1.PeerHello, error) {
 		i := slices.IndexFunc(founders, func(f datadir.Peer) bool { return f.RaftAddress == address })
-		return p.Layer.ProbeNode(ctx, founders[i].ID) // it may have moved since the restore
+		return p.Layer.ProbeNode(ctx, founders[i].ID) // the founder's address may have changed since the restore
 	}
 	b := &bootstrapper{own: own, founders: founders, probe: probe, log: p.config.Log}
 	m, err := b.agree(ctx, b.decideRestored)
@@ -74,9 +75,10 @@ func (p *Peers) bootstrapRestored(ctx context.Context, own datadir.Identity) err
 
 // bootstrapper makes the founders agree on each other's directory ids.
 //
-// The node with the lowest id decides, once every founder responds, is empty, and has the same list
-// and cluster name. The others copy the result from any node that has started. A directory that was
-// wiped since then is not in the result and never starts, because it has lost its votes.
+// The node with the lowest id decides the result. It waits until every founder responds, has an
+// empty data directory, and has the same member list and cluster name. The other founders copy the
+// result from any node that has started. If a directory is wiped later, its new id is not in the
+// result, so that node never starts. It must not start, because it has lost its votes.
 type bootstrapper struct {
 	own      datadir.Identity
 	founders []datadir.Peer
@@ -86,7 +88,8 @@ type bootstrapper struct {
 	failed   map[string]error // the errors of the last probes, by node id
 }
 
-// agree probes the other founders until decide returns their directory ids or an error.
+// agree probes the other founders until the decide function returns their directory ids or an
+// error.
 func (b *bootstrapper) agree(ctx context.Context, decide func(map[string]*kvoncev1.PeerHello) (datadir.Members, error)) (datadir.Members, error) {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -102,7 +105,8 @@ func (b *bootstrapper) agree(ctx context.Context, decide func(map[string]*kvonce
 	}
 }
 
-// probeAll probes the other founders concurrently and returns the hellos of those that respond.
+// probeAll probes the other founders concurrently and returns the hello messages of those that
+// respond.
 func (b *bootstrapper) probeAll(ctx context.Context) map[string]*kvoncev1.PeerHello {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -155,7 +159,8 @@ func (b *bootstrapper) decide(hellos map[string]*kvoncev1.PeerHello) (datadir.Me
 	return m, nil
 }
 
-// decideRestored is decide for restored directories, which already share a cluster id.
+// decideRestored is like the decide method, but for restored directories, which already share a
+// cluster id.
 func (b *bootstrapper) decideRestored(hellos map[string]*kvoncev1.PeerHello) (datadir.Members, error) {
 	own := &b.own
 	m := datadir.Members{own.ID: own.Directory}
@@ -195,7 +200,8 @@ func (b *bootstrapper) unreachable() (text string) {
 	for _, p := range b.founders {
 		err := b.failed[p.ID]
 		if certErr := new(tls.CertificateVerificationError); errors.As(err, &certErr) {
-			// The timestamp would defeat log deduplication.
+			// Remove the timestamp, because it would prevent repeated log messages from being
+			// deduplicated.
 			reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
 			text += fmt.Sprintf("; the certificate of %s at %s was rejected: %s", p.ID, p.RaftAddress, reason)
 		} else if err != nil {
@@ -229,7 +235,8 @@ func (b *bootstrapper) join(p datadir.Peer, h *kvoncev1.PeerHello, decider bool)
 	return m, nil
 }
 
-// mismatch returns why a node cannot form a cluster with this one, or "".
+// mismatch returns the reason why another node cannot form a cluster with this node, or "" if it
+// can.
 func (b *bootstrapper) mismatch(p datadir.Peer, h *kvoncev1.PeerHello) string {
 	switch {
 	case h.GetNodeId() != p.ID:
@@ -249,7 +256,7 @@ func samePeer(a *kvoncev1.PeerAddress, p datadir.Peer) bool {
 	return a.GetNodeId() == p.ID && a.GetRaftAddress() == p.RaftAddress
 }
 
-// report logs what the node is waiting for, unless it is the same as the previous message.
+// report logs what the node is waiting for, unless the text is the same as in the previous message.
 func (b *bootstrapper) report(level slog.Level, text string) {
 	if text != b.reported {
 		b.reported = text

@@ -21,8 +21,8 @@ import (
 	"github.com/kvonce/kvonce/transport"
 )
 
-// rpcTimeout bounds one Raft RPC. It must be at most 4 s, or a leadership transfer to a node that
-// has just died takes longer than Raft allows.
+// rpcTimeout is the timeout for one Raft RPC. It must be at most 4 s. Otherwise a leadership
+// transfer to a node that has just died would take longer than Raft allows.
 const rpcTimeout = 3 * time.Second
 
 // Config describes the local node. See node.Config for the fields of the same name.
@@ -49,7 +49,8 @@ type Peers struct {
 	serving atomic.Pointer[replica.Replica] // nil until StartReplica has opened the Raft port
 }
 
-// Listen binds the Raft port. Run Layer, then call Bootstrap and StartReplica.
+// Listen binds the Raft port. The caller must then run Peers.Layer, and call Bootstrap and
+// StartReplica.
 func Listen(address string, dir *datadir.Dir, c *Config) (*Peers, error) {
 	h, err := loadHandshake(c, dir)
 	if err != nil {
@@ -79,8 +80,8 @@ func (p *Peers) NewTransport() *raft.NetworkTransport {
 		MaxPool: 3, MaxRPCsInFlight: 1, Timeout: rpcTimeout, Logger: replica.RaftLogger(p.config.Log)})
 }
 
-// StartReplica fills in the peer-related fields of c and creates the replica. It checks with the
-// other voters that this node may take part before it accepts Raft connections.
+// StartReplica fills in the peer-related fields of c and creates the replica. Before it accepts
+// Raft connections, it confirms with the other voters that this node may take part in the cluster.
 func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Replica, error) {
 	c.Peers, c.Remotes, c.PrepareLevel = p, p.Remotes, p.prepareLevel
 	c.Confirmed, c.Directories = p.confirmed, p.directories
@@ -113,9 +114,9 @@ func (p *Peers) checkInitialCluster(members []raft.Server) {
 	}
 }
 
-// prepareLevel prevents versions that do not support a feature level from opening the data
-// directory or connecting to the Raft port. Raft stores an entry before sending it, so those
-// versions never receive the entry that raises the level.
+// prepareLevel ensures that kvonce versions without support for a feature level can neither open
+// the data directory nor connect to the Raft port. Raft stores an entry before sending it, so nodes
+// that run those versions never receive the entry that raises the level.
 func (p *Peers) prepareLevel(level uint64) error {
 	switch {
 	case level > fsm.FeatureLevel:
@@ -131,8 +132,9 @@ func (p *Peers) prepareLevel(level uint64) error {
 	return nil
 }
 
-// PersistIdentity stores the cluster id as soon as it is applied, and the clusters that this one
-// supersedes as soon as it has committed an entry.
+// PersistIdentity stores the cluster id as soon as the node has applied it from the log. Once this
+// cluster has committed an entry, PersistIdentity also stores the ids of the clusters that it
+// supersedes.
 func (p *Peers) PersistIdentity(ctx context.Context, k *replica.Replica) {
 	for {
 		next := k.Changed()

@@ -23,7 +23,7 @@ import (
 const (
 	connectTimeout = time.Second      // how long a forwarded request waits for a connection
 	pingAfter      = 10 * time.Second // the shortest keepalive interval that gRPC allows
-	idleTimeout    = time.Minute      // so that a removed node is not dialled forever
+	idleTimeout    = time.Minute      // prevents redialing a removed node forever
 )
 
 // reconnectParams keeps the reconnect backoff shorter than an election, so that a restarted node is
@@ -48,10 +48,11 @@ func (c *Config) dialClientPort(ctx context.Context, address string) (net.Conn, 
 // connPool holds one gRPC connection per target.
 type connPool struct {
 	dial dialer
-	// silence is how long sent data may remain unacknowledged before the connection is dropped.
+	// silence is the time for which sent data may remain unacknowledged before the connection is
+	// dropped.
 	silence time.Duration
-	// untilNextLeader returns a context that is cancelled when the leader changes, which stops the
-	// wait for a connection to the old leader.
+	// untilNextLeader returns a context that is cancelled when the leader changes, so that callers
+	// stop waiting for a connection to the old leader.
 	untilNextLeader func(context.Context) (context.Context, context.CancelFunc)
 
 	mu   sync.Mutex
@@ -60,7 +61,7 @@ type connPool struct {
 
 type pooledConn struct {
 	*grpc.ClientConn
-	// forwarding multiplexes the requests that a follower forwards on the Raft port.
+	// forwarding is the client that multiplexes a follower's forwarded requests over the Raft port.
 	forwarding kvoncev1.PeerClient
 }
 
@@ -102,7 +103,7 @@ func (c *connPool) get(target string) (*pooledConn, error) {
 }
 
 // ready returns an established connection to the leader. An error means that nothing was sent, so
-// it counts as a rejection.
+// the request counts as rejected.
 func (c *connPool) ready(ctx context.Context, target string) (*pooledConn, error) {
 	conn, err := c.get(target)
 	if err == nil && conn.GetState() == connectivity.Ready {

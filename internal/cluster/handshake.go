@@ -17,8 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// handshake builds this node's hello and verifies those of its peers. It implements
-// transport.Hellos.
+// handshake builds this node's hello message and verifies the hello messages of its peers. It
+// implements transport.Hellos.
 type handshake struct {
 	config       *Config
 	addresses    *addressBook
@@ -27,7 +27,7 @@ type handshake struct {
 	foreignNodes *foreignNodes
 
 	mu       sync.Mutex
-	identity datadir.Identity    // its feature level is the minimum for peers
+	identity datadir.Identity    // peers must support at least this identity's feature level
 	members  datadir.Members     // set at bootstrap; nil until then
 	replica  *replica.Replica    // nil until the replica has started
 	known    map[string]fsm.Node // what peers reported about themselves
@@ -43,8 +43,9 @@ func newHandshake(c *Config, id datadir.Identity) *handshake {
 	return hs
 }
 
-// loadHandshake loads the founders before the first hello. A peer with an empty directory relies on
-// them, and may connect while this node is still reading its log.
+// loadHandshake creates the handshake and loads the founders' directory ids before the first hello
+// is sent. A peer with an empty directory relies on those ids, and may connect while this node is
+// still reading its log.
 func loadHandshake(c *Config, dir *datadir.Dir) (hs *handshake, err error) {
 	hs = newHandshake(c, dir.Identity())
 	if dir.Identity().Founded() {
@@ -53,7 +54,8 @@ func loadHandshake(c *Config, dir *datadir.Dir) (hs *handshake, err error) {
 	return hs, err
 }
 
-// loadFounders pins the directory ids of the initial members and includes them in all later hellos.
+// loadFounders records the directory ids that the initial members must have, and includes them in
+// all later hello messages.
 func (hs *handshake) loadFounders(dir *datadir.Dir) error {
 	m, err := dir.Founders()
 	if err != nil {
@@ -75,7 +77,7 @@ func (hs *handshake) membership() []raft.Server {
 	return hs.membershipLocked()
 }
 
-// membershipLocked is like membership, but the caller must hold hs.mu.
+// membershipLocked is like the membership method, but the caller must hold hs.mu.
 func (hs *handshake) membershipLocked() []raft.Server {
 	if hs.replica == nil {
 		return nil
@@ -168,20 +170,22 @@ func (hs *handshake) Check(h *kvoncev1.PeerHello) error {
 	return hs.compare(h.GetConfirmed())
 }
 
-// isOwn reports whether this node sent the hello. The address distinguishes it from a node that
-// runs on a copy of its data directory.
+// isOwn reports whether this node itself sent the hello. It also compares the address, to
+// distinguish this node from one that runs on a copy of this node's data directory.
 func (hs *handshake) isOwn(h *kvoncev1.PeerHello) bool {
 	return h.GetNodeId() == hs.config.ID && idOf(h.GetFolderIncarnation()) == hs.identity.Directory &&
 		ownAddress(h) == hs.config.AdvertiseRaft
 }
 
-// checkDirectory rejects a node that has a member's id but not its data directory.
+// checkDirectory rejects a node that has a member's id but not that member's data directory.
 func (hs *handshake) checkDirectory(h *kvoncev1.PeerHello) error {
 	id := h.GetNodeId()
 	want, pinned := hs.directories.Of(id)
 	wiped := pinned && datadir.ID(want) != idOf(h.GetFolderIncarnation())
 	if !pinned && len(h.GetClusterIncarnation()) == 0 && len(h.GetFolders()) == 0 {
-		// Directories written by 0.1.0 and 0.2.0 can lack a founder's pin. A voter is never empty.
+		// Data directories written by 0.1.0 and 0.2.0 may lack the directory id of a founder. But a
+		// voter never has an empty directory, so an empty node with a voter's id must have been
+		// wiped.
 		wiped = slices.ContainsFunc(hs.membershipLocked(), func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 	}
 	if wiped {
@@ -203,7 +207,7 @@ func (hs *handshake) checkOwnDirectory(h *kvoncev1.PeerHello) {
 	}
 }
 
-// voters returns the pinned directories of the voters among the servers.
+// voters returns the recorded directory ids of those servers that are voters.
 func (hs *handshake) voters(servers []raft.Server) datadir.Members {
 	m := datadir.Members{}
 	for _, s := range servers {
@@ -214,7 +218,8 @@ func (hs *handshake) voters(servers []raft.Server) datadir.Members {
 	return m
 }
 
-// replaced explains the rejection of a node whose cluster this one supersedes.
+// replaced returns the text that explains why a node is rejected, if this cluster supersedes that
+// node's cluster.
 func (hs *handshake) replaced(h *kvoncev1.PeerHello) string {
 	if !slices.Contains(hs.identity.Supersedes, idOf(h.GetClusterIncarnation())) {
 		return ""
@@ -230,16 +235,17 @@ func (hs *handshake) retire(reason error) {
 	hs.config.Stop()
 }
 
-// Retired returns why this node no longer takes part in its cluster, or nil.
+// Retired returns the reason why this node no longer takes part in its cluster, or nil if it still
+// does.
 func (hs *handshake) Retired() error {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	return hs.exitErr
 }
 
-// compare stops this node if a peer reports that it acknowledged entries that are not in its log.
-// Such a node has lost votes and entries that other nodes rely on, so it rejects all further Raft
-// connections.
+// compare stops this node if, according to a peer, this node once acknowledged entries that are now
+// missing from its log. Such a node has lost votes and entries that other nodes rely on, so it
+// rejects all further Raft connections.
 func (hs *handshake) compare(list []*kvoncev1.PeerConfirmed) error {
 	for _, c := range list {
 		if c.GetNodeId() != hs.config.ID || hs.replica == nil || hs.exitErr != nil {
@@ -279,8 +285,8 @@ func (hs *handshake) uncertified(members []string) (list []string) {
 	return list
 }
 
-// Records returns the node records that the replicated state should contain, including this node's,
-// sorted by id.
+// Records returns the node records that the replicated state should contain, sorted by id. The list
+// includes this node's own record.
 func (hs *handshake) Records() []fsm.Node {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 // A restarted node must list the founders' directory ids in its hello before it has read its log.
 // Otherwise a founder whose directory is still empty would conclude that it is not a member, and
 // would never join.
-func TestFirstHelloListsFounderDirectories(t *testing.T) {
+func TestFirstHelloListsDirectoryIDsOfFounders(t *testing.T) {
 	c := &Config{ID: "n1", ClusterName: "c", InitialCluster: []datadir.Peer{{ID: "n1", RaftAddress: "a"}, {ID: "n2", RaftAddress: "b"}}}
 	path := t.TempDir()
 	dir, err := datadir.Open(path, c.ID, c.ClusterName)
@@ -54,8 +54,8 @@ func soleVoter(t *testing.T) *replica.Replica {
 	return c.Leader().Replica
 }
 
-// Version 0.2.0 restored a directory without the directory ids of the other members.
-func TestEmptyNodeWithVoterIDIsRejectedWithoutPinnedDirectory(t *testing.T) {
+// A data directory that was restored by version 0.2.0 lacks the directory ids of the other members.
+func TestWipedVoterIsRejectedEvenIfItsDirectoryIDIsUnknown(t *testing.T) {
 	t.Parallel()
 	p := newHandshake(&Config{ID: "n2", ClusterName: "test"}, datadir.Identity{Cluster: datadir.ID{1}})
 	p.replica = soleVoter(t)
@@ -67,8 +67,8 @@ func TestEmptyNodeWithVoterIDIsRejectedWithoutPinnedDirectory(t *testing.T) {
 	require.NoError(t, p.Check(hello("n4", datadir.ID{})), "a new member starts empty")
 }
 
-// Every replaced node leaves its id behind. The hello must omit those ids, because nodes cannot
-// connect once it exceeds its size limit.
+// The ids of replaced nodes accumulate over time. The hello message must omit them, because nodes
+// cannot connect if the message exceeds its size limit.
 func TestHelloOmitsRemovedMembers(t *testing.T) {
 	t.Parallel()
 	p := newHandshake(&Config{ID: "n1", ClusterName: "test"}, datadir.Identity{})
@@ -83,8 +83,9 @@ func TestHelloOmitsRemovedMembers(t *testing.T) {
 	require.Equal(t, uint64(7), p.Local().Confirmed[0].Index)
 }
 
-// A replacement that reuses a member's address reaches itself whenever it dials that member.
-func TestOwnHelloIsNotADuplicateID(t *testing.T) {
+// If a new node reuses the address of the member that it replaces, the node connects to itself
+// whenever it dials that member.
+func TestNodeThatDialsItselfDoesNotReportDuplicateID(t *testing.T) {
 	n4 := func(address string, directory datadir.ID) *handshake {
 		return newHandshake(&Config{ID: "n4", AdvertiseRaft: address}, datadir.Identity{Directory: directory})
 	}

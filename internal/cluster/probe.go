@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	probeTimeout = 2 * time.Second // bounds one round of probes
-	// exitTime bounds how long the kernel takes to close an exiting process's connections and port.
+	probeTimeout = 2 * time.Second // timeout for one round of probes
+	// exitTime is the maximum time that the kernel is expected to take to close the connections and
+	// port of an exiting process.
 	exitTime = 50 * time.Millisecond
 )
 
@@ -77,7 +78,7 @@ func (p *Peers) NewAddress(ctx context.Context, s raft.Server) string {
 	if p.Verify(ctx, id, likely[0]) != nil {
 		return ""
 	}
-	if p.Verify(ctx, id, listed) == nil { // checked last: a dead host can use up the whole timeout
+	if p.Verify(ctx, id, listed) == nil { // checked last, because probing a dead host can use up the whole timeout
 		p.addresses.Found(id, listed)
 		return ""
 	}
@@ -85,12 +86,12 @@ func (p *Peers) NewAddress(ctx context.Context, s raft.Server) string {
 }
 
 // Exited implements replica.Peers. A process has exited if its connections are closed and its port
-// refuses new ones; a lost host shows neither sign. A node that is still connected counts as
-// responding, because its last messages may be unread.
+// refuses new ones. If the whole host is lost, neither happens. A node that is still connected
+// counts as responding, because its last messages may not have been read yet.
 func (p *Peers) Exited(ctx context.Context, id string) (exited, responds bool) {
 	ctx, cancel := context.WithTimeout(ctx, exitTime)
 	defer cancel()
-	addresses := p.addresses.Of(id) // the first is the last known address
+	addresses := p.addresses.Of(id) // the list starts with the last known address
 	for ; ctx.Err() == nil && len(addresses) > 0; time.Sleep(time.Millisecond) {
 		if p.Layer.Connected(id) {
 			continue
@@ -110,10 +111,10 @@ func (p *Peers) disconnected(id string) {
 	}
 }
 
-// probeVoters probes every known address of the other voters, checks whichever node responds, and
-// returns the hellos that it accepts. At startup this detects an outdated data directory or a
-// successor cluster before any peer relies on this node. Peers that do not respond are checked when
-// they connect.
+// probeVoters probes every known address of the other voters, verifies each node that responds, and
+// returns the hello messages that pass verification. At startup, this detects an outdated data
+// directory or a successor cluster before any peer relies on this node. Peers that do not respond
+// are checked when they connect.
 func (p *Peers) probeVoters(ctx context.Context, members raft.Configuration) (accepted []*kvoncev1.PeerHello) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -131,7 +132,7 @@ func (p *Peers) probeVoters(ctx context.Context, members raft.Configuration) (ac
 				if err != nil || p.Check(h) != nil || h.GetNodeId() != string(s.ID) {
 					return
 				}
-				found() // its former addresses may never respond
+				found() // cancel the probes of this member's former addresses, which may never respond
 				mu.Lock()
 				defer mu.Unlock()
 				accepted = append(accepted, h)
@@ -142,8 +143,8 @@ func (p *Peers) probeVoters(ctx context.Context, members raft.Configuration) (ac
 	return accepted
 }
 
-// FindOldNodes describes the nodes that run at the addresses under a successor's cluster name but
-// belong to another cluster.
+// FindOldNodes probes the given addresses. It describes each node that has the successor's cluster
+// name but belongs to a different cluster.
 func FindOldNodes(ctx context.Context, addresses []string, name string, successor fsm.Incarnation) []string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -175,11 +176,12 @@ func oldNodeAt(ctx context.Context, address, name string, successor fsm.Incarnat
 	return ""
 }
 
-// leaderCheckInterval is how often a node checks whether it has a leader. It is longer than an
-// election.
+// leaderCheckInterval is how often a node checks whether it has a leader. The interval is longer
+// than an election takes.
 const leaderCheckInterval = 5 * time.Second
 
-// WatchLeader periodically logs and reports why this node has no leader, or "" if it has one.
+// WatchLeader periodically logs why this node has no leader, and passes the reason to the report
+// function. The reason is "" if the node has a leader.
 func (p *Peers) WatchLeader(ctx context.Context, k *replica.Replica, report func(why string)) {
 	tick := time.NewTicker(leaderCheckInterval)
 	defer tick.Stop()

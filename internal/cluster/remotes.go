@@ -17,7 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Remotes sends RPCs to other nodes: by id to the Raft port, or by address to the client port.
+// Remotes sends RPCs to other nodes. It reaches a node's Raft port by node id, and its client port
+// by address.
 type Remotes struct {
 	raft, client *connPool
 	clusterID    func() []byte
@@ -129,8 +130,9 @@ func (r *Remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForReq
 	return out, forwardError(err)
 }
 
-// forwardError converts the error of a request that was sent. Its outcome is unknown, unless the
-// peer rejected it because this node does not know its cluster id yet.
+// forwardError converts the error from a forwarded request that was already sent. The request's
+// outcome is unknown, unless the peer rejected the request because this node does not know its
+// cluster id yet.
 func forwardError(err error) error {
 	switch {
 	case err == nil:

@@ -58,7 +58,7 @@ func (o manualDeadline) Err() error {
 }
 
 // G4: a forwarded request that gets no response has an unknown outcome and is not resent. A request
-// that was never sent is refused.
+// that was never sent has the outcome "refused".
 func TestG4RequestIsForwardedAtMostOnce(t *testing.T) {
 	t.Parallel()
 	port, err := net.Listen("tcp", "127.0.0.1:0")
@@ -88,9 +88,9 @@ func TestG4RequestIsForwardedAtMostOnce(t *testing.T) {
 	require.ErrorIs(t, send(t.Context()), replica.ErrNotReady, "refused: the server is down")
 }
 
-// rejectingPeer fails CallFor with a fixed code. Unimplemented simulates a node of the first
-// release, which lacks that method. FailedPrecondition simulates a node that does not recognize the
-// caller's cluster id.
+// rejectingPeer fails every CallFor RPC with a fixed gRPC code. The code Unimplemented simulates a
+// node that runs the first release, which lacks that RPC. The code FailedPrecondition simulates a
+// node that does not recognize the caller's cluster id.
 type rejectingPeer struct {
 	kvoncev1.UnimplementedPeerServer
 	code codes.Code
@@ -100,9 +100,9 @@ func (o rejectingPeer) CallFor(context.Context, *kvoncev1.CallForRequest) (*kvon
 	return nil, status.Error(o.code, "")
 }
 
-// G4: if a peer rejects a forwarded request before processing it, the outcome is refused, not
-// unknown.
-func TestG4ForwardedRequestRejectedByPeerIsRefused(t *testing.T) {
+// G4: if a peer rejects a forwarded request before processing it, the outcome is "refused", not
+// "unknown".
+func TestG4OutcomeIsRefusedWhenPeerRejectsForwardedRequest(t *testing.T) {
 	for code, want := range map[codes.Code]error{codes.Unimplemented: service.ErrFirstRelease, codes.FailedPrecondition: replica.ErrNotReady} {
 		port, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
@@ -120,7 +120,7 @@ func TestG4ForwardedRequestRejectedByPeerIsRefused(t *testing.T) {
 }
 
 // If the leader's advertised address is unreachable, the error includes that address.
-func TestErrorNamesUnreachableAdvertisedAddress(t *testing.T) {
+func TestErrorIncludesUnreachableAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	closed := freeport.Address(freeport.Block(t) + 1)
 	c := newConnPool((&Config{DialMap: func(string) string { return closed }, Keys: &secure.Keys{}}).dialClientPort)

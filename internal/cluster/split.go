@@ -18,17 +18,20 @@ const (
 	// splitCheckInterval is how often a node checks for another cluster at the addresses of its
 	// members.
 	splitCheckInterval = 5 * time.Second
-	// contactRetention is how long a contact with a node of another cluster is retained.
+	// contactRetention is how long this node retains the record of a contact with a node of another
+	// cluster.
 	contactRetention = 3 * splitCheckInterval
-	// committedSuccessorLevel is the first feature level whose nodes report their leader in the
-	// hello, and claim to replace a cluster only after they have committed an entry.
+	// committedSuccessorLevel is the first feature level at which nodes report their leader in the
+	// hello message. From this level on, a cluster claims to replace another only after it has
+	// committed an entry.
 	committedSuccessorLevel = 3
 )
 
-// foreignNodes tracks nodes of other clusters that have the same name as this one. Such a cluster
-// is its successor (restored or recovered from it), its predecessor, or was started by mistake.
+// foreignNodes tracks the nodes of other clusters that have the same name as this cluster. Such a
+// cluster may be a successor that was restored or recovered from this cluster, a predecessor, or a
+// cluster that was started by mistake.
 type foreignNodes struct {
-	wake chan struct{} // a successor was seen for the first time
+	wake chan struct{} // signaled when a successor is seen for the first time
 
 	mu       sync.Mutex
 	contacts map[datadir.ID]contact // by directory id
@@ -67,8 +70,8 @@ func (f *foreignNodes) recent() (hellos []*kvoncev1.PeerHello) {
 	return hellos
 }
 
-// WatchSplit stops this node if its cluster is superseded. After each check it reports the text of
-// the split-cluster alarm, which is empty if there is none.
+// WatchSplit stops this node if its cluster is superseded. After each check, it reports the text of
+// the split-cluster alarm, or "" if there is no alarm.
 func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(alarm string)) {
 	tick := time.NewTicker(splitCheckInterval)
 	defer tick.Stop()
@@ -86,7 +89,8 @@ func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(
 }
 
 // yieldToSuccessor stops this node permanently if a successor cluster has committed an entry and
-// this cluster has no leader or quorum. peers holds fresh hellos from the reachable members.
+// this cluster has no leader or quorum. The peers argument holds recent hello messages from the
+// reachable members.
 func (p *Peers) yieldToSuccessor(ctx context.Context, k *replica.Replica, peers []*kvoncev1.PeerHello) {
 	for _, h := range p.foreignNodes.recent() {
 		successor := idOf(h.GetClusterIncarnation())
@@ -99,7 +103,7 @@ func (p *Peers) yieldToSuccessor(ctx context.Context, k *replica.Replica, peers 
 		case slices.ContainsFunc(peers, contests), p.hasQuorum(ctx):
 			p.contest(successor)
 		case k.Leader() != nil, slices.ContainsFunc(peers, follows), ctx.Err() != nil:
-			// The leader may be gone already. The next check decides.
+			// The known leader may already be gone, so leave the decision to the next check.
 		default:
 			p.retire(p.dir.Supersede(successor, h.GetNodeId()))
 			p.Layer.Recheck()
@@ -126,14 +130,14 @@ func (p *Peers) supersededBy(ctx context.Context, h *kvoncev1.PeerHello) bool {
 		(h.GetFeatureLevel() >= committedSuccessorLevel || p.hasLeader(ctx, h))
 }
 
-// hasLeader reports whether another node knows a leader of its own cluster.
+// hasLeader reports whether the node that sent h knows of a leader in its own cluster.
 func (p *Peers) hasLeader(ctx context.Context, h *kvoncev1.PeerHello) bool {
 	if h.GetFeatureLevel() >= committedSuccessorLevel {
 		return h.GetHasLeader()
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	s, _ := p.Remotes.Status(ctx, h.GetClientAddress()) // no response is no evidence of a leader
+	s, _ := p.Remotes.Status(ctx, h.GetClientAddress()) // a node that does not respond counts as having no leader
 	return s.GetLeader() != nil && bytes.Equal(s.GetIncarnation(), h.GetClusterIncarnation())
 }
 
@@ -158,7 +162,8 @@ func (p *Peers) relation(h *kvoncev1.PeerHello) string {
 	return "another"
 }
 
-// splitAlarm returns the text of the alarm, and logs when it is raised or cleared.
+// splitAlarm returns the text of the split-cluster alarm. It logs a message when the alarm is
+// raised or cleared.
 func (p *Peers) splitAlarm(ctx context.Context, k *replica.Replica, previous string) (text string) {
 	for _, h := range p.foreignNodes.recent() {
 		live := k.Leader() != nil || p.contests(idOf(h.GetClusterIncarnation()))

@@ -13,8 +13,8 @@ import (
 //go:embed static
 var files embed.FS
 
-// policy is the Content Security Policy. Requiring Trusted Types while allowing no Trusted Types
-// policy makes the browser reject every API that parses a string as markup.
+// policy is the Content Security Policy. It requires Trusted Types but does not allow any Trusted
+// Types policy, so the browser rejects every API call that parses a string as markup.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types 'none'"
@@ -29,7 +29,7 @@ func Serve(w http.ResponseWriter, r *http.Request, urlPath string) {
 	if urlPath == "/" {
 		name += "index.html"
 	}
-	content, err := files.ReadFile(name) // fails for directories and for paths that are not clean
+	content, err := files.ReadFile(name) // fails for directories and for paths that are not normalized
 	if err != nil {
 		http.NotFound(w, r)
 		return

@@ -31,7 +31,8 @@ func TestEveryFileIsSelfContainedAndHasCSP(t *testing.T) {
 		require.Regexp(t, `^text/\w+; charset=utf-8$`, w.Header().Get("Content-Type"), path)
 		require.Regexp(t, `^default-src 'none'; script-src 'self'; .*trusted-types 'none'$`,
 			w.Header().Get("Content-Security-Policy"), path)
-		content := strings.ReplaceAll(w.Body.String(), "http://www.w3.org/2000/svg", "") // an XML namespace, not a link
+		// This URL is an XML namespace, not a link.
+		content := strings.ReplaceAll(w.Body.String(), "http://www.w3.org/2000/svg", "")
 		require.NotContains(t, content, "://", path)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// change is one modification of a table. It updates the nodes that the table owns in place, and
-// copies the others.
+// change is one modification of a table. It updates nodes in place if the table owns them, and
+// copies them otherwise.
 type change[R Canonical] struct {
 	kind    byte
 	owner   *owner
@@ -14,7 +14,8 @@ type change[R Canonical] struct {
 	was, is total // totals of the old and the new record
 }
 
-// own returns n if the table owns it, and otherwise a copy that it may modify.
+// own returns n if the table owns that node. Otherwise it returns a copy of n that the table may
+// modify.
 func (c *change[R]) own(n *node[R]) *node[R] {
 	if n.owner == c.owner {
 		return n
@@ -43,7 +44,7 @@ func (c *change[R]) child(n *node[R], i int) *node[R] {
 	return n.branches[i].node
 }
 
-// set stores a record below n, and returns the position in n that changed.
+// set stores a record in the subtree of n, and returns the position in n that changed.
 func (c *change[R]) set(n *node[R], r R) (at int) {
 	if n.leaf() {
 		at = c.put(n, r)
@@ -79,13 +80,14 @@ func (c *change[R]) account(n *node[R]) {
 	}
 }
 
-// above returns a new root over n.
+// above returns a new root whose only child is n.
 func (c *change[R]) above(n *node[R]) *node[R] {
 	return &node[R]{owner: c.owner, total: n.total, branches: append(make([]branch[R], 0, full), branch[R]{node: n})}
 }
 
-// split moves half of the i-th child of n into a new right sibling. If the child was filled at its
-// end, only the last element moves, so that keys written in ascending order leave full nodes.
+// split moves half of the elements of n's i-th child into a new right sibling. If the latest
+// insertion was at the end of the child, only the last element moves, so that writing keys in
+// ascending order produces full nodes.
 func (c *change[R]) split(n *node[R], i, filled int) {
 	left, middle := n.branches[i].node, full/2
 	if filled == full-1 {
@@ -112,8 +114,8 @@ func part[E any](s []E, i int) (right, left []E) {
 	return right, slices.Delete(s, i, len(s))
 }
 
-// between returns the shortest string that is above low and not above high. The result is a copy,
-// so it keeps neither argument in memory.
+// between returns the shortest string s for which low < s <= high. The result is a copy, so it does
+// not keep either argument in memory.
 func between(low, high string) string {
 	i := 0
 	for i < len(low) && low[i] == high[i] {
@@ -122,7 +124,7 @@ func between(low, high string) string {
 	return strings.Clone(high[:i+1])
 }
 
-// delete removes the record at key, which must exist, from the subtree n.
+// delete removes the record with the given key from the subtree of n. The record must exist.
 func (c *change[R]) delete(n *node[R], key string) {
 	if n.leaf() {
 		i, _ := n.place(key)
@@ -137,8 +139,8 @@ func (c *change[R]) delete(n *node[R], key string) {
 	c.account(n)
 }
 
-// tidy removes the i-th child of n if it is empty. If it is small, tidy merges it with a neighbor
-// that has enough capacity.
+// tidy removes the i-th child of n if that child is empty. If the child is small, tidy merges it
+// with a neighbor that has enough capacity.
 func (c *change[R]) tidy(n *node[R], i int) {
 	size := n.branches[i].node.len()
 	switch {
@@ -167,8 +169,8 @@ func (c *change[R]) join(n *node[R], i int) {
 	}
 }
 
-// cut returns n without the records in [from, to) that have not expired at now, or nil if none
-// remain. An empty to means no upper bound.
+// cut removes the records in [from, to) that have not expired at the given time. It returns the
+// resulting node, or nil if no records remain. An empty "to" argument means no upper bound.
 func (c *change[R]) cut(n *node[R], from, to string, now uint64) *node[R] {
 	if from == "" && to == "" && n.total.last >= now {
 		return nil
@@ -205,7 +207,7 @@ func (c *change[R]) cutBranches(n *node[R], from, to string, now uint64) []branc
 	left := make([]branch[R], 0, full)
 	for i, b := range n.branches {
 		if first <= i && i <= last {
-			low, high := "", "" // the whole child, unless it contains a bound
+			low, high := "", "" // cut the whole child, unless it contains an end of the range
 			if i == first {
 				low = from
 			}

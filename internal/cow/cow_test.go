@@ -33,9 +33,9 @@ func TestDigestNeverChanges(t *testing.T) {
 	require.NotEqual(t, Hash(1, []byte("record")), Hash(2, []byte("record")))
 }
 
-// TestTableAgainstAMap applies random changes to a table and its copies, and compares each with a
-// map (G6).
-func TestTableAgainstAMap(t *testing.T) {
+// TestTableMatchesReferenceMap applies random changes to a table and its copies, and compares each
+// with a map (G6).
+func TestTableMatchesReferenceMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type pair struct {
 			table Table[int, word]
@@ -129,9 +129,10 @@ func TestTableIteratesInKeyOrder(t *testing.T) {
 	require.False(t, ok)
 }
 
-// TestCopyIsReadWhileTheOriginalChanges reads copies concurrently while the original is modified.
-// Under the race detector, it shows that a snapshot can be written while entries are applied.
-func TestCopyIsReadWhileTheOriginalChanges(t *testing.T) {
+// TestTableCopyCanBeReadWhileOriginalChanges reads copies concurrently while the original is
+// modified. Under the race detector, it shows that a snapshot can be written while entries are
+// applied.
+func TestTableCopyCanBeReadWhileOriginalChanges(t *testing.T) {
 	table := newWords()
 	index := NewIndex(func(a, b int) bool { return a < b })
 	for k := range 2000 {

@@ -8,9 +8,10 @@ import (
 )
 
 const (
-	// full is the length at which a node is split.
+	// full is the number of elements at which a node is split.
 	full = 32
-	// small is the length at or below which a node is merged with a neighbor, if the result fits.
+	// small is the threshold for merging. A node with at most this many elements is merged with a
+	// neighbor, if both fit in one node.
 	small = full / 4
 )
 
@@ -27,8 +28,8 @@ type node[R Canonical] struct {
 	branches []branch[R]
 }
 
-// branch points to a child. The child's keys are at or above first, unless it is its parent's first
-// child.
+// branch points to a child node. The "first" field is a lower bound on the child's keys, except in
+// a node's leftmost branch.
 type branch[R Canonical] struct {
 	first string
 	node  *node[R]
@@ -38,7 +39,7 @@ type branch[R Canonical] struct {
 type total struct {
 	count        int
 	digest, size uint64
-	last         uint64 // the last time at which no record has expired
+	last         uint64 // the latest time at which all the records are still unexpired
 }
 
 const forever = math.MaxUint64
@@ -49,20 +50,20 @@ func totalOf[R Canonical](kind byte, r R) total {
 	}
 	var h xxhash.Digest
 	h.Reset()
-	_, _ = h.Write([]byte{kind}) // a hash never fails
+	_, _ = h.Write([]byte{kind}) // writing to a hash never fails
 	_, _ = h.WriteString(string(r))
 	return total{count: 1, digest: h.Sum64(), size: r.Size(), last: lastOf(r)}
 }
 
-// lastOf returns the last time at which a record has not expired. A deadline of 0 (none) wraps
-// around to forever.
+// lastOf returns the latest time at which a record is still unexpired. For a record without a
+// deadline, 0 minus 1 wraps around to the constant named forever.
 func lastOf[R Canonical](r R) uint64 { return r.Deadline() - 1 }
 
 func (t *total) add(o total) {
 	t.count, t.digest, t.size, t.last = t.count+o.count, t.digest+o.digest, t.size+o.size, min(t.last, o.last)
 }
 
-// subtract does not update last, which the caller must recompute.
+// subtract removes o from the total. It does not update t.last, which the caller must recompute.
 func (t *total) subtract(o total) {
 	t.count, t.digest, t.size = t.count-o.count, t.digest-o.digest, t.size-o.size
 }
@@ -123,7 +124,7 @@ func (n *node[R]) sum(kind byte) total {
 	return t
 }
 
-// last returns the last time at which no record below the node has expired.
+// last returns the latest time at which all the records below the node are still unexpired.
 func (n *node[R]) last() uint64 {
 	last := uint64(forever)
 	for _, r := range n.records {

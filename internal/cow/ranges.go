@@ -12,15 +12,16 @@ type Canonical interface {
 }
 
 // Ranges is an ordered map with a digest, like Table. It also tracks the total size of its records
-// and the next one to expire, and deletes any range in logarithmic time. Create one with NewRanges.
-// It belongs to one goroutine; a copy that is not modified may be read concurrently.
+// and the next record to expire, and it deletes any range in logarithmic time. Create one with
+// NewRanges. Only one goroutine may use it, but a copy that is not modified may be read
+// concurrently.
 type Ranges[R Canonical] struct {
 	kind  byte
 	root  *node[R]
-	owner *owner // marks the nodes that no copy shares; nil if there are none
+	owner *owner // marks the nodes that are not shared with a copy; nil if all nodes are shared
 }
 
-// NewRanges returns an empty table. Kind is as in NewTable.
+// NewRanges returns an empty table. The kind argument has the same meaning as in NewTable.
 func NewRanges[R Canonical](kind byte) *Ranges[R] {
 	return &Ranges[R]{kind: kind, root: newLeaf[R]()}
 }
@@ -52,8 +53,8 @@ func (t *Ranges[R]) Get(key string) R {
 	return ""
 }
 
-// Due returns the record with the earliest deadline, or "" if none has one. The lowest key wins a
-// tie.
+// Due returns the record with the earliest deadline, or "" if no record has a deadline. Among
+// records with the same deadline, it returns the one with the lowest key.
 func (t *Ranges[R]) Due() R {
 	n := t.root
 	if n.total.last == forever {
@@ -65,8 +66,8 @@ func (t *Ranges[R]) Due() R {
 	return n.records[n.soonest()]
 }
 
-// Ascend calls f for each record at or after from, in order, until f returns false. f must not
-// modify the table.
+// Ascend calls f for each record at or after the given key, in order, until f returns false. f must
+// not modify the table.
 func (t *Ranges[R]) Ascend(from string, f func(R) bool) { t.root.ascend(from, f) }
 
 // Set stores a record, and returns the one that it replaced, or "" if there was none.
@@ -80,8 +81,8 @@ func (t *Ranges[R]) Set(r R) (old R) {
 	return c.old
 }
 
-// Push appends a record. It returns false and changes nothing unless the record's key is above the
-// last key.
+// Push appends a record whose key is greater than all existing keys. For any other key, it returns
+// false and changes nothing.
 func (t *Ranges[R]) Push(r R) bool {
 	n := t.root
 	for !n.leaf() {
@@ -106,8 +107,8 @@ func (t *Ranges[R]) Delete(key string) (old R) {
 	return c.old
 }
 
-// DeleteRange removes the records in [from, to) that have not expired at now, and returns their
-// number. An empty to means no upper bound.
+// DeleteRange removes the records in [from, to) that have not expired at the given time, and
+// returns how many it removed. An empty "to" argument means no upper bound.
 func (t *Ranges[R]) DeleteRange(from, to string, now uint64) int {
 	c, before := t.change(), t.Len()
 	if t.root = c.cut(t.root, from, to, now); t.root == nil {
@@ -124,7 +125,7 @@ func (t *Ranges[R]) change() change[R] {
 	return change[R]{kind: t.kind, owner: t.owner}
 }
 
-// shrink replaces a root that has a single child with that child.
+// shrink promotes the root's child to be the new root if it is the only child.
 func (t *Ranges[R]) shrink() {
 	for !t.root.leaf() && len(t.root.branches) == 1 {
 		t.root = t.root.branches[0].node

@@ -33,7 +33,8 @@ func (p plain) sorted() []timed {
 	return slices.SortedFunc(maps.Values(p), func(a, b timed) int { return cmp.Compare(a.Key(), b.Key()) })
 }
 
-// requireEqual checks a table against a plain map, and the order, length and totals of its nodes.
+// requireEqual checks that a table has the same contents as a reference map. It also checks the
+// order, length and totals of the table's nodes.
 func requireEqual(t require.TestingT, want plain, table *Ranges[timed]) {
 	var sum, size uint64
 	var due timed
@@ -86,9 +87,9 @@ func requireValidTree(t require.TestingT, table *Ranges[timed]) {
 	require.LessOrEqual(t, leaves, 2+table.Len()/(small/2), "nodes are nearly empty")
 }
 
-// TestRangesAgainstAMap applies random changes to a table and its copies, and compares each with a
-// map (G6).
-func TestRangesAgainstAMap(t *testing.T) {
+// TestRangesTableMatchesReferenceMap applies random changes to a table and its copies, and compares
+// each with a map (G6).
+func TestRangesTableMatchesReferenceMap(t *testing.T) {
 	slow.Property(t)
 	rapid.Check(t, func(t *rapid.T) {
 		type pair struct {
@@ -150,9 +151,9 @@ func TestRangesAgainstAMap(t *testing.T) {
 	})
 }
 
-// TestRangesAreReadWhileTheOriginalChanges reads copies concurrently while the original is
-// modified.
-func TestRangesAreReadWhileTheOriginalChanges(t *testing.T) {
+// TestCopyOfRangesTableCanBeReadWhileOriginalChanges reads copies concurrently while the original
+// is modified.
+func TestCopyOfRangesTableCanBeReadWhileOriginalChanges(t *testing.T) {
 	table := NewRanges[timed](7)
 	for k := range 3000 {
 		table.Set(timedAt(k, uint64(k%3), "before"))
@@ -179,7 +180,8 @@ func TestRangesAreReadWhileTheOriginalChanges(t *testing.T) {
 	requireValidTree(t, table)
 }
 
-// Deleting a range allocates only the nodes along its two edges, however many records it holds.
+// Deleting a range allocates only the nodes along the two edges of the range, regardless of how
+// many records the range holds.
 func TestDeleteRangeAllocatesFewNodes(t *testing.T) {
 	full := NewRanges[timed](7)
 	for k := range 10_000 {

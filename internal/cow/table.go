@@ -20,14 +20,15 @@ type Record interface {
 	Append([]byte) []byte
 }
 
-// Table is an ordered map with a digest. A table from NewTable belongs to one goroutine, even for
-// reads. A copy that is not modified may be read concurrently.
+// Table is an ordered map with a digest. Only one goroutine may use a table that NewTable returned,
+// even for reads. A copy that is not modified may be read concurrently.
 type Table[K any, R Record] interface {
 	// Copy returns an independent table with the same records, in O(1).
 	Copy() Table[K, R]
 	// Set stores a record, and returns the one that it replaced.
 	Set(key K, rec R) (old R, replaced bool)
-	// Push appends a record. It returns false and changes nothing unless key is above the last key.
+	// Push appends a record whose key is greater than all existing keys. For any other key, it
+	// returns false and changes nothing.
 	Push(key K, rec R) bool
 	// Delete removes a record and returns it.
 	Delete(key K) (old R, found bool)
@@ -35,13 +36,13 @@ type Table[K any, R Record] interface {
 	Get(key K) (R, bool)
 	// Min returns the first record.
 	Min() (R, bool)
-	// Ascend calls f for each record at or after from, in order, until f returns false. f must not
-	// modify the table.
+	// Ascend calls f for each record at or after the given key, in order, until f returns false. f
+	// must not modify the table.
 	Ascend(from K, f func(R) bool)
 	// Scan is like Ascend, but starts at the first record.
 	Scan(f func(R) bool)
-	// Between returns the records with keys from first to last, inclusive. Prefer it on hot paths:
-	// a closure that is passed through an interface is allocated on the heap.
+	// Between returns the records whose keys are in [first, last]. Prefer it to Ascend on hot
+	// paths, because a closure that is passed through an interface is allocated on the heap.
 	Between(first, last K) []R
 	// Len returns the number of records.
 	Len() int
@@ -74,12 +75,12 @@ func NewTable[K any, R Record](kind byte, less func(a, b K) bool) Table[K, R] {
 	return &table[K, R]{tree: tree, kind: kind, near: new(btree.PathHint)}
 }
 
-// Hash returns the hash of an encoded record in a table of this kind: XXH64 of the kind followed by
-// the record.
+// Hash returns the hash of an encoded record in a table of the given kind. It is the XXH64 hash of
+// the kind byte followed by the record.
 func Hash(kind byte, record []byte) uint64 {
 	var h xxhash.Digest
 	h.Reset()
-	_, _ = h.Write([]byte{kind}) // a hash never fails
+	_, _ = h.Write([]byte{kind}) // writing to a hash never fails
 	_, _ = h.Write(record)
 	return h.Sum64()
 }

@@ -44,8 +44,8 @@ type Dir struct {
 	id Identity
 }
 
-// Open locks a directory and reads its identity, or creates one if the directory is empty. An empty
-// id or cluster name matches any.
+// Open locks a directory and reads its identity, or creates an identity if the directory is empty.
+// If id or clusterName is empty, that value is not checked.
 func Open(path, id, clusterName string) (*Dir, error) {
 	if err := durable.MkdirAll(path); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
@@ -54,7 +54,7 @@ func Open(path, id, clusterName string) (*Dir, error) {
 	if err := d.takeLock(); err != nil {
 		return nil, err
 	}
-	err := durable.SyncTree(path) // the last process may have exited between a rename and its sync
+	err := durable.SyncTree(path) // the previous process may have exited after a rename but before syncing it
 	if err == nil {
 		err = d.finishRecovery()
 	}
@@ -73,7 +73,8 @@ func Open(path, id, clusterName string) (*Dir, error) {
 // Close releases the lock. It does not close the stores, which Raft may still be using.
 func (d *Dir) Close() error { return d.lock.Unlock() }
 
-// Check verifies that a node may use a directory. It takes no lock: the node may be running.
+// Check verifies that a node may use a directory. It does not lock the directory, because the node
+// may be running.
 func Check(path, id, clusterName string) error {
 	text, err := os.ReadFile(filepath.Join(path, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -96,12 +97,13 @@ func HasData(path string) bool {
 // RaftPath returns the subdirectory that holds the Raft stores.
 func RaftPath(path string) string { return filepath.Join(path, raftDir) }
 
-// ProtectionPath returns the file for a protection.Keeper.
+// ProtectionPath returns the path of the file that a protection.Keeper uses.
 func ProtectionPath(path string) string { return filepath.Join(path, raftDir, protectionFile) }
 
 func (d *Dir) raft() string { return RaftPath(d.path) }
 
-// takeLock does not wait. Its error names the process that holds the lock.
+// takeLock locks the directory without waiting. If the directory is already locked, the error names
+// the process that holds the lock.
 func (d *Dir) takeLock() error {
 	name := filepath.Join(d.path, lockFile)
 	d.lock = flock.New(name)
@@ -123,7 +125,8 @@ func (d *Dir) checkRaftDir() error {
 	}
 	_, err := os.Stat(d.raft())
 	switch {
-	case err == nil && !d.id.Bootstrapped: // crashed after the rename, before saving the flag
+	// The node crashed after the rename but before it saved the Bootstrapped flag.
+	case err == nil && !d.id.Bootstrapped:
 		d.id.Bootstrapped = true
 		return d.save()
 	case errors.Is(err, os.ErrNotExist) && d.id.Bootstrapped:
@@ -150,7 +153,8 @@ func (d *Dir) PrepareJoin() error {
 	return d.createRaftDir(Members{}, func(raft.LogStore, raft.StableStore) error { return nil })
 }
 
-// createRaftDir atomically creates the Raft directory, with the log and votes that fill writes.
+// createRaftDir atomically creates the Raft directory. The fill function writes the initial log and
+// votes.
 func (d *Dir) createRaftDir(m Members, fill func(raft.LogStore, raft.StableStore) error) error {
 	dir := filepath.Join(d.path, raftNew)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

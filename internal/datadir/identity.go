@@ -16,14 +16,16 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-// Formats of a data directory. A version rejects formats that it does not know.
+// These are the formats of a data directory. Each kvonce version rejects the formats that it does
+// not know.
 const (
 	firstFormat = 1
 	levelFormat = 2 // the cluster has reached, or was about to reach, a feature level above 1
-	walFormat   = 3 // the log is in raft-wal; an older version would vote without it
+	walFormat   = 3 // the log is in raft-wal; an older version would not see the log and would vote without it
 )
 
-// ID is the incarnation of a directory or a cluster. It is hexadecimal in JSON.
+// ID identifies one incarnation of a data directory or a cluster. In JSON, it is encoded in
+// hexadecimal.
 type ID fsm.Incarnation
 
 // MarshalText implements encoding.TextMarshaler.
@@ -51,7 +53,8 @@ type Members map[string]ID
 // Identity is the content of node.json.
 type Identity struct {
 	Format int `json:"format"`
-	// FeatureLevel is the highest level that the log has reached, if it is above 1.
+	// FeatureLevel is the highest feature level that the log has reached. It is set only for levels
+	// above 1.
 	FeatureLevel uint64 `json:"feature_level,omitempty"`
 	ID           string `json:"id"`
 	ClusterName  string `json:"cluster_name"`
@@ -62,13 +65,15 @@ type Identity struct {
 	// Bootstrapped records that the Raft directory was created. If that directory is missing later,
 	// the node has lost its votes.
 	Bootstrapped bool `json:"bootstrapped"`
-	// AwaitedFounders lists the members of a restored cluster until this node has learned all their
-	// directory ids.
+	// AwaitedFounders lists the members of a restored cluster. It is cleared once this node has
+	// learned the directory ids of all those members.
 	AwaitedFounders []Peer `json:"awaited_founders,omitempty"`
-	// Supersedes lists the clusters that this one replaces, once it has committed an entry.
+	// Supersedes lists the clusters that this cluster replaces. It is set once this cluster has
+	// committed an entry.
 	Supersedes []ID `json:"supersedes,omitempty"`
 	// Contested lists the successor clusters that were running while this cluster still had a
-	// quorum. Both may have acknowledged writes, so only an operator can choose between them.
+	// quorum. Both this cluster and the successor may have acknowledged writes, so only an operator
+	// can choose between them.
 	Contested []ID `json:"contested,omitempty"`
 }
 
@@ -115,7 +120,7 @@ func (d *Dir) parseIdentity(b []byte, id, clusterName string) error {
 	return nil
 }
 
-// LevelError reports that this version does not support a feature level.
+// LevelError returns the error for a feature level that this version does not support.
 func LevelError(level uint64) error {
 	return fmt.Errorf("the cluster is at feature level %d, but this kvnode supports up to %d; "+
 		"start a newer version with the same data directory", level, fsm.FeatureLevel)
@@ -138,7 +143,8 @@ func (d *Dir) SetCluster(c fsm.Incarnation) error {
 	return d.update(func(id *Identity) { id.Cluster = ID(c) })
 }
 
-// SetSupersedes records that this cluster has committed an entry in place of its predecessors.
+// SetSupersedes records that this cluster has committed an entry and therefore replaces its
+// predecessors.
 func (d *Dir) SetSupersedes(predecessors []fsm.Replaced) error {
 	if len(d.Identity().Supersedes) > 0 {
 		return nil
@@ -155,7 +161,8 @@ func (d *Dir) AddContested(successor ID) error {
 	return d.update(func(id *Identity) { id.Contested = append(id.Contested, successor) })
 }
 
-// Founders reads the directory ids of the initial members. It is empty on a node that joined later.
+// Founders reads the directory ids of the initial members. The result is empty on a node that
+// joined the cluster later.
 func (d *Dir) Founders() (Members, error) {
 	b, err := os.ReadFile(filepath.Join(d.raft(), membersFile))
 	if err != nil {
@@ -168,9 +175,9 @@ func (d *Dir) Founders() (Members, error) {
 	return m, nil
 }
 
-// SetFounders stores the directory ids of a restored cluster's members. They take effect only once
-// AwaitedFounders is cleared in node.json, so after a crash between the two writes the members
-// exchange their ids again.
+// SetFounders stores the directory ids of a restored cluster's members. The ids take effect only
+// after a second write clears AwaitedFounders in node.json. If the node crashes between the two
+// writes, the members exchange their ids again.
 func (d *Dir) SetFounders(m Members) error {
 	if err := writeJSON(filepath.Join(d.raft(), membersFile), m); err != nil {
 		return err
@@ -200,7 +207,8 @@ func (d *Dir) setWAL(in bool) error {
 	})
 }
 
-// update saves a change to the identity, if any. A failure undoes it, so that a retry saves it.
+// update applies a change to the identity and saves the result if it differs. If saving fails,
+// update reverts the change in memory, so that a retry saves it again.
 func (d *Dir) update(change func(*Identity)) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -225,8 +233,8 @@ func writeJSON(path string, v any) error {
 	return durable.WriteFile(path, append(b, '\n'))
 }
 
-// supersededFile marks a data directory whose cluster was replaced by a restore or a recovery.
-// An operator undoes that by deleting the file.
+// supersededFile marks a data directory whose cluster was replaced by a restore or a recovery. An
+// operator can remove the mark by deleting the file.
 const supersededFile = "superseded"
 
 type supersededMark struct {
@@ -245,8 +253,8 @@ func (d *Dir) Supersede(successor ID, seenAt string) error {
 	return errors.Join(d.supersededError(mark), err)
 }
 
-// CheckSuperseded returns an error if the directory is marked. A mark does not apply to a cluster
-// that was recovered or restored into the same directory later.
+// CheckSuperseded returns an error if the directory is marked as superseded. The mark does not
+// apply to a cluster that was later recovered or restored into the same directory.
 func (d *Dir) CheckSuperseded() error {
 	path := filepath.Join(d.path, supersededFile)
 	text, err := os.ReadFile(path)

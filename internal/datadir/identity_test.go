@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-func TestFailedIdentityChangeIsSavedByTheRetry(t *testing.T) {
+func TestRetrySavesIdentityChangeAfterFailedWrite(t *testing.T) {
 	for name, change := range map[string]func(*Dir) error{
 		"level":   func(d *Dir) error { return d.SetLevel(2) },
 		"cluster": func(d *Dir) error { return d.SetCluster(fsm.Incarnation{1}) },

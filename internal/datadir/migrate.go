@@ -21,8 +21,9 @@ const (
 	migrateBatchBytes = 4 << 20   // maximum size of one append
 )
 
-// migrateLog moves the log to the given store. The directory's format selects the valid copy, so a
-// crash at any point leaves one complete log, and the next start removes the other.
+// migrateLog moves the log to the given store. The directory's format determines which copy of the
+// log is valid. A crash at any point therefore leaves one complete log, and the next start removes
+// the other copy.
 func (d *Dir) migrateLog(store string, log *slog.Logger) error {
 	dir := d.raft()
 	if store != "" && (store == LogInWAL) != d.id.inWAL() {
@@ -85,7 +86,7 @@ func logToWAL(dir string) error {
 func logToBolt(dir string) error {
 	return withBolt(filepath.Join(dir, boltFile), func(bolt *raftboltdb.BoltStore) error {
 		first, last, err := raftguard.Bounds(bolt)
-		if err == nil && first > 0 { // left over from an interrupted migration
+		if err == nil && first > 0 { // these entries are left over from an interrupted migration
 			err = bolt.DeleteRange(first, last)
 		}
 		if err != nil {
@@ -99,7 +100,7 @@ func logToBolt(dir string) error {
 	})
 }
 
-// withBolt opens a BoltDB store, calls use, and closes the store.
+// withBolt opens a BoltDB store, passes it to the given function, and closes the store.
 func withBolt(path string, use func(*raftboltdb.BoltStore) error) error {
 	bolt, err := raftguard.OpenBolt(path)
 	if err != nil {

@@ -34,7 +34,8 @@ func appendEntry(t *testing.T, path, store string, e *fsm.Entry) {
 	require.NoError(t, d.Close())
 }
 
-// founderDir creates the directory of n1, one of three founders, with the genesis entry in its log.
+// founderDir creates the data directory of node n1, which is one of three founders. Its log holds
+// the genesis entry.
 func founderDir(t *testing.T, store string) string {
 	t.Helper()
 	d, err := Open(t.TempDir(), "n1", "test")
@@ -59,7 +60,7 @@ func writeAndReplay(t *testing.T, path, store string, n int) {
 	}
 }
 
-// A log migration consists of steps that each end with an fsync. This test builds by hand the
+// A log migration consists of steps that each end with an fsync. This test manually builds the
 // directory that a crash between those steps would leave.
 func TestLogMigrationSurvivesCrash(t *testing.T) {
 	t.Parallel()

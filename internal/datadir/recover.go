@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	recoveredDir = "recovered" // the successor's data directory; complete once it has an identity
-	beforePrefix = "before-"   // followed by the successor's id: the previous cluster's data
+	recoveredDir = "recovered" // the successor's data directory, which is complete once it has an identity
+	// This prefix plus the successor's id names the directory with the previous cluster's data.
+	beforePrefix = "before-"
 )
 
 // Survivor is one node's copy of a cluster that has lost its quorum.
@@ -47,12 +48,13 @@ func (s *Survivor) OtherAddresses() (addresses []string) {
 
 // RecoverOptions control RecoverWith.
 type RecoverOptions struct {
-	// Confirmed makes the node the only member of a successor cluster, unless it is the only voter.
-	// The old data is kept in a subdirectory.
+	// Confirmed performs the recovery: the node becomes the only member of a successor cluster, and
+	// the old data is kept in a subdirectory. Nothing changes if the node is already the only
+	// voter.
 	Confirmed bool
 	// PauseConsumers starts the successor with all consumers paused.
 	PauseConsumers bool
-	// Progress, if set, receives a description of each step that takes long.
+	// Progress, if set, is called with a description of each long-running step.
 	Progress func(step string)
 }
 
@@ -62,13 +64,13 @@ func (o *RecoverOptions) report(format string, args ...any) {
 	}
 }
 
-// Recover is RecoverWith with only the option Confirmed.
+// Recover calls RecoverWith with only the Confirmed option set.
 func Recover(dir, id string, confirmed bool) (*Survivor, error) {
 	return RecoverWith(dir, id, RecoverOptions{Confirmed: confirmed})
 }
 
-// RecoverWith reads a data directory and, if confirmed, recovers a cluster from it. An empty id
-// matches any node.
+// RecoverWith reads a data directory and, if o.Confirmed is set, recovers a cluster from it. An
+// empty id matches any node.
 func RecoverWith(dir, id string, o RecoverOptions) (*Survivor, error) {
 	if _, err := os.Stat(filepath.Join(dir, identityFile)); err != nil {
 		return nil, fmt.Errorf("data directory %s contains no node data: %w", dir, err)
@@ -100,13 +102,14 @@ func (l countedLog) GetLog(index uint64, entry *raft.Log) error {
 	return l.LogStore.GetLog(index, entry)
 }
 
-// survivor reads the whole directory. Call CloseStores even after an error.
+// survivor reads the whole data directory. The caller must call CloseStores even after an error.
 func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 	errNoState := fmt.Errorf("data directory %s contains no cluster state to recover", d.path)
 	if !d.id.Bootstrapped { // opening the stores would create them
 		return nil, errNoState
 	}
-	stores, err := d.OpenStores("", slog.New(slog.DiscardHandler), func(error) {}) // reads return the error too
+	// The callback can ignore errors, because the failed read also returns them.
+	stores, err := d.OpenStores("", slog.New(slog.DiscardHandler), func(error) {})
 	if err == nil {
 		stores.Archive, err = d.OpenArchive(archive.Options{})
 	}
@@ -137,7 +140,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 }
 
 // verifyArchive reads every archived message. The successor has no other copy, so corruption must
-// be detected while the operator can still choose another survivor.
+// be detected while the operator can still choose another surviving node.
 func (o *RecoverOptions) verifyArchive(store archive.Store, s *fsm.State) error {
 	extent := s.Inbox().Extent()
 	checked := progress.NewCounter(func(n uint64) { o.report("verifying the message archive: %d of %d records", n, extent.Len()) })
@@ -175,8 +178,8 @@ func (d *Dir) stageSuccessor(s *Survivor, o *RecoverOptions) error {
 	})
 }
 
-// finishRecovery moves a staged directory into place, or removes it if it is incomplete. It resumes
-// after a crash.
+// finishRecovery moves a staged directory into place, or removes that directory if it is
+// incomplete. It can resume its work after a crash.
 func (d *Dir) finishRecovery() error {
 	staged := filepath.Join(d.path, recoveredDir)
 	text, err := os.ReadFile(filepath.Join(staged, identityFile))
@@ -219,7 +222,7 @@ func (d *Dir) setAside(name string) error {
 	if err := durable.WriteFile(filepath.Join(aside, identityFile), text); err != nil {
 		return err
 	}
-	// Already moved before a crash.
+	// The Raft directory is missing if it was already moved before a crash.
 	if err := os.Rename(d.raft(), filepath.Join(aside, raftDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

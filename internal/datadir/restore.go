@@ -27,7 +27,7 @@ import (
 // Target describes the node for which a backup is restored.
 type Target struct {
 	Path, ID, LogStore string
-	ClusterName        string // empty for the name in the backup
+	ClusterName        string // if empty, the name in the backup is used
 	Peers              []Peer // all members of the new cluster, sorted by id
 	RestoreOptions
 }
@@ -38,10 +38,10 @@ type RestoreOptions struct {
 	PauseConsumers bool   // pauses all consumers in the first snapshot
 }
 
-// Restore creates the data directory of one member of a new cluster. Members that use the same
-// backup, name, peers and options derive the same cluster id. The directory is usable only once the
-// backup is verified. It returns the state, which cannot read its archived messages, and the Raft
-// addresses at which old nodes may still be running.
+// Restore creates the data directory for one member of a new cluster. Members that use the same
+// backup, name, peers and options derive the same cluster id. The directory becomes usable only
+// after the backup is verified. Restore returns the restored state and the Raft addresses at which
+// old nodes may still be running. The returned state cannot read its archived messages.
 func Restore(from io.Reader, t Target) (s *fsm.State, addresses []string, err error) {
 	if err := requireNew(t.Path); err != nil {
 		return nil, nil, err
@@ -87,13 +87,13 @@ func knownAddresses(s *fsm.State, peers []Peer) []string {
 }
 
 // restoredCluster derives the new cluster id from the backup's state and the restore parameters, so
-// that all members compute the same id without communicating. The peers must be sorted. Versions
-// that restore to different states derive different ids.
+// that all members compute the same id without communicating. The peers must be sorted. If two
+// kvonce versions would restore the backup to different states, they derive different ids.
 func restoredCluster(s *fsm.State, name string, peers []Peer, o RestoreOptions) (id fsm.Incarnation) {
 	h := sha256.New()
 	// Writing to a hash never fails.
 	_, _ = fmt.Fprintf(h, "kvonce restore %d %x %d %d %016x %q %q", fsm.FeatureLevel, s.Incarnation(), s.Index(), s.Term(), s.Digest(), name, o.Token)
-	// This option changes the state.
+	// PauseConsumers changes the restored state, so it must also change the id.
 	if o.PauseConsumers {
 		_, _ = fmt.Fprint(h, " paused")
 	}
@@ -117,11 +117,12 @@ func requireNew(path string) error {
 	return nil
 }
 
-// stateLoader returns a cluster's first state, and puts its archive into the unfinished Raft
-// directory of the data directory with the given ID.
+// stateLoader returns a cluster's first state, and writes that state's archive into raftDir, the
+// Raft directory that is being created. The second argument is the ID of the data directory.
 type stateLoader func(raftDir string, directory ID) (*fsm.State, error)
 
-// create writes a data directory whose log begins after a state. A failure leaves no data behind.
+// create writes a data directory that starts from the loaded state, so the log begins after that
+// state's index. A failure leaves no data behind.
 func (t Target) create(load stateLoader) (err error) {
 	d := &Dir{path: t.Path}
 	_, statErr := os.Stat(d.path)
@@ -131,7 +132,7 @@ func (t Target) create(load stateLoader) (err error) {
 	if err := d.takeLock(); err != nil {
 		return err
 	}
-	if err := requireNew(d.path); err != nil { // another process got here first
+	if err := requireNew(d.path); err != nil { // another process created the data directory first
 		return errors.Join(err, d.Close())
 	}
 	if err = t.fill(d, load); err == nil {
@@ -149,7 +150,8 @@ func (t Target) create(load stateLoader) (err error) {
 
 func (t Target) fill(d *Dir, load stateLoader) error {
 	unfinished := filepath.Join(d.path, raftNew)
-	if err := cmp.Or(os.RemoveAll(unfinished), os.Mkdir(unfinished, 0o700)); err != nil { // a crash may have left it
+	// A crash may have left this directory behind.
+	if err := cmp.Or(os.RemoveAll(unfinished), os.Mkdir(unfinished, 0o700)); err != nil {
 		return err
 	}
 	var directory ID
@@ -177,8 +179,8 @@ func (t Target) fill(d *Dir, load stateLoader) error {
 	})
 }
 
-// writeSnapshot puts a state into a raft directory, as the first snapshot of a cluster with these
-// members.
+// writeSnapshot writes a state into a Raft directory, as the first snapshot of a cluster with the
+// given members.
 func writeSnapshot(dir string, s *fsm.State, members raft.Configuration) error {
 	if err := raftguard.PrepareSnapshotDir(dir); err != nil {
 		return err

@@ -19,13 +19,14 @@ import (
 // Log stores.
 const (
 	LogInWAL  = "wal"    // raft-wal: one fsync per append
-	LogInBolt = "boltdb" // the BoltDB file of the votes, as in 0.1.0: two fsyncs per append
+	LogInBolt = "boltdb" // the BoltDB file that also holds the votes, as in 0.1.0: two fsyncs per append
 )
 
 // keptSnapshots is the number of snapshots retained on disk.
 const keptSnapshots = 2
 
-// InitLogStore selects the log store, by default LogInWAL, unless the directory already has a log.
+// InitLogStore selects the log store for a new directory. The default is LogInWAL. InitLogStore
+// does nothing if the directory already has a log.
 func (d *Dir) InitLogStore(store string) error {
 	if d.id.Bootstrapped {
 		return nil
@@ -52,8 +53,9 @@ func createStores(dir string, inWAL bool, fill func(raft.LogStore, raft.StableSt
 	return fill(raftguard.NewCheckedLog(logs, nil), raftguard.NewCheckedStable(bolt))
 }
 
-// OpenStores opens and verifies the Raft stores, after migrating the log to logStore if that is
-// set. Corruption found later is reported to fatal. Call CloseStores even after an error.
+// OpenStores opens and verifies the Raft stores. If logStore is not empty, it first migrates the
+// log to that store. Corruption that is found later is reported to the fatal callback. The caller
+// must call CloseStores even after an error.
 func (d *Dir) OpenStores(logStore string, log *slog.Logger, fatal func(error)) (s replica.Stores, err error) {
 	dir := d.raft()
 	if err := raftguard.PrepareSnapshotDir(dir); err != nil {
@@ -94,7 +96,8 @@ func (d *Dir) CloseStores() (err error) {
 	return err
 }
 
-// openLog opens the log and the votes and verifies them in full, before Raft reads any part.
+// openLog opens the log store and the vote store, and verifies both completely before Raft reads
+// from them.
 func (d *Dir) openLog(logStore string, log *slog.Logger, fatal func(error)) (*raftguard.CheckedLog, *raftguard.CheckedStable, error) {
 	path := filepath.Join(d.raft(), boltFile)
 	if err := raftguard.VerifyBolt(path); err != nil {
@@ -138,7 +141,8 @@ func (d *Dir) requireData(s replica.Stores) error {
 	return err
 }
 
-// ExplainCorruption makes a corruption error permanent and adds the remedy. Others are unchanged.
+// ExplainCorruption marks a corruption error as unrecoverable and adds advice on how to fix it. It
+// returns other errors unchanged.
 func ExplainCorruption(err error) error {
 	if _, explained := errors.AsType[*replica.UnrecoverableError](err); explained {
 		return err

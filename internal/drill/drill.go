@@ -1,5 +1,5 @@
-// Package drill implements kvclient drill: it increments a counter under load, and checks that
-// every acknowledged increment counted exactly once.
+// Package drill implements the "kvclient drill" command. A drill increments a counter under load,
+// and checks that every acknowledged increment was applied exactly once.
 package drill
 
 import (
@@ -26,7 +26,8 @@ type Options struct {
 	// Ops is the number of increments. It is ignored if Duration is set.
 	Ops      uint64
 	Duration time.Duration
-	// Timeout is how long the cluster may be unresponsive at the start, and IdleTimeout under load.
+	// Timeout is how long the cluster may be unresponsive at the start. IdleTimeout is the
+	// corresponding limit under load.
 	Timeout, IdleTimeout time.Duration
 }
 
@@ -36,8 +37,8 @@ type Counts struct {
 	LeaderChanges          int
 }
 
-// Progress is called when the increments start, and stop when they end. In between, counts returns
-// the progress so far.
+// Progress is called when the increments start, and the function that it returns is called when
+// they end. In between, the counts function returns the progress so far.
 type Progress func(counts func() Counts) (stop func())
 
 // Result is the result of a drill, and the JSON output of the command.
@@ -59,7 +60,8 @@ func (r *Result) evaluate() {
 	r.Exact = r.Acknowledged <= counted && counted <= r.Acknowledged+r.Unknown && r.Unknown == 0
 }
 
-// Run runs a drill. Cancelling ctx ends the increments early, and the result covers those sent.
+// Run runs a drill. Cancelling ctx ends the drill early, and the result then covers the increments
+// that were already sent.
 func Run(ctx context.Context, open clientpool.Opener, o Options, progress Progress) (*Result, error) {
 	clients, err := clientpool.Open(ctx, open, o.Workers)
 	if err != nil {
@@ -119,7 +121,7 @@ func (d *drill) run(ctx context.Context) (*Result, error) {
 	return r, nil
 }
 
-// countWithTimeout runs count, and fails if the cluster stops responding.
+// countWithTimeout runs the count method, and fails if the cluster stops responding.
 func (d *drill) countWithTimeout(ctx context.Context) error {
 	d.watchdog = watchdog.New(ctx, d.options.IdleTimeout)
 	d.count(d.watchdog)
@@ -168,7 +170,7 @@ func (d *drill) count(ctx context.Context) {
 	d.acknowledge(nil) // include the gap since the last acknowledgement
 }
 
-// work sends increments until the until context is done. An in-flight increment is abandoned only
+// work sends increments until the "until" context is done. An in-flight increment is abandoned only
 // when ctx is done.
 func (d *drill) work(ctx, until context.Context, c *client.Client) {
 	for until.Err() == nil && (d.options.Duration > 0 || d.started.Add(1) <= d.options.Ops) {
@@ -205,7 +207,8 @@ func (d *drill) record(r *client.IncrementResult, err error) bool {
 	return true
 }
 
-// acknowledge counts an increment that was applied. If m is nil, it only updates the longest gap.
+// acknowledge counts an increment that was applied. If m is nil, it only updates the longest gap
+// between acknowledgements.
 func (d *drill) acknowledge(m *client.Meta) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

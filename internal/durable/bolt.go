@@ -9,15 +9,17 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// boltHeadPages covers the two meta pages and the two that a new database writes with them.
+// boltHeadPages is the number of pages at the start of a BoltDB file: the two meta pages, and the
+// two pages that a new database writes together with them.
 const boltHeadPages = 4
 
 // RewriteBoltHead makes the last transaction of a BoltDB file durable, if the file exists. Call it
 // before opening the file for writing. It waits up to lockWait for a writer to close the file.
 //
-// BoltDB syncs a transaction's data and then its meta page. If the second sync failed, that page is
-// only in the page cache, and the next transaction would overwrite data that the meta page on disk
-// still refers to. Syncing again is not enough, because Linux has marked the page clean.
+// BoltDB syncs a transaction's data and then its meta page. If the second sync failed, the new meta
+// page is only in the page cache. The next transaction would then overwrite data that the old meta
+// page on disk still refers to. Syncing again is not enough, because Linux has marked the page as
+// clean.
 func RewriteBoltHead(path string, lockWait time.Duration) (err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -29,7 +31,8 @@ func RewriteBoltHead(path string, lockWait time.Duration) (err error) {
 	if info, err := f.Stat(); err != nil || info.Size() == 0 {
 		return err
 	}
-	db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockWait}) // locks writers out
+	// Opening the file locks out writers.
+	db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockWait})
 	if err != nil {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"runtime"
 )
 
-// SyncDir returns when the creations, renames and removals in a directory are on disk. It does
-// nothing on Windows, which rejects syncing a directory that was opened for reading.
+// SyncDir waits until all file creations, renames and removals in a directory are on disk. It does
+// nothing on Windows, which cannot sync a directory that was opened for reading.
 func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil
@@ -21,9 +21,9 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// SyncTree syncs a directory and those below it. A process that exits between a rename and its
-// directory sync leaves a file that the next process can read, but that a power cut would undo.
-// Subdirectories that belong to others, such as lost+found, are skipped.
+// SyncTree syncs a directory and all its subdirectories. If a process exits after a rename but
+// before syncing the directory, the next process can read the file, but a power cut would still
+// undo the rename. Subdirectories that belong to other users, such as lost+found, are skipped.
 func SyncTree(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -41,8 +41,8 @@ func SyncTree(dir string) error {
 	return SyncDir(dir)
 }
 
-// MkdirAll creates a directory and its missing parents, accessible only to their owner, and returns
-// when they are on disk.
+// MkdirAll creates a directory and its missing parents, and waits until they are on disk. Only the
+// owner can access the new directories.
 func MkdirAll(dir string) error {
 	parent := filepath.Dir(filepath.Clean(dir))
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
@@ -55,7 +55,8 @@ func MkdirAll(dir string) error {
 		return err
 	}
 	if err := SyncDir(parent); err != nil {
-		return errors.Join(err, os.Remove(dir)) // otherwise a retry would assume it is durable
+		// Remove the directory, or a retry would assume that it is already durable.
+		return errors.Join(err, os.Remove(dir))
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWriteFileReplaces(t *testing.T) {
+func TestWriteFileReplacesExistingFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "file")
 	for _, content := range []string{"a longer first content", "second"} {
 		require.NoError(t, WriteFile(name, []byte(content)))
@@ -44,7 +44,7 @@ func TestDiscardLeavesTargetUnchanged(t *testing.T) {
 	require.NoFileExists(t, f.file.Name())
 }
 
-func TestOverlappingWritersDoNotMix(t *testing.T) {
+func TestConcurrentWritersDoNotMixTheirContent(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "file")
 	contents := []string{"a longer first content", "second"}
 	var files []*File

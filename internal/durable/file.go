@@ -39,8 +39,9 @@ func (f *File) Write(b []byte) (int, error) {
 	return n, f.file.Sync()
 }
 
-// Commit renames the file to its target and returns once it is on disk. After an error the target
-// has its old content or, if only the directory sync failed, the new content.
+// Commit renames the file to its target and waits until the file is on disk. After an error, the
+// target has its old content, unless only the directory sync failed. In that case it has the new
+// content.
 func (f *File) Commit() error {
 	if err := f.file.Sync(); err != nil {
 		return errors.Join(err, f.Discard())

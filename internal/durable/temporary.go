@@ -9,16 +9,19 @@ import (
 	"time"
 )
 
-// abandonedAfter is how long a temporary file must be unchanged before it counts as left by a
-// crash. If its writer is alive after all, Commit fails and the target stays intact.
+// abandonedAfter is how long a temporary file must be unchanged before it is considered a leftover
+// from a crash. If the file's writer is in fact still running, its Commit fails and the target
+// stays intact.
 const abandonedAfter = time.Hour
 
 var temporaryPattern = regexp.MustCompile(`^(.+)\.[0-9a-f]{16}\.tmp$`)
 
-// temporaryName differs on every call, so that concurrent writers never share a file.
+// temporaryName returns a different name on every call, so that concurrent writers never share a
+// file.
 func temporaryName(target string) string { return fmt.Sprintf("%s.%016x.tmp", target, rand.Uint64()) }
 
-// Target returns the name that a temporary file of Create is to replace, or "" for any other file.
+// Target returns the name of the file that a temporary file will replace. It returns "" if name is
+// not a temporary file from [Create].
 func Target(name string) string {
 	if m := temporaryPattern.FindStringSubmatch(name); m != nil {
 		return m[1]
@@ -26,8 +29,8 @@ func Target(name string) string {
 	return ""
 }
 
-// removeAbandoned removes temporary files of target that crashed writers left behind. It only frees
-// space, so its errors must not fail a write.
+// removeAbandoned removes the temporary files that crashed writers left behind for the given
+// target. It ignores errors, because it only frees space and must not cause a write to fail.
 func removeAbandoned(target string) {
 	dir, base := filepath.Dir(target), filepath.Base(target)
 	entries, _ := os.ReadDir(dir)

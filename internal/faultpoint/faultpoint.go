@@ -7,17 +7,17 @@ import "github.com/hashicorp/raft"
 // Point names a place in the code where a fault can be injected; see Hit.
 type Point string
 
-// The fault points, in the order in which a log entry passes them.
+// These are the fault points, in the order in which a log entry reaches them.
 const (
 	BeforeStore    Point = "store.before" // before entries are written to the Raft log
 	AfterStore     Point = "store.after"
 	BeforeApply    Point = "apply.before" // before entries are applied to the state machine
 	AfterApply     Point = "apply.after"
 	BeforeAnswer   Point = "answer.before"   // before responses are sent to clients
-	BeforeSnapshot Point = "snapshot.before" // snapshot is written but not yet finalized
+	BeforeSnapshot Point = "snapshot.before" // the snapshot is written but not yet finalized
 	AfterSnapshot  Point = "snapshot.after"
 	BeforeInstall  Point = "install.before" // before a snapshot is sent to another node
-	BeforeRestore  Point = "restore.before" // snapshot is read but not yet in use
+	BeforeRestore  Point = "restore.before" // the snapshot is read but not yet in use
 	AfterRestore   Point = "restore.after"
 	OnGained       Point = "leader.gained"
 	OnLost         Point = "leader.lost"
@@ -26,7 +26,7 @@ const (
 // Points that a node reaches only while it archives messages.
 const (
 	BeforeArchive  Point = "archive.before"   // before a batch is written
-	AfterArchive   Point = "archive.after"    // batch is durable; archive bound not yet advanced
+	AfterArchive   Point = "archive.after"    // the batch is durable, but the archive bound has not advanced yet
 	DuringTransfer Point = "archive.transfer" // a follower has stored a chunk of rows
 	DuringCleanup  Point = "archive.cleanup"  // index entries are deleted but their rows remain
 )

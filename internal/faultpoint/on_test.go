@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDialMap(t *testing.T) {
+func TestDialMapRedirectsAdvertisedAddresses(t *testing.T) {
 	t.Setenv("KVNODE_DIAL_MAP", "a:1=b:2,c:3=d:4")
 	dial, err := DialMap()
 	require.NoError(t, err)

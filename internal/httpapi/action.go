@@ -9,8 +9,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The values of the action field, which tells a worker what to do with its delivery. A test in
-// package client keeps them in agreement with Consumer.Handle.
+// These are the values of the action field, which specifies what a worker must do with its
+// delivery. A test in package client checks that they match the behavior of Consumer.Handle.
 const (
 	actionAck        = "ack"
 	actionRetry      = "retry"
@@ -49,8 +49,9 @@ func (r *request) successAction(status kvoncev1.InboxResult_Status) string {
 	return actionRetry
 }
 
-// errorAction returns the action for an error, or "" if there is none. A delivery may leave its
-// queue only if the inbox has recorded it, so even an invalid request is retried.
+// errorAction returns the action for an error, or "" if there is none. A message may be removed
+// from the broker's queue only if the inbox has recorded it, so the action is to retry even if the
+// request is invalid.
 func (r *request) errorAction(p *problem.Details) string {
 	if r.workerCall() == "" {
 		return ""

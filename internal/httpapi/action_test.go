@@ -14,10 +14,10 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
-// This test covers requests that are rejected locally. TestHTTPActionAgreesWithHandle in package
+// This test covers requests that are rejected locally. TestHTTPAPIAndGoClientChooseTheSameQueueAction in package
 // client covers the responses from the cluster.
 
-func TestRequestsThatNeverReachTheClusterAreRetried(t *testing.T) {
+func TestActionIsRetryForRequestsThatNeverReachTheCluster(t *testing.T) {
 	open, saturated := checkOrigin(newAPI(stubNode{})), &api{node: stubNode{}}
 	for _, call := range workerCalls {
 		for _, c := range []struct {
@@ -45,7 +45,7 @@ func TestRequestsThatNeverReachTheClusterAreRetried(t *testing.T) {
 	}
 }
 
-func TestOnlyWorkerCallsHaveAnAction(t *testing.T) {
+func TestOnlyResponsesToWorkerCallsHaveAnAction(t *testing.T) {
 	worker := regexp.MustCompile(`^POST /v1/inbox/(process|begin|extend|complete|abandon|release)/`)
 	for _, e := range slices.Concat(exchanges, withoutPermission(exchanges)) {
 		_, w := e.run()

@@ -28,10 +28,10 @@ const maxRequests = 256
 type api struct {
 	node  Node
 	slots chan struct{}
-	// streams counts the open watches, which do not occupy slots.
+	// streams counts the open watches, which do not count against maxRequests.
 	streams    atomic.Int64
 	maxStreams int64
-	// running is cancelled when the server shuts down.
+	// running is a context that is cancelled when the server shuts down.
 	running context.Context
 	stop    context.CancelFunc
 }
@@ -67,8 +67,8 @@ var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},
 }, inboxOperations)
 
-// pathPermissions holds the permissions required for cluster-wide paths. Other paths are authorized
-// by the keys and consumers that they access.
+// pathPermissions holds the permissions required for cluster-wide paths. For other paths, the
+// required permissions depend on the keys and consumers that the request accesses.
 var pathPermissions = map[string]access.Right{
 	"/v1/status": access.Monitor, "/v1/cluster": access.Monitor, "/v1/clients": access.Monitor,
 	"/v1/snapshot": access.Operate,
@@ -128,8 +128,8 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// fail writes an error response. If a retry of the request could still take effect, the outcome
-// not_applied is changed to refused, which describes only this attempt.
+// fail writes an error response. If a retry of the request could still take effect, fail changes
+// the outcome from "not_applied" to "refused", which describes only this attempt.
 func (r *request) fail(w http.ResponseWriter, p *problem.Details) {
 	if p.Outcome == problem.NotApplied && r.mayRunLater() {
 		p.Outcome = problem.Refused
@@ -175,7 +175,8 @@ func (a *api) serve(w http.ResponseWriter, r *request) *problem.Details {
 	return r.operation.run(a, w, r)
 }
 
-// serveStream serves a streaming response, which has no deadline and does not occupy a slot.
+// serveStream serves a streaming response, which has no deadline and does not count against
+// maxRequests.
 func (a *api) serveStream(w http.ResponseWriter, r *request) *problem.Details {
 	if p := r.findOperation(); p != nil {
 		return p
@@ -183,7 +184,7 @@ func (a *api) serveStream(w http.ResponseWriter, r *request) *problem.Details {
 	if p := r.readQuery(); p != nil {
 		return p
 	}
-	if r.ContentLength != 0 { // until a body is read, the server does not notice a disconnect
+	if r.ContentLength != 0 { // the server does not notice a disconnect while a request body is unread
 		return badRequest("%s takes no request body; pass its parameters in the query", r.operation.path)
 	}
 	return r.operation.run(a, w, r)
@@ -200,14 +201,14 @@ type request struct {
 	asJSON    bool
 	// invalid is the error for the first invalid query parameter.
 	invalid *problem.Details
-	// recorded reports that the response is stored for retries of the request, or that the request
-	// has been submitted to the inbox, which decides its outcome.
+	// recorded is true if the response is stored for retries of the request. It is also true if the
+	// request has been submitted to the inbox, which then decides the outcome.
 	recorded bool
 }
 
-// mayRunLater reports whether a retry could still apply a request that this attempt did not. All
-// attempts with the same Idempotency-Key or message key count as one request, whose outcome is
-// final only once a response is recorded.
+// mayRunLater reports whether a retry could still apply the request, even though this attempt did
+// not apply it. All attempts with the same Idempotency-Key or message key count as one request,
+// whose outcome is final only once a response is recorded.
 func (r *request) mayRunLater() bool {
 	keyed := r.Header.Get("Idempotency-Key") != "" || strings.HasPrefix(r.URL.Path, "/v1/inbox/")
 	return r.Method != http.MethodGet && r.Method != http.MethodHead && keyed && !r.recorded

@@ -18,8 +18,9 @@ func (a *api) listClients(w http.ResponseWriter, r *request) *problem.Details {
 	if r.invalid != nil {
 		return r.invalid
 	}
-	// The router has checked the permission, but possibly against outdated rules. ListClients checks
-	// it again once the state is loaded. If that fails, the router denies the caller's retry.
+	// The router has checked the permission, but possibly against outdated rules. ListClients
+	// checks the permission again once the state is loaded. If that second check fails, the router
+	// will deny the request when the caller retries.
 	out, err := a.node.ListClients(r.Context(), query)
 	if err != nil {
 		return reject(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 )
 
-func TestClientsArePaginated(t *testing.T) {
+func TestClientListIsPaginated(t *testing.T) {
 	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		leader := c.Leader()
 		for _, name := range []string{"a", "b", "c"} {

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxWaiting limits how many of the messages that need an operator are listed.
+// maxWaiting is the maximum number of messages that are listed as needing an operator's attention.
 const maxWaiting = 10
 
 // cluster reports the status of all members, and the messages that need an operator's attention.
@@ -21,8 +21,8 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 	var newest, replayed, duplicates uint64
 	for _, m := range statuses {
 		newest, replayed = max(newest, m.GetAppliedIndex()), replayed+m.GetReplayed()
-		duplicates += max(m.GetDuplicates(), m.GetReplayed()) // nodes up to 0.2.0 report only the latter
-		// A partitioned former leader may still claim the role.
+		duplicates += max(m.GetDuplicates(), m.GetReplayed()) // nodes that run 0.2.0 or earlier report only replays
+		// A former leader that is partitioned from the cluster may still claim to be the leader.
 		if m.GetRole() == "leader" && m.GetTerm() >= leader.GetTerm() {
 			leader = m
 		}

@@ -31,7 +31,7 @@ func mustServe(t *testing.T, n Node, method, path, body string) []byte {
 	return w.Body.Bytes()
 }
 
-func TestClusterCountsEachDuplicateOnce(t *testing.T) {
+func TestClusterEndpointCountsEachDuplicateOnce(t *testing.T) {
 	memcluster.Replay(t, 3, nil, func(t *testing.T, c *memcluster.Cluster) {
 		c.WaitRecords()
 		leader := c.Leader()
@@ -62,13 +62,13 @@ func TestClusterCountsEachDuplicateOnce(t *testing.T) {
 	})
 }
 
-// oldMember is a node whose peer does not report duplicates.
+// oldMember is a stub node in a cluster whose other member does not report a count of duplicates.
 type oldMember struct{ stubNode }
 
 func (oldMember) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse {
 	return []*kvoncev1.StatusResponse{{Duplicates: 5, Replayed: 1}, {Replayed: 3}}
 }
 
-func TestClusterCountsReplaysOfOlderNodes(t *testing.T) {
+func TestClusterEndpointCountsReplaysReportedByOlderNodes(t *testing.T) {
 	require.Equal(t, duplicateCounts{Duplicates: 8, Replayed: 4}, countDuplicates(t, oldMember{}))
 }

@@ -33,8 +33,8 @@ func TestOpenAPIListsEveryErrorCode(t *testing.T) {
 	require.ElementsMatch(t, want, doc.Components.Schemas.Problem.Properties.Code.Examples)
 }
 
-// The error statuses in the OpenAPI document are exactly those in the code table, and every code
-// that the description of a status mentions maps to that status.
+// The OpenAPI document lists exactly the error statuses that are in the table of error codes. If
+// the description of a status mentions a code, that code must map to that status.
 func TestOpenAPIListsEveryErrorStatus(t *testing.T) {
 	documented := map[int]bool{}
 	for path, item := range loadOpenAPI(t).Paths.Map() {
@@ -57,7 +57,8 @@ func TestOpenAPIListsEveryErrorStatus(t *testing.T) {
 	inTable := map[int]bool{}
 	for row := range codes.Rows() {
 		switch row.HTTP {
-		case 0, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest: // returned before an operation is matched
+		// These errors are returned before an operation is matched.
+		case 0, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest:
 		default:
 			inTable[row.HTTP] = true
 		}

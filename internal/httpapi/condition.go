@@ -29,8 +29,8 @@ func entityTag(revision uint64, form string) string {
 }
 
 // condition is an HTTP precondition on a key's mod revision, which is 0 if the key does not exist.
-// If among is true, the revision must be in revisions; otherwise it must not be. The zero value
-// always holds.
+// If the "among" field is true, the revision must be one of the listed revisions; otherwise it must
+// not be. The zero value always holds.
 type condition struct {
 	among     bool
 	revisions []uint64
@@ -52,8 +52,8 @@ func (c condition) and(d condition) condition {
 }
 
 // txn builds a transaction that runs ops if the condition holds for key. Comparisons can only be
-// combined with AND, so an "among" condition is inverted: the comparisons test that the key has
-// none of the revisions, and ops go in the else branch.
+// combined with AND, so a condition with c.among set is inverted: the comparisons test that the key
+// has none of the revisions, and ops go in the else branch.
 func (c condition) txn(key []byte, ops ...*kvoncev1.Op) *kvoncev1.Txn {
 	t := &kvoncev1.Txn{}
 	for _, n := range c.revisions {
@@ -73,8 +73,8 @@ var (
 	tagList    = regexp.MustCompile(`^\s*(W/)?"[^"]*"(\s*,\s*(W/)?"[^"]*")*\s*$`)
 )
 
-// conditions parses If-Match and If-None-Match (RFC 9110, section 13). Only entity tags with one of
-// the suffixes in forms can match.
+// conditions parses If-Match and If-None-Match (RFC 9110, section 13). An entity tag can match only
+// if its suffix is listed in the forms argument.
 func (r *request) conditions(forms ...string) (match, none condition, p *problem.Details) {
 	if match, p = r.condition("If-Match", forms); p != nil {
 		return match, none, p
@@ -89,7 +89,7 @@ func (r *request) condition(header string, forms []string) (c condition, p *prob
 	switch {
 	case len(r.Header.Values(header)) == 0:
 		return c, nil
-	case strings.TrimSpace(text) == "*": // the key must exist (If-Match) or must not (If-None-Match)
+	case strings.TrimSpace(text) == "*": // for If-Match, the key must exist; for If-None-Match, it must not exist
 		return condition{!isIfMatch, []uint64{0}}, nil
 	case !tagList.MatchString(text):
 		return c, badRequest(`invalid %s value %s: must be * or quoted entity tags such as "17"`, header, text)

@@ -17,7 +17,7 @@ import (
 func TestPreconditionsFollowRFC9110(t *testing.T) {
 	for _, c := range []struct {
 		match, none string
-		holds       []uint64 // matching revisions among 0 (missing key), 1, 2 and 3
+		holds       []uint64 // the revisions for which the condition holds, out of 0 (missing key), 1, 2 and 3
 	}{
 		{"", "", []uint64{0, 1, 2, 3}},
 		{`*`, "", []uint64{1, 2, 3}},

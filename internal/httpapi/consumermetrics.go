@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// otherConsumers labels the total of the consumers that have no series of their own.
+	// otherConsumers is the label for the combined total of all consumers that do not have their
+	// own time series.
 	otherConsumers = "(other)"
 	// maxLabelBytes is how much of a consumer's name appears in its label.
 	maxLabelBytes = 128
@@ -66,8 +67,8 @@ func collectBacklog(ch chan<- prometheus.Metric, label string, b service.Backlog
 	}
 }
 
-// collectCalls omits statuses that have not occurred, except for PROCESSED, which measures
-// throughput.
+// collectCalls exports one consumer's call counts by status. It omits statuses that have not
+// occurred, except for PROCESSED, which measures throughput.
 func collectCalls(ch chan<- prometheus.Metric, label string, counts service.CallCounts) {
 	for i, n := range counts {
 		if status := kvoncev1.InboxResult_Status(i); n > 0 || status == kvoncev1.InboxResult_PROCESSED {
@@ -77,8 +78,8 @@ func collectCalls(ch chan<- prometheus.Metric, label string, counts service.Call
 	}
 }
 
-// consumerLabel returns a short, printable label that no other consumer shares. A name can be any
-// bytes, and one invalid or duplicate label would fail the whole scrape.
+// consumerLabel returns a short, printable label that is unique to the consumer. A consumer name
+// can contain any bytes, and one invalid or duplicate label would cause the whole scrape to fail.
 func consumerLabel(name string) string {
 	if len(name) > maxLabelBytes {
 		sum := sha256.Sum256([]byte(name))

@@ -30,8 +30,8 @@ const (
 	notGivenUp       httpOnlyCode = "NOT_GIVEN_UP"
 )
 
-// statusOf returns the HTTP status for an error code. Codes without a status concern registered
-// clients, which the HTTP API does not have, and map to 500.
+// statusOf returns the HTTP status for an error code. Codes that have no HTTP status map to 500.
+// Those codes concern registered clients, which the HTTP API does not support.
 func statusOf(code fmt.Stringer) int {
 	return cmp.Or(codes.Of(code.String()).HTTP, http.StatusInternalServerError)
 }
@@ -67,7 +67,9 @@ func outcomeOf(o kvoncev1.Outcome) string { return cmp.Or(outcomes[o], problem.U
 // problemOf converts a failed response to HTTP problem details.
 func problemOf(r *kvoncev1.Response) *problem.Details {
 	p := newProblem(r.GetCode(), outcomeOf(r.GetOutcome()), r.GetMessage())
-	if r.GetPaused() { // its code is INBOX_FULL, which released clients retry
+	// A paused response uses the code INBOX_FULL, because clients from earlier releases retry on
+	// that code.
+	if r.GetPaused() {
 		p.Status, p.RetryAfterMs = http.StatusServiceUnavailable, retryAfterMs
 	}
 	p.Limit, p.RetryAfterMs = r.GetLimit(), cmp.Or(r.GetRetryAfterMs(), p.RetryAfterMs)

@@ -22,7 +22,7 @@ func TestEveryCodeHasAnHTTPStatus(t *testing.T) {
 		c := kvoncev1.Code(number)
 		registryCode := c >= kvoncev1.Code_INVALID && c < kvoncev1.Code_NOT_A_NUMBER && c != kvoncev1.Code_ANSWER_GONE
 		accessCode := c >= kvoncev1.Code_NAME_UNKNOWN && c <= kvoncev1.Code_NO_ADMINISTRATOR
-		// They need a registered client.
+		// The lock codes occur only for registered clients.
 		lockCode := c >= kvoncev1.Code_EPHEMERAL_FULL && c <= kvoncev1.Code_LOCKS_SUSPENDED
 		if c > kvoncev1.Code_OK {
 			require.Equal(t, registryCode || accessCode || lockCode, statusOf(c) == http.StatusInternalServerError, "%v", c)
@@ -31,7 +31,7 @@ func TestEveryCodeHasAnHTTPStatus(t *testing.T) {
 }
 
 // The HTTP status must be consistent with the outcome in the wire response.
-func TestUnknownIs504AndUnavailableIs503(t *testing.T) {
+func TestUnknownOutcomeIs504AndUnavailableClusterIs503(t *testing.T) {
 	for _, c := range []kvoncev1.Code{kvoncev1.Code_LEADERSHIP_LOST, kvoncev1.Code_TIMEOUT} {
 		p := problemOf(&kvoncev1.Response{Code: c, Outcome: kvoncev1.Outcome_UNKNOWN})
 		require.Equal(t, []any{http.StatusGatewayTimeout, "unknown"}, []any{p.Status, p.Outcome})

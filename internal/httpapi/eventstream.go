@@ -17,13 +17,14 @@ const (
 	reconnectMs = 1000
 )
 
-// eventStream writes server-sent events. Their data is JSON, which has no line breaks, so keys and
-// values cannot inject fields.
+// eventStream writes server-sent events. The event data is JSON without line breaks, so keys and
+// values cannot inject event fields.
 type eventStream struct {
 	w http.ResponseWriter
 	// started reports that the HTTP status has been sent.
 	started bool
-	// unfinished reports that an event has begun. Clients discard it if the stream ends first.
+	// unfinished is true while an event is partly written. Clients discard that event if the stream
+	// ends before it is complete.
 	unfinished bool
 }
 
@@ -31,8 +32,9 @@ func (s *eventStream) start() {
 	s.started = true
 	s.w.Header().Set("Content-Type", eventStreamType)
 	s.w.Header().Set("Cache-Control", "no-cache, no-transform")
-	s.w.Header().Set("X-Accel-Buffering", "no") // for nginx
-	s.w.Header().Set("Connection", "close")     // its deadlines must not affect another request
+	s.w.Header().Set("X-Accel-Buffering", "no") // disables response buffering in nginx
+	// The stream's deadlines must not affect a later request on this connection.
+	s.w.Header().Set("Connection", "close")
 	s.w.WriteHeader(http.StatusOK)
 }
 
@@ -83,7 +85,8 @@ func (s *eventStream) write(ctx context.Context, b []byte) error {
 	if err := s.setDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the new deadline may have overwritten the one set by interrupt
+	// The new deadline may have overwritten the deadline that the interrupt method set.
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if _, err := s.w.Write(b); err != nil {

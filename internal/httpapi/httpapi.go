@@ -27,30 +27,32 @@ type Node interface {
 	// ConsumerStats returns the per-consumer statistics that the caller may see.
 	ConsumerStats(context.Context) service.ConsumerStats
 	Describe() *kvoncev1.StatusResponse
-	// Survey returns the status that each member reports, given this node's own. For a member that
-	// does not respond, only the ID is set.
+	// Survey returns the status that each member reports. The self argument is this node's own
+	// status. For a member that does not respond, only the ID is set.
 	Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse
-	// Waiting returns up to limit messages that need an operator, if the caller may see them.
+	// Waiting returns the messages that need an operator's attention, up to the given limit, if the
+	// caller may see them.
 	Waiting(ctx context.Context, limit int) []service.Waiting
 	// ListClients returns a page of the client registry. Its errors are gRPC statuses.
 	ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error)
-	// Refusal checks that the caller has the cluster-wide permission that path requires. It returns
-	// nil if so, and an error response otherwise.
+	// Refusal checks that the caller has the cluster-wide permission that the path requires. It
+	// returns nil if the caller does, and an error response otherwise.
 	Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response
 	// MetricsClosed reports whether metrics require the monitor permission.
 	MetricsClosed() bool
 	// MaxRequestBytes returns the maximum size of a request body.
 	MaxRequestBytes() uint64
-	// MaxPayloadBytes is how much of a message's body a dead letter stores.
+	// MaxPayloadBytes returns the maximum number of bytes of a message body that a dead letter
+	// stores.
 	MaxPayloadBytes() uint64
 	// Call executes a request from an unregistered caller, forwarding it to the leader if
 	// necessary. A write is proposed at most once.
 	Call(context.Context, *kvoncev1.Request) *kvoncev1.Response
 	// Process executes the transaction of a call exactly once per consumer and message key,
-	// forwarding it to the leader if necessary. A retry gets the first response. These consumers
-	// are in a separate namespace from the consumers that users create.
+	// forwarding the call to the leader if necessary. A retry gets the first response. The
+	// consumers that this method uses are in a separate namespace from those that users create.
 	Process(context.Context, *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response
-	// SaveSnapshot writes a backup. An error that occurs before the first byte is written is a gRPC
+	// SaveSnapshot writes a backup. If it fails before writing the first byte, the error is a gRPC
 	// status.
 	SaveSnapshot(context.Context, *kvoncev1.SaveSnapshotRequest, io.Writer) error
 	transport.WatchServer
@@ -68,8 +70,9 @@ func WithConnectionLimit(connections int) Option {
 	return func(a *api) { a.maxStreams = int64(connections / 2) }
 }
 
-// Limits that protect against slow clients and oversized requests. Once a request has been read, it
-// may run for callTimeout, which is longer than a node takes to report an unknown outcome.
+// These limits protect against slow clients and oversized requests. Once a request has been read,
+// it may run for callTimeout. That timeout exceeds the time that a node takes to report an unknown
+// outcome.
 const (
 	readHeaderTimeout = 5 * time.Second
 	readTimeout       = 15 * time.Second

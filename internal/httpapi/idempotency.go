@@ -12,8 +12,10 @@ import (
 
 // keyedRequest turns a write with an Idempotency-Key into an inbox message. The key is scoped to
 // the operation's method and path pattern, and a different request with the same key is a conflict.
-// A failed comparison is recorded like any other response. The fingerprint is computed as in the
-// first release; the node replaces it with the identity once no member needs the old format.
+// A failed comparison is recorded like any other response.
+//
+// The fingerprint is computed as in the first release. Once no member needs that old format, the
+// node replaces the fingerprint with the hash from the identity method.
 func (r *request) keyedRequest(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKeyedRequest {
 	const principal = "" // package service fills in the user if authentication is enabled
 	joined := idempotencykey.Joined
@@ -25,8 +27,9 @@ func (r *request) keyedRequest(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKey
 	}}
 }
 
-// identity returns a hash that distinguishes different requests with the same Idempotency-Key. A
-// key extends to the end of the path, so percent-encoding a slash in it makes no difference.
+// identity returns a hash that distinguishes different requests with the same Idempotency-Key. In
+// the URL, the key to write extends to the end of the path, so percent-encoding a slash in that key
+// does not change the hash.
 func (r *request) identity() []byte {
 	content := r.body
 	if r.operation.path == "/v1/txn" {
@@ -38,8 +41,8 @@ func (r *request) identity() []byte {
 	return idempotencykey.Identity(r.Request, path, content)
 }
 
-// keyedWriteProblem converts the inbox status of a keyed write to an error. It returns nil if there
-// is a response, whether new or replayed.
+// keyedWriteProblem converts the inbox status of a write with an Idempotency-Key to an error. It
+// returns nil if the write has a response, whether new or replayed.
 func keyedWriteProblem(out *kvoncev1.Response) *problem.Details {
 	switch status := out.GetCommand().GetInbox().GetStatus(); status {
 	case kvoncev1.InboxResult_PROCESSED, kvoncev1.InboxResult_DUPLICATE:

@@ -54,8 +54,8 @@ func TestEquivalentKeyedWritesHaveSameIdentity(t *testing.T) {
 	}
 }
 
-// Nodes that run the first release, and the records that they stored, identify a request by this
-// fingerprint.
+// This fingerprint identifies a request on nodes that run the first release, and in the records
+// that such nodes stored.
 func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	node := &recordingNode{}
 	r := httptest.NewRequest(http.MethodPut, "/v1/kv/%61?prev", strings.NewReader("ok"))
@@ -103,8 +103,8 @@ func TestReplayEqualsFirstResponse(t *testing.T) {
 	}
 }
 
-// An error that is not recorded has the outcome refused: this attempt had no effect, but a retry
-// may.
+// An error that is not recorded has the outcome "refused": this attempt had no effect, but a retry
+// may take effect.
 func TestUnrecordedErrorHasOutcomeRefused(t *testing.T) {
 	for key, want := range map[string]string{"": "not_applied", "k1": "refused"} {
 		r := httptest.NewRequest(http.MethodPut, "/v1/kv/k", strings.NewReader(strings.Repeat("v", 1001)))
@@ -125,7 +125,7 @@ func TestUnrecordedErrorHasOutcomeRefused(t *testing.T) {
 	}
 }
 
-// recordingNode stores the last keyed write and rejects it.
+// recordingNode stores the most recent write that has an Idempotency-Key, and rejects that write.
 type recordingNode struct {
 	stubNode
 	request *kvoncev1.ProcessKeyedRequest

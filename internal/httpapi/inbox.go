@@ -60,8 +60,8 @@ func (a *api) inboxCall(w http.ResponseWriter, r *request) *problem.Details {
 	return a.submit(w, r, call)
 }
 
-// truncatePayload drops the part of a message body that a dead letter would not store, to keep it
-// out of the Raft log.
+// truncatePayload drops the part of a message body that a dead letter would not store, to keep that
+// part out of the Raft log.
 func truncatePayload(call *kvoncev1.InboxCall, limit uint64) {
 	truncate := func(payload []byte) []byte { return payload[:min(uint64(len(payload)), limit)] }
 	if delivery := cmp.Or(call.GetProcess().GetDelivery(), call.GetBegin().GetDelivery()); delivery != nil {
@@ -82,8 +82,8 @@ func (a *api) resume(w http.ResponseWriter, r *request) *problem.Details {
 	return a.submitWithoutBody(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Resume{Resume: resume}})
 }
 
-// submitWithoutBody is like submit but rejects a request body, because the caller may have expected
-// the body to narrow the call.
+// submitWithoutBody is like the submit method, but rejects a request that has a body, because the
+// caller may have expected the body to limit what the call affects.
 func (a *api) submitWithoutBody(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
 	if body := strings.TrimSpace(string(r.body)); body != "" && body != "{}" {
 		return badRequest("%s takes no request body", r.operation.path)
@@ -128,7 +128,8 @@ func (a *api) submit(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall
 // an error.
 func inboxProblem(out *kvoncev1.Response) *problem.Details {
 	i := out.GetCommand().GetInbox()
-	// A 200 would acknowledge the message.
+	// Treat an unknown status as an error, because a 200 response would make the worker acknowledge
+	// the message.
 	if _, known := kvoncev1.InboxResult_Status_name[int32(i.GetStatus())]; !known {
 		return newProblem(kvoncev1.Code_TIMEOUT, problem.Unknown,
 			fmt.Sprintf("the leader responded with the unknown message status %d; upgrade this node", i.GetStatus()))
@@ -139,7 +140,7 @@ func inboxProblem(out *kvoncev1.Response) *problem.Details {
 	}
 	p := newProblem(i.GetStatus(), outcomeOf(s.Outcome), s.Message)
 	if i.GetStatus() == kvoncev1.InboxResult_CONFLICT {
-		p.Outcome = problem.Refused // the earlier request may be the same one, encoded differently
+		p.Outcome = problem.Refused // the earlier request may be this same request with a different encoding
 	}
 	if i.GetStatus() == kvoncev1.InboxResult_IN_PROGRESS {
 		p.RetryAfterMs = max(1, i.GetUntilMs()-min(i.GetUntilMs(), out.GetClusterTimeMs()))

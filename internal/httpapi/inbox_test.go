@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// inboxCalls lists the responses that are specific to each inbox call, by HTTP status.
-// inboxExchanges adds those that all calls share.
+// inboxCalls lists the responses that are specific to each inbox call, by HTTP status. The
+// inboxExchanges function adds the responses that all calls share.
 var inboxCalls = []struct {
 	name, body string
 	responses  map[int]*kvoncev1.Response

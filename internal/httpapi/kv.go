@@ -38,8 +38,8 @@ func (a *api) get(w http.ResponseWriter, r *request) *problem.Details {
 	return nil
 }
 
-// writeKey writes a key in the requested representation. The remaining TTL goes in a header,
-// because the body must not change unless the entity tag does.
+// writeKey responds with a key in the requested representation. The remaining TTL goes in a header,
+// because the body must not change unless the entity tag changes.
 func (r *request) writeKey(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
 	w.Header().Set("Vary", "Accept")
 	if ttl := kv.GetTtlMs(); ttl > 0 {

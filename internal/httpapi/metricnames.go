@@ -10,8 +10,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// serveMetrics serves the metrics under their released names. With ?names=snake_case, those of the
-// Raft library follow the Prometheus conventions instead.
+// serveMetrics serves the metrics under the names that earlier releases used. With
+// ?names=snake_case, the Raft library's metrics are renamed to follow the Prometheus conventions.
 func serveMetrics(n Node, common prometheus.Gatherer) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		names := r.URL.Query()["names"]
@@ -20,7 +20,8 @@ func serveMetrics(n Node, common prometheus.Gatherer) http.Handler {
 			http.Error(w, "invalid names parameter; use names=snake_case or omit it", http.StatusBadRequest)
 			return
 		}
-		consumers := prometheus.NewRegistry() // per request, because its labels depend on the caller
+		// One registry per request, because the consumer labels depend on the caller.
+		consumers := prometheus.NewRegistry()
 		consumers.MustRegister(consumerCollector(n.ConsumerStats(r.Context())))
 		var metrics prometheus.Gatherer = prometheus.Gatherers{common, consumers}
 		if rename {

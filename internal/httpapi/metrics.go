@@ -139,8 +139,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
-	// Collect readiness first, so that a scrape that reports the node as ready has no values from
-	// before the node caught up.
+	// Collect readiness first. If a scrape reports the node as ready, none of its other values may
+	// date from before the node caught up.
 	ch <- prometheus.MustNewConstMetric(readiness, prometheus.GaugeValue, flag(service.Ready(c.node.Checks())))
 	s := c.node.Stats()
 	for _, m := range metricsOf(&s) {

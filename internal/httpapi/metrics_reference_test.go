@@ -20,9 +20,9 @@ import (
 
 const metricsPage = "docs/reference/metrics.md"
 
-// The template lists the library metrics by hand, because Raft's have no help text and the Go
-// runtime's vary by platform. TestMetrics in cmd/kvnode checks the whole page against a real
-// process.
+// The template lists the library metrics manually, because the Raft metrics have no help text and
+// the Go runtime metrics vary by platform. TestMetrics in cmd/kvnode checks the whole page against
+// a real process.
 func TestReferenceMetrics(t *testing.T) {
 	var rows [][]string
 	values := map[string][]string{}
@@ -56,21 +56,22 @@ func gatherOwnMetrics(t *testing.T) (families []*dto.MetricFamily) {
 	return families
 }
 
-// Raft creates a metric when its event first occurs, so only its source code lists them all.
+// The Raft library creates each metric only when the measured event first occurs, so the full list
+// of metrics must be read from the library's source code.
 func TestEveryRaftMetricIsDocumented(t *testing.T) {
 	t.Parallel()
-	// A node never reaches this code: it applies entries in batches, and restores backups offline.
+	// A node never emits these metrics: it applies entries in batches, and restores backups offline.
 	documented := []string{"fsm_apply", "fsm_store_config", "restore", "restoreUserSnapshot"}
 	for _, m := range regexp.MustCompile("(?m)^\\| `kvonce_raft_(\\w+)`").FindAllStringSubmatch(doctest.Read(t, metricsPage), -1) {
 		documented = append(documented, m[1])
 	}
-	// BoltDB's other metrics need RunMetrics, which a node does not call.
+	// The BoltDB store emits its other metrics only from RunMetrics, which a node does not call.
 	source := packageSource(t, "github.com/hashicorp/raft", "*.go") +
 		packageSource(t, "github.com/hashicorp/raft-boltdb/v2", "bolt_store.go")
 	emitted := map[string]bool{}
 	for _, m := range regexp.MustCompile(`\[]string\{"raft", "([\w", ]+)"}`).FindAllStringSubmatch(source, -1) {
 		name := strings.ReplaceAll(m[1], `", "`, "_")
-		if name == "leader" { // a prefix that emitLogStoreMetrics completes
+		if name == "leader" { // this name is only a prefix; emitLogStoreMetrics appends the rest
 			name += "_oldestLogAge"
 		}
 		emitted[name] = true

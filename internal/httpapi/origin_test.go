@@ -36,8 +36,8 @@ func startServer(t *testing.T, wrap func(net.Listener) net.Listener) string {
 func asLoopback(l net.Listener) net.Listener { return l }
 func asWildcard(l net.Listener) net.Listener { return wildcardListener{l} }
 
-// A page on another site can make a browser send any request that a form can. The browser
-// identifies the page's origin in headers, so the server can reject it.
+// A page on another site can make a browser send any request that an HTML form can send. The
+// browser identifies the page's origin in headers, so the server can reject the request.
 func TestCrossOriginWritesAreRejected(t *testing.T) {
 	node := startServer(t, asLoopback)
 	for headers, status := range map[string]int{
@@ -64,7 +64,8 @@ func TestCrossOriginWritesAreRejected(t *testing.T) {
 	require.Equal(t, 200, out.StatusCode, "cross-site GET requests are allowed")
 }
 
-// To prevent DNS rebinding, a loopback listener rejects foreign host names, even for reads.
+// To prevent DNS rebinding, a loopback listener rejects host names other than localhost, even for
+// reads.
 func TestLoopbackListenerRejectsForeignHostNames(t *testing.T) {
 	loopback, wildcard := startServer(t, asLoopback), startServer(t, asWildcard)
 	for host, known := range map[string]bool{
@@ -107,8 +108,9 @@ func TestUnsupportedHeadersAreRejected(t *testing.T) {
 	}
 }
 
-// A character that should have been percent-encoded does not change how the path splits into
-// consumer and key. Content negotiation handles the common ways to write an Accept header.
+// A character that should have been percent-encoded does not change how the path is split into
+// consumer and key. The test also checks that content negotiation handles the common forms of the
+// Accept header.
 func TestUnescapedPathsAndAcceptVariantsAreHandled(t *testing.T) {
 	for _, key := range []string{"a%7Cb", "a|b"} {
 		r := &request{Request: httptest.NewRequest(http.MethodPost, "/v1/inbox/process/orders%2Feu/"+key, nil)}

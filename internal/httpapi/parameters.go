@@ -21,7 +21,7 @@ func parameter[T any](r *request, name string, def T, parse func(string) (T, err
 	return v
 }
 
-// parseFlag parses a boolean parameter. A parameter without a value is true.
+// parseFlag parses a boolean parameter. A parameter that is present without a value counts as true.
 func parseFlag(s string) (bool, error) {
 	if s == "" {
 		return true, nil

@@ -47,8 +47,8 @@ func exchange(method, target, headers, body string) (*http.Response, string, err
 	return out, string(b), err
 }
 
-// exchangeWithRetry sends a request, and retries it while there is no leader if that is safe. On a
-// loaded machine, the leader can change at any time.
+// exchangeWithRetry sends a request. If the request is safe to retry, it is retried while the
+// cluster has no leader. On a heavily loaded machine, the leader can change at any time.
 func exchangeWithRetry(t *testing.T, method, target, headers, body string) (*http.Response, string) {
 	t.Helper()
 	safe := method == http.MethodGet || strings.Contains(headers, "Idempotency-Key")
@@ -63,7 +63,7 @@ func exchangeWithRetry(t *testing.T, method, target, headers, body string) (*htt
 }
 
 // Each request goes to a different node than the previous one.
-func TestAnyNodeServesTheKeySpace(t *testing.T) {
+func TestAnyNodeServesReadsAndWrites(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, localcluster.Config{})
 	nodes := c.Nodes()
@@ -184,7 +184,7 @@ func testIdentity(t *testing.T, nodes []*localcluster.Node) {
 	}
 }
 
-// testPages checks pagination by following the next links.
+// testPages checks pagination by following each page's link to the next page.
 func testPages(t *testing.T, node string) {
 	var keys []string
 	pages := 0
@@ -248,8 +248,8 @@ func put(target string) string {
 	return p.Outcome
 }
 
-// G2, G4: while leaders are killed, every write reported as applied exists, and no write reported
-// as not applied does.
+// G2, G4: while leaders are being killed, every key whose write was reported as applied must exist,
+// and every key whose write was reported as not applied must be absent.
 func TestG4OutcomesAreAccurateWhileLeadersAreKilled(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})

@@ -24,7 +24,7 @@ This page is generated from the OpenAPI document that every node serves at ` + "
 See the [HTTP guide](../guides/http.md) for examples, [errors](errors.md) for the error codes, and
 [monitoring](../operations/monitoring.md) for the health and metrics endpoints.`
 
-// element has the fields of all the kinds of OpenAPI object that the reference shows.
+// element combines the fields of every kind of OpenAPI object that the reference page shows.
 type element struct {
 	Ref                                     string `json:"$ref"`
 	Name, In, Type, Summary, Description    string
@@ -46,7 +46,7 @@ type apiPage struct {
 
 	t       *testing.T
 	blocks  []string
-	schemas []string          // schemas linked to so far
+	schemas []string          // the schemas that the page has linked to so far
 	headers map[string]string // descriptions of the response headers
 	errors  map[string]string // statuses of the shared error responses
 }
@@ -66,7 +66,7 @@ func TestReferenceHTTPAPI(t *testing.T) {
 	}
 	p.sharedResponses()
 	p.add("## Schemas")
-	for i := 0; i < len(p.schemas); i++ { // rendering a schema may link to more
+	for i := 0; i < len(p.schemas); i++ { // rendering a schema may append more schemas to the list
 		s := p.Components["schemas"][p.schemas[i]]
 		p.add("### "+p.schemas[i], wrap(s.Description))
 		p.fieldTable(s)

@@ -101,7 +101,7 @@ func testFailuresAreReplayed(t *testing.T, nodes []*localcluster.Node) {
 	} {
 		out, body := exchangeWithRetry(t, e.method, "http://"+nodes[i%3].HTTPAddress()+e.target, e.headers, e.body)
 		require.Equal(t, e.status, out.StatusCode, "%d %s", i, body)
-		if e.repeated { // a first response can also be a replay, if the node retried internally
+		if e.repeated { // the response to a first attempt can also be a replay, if the node retried internally
 			require.Equal(t, "true", out.Header.Get("Idempotent-Replayed"), "%d %s", i, body)
 		}
 		if e.status == http.StatusConflict {
@@ -112,8 +112,8 @@ func testFailuresAreReplayed(t *testing.T, nodes []*localcluster.Node) {
 	}
 }
 
-// testPython runs the example Python consumer twice on the same messages, like a queue that
-// redelivers them to another process. The leader is killed between the runs.
+// testPython runs the example Python consumer twice on the same messages, as if a queue had
+// redelivered them to another process. The leader is killed between the runs.
 func testPython(t *testing.T, c *localcluster.Cluster) {
 	python, err := exec.LookPath("python3")
 	if err != nil {

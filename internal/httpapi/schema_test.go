@@ -41,8 +41,8 @@ func TestRequestValidationMatchesOpenAPI(t *testing.T) {
 	require.Greater(t, tried, 1000)
 }
 
-// The OpenAPI document lists every field that the handlers accept. The test gets the handlers' list
-// from the error for an unknown field.
+// The OpenAPI document lists every field that the handlers accept. The test reads the list of
+// accepted fields from the error message for an unknown field.
 func TestOpenAPIListsEveryField(t *testing.T) {
 	t.Parallel()
 	for _, b := range jsonBodies(t) {
@@ -54,8 +54,8 @@ func TestOpenAPIListsEveryField(t *testing.T) {
 	}
 }
 
-// The OpenAPI document lists every transaction operation that the parser accepts. The test gets the
-// parser's list from the error for an empty operation.
+// The OpenAPI document lists every transaction operation that the parser accepts. The test reads
+// the list of accepted operations from the error message for an empty operation.
 func TestOpenAPIListsEveryTxnOperation(t *testing.T) {
 	_, err := kvjson.ParseTxn([]byte(`{"then":[{}]}`))
 	require.Error(t, err)
@@ -174,8 +174,8 @@ func withRequiredFields(s *jsonschema.Schema, all map[string]*jsonschema.Schema,
 	}
 }
 
-// eachMutation calls f with copies of x that each differ from it in one place. The invalid argument
-// reports that no schema should allow the change.
+// eachMutation calls f with copies of x that each differ from x in one place. The "invalid"
+// argument of f is true if no schema should allow the change.
 func eachMutation(x any, f func(what string, invalid bool, changed any)) {
 	switch x := x.(type) {
 	case map[string]any:

@@ -17,7 +17,8 @@ import (
 
 const watchPath = "/v1/watch"
 
-// errStreamEnded makes the node stop a watch that the handler has ended.
+// errStreamEnded is returned to the node to make it stop a watch after the handler has ended the
+// stream.
 var errStreamEnded = errors.New("the event stream has ended")
 
 // watch streams changes as server-sent events.
@@ -53,7 +54,7 @@ type watchStream struct {
 	request *request
 	query   *watchQuery
 	events  eventStream
-	// clusterID is nil until the first frame of a run.
+	// clusterID is reset to nil by the run method, and set when the first frame arrives.
 	clusterID []byte
 	// hasChanges reports that the unfinished event has at least one change.
 	hasChanges bool
@@ -62,7 +63,8 @@ type watchStream struct {
 // run serves the query until the stream ends, and returns the failure that the client should see.
 func (s *watchStream) run(ctx context.Context) (p *problem.Details) {
 	s.clusterID = nil
-	// Any other error means that the client has disconnected or the server is shutting down.
+	// The callback stores failures in p. Any other error means that the client has disconnected or
+	// the server is shutting down.
 	_ = s.node.Watch(ctx, s.query.request, func(frame *kvoncev1.WatchResponse) error {
 		if p = s.check(frame); p != nil {
 			return errStreamEnded
@@ -75,13 +77,14 @@ func (s *watchStream) run(ctx context.Context) (p *problem.Details) {
 	return p
 }
 
-// check returns the reason why a frame ends the watch, if any.
+// check returns the error with which a frame ends the watch, or nil if the watch continues.
 func (s *watchStream) check(frame *kvoncev1.WatchResponse) *problem.Details {
 	resuming := s.query.clusterID != nil && s.clusterID == nil
 	switch failure := frame.GetError(); {
 	case s.request.TLS == nil && s.node.RequiresTLS():
 		return badRequest("the cluster now requires TLS; use https://")
-	// The handler has validated the rest of the request, so the revision is in the future.
+	// The handler has validated the rest of the request, so INVALID_ARGUMENT means that the
+	// revision is in the future.
 	case resuming && failure.GetCode() == kvoncev1.Code_INVALID_ARGUMENT,
 		resuming && failure == nil && !bytes.Equal(frame.GetIncarnation(), s.query.clusterID):
 		return reject(kvoncev1.Code_HISTORY_GONE,
@@ -122,8 +125,8 @@ func (s *watchStream) relay(ctx context.Context, frame *kvoncev1.WatchResponse) 
 	return s.relayChanges(ctx, frame)
 }
 
-// relayChanges writes each frame as one data line. A revision that spans frames therefore arrives
-// as one event, although the node never holds all of it for this client.
+// relayChanges writes each frame as one data line. A revision that spans several frames therefore
+// arrives as one event, although the node never buffers the whole revision for this client.
 func (s *watchStream) relayChanges(ctx context.Context, frame *kvoncev1.WatchResponse) error {
 	var data []byte
 	if !s.events.unfinished {
@@ -146,10 +149,11 @@ func (s *watchStream) relayChanges(ctx context.Context, frame *kvoncev1.WatchRes
 	return s.events.sendLast(ctx, "changes", resumeID(s.clusterID, frame.GetRevision()), data)
 }
 
-// report sends a failure as an event, or returns it if it should be the response's status.
+// report sends a failure as an event. If the failure should be sent as an HTTP error status
+// instead, report returns it.
 func (s *watchStream) report(ctx context.Context, p *problem.Details) *problem.Details {
-	// Another event would complete the unfinished one. The client gets the failure when it
-	// reconnects.
+	// If an event is partly written, sending another event would make it look complete. In that
+	// case, the client gets the failure when it reconnects.
 	if p == nil || s.events.unfinished {
 		return nil
 	}

@@ -22,7 +22,7 @@ import (
 
 type frames = []*kvoncev1.WatchResponse
 
-// scripted is a node that responds to each watch with the next list of frames.
+// scripted is a stub node that responds to each watch with the next predefined list of frames.
 type scripted struct {
 	stubNode
 	runs     []frames
@@ -152,7 +152,7 @@ func TestWatchResetsWhenItCannotResume(t *testing.T) {
 	}
 }
 
-func TestWatchReportsOrResetsOnMidStreamFailure(t *testing.T) {
+func TestMidStreamWatchFailureCausesErrorEventOrReset(t *testing.T) {
 	behind := frames{opening(1), failing(kvoncev1.Code_HISTORY_GONE)}
 	require.Equal(t, []string{"start c1-1", "reset listing", "listing listing k"},
 		dispatched(t, script(behind, frames{opening(5), listed(5, true)}).get("key=k")))
@@ -211,7 +211,7 @@ func servePipes(t *testing.T, n Node, options ...Option) (*http.Server, func(pat
 	}
 }
 
-func TestWatchOutlastsTimeoutsUntilTLSIsRequired(t *testing.T) {
+func TestWatchSurvivesServerTimeoutsButEndsWhenTLSIsRequired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := &ticking{}
 		_, get := servePipes(t, node)

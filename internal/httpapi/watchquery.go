@@ -15,8 +15,8 @@ import (
 
 var watchParameters = []string{"key", "prefix", "start", "end", "after", "list", "follow", "reset", "heartbeat"}
 
-// listingID is the event ID during a listing. It replaces the client's earlier resume point, which
-// the reset has invalidated.
+// listingID is the event ID that is sent while the keys are being listed. It replaces the client's
+// earlier resume point, which is no longer valid after a reset.
 const listingID = "listing"
 
 // resumeID returns the event ID after which a watch can resume.
@@ -30,7 +30,7 @@ type watchQuery struct {
 	// clusterID is set if the watch resumes from an event ID.
 	clusterID     []byte
 	follow, reset bool
-	// finished reports that the client wants only a listing, and already has all of it.
+	// finished is true if the client requested only a listing and has already received all of it.
 	finished bool
 }
 
@@ -57,7 +57,7 @@ func (r *request) watchQuery() (*watchQuery, *problem.Details) {
 	return q, q.resumeFrom(r.Header.Get("Last-Event-ID"))
 }
 
-// watchedKeys returns the range [start, end), in which an empty end means unbounded.
+// watchedKeys returns the watched key range, [start, end). An empty end means no upper bound.
 func (r *request) watchedKeys() (start, end []byte, p *problem.Details) {
 	hasKey, hasPrefix, hasRange := r.query.Has("key"), r.query.Has("prefix"), r.query.Has("start") || r.query.Has("end")
 	key, prefix := r.query.Get("key"), []byte(r.query.Get("prefix"))

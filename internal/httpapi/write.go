@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// put sets a key. It reads the key back in the same transaction to get its entity tag and to learn
-// whether it was created.
+// put sets a key. It reads the key back in the same transaction, to get the entity tag and to learn
+// whether the key was newly created.
 func (a *api) put(w http.ResponseWriter, r *request) *problem.Details {
 	put := &kvoncev1.Put{Key: r.key, Value: r.body, TtlMs: parameter(r, "ttl", 0, parseMilliseconds), ReturnPrevious: parameter(r, "prev", false, parseFlag)}
 	readBack := &kvoncev1.Range{Start: r.key, End: append(r.key[:len(r.key):len(r.key)], 0), KeysOnly: true}
@@ -58,13 +58,13 @@ func (a *api) writeConditionally(w http.ResponseWriter, r *request, ops ...*kvon
 		return nil, p
 	}
 	both := match.and(none)
-	// The transaction repeats the key for each tag.
+	// Limit the size of the transaction, which repeats the key for each entity tag.
 	if limit := a.node.MaxRequestBytes(); uint64(len(both.revisions)*len(r.key)) > limit {
 		return nil, reject(kvoncev1.Code_REQUEST_TOO_LARGE, "If-Match and If-None-Match have too many entity tags for a key of %d bytes", len(r.key))
 	}
 	out, p := a.write(w, r, both.txn(r.key, ops...))
 	if p == nil && len(out.GetOps()) == 0 {
-		// Replays must be identical across versions, so this wording is fixed.
+		// Replayed responses must be identical across versions, so this wording must not change.
 		p = reject(compareFailed, "the key isn't as If-Match or If-None-Match demands")
 	}
 	return out.GetOps(), p
@@ -136,9 +136,9 @@ func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvonce
 	return result, nil
 }
 
-// send submits a transaction, through the inbox if the request has an Idempotency-Key. Without a
-// key, a retry cannot be distinguished from a new request, so the write is proposed at most once
-// and POST is rejected.
+// send submits a transaction. If the request has an Idempotency-Key, the transaction goes through
+// the inbox. Without that header, a retry cannot be distinguished from a new request, so the write
+// is proposed at most once and POST requests are rejected.
 func (a *api) send(r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.Details) {
 	key, err := idempotencykey.Parse(r.Header)
 	switch {
@@ -152,7 +152,7 @@ func (a *api) send(r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.De
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: t}}
 	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED {
-		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // there is no other attempt
+		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // without an Idempotency-Key, this attempt is the only one
 	}
 	return out, nil
 }

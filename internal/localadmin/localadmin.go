@@ -1,4 +1,5 @@
-// Package localadmin provides the Unix socket in the data directory that kvnode admin uses.
+// Package localadmin provides the Unix socket that the "kvnode admin" command uses. The socket is
+// in the data directory.
 package localadmin
 
 import (
@@ -40,8 +41,8 @@ func Listen(dir string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("admin socket: %w", err)
 	}
-	// A path through a file descriptor or symbolic link is no longer valid at Close. In that case
-	// the next Listen removes the socket.
+	// If the path goes through a file descriptor or symbolic link, it is no longer valid when the
+	// listener is closed. In that case, the next call to Listen removes the socket.
 	l.(*net.UnixListener).SetUnlinkOnClose(path == filepath.Join(dir, Socket))
 	return l, nil
 }
@@ -60,8 +61,9 @@ func Dial(dir string) (*grpc.ClientConn, error) {
 }
 
 // shortPath returns a path to the socket that fits in maxPathBytes. If the directory's path is too
-// long, it goes through an open file descriptor on systems that expose those as files, and through
-// a symbolic link elsewhere. done releases the descriptor or link.
+// long, the returned path goes through an open file descriptor, or through a symbolic link on
+// systems that do not expose descriptors as files. The returned function releases the descriptor or
+// link.
 func shortPath(dir string) (path string, done func(), err error) {
 	path = filepath.Join(dir, Socket)
 	if len(path) <= maxPathBytes {
@@ -89,7 +91,7 @@ func symlinkPath(dir string) (path string, done func(), err error) {
 	if err != nil {
 		return "", nil, fmt.Errorf("admin socket: %w", err)
 	}
-	done = func() { _ = os.RemoveAll(temp) } // does not follow the link
+	done = func() { _ = os.RemoveAll(temp) } // RemoveAll does not follow the link
 	link := filepath.Join(temp, "d")
 	if path = filepath.Join(link, Socket); len(path) > maxPathBytes {
 		err = fmt.Errorf("its path exceeds %d bytes; use a shorter data directory or TMPDIR", maxPathBytes)

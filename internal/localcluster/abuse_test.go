@@ -26,7 +26,7 @@ func ports(c *localcluster.Cluster) (list []string) {
 }
 
 // The cluster keeps serving while every port has 1,000 connections that send nothing or only part
-// of a handshake (rqlite #2686, hashicorp/raft #12 of hraftd: HTTP sent to the raft port).
+// of a handshake. See rqlite #2686, and hraftd #12, in which HTTP was sent to the Raft port.
 func TestStalledConnectionsDoNotBlockCluster(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
@@ -34,7 +34,7 @@ func TestStalledConnectionsDoNotBlockCluster(t *testing.T) {
 	var held []net.Conn
 	defer func() {
 		for _, conn := range held {
-			_ = conn.Close() // the node may have closed it already
+			_ = conn.Close() // the node may have closed the connection already
 		}
 	}()
 	for _, port := range ports(c) {
@@ -108,7 +108,7 @@ func TestG5FollowerReadsWhileTheLeaderIsPaused(t *testing.T) {
 			continue
 		}
 		k := openPinned(t, n)
-		got, err := k.Get(within(t, clustertest.ReadyTimeout), "k") // retried until the election is over
+		got, err := k.Get(within(t, clustertest.ReadyTimeout), "k") // the client retries until the election is over
 		require.NoError(t, err)
 		require.Equal(t, "1", string(got.Value))
 		require.Equal(t, n.ID(), got.Node, "the response must come from the follower")

@@ -87,7 +87,7 @@ func (c *securedCluster) user(name string, ttl uint64, grant *kvoncev1.Grant) []
 }
 
 // withClientCert returns a client config that presents the given certificate, even if the node does
-// not list its CA as acceptable.
+// not list the certificate's CA as acceptable.
 func (c *securedCluster) withClientCert(pair tls.Certificate) *tls.Config {
 	config := c.trust.Clone()
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
@@ -161,7 +161,7 @@ func (c *securedCluster) call(config *tls.Config, user string, m *kvoncev1.Reque
 	return fmt.Sprint(out, err)
 }
 
-// get sends a GET request for path, exactly as given, to an HTTP port. It returns the status code
+// get sends a GET request to an HTTP port, without normalizing the path. It returns the status code
 // and body.
 func (c *securedCluster) get(user, path string) string {
 	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "https://"+c.node().HTTPAddress()+path, nil)
@@ -185,7 +185,9 @@ func (c *securedCluster) dial(config *tls.Config, address string, protocols ...s
 		dial = (&tls.Dialer{Config: config}).Dial
 	}
 	conn, err := dial("tcp", address)
-	require.NoError(c.t, err) // the node verifies the client only after the client's handshake completes
+	// Dialing always succeeds, because the node verifies the client only after the client has
+	// finished its handshake.
+	require.NoError(c.t, err)
 	c.t.Cleanup(func() { _ = conn.Close() })
 	require.NoError(c.t, conn.SetDeadline(time.Now().Add(clustertest.ReadyTimeout)))
 	return conn
@@ -196,7 +198,7 @@ func (c *securedCluster) join(config *tls.Config, hello *kvoncev1.PeerHello) str
 	conn := c.dial(config, c.node().RaftAddress())
 	body, err := proto.Marshal(hello)
 	require.NoError(c.t, err)
-	// Errors surface in the read below.
+	// A failed write shows up as an error in the read below.
 	_, _ = conn.Write(append(binary.BigEndian.AppendUint32([]byte("KVR1"), uint32(len(body))), body...))
 	header := make([]byte, 8)
 	if _, err := io.ReadFull(conn, header); err != nil {
@@ -215,8 +217,8 @@ func hello(cluster string) *kvoncev1.PeerHello {
 	return &kvoncev1.PeerHello{Protocol: transport.PeerProtocol, Purpose: kvoncev1.PeerHello_RAFT, ClusterName: cluster, NodeId: "n9", FeatureLevel: 99}
 }
 
-// flood writes begin and then repeats more until a write fails. It returns "cut off" unless the
-// failure was a timeout.
+// flood writes the "begin" string once, and then writes the "more" string repeatedly until a write
+// fails. It returns "cut off" unless the failure was a timeout.
 func flood(conn io.Writer, begin, more string) string {
 	_, err := io.WriteString(conn, begin)
 	for err == nil {

@@ -13,9 +13,11 @@ import (
 )
 
 // BenchmarkWrites measures puts of 100-byte values to new keys, sent through the client library to
-// a three-process cluster with 256 requests in flight. It compares them with three ways of
-// processing an inbox message: Process with the same put, in one log entry; Begin and Complete with
-// a 100-byte result, as after an external side effect; and Begin and Complete with the same put.
+// a three-process cluster with 256 requests in flight. It compares plain puts with three ways of
+// processing an inbox message:
+//   - A Process call with the same put, in one log entry.
+//   - Begin and Complete calls with a 100-byte result, as after an external side effect.
+//   - Begin and Complete calls with the same put.
 func BenchmarkWrites(b *testing.B) {
 	k := open(b, start(b))
 	ctx := context.Background()

@@ -15,8 +15,8 @@ import (
 // stopTimeout is how long nodes may take to stop gracefully before they are killed.
 const stopTimeout = 15 * time.Second
 
-// portTimeout is how long a cluster with existing data waits for its ports to become free. Nodes of
-// a previous run whose parent process died need a moment to exit.
+// portTimeout is how long a cluster with existing data waits for its ports to become free. If the
+// parent process of a previous run died, the nodes of that run need a moment to exit.
 const portTimeout = 15 * time.Second
 
 var (

@@ -34,11 +34,11 @@ type Config struct {
 	Flags     []string
 	NodeFlags map[string][]string
 	// Env is added to the environment of the nodes. The nodes do not inherit this process's KVNODE_
-	// environment variables, because those configure the whole cluster and would be wrong for a
-	// single node.
+	// environment variables, because those variables configure the whole cluster and would be wrong
+	// for a single node.
 	Env []string
-	// RestartDelay is how long to wait before restarting a node that exited without being stopped.
-	// The delay doubles, up to 30 s, while the node keeps exiting shortly after it starts. Zero
+	// RestartDelay is how long to wait before restarting a node that exited unexpectedly. If the
+	// node keeps exiting shortly after it starts, the delay doubles each time, up to 30 s. Zero
 	// disables restarts.
 	RestartDelay time.Duration
 	// Log receives one human-readable line for each node event. If nil, the lines are discarded.
@@ -47,8 +47,8 @@ type Config struct {
 	// a data directory has been used with TLS, it keeps using TLS regardless of this field. Secure
 	// is ignored if Site is set.
 	Secure bool
-	// Authority is the path of the CA certificate for the nodes' certificates. Set it only if Flags
-	// specifies certificates.
+	// Authority is the path of the CA certificate that signed the nodes' certificates. Set it only
+	// if the Flags field specifies certificates.
 	Authority string
 	// Site is the environment in which the nodes run. If nil, they run on the loopback interface.
 	Site Site

@@ -111,7 +111,7 @@ func (f *dataDir) readState(c *Config) error {
 }
 
 // newState writes the state file for a new cluster. It fails if the directory already contains node
-// data, which should have come with a state file.
+// data, because a local cluster with data always has a state file.
 func (f *dataDir) newState(c *Config) error {
 	for _, name := range []string{"node.json", filepath.Join(nodeID(1), "node.json")} {
 		if _, err := os.Stat(filepath.Join(f.dir, name)); err == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConfigValidate(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	good := Config{Binary: "kvnode", Nodes: 3, BasePort: 4100, DataDir: "d", RestartDelay: time.Second}
 	require.NoError(t, good.Validate())
 	for want, change := range map[string]func(*Config){
@@ -30,7 +30,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestNodePortsAndFlags(t *testing.T) {
+func TestNodePortsAndFlagsAreDerivedFromConfig(t *testing.T) {
 	c, err := New(Config{Binary: "kvnode", Nodes: 2, BasePort: 4100, DataDir: "d", Flags: []string{"--a=1"},
 		NodeFlags: map[string][]string{"n2": {"--b=2"}}})
 	require.NoError(t, err)
@@ -41,7 +41,7 @@ func TestNodePortsAndFlags(t *testing.T) {
 	require.Nil(t, c.Node("n3"))
 }
 
-func TestDataDirIsLockedAndPinsClusterParameters(t *testing.T) {
+func TestDataDirIsLockedAndRejectsChangedClusterParameters(t *testing.T) {
 	c := Config{Nodes: 3, BasePort: 4100, DataDir: t.TempDir()}
 	first := Config{Nodes: 1, BasePort: 5100, DataDir: c.DataDir}
 	f, err := openDataDir(&first)
@@ -105,7 +105,7 @@ func TestLargeLogIsRotated(t *testing.T) {
 	require.Contains(t, tail(name+".none"), "no such file")
 }
 
-func TestNodeEnvironment(t *testing.T) {
+func TestNodeEnvironmentSetsMemoryLimitAndDropsInheritedSettings(t *testing.T) {
 	c := Config{Nodes: 3, Env: []string{"KVNODE_LOG_LEVEL=debug"}}
 	got := c.environment([]string{"PATH=/bin", "KVNODE_NODES=5"})
 	require.Equal(t, "AUTOMEMLIMIT=0.300 PATH=/bin KVNODE_LOG_LEVEL=debug", strings.Join(got, " "))

@@ -6,8 +6,9 @@ import (
 	"os/exec"
 )
 
-// Site runs nodes somewhere other than loopback, such as in network namespaces, and manages their
-// ports and directories. Its nodes start and stop individually and never restart automatically.
+// Site runs nodes somewhere other than on the loopback interface, such as in network namespaces,
+// and manages their ports and directories. Nodes in a Site are started and stopped individually,
+// and never restart automatically.
 type Site interface {
 	// Host returns the host address on which a node listens.
 	Host(id string) string

@@ -59,7 +59,8 @@ func (c *Cluster) caughtUp(all Survey) error {
 	}
 	var newest uint64
 	for _, s := range all {
-		newest = max(newest, s.GetCommitIndex(), s.GetAppliedIndex()) // only operators are shown the commit index
+		// A node reports its commit index only to operators.
+		newest = max(newest, s.GetCommitIndex(), s.GetAppliedIndex())
 	}
 	for _, n := range c.nodes {
 		switch s := all[n.id]; {

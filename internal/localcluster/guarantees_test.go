@@ -45,10 +45,12 @@ func within(tb testing.TB, d time.Duration) context.Context {
 // load increments a key from many goroutines until it is stopped.
 type load struct {
 	acknowledged, replayed atomic.Int64
-	last, gap              atomic.Int64 // in ns: time of the last ack since the start; longest gap between acks
-	stop                   context.CancelFunc
-	wg                     sync.WaitGroup
-	failed                 atomic.Pointer[error]
+	// Time from the start to the last acknowledgement, and the longest gap between
+	// acknowledgements, in nanoseconds.
+	last, gap atomic.Int64
+	stop      context.CancelFunc
+	wg        sync.WaitGroup
+	failed    atomic.Pointer[error]
 }
 
 func startLoad(k *client.Client, key string, workers int) *load {
@@ -118,9 +120,9 @@ func TestG1G2CounterIsExactAfterTenLeaderKills(t *testing.T) {
 	require.Greater(t, l.acknowledged.Load(), int64(1000))
 }
 
-// This test validates the test method itself: with deduplication disabled in the server, the
-// counter must exceed the number of acknowledged increments.
-func TestG1ViolationIsDetectedWithoutDeduplication(t *testing.T) {
+// This test validates the testing approach: with deduplication disabled in the server, the counter
+// must exceed the number of acknowledged increments.
+func TestG1ViolationIsDetectedWhenDeduplicationIsDisabled(t *testing.T) {
 	slow.Test(t)
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
@@ -182,7 +184,7 @@ func openPinned(tb testing.TB, n *localcluster.Node) *client.Client {
 	return k
 }
 
-// writeExcluding puts value under the key "k", using any node except excluded.
+// writeExcluding stores a value under the key "k", using any node except the excluded one.
 func writeExcluding(tb testing.TB, c *localcluster.Cluster, excluded *localcluster.Node, value string) {
 	tb.Helper()
 	var endpoints []string
@@ -217,7 +219,7 @@ func startReaders(ctx context.Context, k *client.Client, n int) <-chan string {
 
 // In a rolling restart, each leader transfers leadership before it stops, so clients never wait for
 // an election timeout.
-func TestG1RollingRestartUnderLoad(t *testing.T) {
+func TestG1RollingRestartUnderLoadAvoidsElectionTimeouts(t *testing.T) {
 	slow.Test(t)
 	const election = 5 * time.Second // long, so that a machine stall is not mistaken for an election
 	timeout := election.String()

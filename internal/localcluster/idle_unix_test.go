@@ -19,8 +19,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// 10,000 idle client connections stay open and do not delay other clients. The test opens fewer if
-// the open file limit is too low.
+// The nodes keep 10,000 idle client connections open without delaying other clients. The test opens
+// fewer connections if the open file limit is too low.
 func TestIdleConnectionsDoNotBlockClients(t *testing.T) {
 	slow.Test(t)
 	var files syscall.Rlimit
@@ -40,7 +40,8 @@ func TestIdleConnectionsDoNotBlockClients(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			t.Cleanup(func() { _ = conn.Close() }) // if the node closes it first, lost counts that
+			// If the node closes the connection first, the "lost" counter records that.
+			t.Cleanup(func() { _ = conn.Close() })
 			greeted := make(chan struct{})
 			go func() {
 				stayIdle(conn, greeted)

@@ -87,8 +87,9 @@ func TestUnauthorizedAccessIsRejected(t *testing.T) {
 // result is an empty rejection reason.
 var accessGranted = regexp.MustCompile(`^$|^2\d\d |response:{[^}]*code: *OK\b|the same client|` + regexp.QuoteMeta(secretValue))
 
-// requireRejected calls try at least once per node, and repeats it until a result contains want,
-// because some requests are rejected only by the leader. No attempt may be granted access.
+// requireRejected calls the try function at least once per node, and repeats it until a result
+// contains the wanted text, because some requests are rejected only by the leader. No attempt may
+// be granted access.
 func (c *securedCluster) requireRejected(t *testing.T, want string, try func() string) {
 	t.Helper()
 	end := time.Now().Add(clustertest.ReadyTimeout)

@@ -11,7 +11,7 @@ import (
 const (
 	// maxLogBytes is the size above which a node's log is rotated when the node starts.
 	maxLogBytes = 64 << 20
-	// tailBytes and tailLines limit how much of a log tail returns.
+	// tailBytes and tailLines limit the output of the tail function.
 	tailBytes = 8 << 10
 	tailLines = 5
 )

@@ -69,7 +69,7 @@ func (n *Node) args() []string {
 	return append(args, c.NodeFlags[n.id]...)
 }
 
-// call runs f on the supervisor goroutine and returns its error.
+// call runs f on the supervisor goroutine and returns the error from f.
 func (n *Node) call(ctx context.Context, f func(*supervisor) error) error {
 	done := make(chan error, 1)
 	run := func(s *supervisor) {

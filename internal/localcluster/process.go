@@ -21,10 +21,10 @@ type Exit struct {
 // process is a running kvnode.
 type process struct {
 	cmd     *exec.Cmd
-	pipe    io.WriteCloser // node's stdin; "stop" or EOF shuts the node down
+	pipe    io.WriteCloser // the node's stdin; writing "stop" or closing the pipe shuts the node down
 	started time.Time
-	killed  bool          // Kill was called; owned by the supervisor
-	done    chan struct{} // closed once the process has exited and exit is set
+	killed  bool          // true if Kill was called; only the supervisor accesses this field
+	done    chan struct{} // closed once the process has exited and the exit field is set
 	exit    Exit
 }
 
@@ -70,10 +70,12 @@ func (p *process) stop() {
 	_, _ = io.WriteString(p.pipe, "stop\n")
 }
 
-// environment returns the environment for a node: base without its KVNODE_ variables, followed by
-// c.Env. It sets AUTOMEMLIMIT to the node's share of memory, unless base overrides it.
+// environment returns the environment for a node: the base environment without its KVNODE_
+// variables, followed by c.Env. It sets AUTOMEMLIMIT to the node's share of memory, unless the base
+// environment already sets that variable.
 func (c *Config) environment(base []string) []string {
-	list := []string{fmt.Sprintf("AUTOMEMLIMIT=%.3f", memoryShare/float64(c.Nodes))} // later duplicates win
+	// A later entry for the same variable overrides this one.
+	list := []string{fmt.Sprintf("AUTOMEMLIMIT=%.3f", memoryShare/float64(c.Nodes))}
 	for _, v := range base {
 		if !strings.HasPrefix(v, "KVNODE_") {
 			list = append(list, v)

@@ -41,8 +41,9 @@ func (n *Node) Status(ctx context.Context) (status *kvoncev1.StatusResponse, err
 	return status, err
 }
 
-// Ask runs call with a client on a new connection to the node. A reused connection could still be
-// in reconnect backoff when the node has just restarted.
+// Ask opens a new connection to the node and passes a client for it to the given function. It does
+// not reuse connections, because an old connection could still be in reconnect backoff when the
+// node has just restarted.
 func (n *Node) Ask(call func(kvoncev1.ClusterClient) error) error {
 	conn, err := grpc.NewClient("passthrough:///"+n.ClientAddress(), grpc.WithTransportCredentials(n.cluster.encryption.Load().credentials()),
 		grpc.WithContextDialer(n.cluster.config.dial(n.id)))
@@ -83,7 +84,7 @@ func (c *Cluster) Survey(ctx context.Context) Survey {
 }
 
 // leader returns the ID of the node that reports being the leader, or "" if there is none. If
-// several do, it returns the one with the highest term.
+// several nodes report that, it returns the one with the highest term.
 func (all Survey) leader() (found string) {
 	for id, s := range all {
 		if s.GetRole() == "leader" && s.GetReady() && (found == "" || s.GetTerm() > all[found].GetTerm()) {
@@ -118,7 +119,7 @@ func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 	return leader, err
 }
 
-// poll surveys the nodes repeatedly until check returns nil.
+// poll repeatedly collects the status of the nodes until the check function returns nil.
 func (c *Cluster) poll(ctx context.Context, check func(Survey) error) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
@@ -161,8 +162,9 @@ func (c *Cluster) ready(all Survey) error {
 }
 
 // featureLevelPending reports whether the feature level is about to rise: all members respond, and
-// none of them is known to be limited to the current level. Readiness does not cover this: a node
-// waits for the level only briefly at startup, and one that runs 0.2.0 does not wait at all.
+// none of them is known to be limited to the current level. A node can report ready before the
+// level rises, because it waits for the new level only briefly at startup, and a 0.2.0 node does
+// not wait at all.
 func (all Survey) featureLevelPending(leader *kvoncev1.StatusResponse) bool {
 	level := leader.GetFeatureLevel() // 0 if the leader does not report it
 	return level > 0 && !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {

@@ -14,7 +14,7 @@ const (
 	backoffResetAfter = 30 * time.Second
 )
 
-// Exit codes of kvnode that indicate that a restart would not help.
+// These kvnode exit codes indicate that a restart would not help.
 const (
 	exitUsage        = 2
 	exitDoNotRestart = 10
@@ -30,7 +30,7 @@ type State struct {
 	Wanted bool
 	// GaveUp reports whether the node exited with an error that a restart cannot fix.
 	GaveUp bool
-	// Starts counts how often the node was started.
+	// Starts is the number of times that the node was started.
 	Starts int
 	// Last is the exit status of the most recently exited process.
 	Last Exit
@@ -82,7 +82,7 @@ func (s *supervisor) publish() {
 }
 
 // exited returns a channel that is closed when the process exits. If no process is running, it
-// returns nil, which blocks forever.
+// returns a nil channel, which blocks forever.
 func (s *supervisor) exited() <-chan struct{} {
 	if s.proc == nil {
 		return nil
@@ -183,14 +183,16 @@ func (s *supervisor) cancelRetry() {
 	}
 }
 
-// shutdown stops the process gracefully, and kills it if that times out.
+// shutdown stops the process gracefully, and kills the process if it does not stop in time.
 func (s *supervisor) shutdown() {
 	s.cancelRetry()
 	s.wanted = false
 	if s.proc == nil {
 		return
 	}
-	_ = s.proc.cmd.Process.Signal(continueSignal) // a paused node cannot stop; fails only if it has exited
+	// Resume the node, because a paused node cannot shut down. The signal fails only if the node
+	// has exited.
+	_ = s.proc.cmd.Process.Signal(continueSignal)
 	s.proc.stop()
 	timeout := time.NewTimer(s.node.cluster.stopTimeout)
 	defer timeout.Stop()
@@ -198,7 +200,7 @@ func (s *supervisor) shutdown() {
 	case <-s.proc.done:
 	case <-timeout.C:
 		s.node.cluster.logf("%s did not stop within %v; killing it", s.node.id, s.node.cluster.stopTimeout)
-		_ = s.proc.cmd.Process.Kill() // fails only if it has already exited
+		_ = s.proc.cmd.Process.Kill() // fails only if the process has already exited
 		<-s.proc.done
 	}
 	s.handleExit()

@@ -54,7 +54,7 @@ func (s *scriptCluster) eventually(t *testing.T, condition func() bool) {
 	require.Eventually(t, condition, time.Minute, 5*time.Millisecond, "%s", s.output)
 }
 
-const exitOnStop = "read line\n" // exits on "stop" or when stdin closes
+const exitOnStop = "read line\n" // the script exits when it reads "stop" or when stdin closes
 
 func TestSupervisorDoesNotRestartAfterFatalExitCode(t *testing.T) {
 	for _, code := range []string{"2", "10"} {
@@ -79,7 +79,7 @@ func TestSupervisorKeepsOtherNodesRunningAfterFatalExit(t *testing.T) {
 	require.Contains(t, s.output.String(), "n1 stopped (exit status 0)")
 }
 
-func TestSupervisorBacksOff(t *testing.T) {
+func TestSupervisorBacksOffBetweenRestarts(t *testing.T) {
 	s := runScript(t, "exit 1", 1, 2*time.Millisecond)
 	s.eventually(t, func() bool { return s.Node("n1").State().Starts >= 4 })
 	for _, delay := range []string{"2ms", "4ms", "8ms"} {
@@ -98,7 +98,7 @@ func TestSupervisorRestartsKilledNodeWithoutBackoff(t *testing.T) {
 	require.Equal(t, 3, strings.Count(s.output.String(), "restarting in 2ms"), "%s", s.output)
 }
 
-func TestSupervisorWithAutomaticRestartDisabled(t *testing.T) {
+func TestKilledNodeStaysDownWhenAutomaticRestartIsDisabled(t *testing.T) {
 	s := runScript(t, exitOnStop, 1, 0)
 	n := s.Node("n1")
 	_, err := n.Kill(t.Context())

@@ -20,8 +20,8 @@ import (
 // DefaultDataDir is the default data directory of a local cluster.
 const DefaultDataDir = "kvonce-data"
 
-// certsDir is the subdirectory of the data directory that holds the CA and the certificates it has
-// signed. If it contains a CA, the cluster uses TLS.
+// certsDir is the subdirectory of the data directory that holds the CA and the certificates that
+// the CA has signed. If this subdirectory contains a CA, the cluster uses TLS.
 const certsDir = "certs"
 
 // caPath returns the path of the cluster's CA certificate in dataDir.
@@ -118,7 +118,7 @@ func AuthorityFor(dataDir string, endpoints []string) string {
 	}
 	for _, e := range endpoints {
 		host, text, err := net.SplitHostPort(e)
-		port, _ := strconv.Atoi(text) // 0 on error, which fails the range check
+		port, _ := strconv.Atoi(text) // the port is 0 on error, so it fails the range check
 		if err != nil || host != loopback && host != "localhost" || port <= s.BasePort || port > s.BasePort+s.Nodes {
 			return ""
 		}

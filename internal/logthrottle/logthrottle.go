@@ -10,12 +10,13 @@ import (
 const (
 	// Interval is the minimum time between two log lines with the same key.
 	Interval = time.Minute
-	// maxKeys bounds memory use. Further keys share one entry.
+	// maxKeys limits the number of tracked keys, to bound memory use. All keys beyond the limit
+	// share one entry.
 	maxKeys = 1024
 )
 
-// Throttle decides which occurrences of an event to log. The zero value allows one line per key and
-// Interval. It is safe for concurrent use.
+// Throttle decides which occurrences of an event to log. With the zero value, each key is logged at
+// most once per Interval. A Throttle is safe for concurrent use.
 type Throttle struct {
 	// MaxInterval enables backoff: the interval doubles up to this value while an event recurs, and
 	// resets when the event stops for longer than Interval.
@@ -31,8 +32,9 @@ type event struct {
 	suppressed   int
 }
 
-// Allow reports whether to log an event now and, if so, how many occurrences it has suppressed
-// since the last line or reset.
+// Allow reports whether to log an event now. If so, it also returns the number of occurrences that
+// were suppressed since the event was last logged. That count is reset when the event stops for
+// longer than Interval.
 func (t *Throttle) Allow(key string, now time.Time) (ok bool, suppressed int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -52,7 +54,8 @@ func (t *Throttle) Allow(key string, now time.Time) (ok bool, suppressed int) {
 	return true, suppressed
 }
 
-// slot returns key, or the shared key if the table is full of recent events.
+// slot returns the key under which to track an event. This is the event's own key, or the shared
+// key if the table is full of recent events.
 func (t *Throttle) slot(key string, now time.Time) string {
 	if t.events == nil {
 		t.events = map[string]*event{}

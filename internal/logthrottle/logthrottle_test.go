@@ -15,7 +15,7 @@ func allowed(l *Throttle, key string, at time.Duration) bool {
 	return ok
 }
 
-func TestOneLinePerKeyAndInterval(t *testing.T) {
+func TestEachKeyIsLoggedOncePerInterval(t *testing.T) {
 	var l Throttle
 	require.True(t, allowed(&l, "a", 0))
 	require.True(t, allowed(&l, "b", 0))

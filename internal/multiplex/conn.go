@@ -14,24 +14,25 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// reopenInterval limits how often Conn tries to open the stream on a server that does not support
-// it.
+// reopenInterval limits how often Conn tries to open a stream to a server that does not support
+// multiplexing.
 const reopenInterval = time.Second
 
-// Conn is a client connection whose unary calls share a stream. Until the server has accepted the
-// stream, which an older one never does, they are ordinary calls. Closing the underlying
-// connection ends the stream.
+// Conn is a client connection whose unary calls share one stream. Until the server accepts the
+// stream, Conn sends ordinary unary calls instead. An older server never accepts the stream.
+// Closing the underlying connection closes the stream.
 type Conn struct {
 	grpc.ClientConnInterface
 	options []grpc.CallOption
 
 	mu       sync.Mutex
-	stream   *stream // nil unless the server has accepted it
+	stream   *stream // nil unless the server has accepted the stream
 	running  bool
 	lastOpen time.Time
 }
 
-// New wraps a connection. The options apply to all its unary calls, in place of their own.
+// New wraps a connection. The given options apply to every unary call, and any per-call options are
+// ignored.
 func New(conn grpc.ClientConnInterface, options ...grpc.CallOption) *Conn {
 	return &Conn{ClientConnInterface: conn, options: options}
 }
@@ -56,7 +57,8 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, response any,
 	return protocodec.Decode(result.GetMessage(), response.(proto.Message))
 }
 
-// current returns the open stream. If there is none, it starts to open one for later calls.
+// current returns the open stream. If no stream is open, current starts opening one for later
+// calls.
 func (c *Conn) current() *stream {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,7 +75,7 @@ func (c *Conn) set(s *stream) {
 	c.stream, c.running = s, s != nil
 }
 
-// run opens a stream and receives its responses until it fails.
+// run opens a stream and receives responses until the stream fails.
 func (c *Conn) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -86,7 +88,8 @@ func (c *Conn) run() {
 		return
 	}
 	s := newStream()
-	go func() { _ = sendFrames(s.queue, s.done, rpc.Send) }() // a failure ends the stream, and Recv reports it
+	// A send error closes the stream, and Recv then reports the failure.
+	go func() { _ = sendFrames(s.queue, s.done, rpc.Send) }()
 	c.set(s)
 	err = s.receive(rpc)
 	c.set(nil)

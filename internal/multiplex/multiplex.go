@@ -1,9 +1,9 @@
-// Package multiplex carries concurrent unary gRPC calls over one stream. A unary call needs its own
-// stream with headers and trailers, which costs the leader more than a small write does. This
-// package batches concurrent calls into shared messages.
+// Package multiplex carries concurrent unary gRPC calls over one stream. An ordinary unary call
+// needs its own stream with headers and trailers. For the leader, that overhead exceeds the cost of
+// a small write. This package batches concurrent calls into shared messages.
 //
 // As with ordinary gRPC calls, each call is sent at most once and completes independently of the
-// others. Deadlines, cancellation and metadata do not reach the server, so a handler must bound its
+// others. Deadlines, cancellation and metadata do not reach the server, so a handler must limit its
 // own running time.
 package multiplex
 
@@ -14,12 +14,13 @@ import (
 )
 
 const (
-	// frameBytes bounds a frame of several calls.
+	// frameBytes is the size limit for a frame that carries more than one call.
 	frameBytes = 1 << 20
 	// maxRequestBytes is the largest request that uses the stream. Larger ones gain nothing from
 	// batching and would delay small ones.
 	maxRequestBytes = 64 << 10
-	// maxRunning bounds the calls of one stream that the server handles at once.
+	// maxRunning is the maximum number of calls from one stream that the server handles
+	// concurrently.
 	maxRunning = 1024
 )
 
@@ -30,7 +31,7 @@ func sendFrames(queue <-chan *kvoncev1.MultiplexedCall, done <-chan struct{}, se
 		if next == nil {
 			select {
 			case next = <-queue:
-				runtime.Gosched() // lets other runnable goroutines join the frame
+				runtime.Gosched() // lets other runnable goroutines add their calls to the frame
 			case <-done:
 				return nil
 			}

@@ -22,7 +22,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// peer is a server whose SendArchive method runs a test's function on the chunk.
+// peer is a server whose SendArchive method passes each chunk to a function supplied by the test.
 type peer struct {
 	kvoncev1.UnimplementedPeerServer
 	handle func(context.Context, []byte) ([]byte, error)
@@ -30,7 +30,8 @@ type peer struct {
 	server   *grpc.Server
 	listener atomic.Pointer[bufconn.Listener]
 	client   kvoncev1.PeerClient
-	// handled counts all calls, and ordinary those that did not use the stream.
+	// The handled field counts all calls. The ordinary field counts the calls that did not use the
+	// stream.
 	handled, ordinary atomic.Int64
 }
 
@@ -180,8 +181,9 @@ func TestLostCallIsNotRepeatedAndTheStreamReopens(t *testing.T) {
 	})
 }
 
-// A caller treats some codes as proof that its call did not run.
-func TestStreamStatusIsNotARejection(t *testing.T) {
+// Callers treat some status codes as proof that a call did not run, so a failed stream must not
+// pass its own status code on to them.
+func TestStreamFailureIsNotReportedAsRejectedCall(t *testing.T) {
 	s := newStream()
 	s.fail(status.Error(codes.FailedPrecondition, "stream"))
 	_, err := s.call(t.Context(), "method", nil)
@@ -209,7 +211,7 @@ func TestOlderServerGetsOrdinaryCallsUntilItIsUpgraded(t *testing.T) {
 	})
 }
 
-func TestLargeRequestIsAnOrdinaryCall(t *testing.T) {
+func TestLargeRequestBypassesTheStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, true, echo)
 		response, err := p.call(t.Context(), string(make([]byte, maxRequestBytes)))

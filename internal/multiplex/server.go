@@ -20,8 +20,8 @@ type server struct {
 	handlers       map[string]grpc.MethodHandler // by full method name
 }
 
-// Register makes the unary methods of a service available to a [Conn]. They bypass the server's
-// interceptors.
+// Register makes the unary methods of a service available to a [Conn]. Calls that arrive over the
+// shared stream bypass the server's interceptors.
 func Register(s grpc.ServiceRegistrar, service *grpc.ServiceDesc, implementation any) {
 	handlers := map[string]grpc.MethodHandler{}
 	for _, m := range service.Methods {
@@ -42,7 +42,8 @@ func (s *server) Calls(stream kvoncev1.Multiplex_CallsServer) error {
 	responses := make(chan *kvoncev1.MultiplexedCall)
 	wg.Go(func() {
 		defer cancel()
-		_ = sendFrames(responses, ctx.Done(), stream.Send) // a failure ends the stream, and Recv reports it
+		// A send error closes the stream, and Recv then reports the failure.
+		_ = sendFrames(responses, ctx.Done(), stream.Send)
 	})
 	pool := workers{idle: make(chan *kvoncev1.MultiplexedCall), done: ctx.Done(), wg: &wg, run: func(call *kvoncev1.MultiplexedCall) {
 		select {

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// stream matches the responses of one stream to the calls that wait for them.
+// stream matches each response on a gRPC stream to the call that is waiting for it.
 type stream struct {
 	// queue has no buffer, so that nothing accumulates while the server is not reading.
 	queue chan *kvoncev1.MultiplexedCall
@@ -43,7 +43,7 @@ func (s *stream) call(ctx context.Context, method string, message []byte) (*kvon
 		case <-ctx.Done():
 			return nil, status.FromContextError(ctx.Err()).Err()
 		case <-s.done:
-			if len(response) > 0 { // it arrived just before the failure
+			if len(response) > 0 { // the response arrived just before the stream failed
 				return <-response, nil
 			}
 			return nil, s.err
@@ -83,8 +83,9 @@ func (s *stream) receive(rpc kvoncev1.Multiplex_CallsClient) error {
 	}
 }
 
-// fail fails all pending calls. It hides the stream's own status code, because a caller could
-// mistake it for the server's rejection of a call that was in fact executed.
+// fail completes all pending calls with an error. The error hides the stream's own status code.
+// Otherwise a caller could conclude from that code that the server had rejected a call that was in
+// fact executed.
 func (s *stream) fail(cause error) {
 	s.err = status.Errorf(codes.Unavailable, "the stream was closed: %s", status.Convert(cause).Message())
 	close(s.done)

@@ -6,8 +6,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// workers runs calls on up to maxRunning goroutines. It reuses them, because growing a new stack
-// costs as much as decoding a small request.
+// workers is a pool that runs calls on up to maxRunning goroutines. The goroutines are reused,
+// because growing a new stack costs as much as decoding a small request.
 type workers struct {
 	run     func(*kvoncev1.MultiplexedCall)
 	idle    chan *kvoncev1.MultiplexedCall
@@ -17,7 +17,7 @@ type workers struct {
 }
 
 // start passes a call to a worker, and blocks while all workers are busy. Only one goroutine may
-// call it.
+// use this method.
 func (w *workers) start(call *kvoncev1.MultiplexedCall) {
 	select {
 	case w.idle <- call:

@@ -1,7 +1,7 @@
 //go:build !race
 
 // These tests do not run with the race detector. When a member's address changes, hashicorp/raft
-// reads the member's id without holding the lock under which it writes both fields
+// writes the member's id and address under a lock, but reads the id without that lock
 // (updateLastAppended in replication.go, 1.7.3). The race is harmless because the id does not
 // change, but the detector would fail the test.
 
@@ -131,8 +131,8 @@ func TestUpdateMemberSetsAddress(t *testing.T) {
 	require.Equal(t, name, leader.raftAddress("n2"))
 }
 
-// A node whose advertised address is unreachable reports this in its status, until an operator sets
-// the correct address.
+// If a node's advertised address is unreachable, the node reports the problem in its status until
+// an operator sets the correct address.
 func TestNodeReportsUnreachableAdvertisedAddress(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -32,15 +32,15 @@ func (n *Node) serveAdmin(ctx context.Context) {
 	}
 }
 
-// readiness serves the result of /readyz on the admin socket, where a container's health check
+// readiness serves the result of /readyz on the admin socket, so that a container's health check
 // needs no address or certificate.
 type readiness struct {
 	healthpb.UnimplementedHealthServer
 	service *service.Service
 }
 
-// Check implements healthpb.HealthServer. It returns an error because NOT_SERVING carries no
-// reason.
+// Check implements healthpb.HealthServer. If the node is not ready, Check returns an error, because
+// a NOT_SERVING response cannot include the reason.
 func (r readiness) Check(context.Context, *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
 	for _, c := range r.service.Checks() {
 		if !c.OK {

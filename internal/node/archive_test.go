@@ -30,7 +30,7 @@ func archivingCluster(t *testing.T, nodes int) *netCluster {
 
 func (m *netNode) view() *fsm.State { return m.node.replica.Load().View() }
 
-// finish processes the messages in [from, to) for the first time, and waits until they are
+// finish processes the messages numbered [from, to) for the first time, and waits until they are
 // archived.
 func (c *netCluster) finish(k *client.Client, from, to int, nodes ...*netNode) {
 	for i := from; i < to; i++ {
@@ -78,7 +78,7 @@ func (c *netCluster) requireInstalled(m *netNode, restores, n uint64) {
 	require.GreaterOrEqual(c.t, m.node.replica.Load().Stats().Restores, restores)
 }
 
-func TestArchiveSurvivesCatchUpJoinAndRecovery(t *testing.T) {
+func TestArchivedMessagesSurviveCatchingUpJoiningAndRecovery(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := archivingCluster(t, 3)
@@ -164,7 +164,7 @@ func TestNodeWithoutItsArchiveDoesNotStart(t *testing.T) {
 	}
 }
 
-func TestNewQuotasCanBeSetAtBootstrap(t *testing.T) {
+func TestQuotasFromLaterFeatureLevelsCanBeSetAtBootstrap(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
@@ -176,9 +176,9 @@ func TestNewQuotasCanBeSetAtBootstrap(t *testing.T) {
 	require.Greater(t, m.view().Settings()[fsm.InboxRecords], uint64(100_000_000))
 }
 
-// The recovered node has the only copy, so corruption must be detected while other survivors still
-// exist.
-func TestRecoverRejectsACorruptArchive(t *testing.T) {
+// After recovery, the recovered node has the only copy of the archive. Corruption must therefore be
+// detected during recovery, while the other surviving nodes still have their copies.
+func TestRecoveryRejectsACorruptArchive(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := archivingCluster(t, 1)

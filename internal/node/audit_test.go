@@ -15,7 +15,7 @@ import (
 )
 
 // A client's write is in the audit log by the time the node has stopped.
-func TestAuditLogNamesTheCaller(t *testing.T) {
+func TestAuditLogIdentifiesTheCaller(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]

@@ -25,7 +25,7 @@ const (
 type Backups struct {
 	Dir   string        // may be shared between nodes; empty disables backups
 	Every time.Duration // at least 1 s
-	Keep  int           // how many to retain, at least 1
+	Keep  int           // number of backups to retain, at least 1
 }
 
 func (b *Backups) validate() error {
@@ -48,8 +48,9 @@ func (b *Backups) interval() time.Duration {
 	return b.Every
 }
 
-// trimBackups applies a lowered Keep at startup, on followers too. It runs before the log is
-// opened, because the backups may have filled the disk that holds the log.
+// trimBackups deletes old backups at startup if Backups.Keep has been lowered, even on a follower.
+// It runs before the log is opened, because the backups may have filled the disk that holds the
+// log.
 func (n *Node) trimBackups(cluster fsm.Incarnation) {
 	c := n.config.Backups
 	if c.Dir == "" {
@@ -61,7 +62,7 @@ func (n *Node) trimBackups(cluster fsm.Incarnation) {
 	}
 }
 
-// scheduleBackups takes a backup whenever this node is the leader and the newest one is too old.
+// scheduleBackups takes a backup whenever this node is the leader and the newest backup is too old.
 func (n *Node) scheduleBackups(ctx context.Context) {
 	c, delay, retryAt := n.config.Backups, backupRetryDelay, time.Time{}
 	if c.Dir == "" {

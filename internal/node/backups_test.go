@@ -26,7 +26,7 @@ func TestLeaderTakesScheduledBackups(t *testing.T) {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
-	// Succeeds once the feature level supports users.
+	// The request succeeds once the cluster reaches a feature level that supports users.
 	require.Eventually(t, func() bool { return c.call(enableAuthWithRoot()).Code == kvoncev1.Code_OK }, testTimeout, 20*time.Millisecond)
 	began := time.Now()
 	require.Positive(t, c.leaderNode().node.Service().Stats().BackupEvery)

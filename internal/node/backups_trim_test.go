@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-func TestLowerBackupKeepAppliesAtStartup(t *testing.T) {
+func TestLoweredBackupRetentionAppliesAtStartup(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
@@ -24,13 +24,13 @@ func TestLowerBackupKeepAppliesAtStartup(t *testing.T) {
 	require.NoError(t, c.halt(m))
 	dir, err := datadir.Open(m.config.DataDir, "", "")
 	require.NoError(t, err)
-	require.NoError(t, dir.SetCluster(store.Cluster)) // the node may have stopped before recording it
+	require.NoError(t, dir.SetCluster(store.Cluster)) // The node may have stopped before it recorded the cluster id.
 	require.NoError(t, dir.Close())
 	for age := time.Duration(store.Keep); age > 0; age-- {
 		require.NoError(t, store.Add(time.Now().Add(-age*time.Minute), func(io.Writer) error { return nil }))
 	}
 
-	m.config.Backups = Backups{Dir: store.Dir, Every: 24 * time.Hour, Keep: 1} // none is due
+	m.config.Backups = Backups{Dir: store.Dir, Every: 24 * time.Hour, Keep: 1} // no new backup is due
 	c.start(m)
 	c.ready(m)
 	files, err := os.ReadDir(store.Dir)

@@ -10,9 +10,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// BenchmarkWrites puts 100-byte values over one client stream, with 256 in flight, to three
-// in-process nodes that use real disks and ports. The client is minimal, so that the benchmark
-// measures the server.
+// BenchmarkWrites writes 100-byte values over one client stream, with 256 writes in flight. The
+// cluster has three in-process nodes that use real disks and ports. The client is minimal, so that
+// the benchmark measures the server.
 func BenchmarkWrites(b *testing.B) {
 	c := newNetCluster(b, 3)
 	c.start(c.nodes...)
@@ -32,7 +32,7 @@ func BenchmarkWrites(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "writes/s")
 }
 
-// streamWriter keeps a number of puts in flight on one stream.
+// streamWriter keeps multiple put requests in flight on one stream.
 type streamWriter struct {
 	stream kvoncev1.KV_SessionClient
 	value  []byte

@@ -20,13 +20,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The tests in this file reproduce bugs reported in other systems (see jepsen/BUGS.md) on nodes
-// with real data directories and ports.
-//
-// A non-voter's voting status was reset on one of the paths by which a node rejoins (rqlite #1545).
+// The tests in this file reproduce bugs reported in other systems (see jepsen/BUGS.md). They run on
+// nodes with real data directories and ports.
 
-// Suffrage was decided anew in one of the ways a node comes back (rqlite #1545).
-func TestBugM8NonVoterStaysOne(t *testing.T) {
+// A non-voter's voting status was reset on one of the code paths that handle a rejoining node
+// (rqlite #1545).
+func TestBugM8NonVoterRemainsNonVoterAfterRestart(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -50,7 +49,7 @@ func TestBugM8NonVoterStaysOne(t *testing.T) {
 }
 
 // A leader hit an assertion when it was removed while reads were pending (canonical/raft #231).
-func TestBugM12LeaderIsRemovedWhileReadsWait(t *testing.T) {
+func TestBugM12LeaderIsRemovedWhileReadsArePending(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -91,7 +90,7 @@ func TestBugM12LeaderIsRemovedWhileReadsWait(t *testing.T) {
 // Retrying "add member" failed because the first attempt had succeeded (oxia #571). A removed
 // member could not rejoin (vault #8854). Two ids at the same address left a phantom voter (rqlite
 // #2778, hashicorp/raft #162).
-func TestBugM6M14M16JoiningAgain(t *testing.T) {
+func TestBugM6M14M16AddingMemberAtReusedAddressIsIdempotent(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -116,7 +115,7 @@ func TestBugM6M14M16JoiningAgain(t *testing.T) {
 }
 
 // Shutting down during a snapshot caused a deadlock (hashicorp/raft #268, #277, #390).
-func TestBugS9StopWhileASnapshotIsTaken(t *testing.T) {
+func TestBugS9ShutdownDuringSnapshotDoesNotDeadlock(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
@@ -155,7 +154,7 @@ func (m *netNode) snapshots(t *testing.T) []string {
 }
 
 // A leader that could not read its own snapshot left the cluster stuck (hashicorp/raft #522).
-func TestBugS11LeaderWithoutItsSnapshot(t *testing.T) {
+func TestBugS11ClusterStaysAvailableWhenLeaderLosesItsSnapshot(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
@@ -184,11 +183,11 @@ func TestBugS11LeaderWithoutItsSnapshot(t *testing.T) {
 	require.Equal(t, "on", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 }
 
-// A small corrupt snapshot next to a valid one prevented a node from starting (hiqlite #250). Here,
-// a snapshot with an empty metadata file is skipped, because the log still holds its entries. A
-// snapshot with an empty state file stops the node, because the log before it may be gone. The
-// error explains how to recover.
-func TestBugK13EmptySnapshotBesideAGoodOne(t *testing.T) {
+// A small corrupt snapshot next to a valid one prevented a node from starting (hiqlite #250).
+// kvonce skips a snapshot with an empty metadata file, because the log still holds the snapshot's
+// entries. A snapshot with an empty state file stops the node, because the log entries that it
+// covers may be gone. The error explains how to recover.
+func TestBugK13StartupWithEmptySnapshotNextToValidSnapshot(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	for name, starts := range map[string]bool{"meta.json": true, "state.bin": false} {
@@ -221,7 +220,7 @@ func TestBugK13EmptySnapshotBesideAGoodOne(t *testing.T) {
 
 // A peer that accepted data but never responded blocked messages to the other peers until the
 // leader stepped down (redpanda-operator #1489). Lost connections were not redialed (partisan #49).
-func TestBugN1N2SilentPeer(t *testing.T) {
+func TestBugN1N2UnresponsivePeerDoesNotBlockOtherPeers(t *testing.T) {
 	slow.Test(t)
 	c := newNetCluster(t, 3)
 	silent, proxy := c.nodes[2], newStallingProxy(t, math.MaxInt64)

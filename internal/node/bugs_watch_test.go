@@ -12,7 +12,7 @@ import (
 )
 
 // An idle watch resumed from a revision that had long been compacted (etcd #8668).
-func TestBugW1IdleWatchResumesAfterItsStartLeftTheHistory(t *testing.T) {
+func TestBugW1IdleWatchResumesAfterItsStartRevisionIsCompacted(t *testing.T) {
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)
 	var link cuttableLink
@@ -37,7 +37,7 @@ func TestBugW2SlowWatcherGetsAResetInsteadOfAGap(t *testing.T) {
 	slow, fast := pullWatch(t, k, "a", client.WatchProgress()), pullWatch(t, k, "a", client.WatchAfter(start))
 	require.Equal(t, start, slow.next().Revision)
 	var last uint64
-	for range 80 { // about twice the slow watcher's flow control window
+	for range 80 { // writes about twice as much data as the slow watcher's flow control window holds
 		last = putSized(t, k, "a", 30<<10)
 		fast.expect("put a")
 	}
@@ -55,7 +55,7 @@ func TestBugW2SlowWatcherGetsAResetInsteadOfAGap(t *testing.T) {
 
 // A delete at the compacted revision was dropped, while the put after it was delivered (etcd
 // #18089).
-func TestBugW3DeleteAtTheStartOfTheHistory(t *testing.T) {
+func TestBugW3DeleteEventAtStartOfHistoryIsDelivered(t *testing.T) {
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)
 	k := c.open()
@@ -64,8 +64,8 @@ func TestBugW3DeleteAtTheStartOfTheHistory(t *testing.T) {
 	require.NoError(t, err)
 	putSized(t, k, "a", 1)
 	history := c.nodes[0].node.replica.Load().Watches()
-	// The fillers shrink as the history fills, so that its start approaches the delete in small
-	// steps.
+	// The filler values get smaller as the history fills up, so that the oldest retained revision
+	// approaches the revision of the delete in small steps.
 	for history.Stats().OldestRevision <= before {
 		w := pullWatch(t, k, "a", client.WatchAfter(before), client.WatchWithoutReset())
 		b, err, _ := w.pull()
@@ -80,7 +80,7 @@ func TestBugW3DeleteAtTheStartOfTheHistory(t *testing.T) {
 }
 
 // After a restart, a watch at the compacted revision missed one of its deletes (etcd #19179).
-func TestBugW4DeletesAroundASnapshotAndARestart(t *testing.T) {
+func TestBugW4WatchMissesNoDeletesAcrossSnapshotAndRestart(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := startForWatches(t, 1, smallHistory)

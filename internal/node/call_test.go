@@ -21,7 +21,8 @@ func TestAnyNodeServesCalls(t *testing.T) {
 		for _, o := range c.nodes {
 			require.Equal(t, "v", string(o.node.Service().Call(t.Context(), memcluster.Get(m.config.ID)).GetRead().Kvs[0].Value))
 		}
-		if m.node.Service().Describe().Role != "leader" { // the client port does not forward, which prevents loops
+		// To prevent loops, the client port does not forward requests.
+		if m.node.Service().Describe().Role != "leader" {
 			out, err := kvoncev1.NewKVClient(m.conn).Call(t.Context(), &kvoncev1.CallRequest{Request: memcluster.Put("k", "v")})
 			require.NoError(t, err)
 			require.Equal(t, kvoncev1.Code_NOT_LEADER, out.Response.Code)

@@ -34,16 +34,19 @@ type Config struct {
 	AdvertiseClient, AdvertiseRaft, AdvertiseHTTP string
 	// Opened, if set, is called once the node has locked its data directory and bound its ports.
 	Opened func()
-	// InitialCluster lists the founders of a new cluster, including this node.
+	// InitialCluster lists the founding members of a new cluster, including this node.
 	InitialCluster []Peer
-	// Join makes an empty node wait to be added to an existing cluster instead of bootstrapping.
+	// Join makes a node that has no data wait until it is added to an existing cluster, instead of
+	// bootstrapping a new one.
 	Join bool
-	// LogStore is datadir.LogInWAL or datadir.LogInBolt; an existing log is migrated at startup. If
-	// it is empty, a new directory uses the WAL and an existing one keeps its store.
+	// LogStore is datadir.LogInWAL or datadir.LogInBolt. An existing log is migrated to this store
+	// at startup. If LogStore is empty, a new data directory uses the WAL and an existing directory
+	// keeps its current store.
 	LogStore string
 	// TLS, if set, enables TLS on all ports.
 	TLS secure.Files
-	// RequireTLS rejects plaintext connections, and sets require_tls when this node is the leader.
+	// RequireTLS makes this node reject plaintext connections. The node also enables the
+	// require_tls cluster setting when it is the leader.
 	RequireTLS bool
 	// Settings are the initial replicated settings of a new cluster.
 	Settings fsm.Settings
@@ -57,7 +60,8 @@ type Config struct {
 
 func (c *Config) hasTLS() bool { return c.TLS != (secure.Files{}) }
 
-// Validate fills in defaults and checks the configuration. Its errors name the flag.
+// Validate fills in defaults and checks the configuration. Its error messages name the command-line
+// flag to fix.
 func (c *Config) Validate() error {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -102,9 +106,9 @@ func (c *Config) Validate() error {
 	return c.validateLevel()
 }
 
-// validateLevel rejects the access settings of feature level 2, which would not protect a new
-// cluster until its feature level rises. Settings of later levels are allowed, and take effect when
-// the level rises.
+// validateLevel rejects the access control settings that were introduced in feature level 2,
+// because a new cluster would be unprotected until it reached that level. Settings from later
+// levels are allowed, and take effect when the cluster reaches their level.
 func (c *Config) validateLevel() error {
 	if c.Settings[fsm.RequireTLS] != 0 {
 		return errors.New("--setting require_tls is not supported; use --require-tls")
@@ -160,7 +164,7 @@ func checkAddresses(name, listen string, advertise *string) error {
 
 // isLoopback reports whether the host of an address is a loopback address or localhost.
 func isLoopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address) // already validated
+	host, _, _ := net.SplitHostPort(address) // the address has already been validated
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
@@ -186,7 +190,8 @@ func (c *Config) validateCluster() error {
 		idByAddress[p.RaftAddress] = p.ID
 		if p.ID == c.ID {
 			found = true
-			// After bootstrap the list may be outdated.
+			// After bootstrap, the --initial-cluster list may be outdated, so it is checked only on
+			// a node without data.
 			if p.RaftAddress != c.AdvertiseRaft && !datadir.HasData(c.DataDir) {
 				return fmt.Errorf("--initial-cluster lists %s at %s, but the node advertises %s; set --listen-raft or --advertise-raft",
 					p.ID, p.RaftAddress, c.AdvertiseRaft)
@@ -202,12 +207,14 @@ func (c *Config) validateCluster() error {
 	return fmt.Errorf("--initial-cluster does not include this node (%s)", c.ID)
 }
 
-// Check reports problems that New tolerates but that would surface in Run. It creates no files.
+// Check reports problems that New ignores but that would cause errors once the node runs. It
+// creates no files.
 func (n *Node) Check() error {
 	err := errors.Join(n.keys.Check(), n.config.checkListeners(), datadir.Check(n.config.DataDir, n.config.ID, n.config.ClusterName))
 	for _, d := range []struct{ flag, path string }{
 		{"--data-dir", n.config.DataDir},
-		{"--data-dir", datadir.RaftPath(n.config.DataDir)}, // a restore by root leaves it owned by root
+		// If the root user ran a restore, this directory is owned by root.
+		{"--data-dir", datadir.RaftPath(n.config.DataDir)},
 		{"--backup-dir", n.config.Backups.Dir},
 	} {
 		if d.path == "" {

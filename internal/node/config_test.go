@@ -16,7 +16,7 @@ func configWithAddresses(raft, clients string) Config {
 		InitialCluster: []Peer{{ID: "n1", RaftAddress: raft}}, Tuning: replica.DefaultTuning(), Settings: fsm.DefaultSettings()}
 }
 
-func TestValidateErrorsNameTheFlag(t *testing.T) {
+func TestValidationErrorsMentionTheInvalidFlag(t *testing.T) {
 	for want, invalidate := range map[string]func(*Config){
 		"--id is missing":                      func(c *Config) { c.ID = "" },
 		"--initial-cluster is missing":         func(c *Config) { c.InitialCluster = nil },

@@ -325,8 +325,8 @@ func testStale(t *testing.T, k *client.Client) {
 	require.Equal(t, "20", getString(t, k, "price"))
 }
 
-// A handler may return an error that concerns another message. That error does not apply to its own
-// message, which must be redelivered.
+// A handler may return an error that concerns another message. The error must not be attributed to
+// the message being handled, which must be redelivered.
 func testErrorFromOtherMessage(t *testing.T, k *client.Client) {
 	for name, options := range map[string][]client.ConsumerOption{"another/plain": nil, "another/lease": {client.WithLease(0)}} {
 		for _, other := range []error{client.ErrStale, client.ErrConflict, client.ErrDead, client.ErrInvalid} {
@@ -353,8 +353,8 @@ func testLeaseTooLong(t *testing.T, k *client.Client) {
 	require.Equal(t, fakeDelivery{delay: time.Second}, *q)
 }
 
-// NotSent or GiveUp from a nested handler does not apply to the outer message, whose side effect
-// may already have happened.
+// A NotSent or GiveUp error from a nested handler does not apply to the outer message, whose side
+// effect may already have happened.
 func testNestedHandlerError(t *testing.T, k *client.Client) {
 	payments, mails := k.Consumer("outer", client.WithExternal(24*time.Hour)), k.Consumer("inner")
 	for _, wrap := range []func(error) error{client.NotSent, client.GiveUp} {

@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The released on-disk format.
+// These constants describe the on-disk format that released versions use.
 const (
 	identityFile = "node.json"
 	raftDir      = "raft"
@@ -28,7 +28,8 @@ const (
 )
 
 // A node that is restored from a slightly outdated copy of its data directory has lost votes and
-// entries that other nodes rely on. Its peers detect this, even if only a follower is running.
+// entries that other nodes rely on. Its peers detect the outdated copy, even if the only running
+// peer is a follower.
 func TestG2OutdatedDataDirectoryIsRejected(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -87,8 +88,8 @@ func TestSecondProcessCannotOpenDataDirectory(t *testing.T) {
 	require.ErrorContains(t, n.Run(context.Background()), fmt.Sprintf("in use by another process (pid %d)", os.Getpid()))
 }
 
-// Entries that were compacted out of the log exist only in the newest snapshot. If either of its
-// files is corrupt, the node cannot fall back to an older snapshot.
+// Entries that were compacted out of the log exist only in the newest snapshot. If either file of
+// that snapshot is corrupt, the node cannot fall back to an older snapshot.
 func TestNodeWithCorruptSnapshotDoesNotStart(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -121,7 +122,7 @@ func TestNodeWithCorruptSnapshotDoesNotStart(t *testing.T) {
 }
 
 // If the log is compacted and the snapshots are lost, no data remains. Raft would start from
-// scratch, and a single-node cluster has no peer that could detect it.
+// scratch, and a single-node cluster has no peer that could detect the loss.
 func TestNodeWithLostSnapshotsDoesNotStart(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)

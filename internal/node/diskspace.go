@@ -2,8 +2,9 @@ package node
 
 import "github.com/cockroachdb/pebble/v2/vfs"
 
-// diskSpace returns the free and total bytes of the data directory's file system, or zeros if it
-// does not report them. Free space excludes the blocks that are reserved for root.
+// diskSpace returns the free and total bytes of the data directory's file system, or zeros if the
+// file system does not report them. Free space excludes the blocks that are reserved for the root
+// user.
 func (n *Node) diskSpace() (free, total uint64) {
 	usage, err := vfs.Default.GetDiskUsage(n.config.DataDir)
 	if err != nil {

@@ -19,7 +19,7 @@ func TestStatusReportsDiskSpace(t *testing.T) {
 	}, testTimeout, 20*time.Millisecond)
 }
 
-func TestUnreadableDiskSpaceIsUnknown(t *testing.T) {
+func TestDiskSpaceIsUnknownIfItCannotBeMeasured(t *testing.T) {
 	n := &Node{config: Config{DataDir: filepath.Join(t.TempDir(), "missing")}}
 	_, total := n.diskSpace()
 	require.Zero(t, total)

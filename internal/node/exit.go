@@ -14,7 +14,8 @@ const (
 	ExitRestart      = 11 // a restart may help
 )
 
-// FatalError is an error with an exit code. Only main exits; other code returns the error.
+// FatalError is an error with an exit code. Only the main function exits the process; all other
+// code returns the error.
 type FatalError struct {
 	// ExitCode is one of the Exit constants.
 	ExitCode int

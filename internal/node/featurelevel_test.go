@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// When all nodes support a feature level, the cluster rises to it automatically, and older versions
-// can no longer open its data directories.
+// When all nodes support a feature level, the cluster upgrades to that level automatically. Older
+// versions can then no longer open the nodes' data directories.
 func TestNewClusterReachesCurrentFeatureLevel(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -17,8 +17,8 @@ import (
 var (
 	codeSpan = regexp.MustCompile("`([A-Za-z.]+)`")
 	ourFrame = regexp.MustCompile(`(?m)^github\.com/kvonce/kvonce/(?:internal/node|internal/cluster|internal/datadir|internal/replica|internal/service|internal/raftguard|transport)\.(\S+)\(`)
-	// libraryGoroutine matches goroutines that a library started and that only call into our
-	// packages.
+	// libraryGoroutine matches goroutines that were started by a library, even though they call
+	// into kvonce packages.
 	libraryGoroutine = regexp.MustCompile(`created by (github\.com/hashicorp/raft|google\.golang\.org/grpc)`)
 	anonymous        = regexp.MustCompile(`\.(func\d+|gowrap\d+|\d+)`)
 )
@@ -40,8 +40,8 @@ func documented(t *testing.T) map[string]bool {
 	return names
 }
 
-// runningGoroutines returns our functions on the stack of each goroutine that we started, outermost
-// last.
+// runningGoroutines returns one list for each goroutine that kvonce started. Each list holds the
+// kvonce functions on that goroutine's stack, with the outermost function last.
 func runningGoroutines() (all [][]string) {
 	b := make([]byte, 4<<20)
 	b = b[:runtime.Stack(b, true)]

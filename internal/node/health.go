@@ -22,7 +22,9 @@ const (
 // watchHealth publishes readiness to the gRPC health service and logs warnings until ctx is
 // cancelled.
 func (n *Node) watchHealth(ctx context.Context, setServing func(bool)) {
-	var sampler sync.WaitGroup // separate, so that a slow disk or a long scan cannot delay readiness
+	// Sampling runs in a separate goroutine, so that a slow disk or a long scan cannot delay
+	// readiness updates.
+	var sampler sync.WaitGroup
 	sampler.Go(func() { n.service.WatchUsage(ctx) })
 	defer sampler.Wait()
 	defer setServing(false)
@@ -37,8 +39,8 @@ func (n *Node) watchHealth(ctx context.Context, setServing func(bool)) {
 	}
 }
 
-// loggedWarnings records when each warning was last logged. The keys omit the message, whose
-// figures keep changing.
+// loggedWarnings records when each warning was last logged. The map keys omit the message text,
+// because the numbers in it keep changing.
 type loggedWarnings map[service.Warning]time.Time
 
 func (l loggedWarnings) report(log *slog.Logger, warnings []service.Warning, now time.Time) {
@@ -51,10 +53,10 @@ func (l loggedWarnings) report(log *slog.Logger, warnings []service.Warning, now
 	}
 }
 
-// systemMemory is the lower of the cgroup's limit and the machine's memory, as far as they are
-// known.
+// systemMemory returns the cgroup's memory limit or the machine's total memory, whichever is lower.
+// A value that cannot be determined is ignored.
 var systemMemory = sync.OnceValue(func() uint64 {
-	limit := uint64(math.MaxInt64) // how the Go runtime represents no limit
+	limit := uint64(math.MaxInt64) // the Go runtime uses this value to mean "no limit"
 	for _, provider := range []memlimit.Provider{memlimit.FromCgroup, memlimit.FromSystem} {
 		if n, err := provider(); err == nil && n > 0 {
 			limit = min(limit, n)
@@ -63,8 +65,8 @@ var systemMemory = sync.OnceValue(func() uint64 {
 	return limit
 })
 
-// memoryUsage compares the live heap with the lowest memory limit. Resident memory would mislead:
-// the runtime lets garbage grow up to the limit.
+// memoryUsage returns the size of the live heap and the lowest memory limit. Resident memory would
+// be a misleading measure, because the runtime lets garbage accumulate up to the limit.
 func memoryUsage() service.Usage {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(samples)

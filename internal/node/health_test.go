@@ -34,7 +34,7 @@ func TestWarningsAreLoggedWithoutFlooding(t *testing.T) {
 	require.True(t, logs(2*warningInterval, "100%", true))
 }
 
-func TestMemoryUsageTakesTheLowestLimit(t *testing.T) {
+func TestMemoryUsageIsMeasuredAgainstTheLowestLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(1 << 60))
 	data := make([]byte, 16<<20)
 	runtime.GC()
@@ -64,7 +64,7 @@ func TestGRPCHealthFollowsReadiness(t *testing.T) {
 	await(healthv1.HealthCheckResponse_NOT_SERVING)
 }
 
-func TestQuotaUsageShowsInStatusAndLog(t *testing.T) {
+func TestQuotaUsageIsReportedInStatusAndLogged(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	m, log := c.nodes[0], &lockedbuffer.Buffer{}

@@ -51,7 +51,7 @@ func (c *netCluster) addVoter(t *testing.T, id string) *netNode {
 	return m
 }
 
-// replicated waits until nodes have applied everything that is committed now.
+// replicated waits until the given nodes have applied all entries committed so far.
 func (c *netCluster) replicated(nodes ...*netNode) {
 	c.mustPut("barrier", "")
 	index := c.leaderNode().node.replica.Load().View().Index()
@@ -65,8 +65,8 @@ func (m *netNode) hasLeader() bool {
 	return k != nil && k.Leader() != nil
 }
 
-// requireExit waits until a node exits with ExitDoNotRestart. It fails if the node finds a leader
-// instead.
+// requireExit waits until a node exits with ExitDoNotRestart. It fails the test if the node finds a
+// leader instead.
 func (c *netCluster) requireExit(m *netNode, message string) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool { return len(m.ended) > 0 || m.hasLeader() }, testTimeout, poll)
@@ -76,7 +76,8 @@ func (c *netCluster) requireExit(m *netNode, message string) {
 	require.ErrorContains(c.t, err, message)
 }
 
-// A node that has fallen behind can learn the directory id of a later member only from its own log.
+// When a node has fallen behind, its own log is its only source for the directory id of a member
+// that joined after bootstrap.
 func TestWipedMemberCannotElectAStaleNode(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -102,7 +103,7 @@ func TestWipedMemberCannotElectAStaleNode(t *testing.T) {
 	}
 }
 
-func TestMemberRestoredAgainCannotElectAStaleNode(t *testing.T) {
+func TestMemberRestoredTwiceFromBackupCannotElectAStaleNode(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	file := startedCluster(t, 1).nodes[0].backup(t)
@@ -116,7 +117,7 @@ func TestMemberRestoredAgainCannotElectAStaleNode(t *testing.T) {
 			for _, m := range c.nodes {
 				require.Eventually(t, func() bool { return m.node.replica.Load() != nil }, testTimeout, poll)
 			}
-			c.haltAll(stale) // normally before the first election, so that its log is empty
+			c.haltAll(stale) // The node normally stops before the first election, so its log is empty.
 			c.mustPut("x", "acknowledged")
 			c.haltAll(current, wiped)
 			require.NoError(t, os.RemoveAll(wiped.config.DataDir))
@@ -131,8 +132,9 @@ func TestMemberRestoredAgainCannotElectAStaleNode(t *testing.T) {
 	}
 }
 
-// A later member learns the directories of the founders only from the log.
-func TestPromotionRecordsDirectoryOfOfflineFounder(t *testing.T) {
+// A member that joins after bootstrap can learn the directory ids of the founding members only from
+// the log.
+func TestPromotionRecordsDirectoryIDOfOfflineFoundingMember(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)

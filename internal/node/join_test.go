@@ -14,14 +14,14 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// A new node that is started with --initial-cluster next to a running cluster has not lost any
-// data. Its error must tell the operator to use --join.
+// A new node is started with --initial-cluster although the cluster is already running. The node
+// has not lost any data, so its error message must advise the operator to use --join.
 func TestNewNodeWithoutJoinFlagExitsWithAdvice(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	for _, id := range []string{"n4", "a1"} { // a1, the lowest id, would bootstrap a new cluster
+	for _, id := range []string{"n4", "a1"} { // a1 has the lowest id, so it would bootstrap a new cluster
 		n := c.replacement(id)
 		n.config.Join, n.config.InitialCluster = false, []Peer{{ID: "n1", RaftAddress: c.nodes[0].config.ListenRaft}, {ID: id, RaftAddress: n.config.ListenRaft}}
 		c.start(n)
@@ -38,8 +38,8 @@ func TestNewNodeWithoutJoinFlagExitsWithAdvice(t *testing.T) {
 	}
 }
 
-// An initial member that was started with --join by mistake does not bootstrap. The others wait
-// until it restarts with an empty data directory.
+// An initial member that was started with --join by mistake does not bootstrap. The other members
+// wait until that member restarts with an empty data directory.
 func TestInitialMemberWithJoinFlagBlocksBootstrap(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -70,9 +70,9 @@ func TestG1IncrementsApplyOnceDuringRollingRestart(t *testing.T) {
 	require.Greater(t, acknowledged.Load(), int64(1000))
 }
 
-// A transfer to the current leader succeeds immediately, and does not start the cooldown that
-// follows a failed transfer. Any other transfer returns the new leader.
-func TestTransferLeaderReturnsNewLeader(t *testing.T) {
+// Transferring leadership to the current leader succeeds immediately, and does not start the
+// cooldown that follows a failed transfer. A transfer to any other node returns the new leader.
+func TestLeadershipTransferReturnsNewLeader(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -88,8 +88,8 @@ func TestTransferLeaderReturnsNewLeader(t *testing.T) {
 	require.NotEqual(t, was, l.GetNodeId())
 }
 
-// After bootstrap, an --initial-cluster that differs from the membership logs a warning and does
-// not change the membership.
+// If --initial-cluster differs from the membership after bootstrap, the node logs a warning and
+// leaves the membership unchanged.
 func TestChangedInitialClusterLogsWarning(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -112,7 +112,8 @@ func TestChangedInitialClusterLogsWarning(t *testing.T) {
 	}
 }
 
-// BenchmarkLibraryWrites is BenchmarkWrites through the client library, from 256 goroutines.
+// BenchmarkLibraryWrites is like BenchmarkWrites, but writes through the client library from 256
+// goroutines.
 func BenchmarkLibraryWrites(b *testing.B) {
 	c := newNetCluster(b, 3)
 	c.start(c.nodes...)

@@ -20,8 +20,8 @@ import (
 	"github.com/kvonce/kvonce/transport"
 )
 
-// Timeouts of a graceful shutdown. leaveTimeout caps the first three together, which keeps the
-// total below 10 s.
+// Timeouts for the steps of a graceful shutdown. leaveTimeout limits the combined duration of the
+// first three steps, which keeps the whole shutdown below 10 s.
 const (
 	snapshotTimeout = 4 * time.Second
 	drainTimeout    = 2 * time.Second
@@ -79,7 +79,8 @@ func (r *running) run(ctx context.Context) error {
 			r.reportFatal(fmt.Errorf("client port: %w", err))
 		}
 	})
-	// Stops with the stream layer, which reports the error.
+	// Serve returns when the stream layer stops. Its error is ignored because the stream layer
+	// reports the failure.
 	r.wg.Go(func() { _ = r.peerServer.Serve(r.peers.Layer.Calls()) })
 	r.wg.Go(func() { r.serveAdmin(alive) })
 	r.wg.Go(func() { r.audit.Run(alive) })
@@ -173,7 +174,8 @@ func (r *running) stop(k *replica.Replica, stopReplica context.CancelFunc, serve
 	return r.close()
 }
 
-// leave takes a snapshot to shorten the next start, drains requests and transfers leadership.
+// leave prepares the node for shutdown. It takes a snapshot to speed up the next startup, drains
+// requests and transfers leadership.
 func (r *running) leave(k *replica.Replica) {
 	all, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()

@@ -29,7 +29,7 @@ type netCluster struct {
 	port         int // the last port allocated
 	nodes        []*netNode
 	elections    int       // number of elections triggered by the test
-	nextElection time.Time // earliest time to trigger another
+	nextElection time.Time // earliest time at which to trigger the next election
 }
 
 type netNode struct {
@@ -44,8 +44,8 @@ type netNode struct {
 const testTimeout = time.Minute
 
 // steadyTuning returns timeouts that are long enough to survive a pause of the test machine, so
-// that the leader changes only when the test causes it. Tests do not wait for these timeouts; see
-// elect.
+// that the leader changes only when the test forces a change. Tests do not wait for these timeouts;
+// see the elect method.
 func steadyTuning() replica.Tuning {
 	t := replica.DefaultTuning()
 	t.HeartbeatTimeout, t.ElectionTimeout, t.LeaderLeaseTimeout = 3*time.Second, 3*time.Second, 3*time.Second
@@ -183,7 +183,7 @@ func (c *netCluster) leaderIs(m *netNode) bool {
 	return err == nil && s.Role == "leader" && s.Ready
 }
 
-// call sends a request to the current leader, and retries until the outcome is not refused.
+// call sends a request to the current leader, and retries as long as the outcome is REFUSED.
 func (c *netCluster) call(r *kvoncev1.Request) *kvoncev1.Response {
 	c.t.Helper()
 	var out *kvoncev1.Response
@@ -222,7 +222,7 @@ func TestNodesStartStopAndKeepTheirData(t *testing.T) {
 
 func TestG2WipedNodeCannotRejoin(t *testing.T) {
 	t.Parallel()
-	for _, wiped := range []int{0, 2} { // the node that decided the bootstrap, and another
+	for _, wiped := range []int{0, 2} { // the node that made the decision to bootstrap, and one that did not
 		t.Run(fmt.Sprint("n", wiped+1), func(t *testing.T) {
 			c := newNetCluster(t, 3)
 			c.start(c.nodes...)
@@ -304,7 +304,7 @@ func TestG2WipedNodeIsReplacedUnderNewID(t *testing.T) {
 	require.NoError(t, k.RemoveMember(ctx, "n3"))
 	require.NoError(t, k.RemoveMember(ctx, "n3"))
 
-	require.NoError(t, c.halt(c.nodes[0])) // n2 and n4 are a quorum of the three voters
+	require.NoError(t, c.halt(c.nodes[0])) // n2 and n4 still form a quorum of the three voters
 	require.Equal(t, "v", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "w")).Code)
 	require.ErrorIs(t, k.RemoveMember(ctx, "n4"), client.ErrRefused, "the remaining voters would have no quorum")
@@ -343,8 +343,8 @@ func TestRemovedNodeExits(t *testing.T) {
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)
 }
 
-// A node that was removed while it was down detects this when it restarts, even though the leader
-// no longer contacts it.
+// A node that was removed while it was down detects the removal when it restarts, even though the
+// leader no longer contacts it.
 func TestNodeRemovedWhileDownExitsOnRestart(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -33,8 +33,8 @@ type Node struct {
 	replica        atomic.Pointer[replica.Replica]
 	keepLeadership atomic.Bool // skip the leadership transfer at shutdown
 	fatal          chan error
-	conflict       atomic.Pointer[string]      // the split-cluster alarm
-	dial           func(address string) string // maps an advertised address to the one to dial
+	conflict       atomic.Pointer[string]      // description of the split-cluster alarm, if any
+	dial           func(address string) string // maps an advertised address to the address to dial
 	keys           *secure.Keys
 	protection     *protection.Keeper
 }
@@ -57,7 +57,9 @@ func New(c Config) (*Node, error) {
 		return nil, &FatalError{ExitUsage, err}
 	}
 	n.protection = protection.NewKeeper(datadir.ProtectionPath(c.DataDir))
-	_ = n.protection.Load() // HTTP may be served before Run, which reloads it and reports errors
+	// Load the policy now, because HTTP requests may arrive before Run is called. Run loads the
+	// policy again and reports any error.
+	_ = n.protection.Load()
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace,
@@ -71,7 +73,8 @@ func New(c Config) (*Node, error) {
 	return n, nil
 }
 
-// ServeHTTP serves the HTTP port, with TLS if configured. Connections above the limit wait.
+// ServeHTTP serves the HTTP port, with TLS if configured. Once the connection limit is reached, new
+// connections wait.
 func (n *Node) ServeHTTP(s *http.Server, l net.Listener) error {
 	return n.keys.ServeHTTP(s, netutil.LimitListener(l, MaxConnections()))
 }
@@ -82,7 +85,8 @@ func MaxConnections() int { return maxConnections(openFiles()) }
 // Service returns the request handler. It can be used before Run.
 func (n *Node) Service() *service.Service { return n.service }
 
-// KeepLeadership skips the leadership transfer at shutdown, for when the whole cluster is stopping.
+// KeepLeadership disables the leadership transfer at shutdown. Use it when the whole cluster is
+// stopping.
 func (n *Node) KeepLeadership() { n.keepLeadership.Store(true) }
 
 // Run runs the node until ctx is cancelled, then stops it gracefully within 10 s. It returns
@@ -108,7 +112,7 @@ func (n *Node) Run(ctx context.Context) error {
 	return errors.Join(cmp.Or(r.peers.Retired(), err), dir.Close())
 }
 
-// reportFatal passes an error that must terminate the process to Run. Only the first error is kept.
+// reportFatal sends a fatal error to Run, so that the process exits. Only the first error is kept.
 func (n *Node) reportFatal(err error) {
 	select {
 	case n.fatal <- err:
@@ -127,7 +131,8 @@ func (n *Node) guardFailed(err error) {
 	n.reportFatal(err)
 }
 
-// conflictingCluster describes the split-cluster alarm. It is empty if there is none.
+// conflictingCluster returns a description of the split-cluster alarm, or "" if the alarm is not
+// raised.
 func (n *Node) conflictingCluster() string {
 	if text := n.conflict.Load(); text != nil {
 		return *text

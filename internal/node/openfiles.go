@@ -8,16 +8,17 @@ import (
 
 const (
 	unlimited = math.MaxUint64
-	// reservedFiles is the number of file descriptors that clients cannot use. The node needs them
-	// for the log, snapshots and peer connections, and exits if it runs out.
+	// reservedFiles is the number of file descriptors that client connections cannot use. The node
+	// needs these descriptors for the log, snapshots and peer connections, and exits if it runs out
+	// of them.
 	reservedFiles = 512
 	// minConnections is the number of connections that a port accepts regardless of the open file
 	// limit.
 	minConnections = 64
 )
 
-// maxConnections returns the connection limit for each of the client and HTTP ports, given the open
-// file limit.
+// maxConnections returns the connection limit for a given open file limit. The result applies
+// separately to the client port and to the HTTP port.
 func maxConnections(files uint64) int {
 	if files <= reservedFiles+2*minConnections {
 		return minConnections

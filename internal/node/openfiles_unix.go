@@ -4,7 +4,8 @@ package node
 
 import "syscall"
 
-// openFiles returns the open file limit of this process, or unlimited if it cannot be read.
+// openFiles returns the open file limit of this process. If the limit cannot be read, it is treated
+// as unlimited.
 func openFiles() uint64 {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

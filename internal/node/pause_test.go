@@ -22,13 +22,14 @@ func backupWithRejectedMessage(t *testing.T) []byte {
 	c := newNetCluster(t, 1)
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
-	// Checked after the restore.
+	// The result is ignored here, because the test checks the dead letter after restoring the
+	// backup.
 	_, _ = c.open().Consumer("payments").Handle(testContext(t), client.Message{Key: "rejected"},
 		func(context.Context, *client.Work) ([]byte, error) { return nil, client.GiveUp(errors.New("bug")) })
 	return c.nodes[0].backup(t)
 }
 
-func TestRestoredPauseSurvivesAMemberReplacement(t *testing.T) {
+func TestConsumersPausedByRestoreStayPausedAfterMemberReplacement(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)

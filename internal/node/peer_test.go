@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Clients must not be able to call the Peer service. A keyed write sent through it could
-// impersonate one that arrived over HTTP.
+// Clients must not be able to call the Peer service. Otherwise a client could send a write with an
+// idempotency key through that service, and impersonate a request that arrived over HTTP.
 func TestClientPortHasNoPeerService(t *testing.T) {
 	t.Parallel()
 	c := newNetCluster(t, 1)

@@ -22,8 +22,9 @@ func enableAuth() *kvoncev1.Request {
 	return r
 }
 
-// mustCallAsAdmin sends a request to the first node as its local operator. It retries until the
-// request succeeds, because the feature level may have to rise first.
+// mustCallAsAdmin sends a request to the first node with the identity of that node's local
+// operator. It retries until the request succeeds, because the feature level may have to rise
+// first.
 func (c *netCluster) mustCallAsAdmin(r *kvoncev1.Request) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
@@ -32,8 +33,8 @@ func (c *netCluster) mustCallAsAdmin(r *kvoncev1.Request) {
 	}, testTimeout, poll)
 }
 
-// loseSnapshots deletes a node's snapshots. For a new node this simulates a crash, which skips the
-// snapshot at shutdown.
+// loseSnapshots deletes a node's snapshots. For a new node this simulates a crash, because a node
+// that crashes takes no snapshot at shutdown.
 func (m *netNode) loseSnapshots(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(m.config.DataDir, raftDir, "snapshots")))
 }

@@ -36,7 +36,8 @@ func survivors(t *testing.T, nodes int, store string) *netCluster {
 }
 
 // One of three nodes survives and is recovered as a single-node cluster with all its data. The
-// others can rejoin with empty data directories; with their old ones they exit with an explanation.
+// other nodes can rejoin with empty data directories. If they start with their old directories,
+// they exit with an explanatory error.
 func TestRecoverFromOneOfThreeNodes(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -77,7 +78,7 @@ func TestRecoverFromOneOfThreeNodes(t *testing.T) {
 	}
 }
 
-func TestRecoverRejectsUnusableDirectories(t *testing.T) {
+func TestRecoveryRejectsUnusableDirectories(t *testing.T) {
 	t.Parallel()
 	c := survivors(t, 1, "")
 	m := c.nodes[0]

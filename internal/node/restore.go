@@ -16,7 +16,8 @@ type Restored struct {
 	addresses []string // where nodes of the old cluster may still run
 }
 
-// Restore calls datadir.Restore after validating the fields of c that it needs.
+// Restore validates the configuration fields that are needed for a restore, and then calls
+// datadir.Restore.
 func Restore(from io.Reader, c Config, o datadir.RestoreOptions) (*Restored, error) {
 	for _, p := range c.InitialCluster {
 		if p.ID == c.ID {
@@ -31,10 +32,12 @@ func Restore(from io.Reader, c Config, o datadir.RestoreOptions) (*Restored, err
 	return &Restored{s, addresses}, err
 }
 
-// OldNodes describes the nodes that still run under the restored cluster's name but belong to
-// another cluster. It probes the Raft addresses in the backup and in the new member list.
+// OldNodes describes the running nodes that use the same cluster name as the restored cluster but
+// belong to a different cluster. It probes the Raft addresses that are listed in the backup and in
+// the new member list.
 func (r *Restored) OldNodes(ctx context.Context) []string {
-	if len(r.Replaced()) == 0 { // a copy under another name may run next to the original
+	// A backup that is restored under another cluster name may run alongside the original cluster.
+	if len(r.Replaced()) == 0 {
 		return nil
 	}
 	return cluster.FindOldNodes(ctx, r.addresses, r.ClusterName(), r.Incarnation())

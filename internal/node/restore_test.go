@@ -62,7 +62,7 @@ func (c *netCluster) restore(file []byte, token string) (s *fsm.State) {
 }
 
 // A backup is taken during writes and restored into a cluster of a different size. When all
-// requests are retried there, each takes effect exactly once.
+// requests are retried on the restored cluster, each takes effect exactly once.
 func TestG1BackupUnderLoadPreservesDeduplication(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -113,8 +113,8 @@ func TestG1BackupUnderLoadPreservesDeduplication(t *testing.T) {
 	require.Equal(t, fmt.Sprint(sent.Load()), string(c.call(memcluster.Get("n")).GetRead().Kvs[0].Value))
 }
 
-// A client switches to a restored cluster that replaces its own, but not to a copy restored under
-// another name.
+// A client switches to a restored cluster that replaces the client's original cluster. It does not
+// switch to a copy that was restored under another name.
 func TestG10ClientFollowsRestoredClusterButNotCopy(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -150,8 +150,8 @@ func testClientOfTheOldCluster(t *testing.T, name string) {
 	require.EqualValues(t, 2, n.Value)
 }
 
-// Members of a restored cluster pin each other's directory ids, as in any cluster. A member that
-// lost its directory cannot rejoin by restoring the same backup.
+// As in any cluster, the members of a restored cluster pin each other's directory ids. A member
+// that lost its directory cannot rejoin by restoring the same backup.
 func TestG2WipedNodeCannotRejoinRestoredCluster(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -225,8 +225,8 @@ func TestRestoreValidatesInputAndDerivesClusterID(t *testing.T) {
 	}
 }
 
-// A restored cluster supports new members, snapshots and restarts like any other. Its log continues
-// from the index of the backup.
+// Like any other cluster, a restored cluster supports new members, snapshots and restarts. Its log
+// continues from the index of the backup.
 func TestRestoredClusterAcceptsNewMembers(t *testing.T) {
 	t.Parallel()
 	old := newNetCluster(t, 1)

@@ -24,8 +24,8 @@ func (n *Node) loadProtection() error {
 	return err
 }
 
-// saveProtection persists the authentication and TLS policy of a state for the next start. It only
-// logs errors, so that a full disk does not stop the node.
+// saveProtection persists the authentication and TLS policy in state s, for use at the next
+// startup. Errors are only logged, so that a full disk does not stop the node.
 func (n *Node) saveProtection(s *fsm.State) {
 	if err := n.protection.Note(protection.Of(s)); err != nil {
 		n.log.Error("cannot persist a change to authentication or require_tls; "+

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// part returns a view of some nodes as a cluster of their own.
+// part returns a netCluster that contains only the given nodes.
 func (c *netCluster) part(nodes ...*netNode) *netCluster { return &netCluster{t: c.t, nodes: nodes} }
 
 func (m *netNode) identityHas(field string) bool {
@@ -52,8 +52,8 @@ func TestRestoringOneMemberLeavesTheClusterRunning(t *testing.T) {
 	require.Empty(t, s.OldNodes(t.Context()), "a restored node is no reason to warn")
 }
 
-// meetOffline updates restored directories as if their nodes had exchanged directory ids and then
-// stopped before an election.
+// meetOffline updates the restored data directories to simulate nodes that exchanged directory ids
+// and then stopped before an election.
 func (c *netCluster) meetOffline() {
 	founders, dirs := datadir.Members{}, []*datadir.Dir{}
 	for _, m := range c.nodes {
@@ -67,7 +67,7 @@ func (c *netCluster) meetOffline() {
 	}
 }
 
-func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
+func TestClientsSwitchToRestoredClusterOnlyAfterItsFirstCommit(t *testing.T) {
 	t.Parallel()
 	old := startedCluster(t, 1).nodes[0]
 	c := newNetCluster(t, 2)
@@ -90,7 +90,7 @@ func TestSuccessorWithoutACommitIsNotFollowed(t *testing.T) {
 	c.haltAll(c.nodes...)
 }
 
-// recovered stops a cluster of three and recovers its first node.
+// recovered stops a three-node cluster and recovers its first node as a new cluster.
 func recovered(t *testing.T) (successor, old *netCluster) {
 	c := survivors(t, 3, "")
 	_, err := datadir.Recover(c.nodes[0].config.DataDir, "", true)
@@ -98,7 +98,7 @@ func recovered(t *testing.T) (successor, old *netCluster) {
 	return c.part(c.nodes[0]), c.part(c.nodes[1:]...)
 }
 
-func TestSupersededNodesStayDownUntilTheMarkIsDeleted(t *testing.T) {
+func TestSupersededNodesStayDownUntilMarkerFileIsDeleted(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	successor, old := recovered(t)
@@ -120,7 +120,7 @@ func TestSupersededNodesStayDownUntilTheMarkIsDeleted(t *testing.T) {
 	old.requireValue("k", "v")
 }
 
-func TestRecoverFindsOldNodesThatStillRun(t *testing.T) {
+func TestRecoveryFindsOldNodesThatAreStillRunning(t *testing.T) {
 	t.Parallel()
 	c := survivors(t, 2, "")
 	s, err := datadir.Recover(c.nodes[0].config.DataDir, "", false)
@@ -146,7 +146,8 @@ func TestSupersededNodeCanBeRecovered(t *testing.T) {
 	require.False(t, s.Superseded, "the mark applied to the previous cluster")
 }
 
-// Both clusters may have acknowledged writes, so neither stops, not even during a restart.
+// Both clusters may have acknowledged writes, so neither cluster shuts itself down, even when its
+// nodes restart.
 func TestTwoLiveClustersRaiseAnAlarm(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

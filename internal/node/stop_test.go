@@ -74,8 +74,8 @@ func TestShutdownSnapshotAvoidsLogReplay(t *testing.T) {
 	require.Equal(t, 1000, m.node.replica.Load().View().Keys())
 }
 
-// stallingProxy forwards connections to a Raft port until a total number of bytes has passed. After
-// that it keeps the connections open but drops the data.
+// stallingProxy forwards connections to a Raft port until it has forwarded a set number of bytes in
+// total. After that it keeps the connections open but drops the data.
 type stallingProxy struct {
 	net.Listener
 	left atomic.Int64

@@ -34,7 +34,8 @@ func newAuthority(t *testing.T) string {
 	return dir
 }
 
-// certify issues a certificate from the CA in dir. The node uses it from its next start.
+// certify issues a certificate from the CA in dir. The node uses the certificate the next time it
+// starts.
 func (m *netNode) certify(t *testing.T, dir string) {
 	t.Helper()
 	require.NoError(t, certs.Issue(dir, m.config.ID, certs.Node, []string{"127.0.0.1"}))
@@ -42,7 +43,7 @@ func (m *netNode) certify(t *testing.T, dir string) {
 	m.config.TLS = secure.Files{Certificate: file + ".crt", Key: file + ".key", Authority: filepath.Join(dir, certs.AuthorityCertificate)}
 }
 
-// trustCA switches the test's connections to all nodes to TLS, and returns the client TLS
+// trustCA makes the test use TLS for its connections to all nodes, and returns the client TLS
 // configuration.
 func (c *netCluster) trustCA(t *testing.T, dir string) *tls.Config {
 	t.Helper()
@@ -77,8 +78,8 @@ func (c *netCluster) rejectionMessage(t *testing.T, r *kvoncev1.Request) (messag
 	return message
 }
 
-// A node that other hosts can reach in plaintext reports this in its status and log until TLS is
-// required.
+// If other hosts can reach a node in plaintext, the node shows a warning in its status and its log
+// until TLS is required.
 func TestNodeWarnsAboutPlaintextExposure(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -104,7 +105,8 @@ func TestNodeWarnsAboutPlaintextExposure(t *testing.T) {
 		require.Equal(t, []bool{want, want}, []bool{status, logged})
 	}
 	requireExposed(false)
-	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // never bound: main serves HTTP, not Node
+	// This address is never bound, because package main serves HTTP and Node does not.
+	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1"
 	requireExposed(true)
 	m.certify(t, dir)
 	requireExposed(true)
@@ -133,7 +135,8 @@ func TestNodeWarnsWhileAuthenticationIsDisabled(t *testing.T) {
 	requireOpen(false, 0)
 	require.NoError(t, c.halt(m))
 
-	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1" // never bound: main serves HTTP, not Node
+	// This address is never bound, because package main serves HTTP and Node does not.
+	m.config.ListenHTTP, m.config.AdvertiseHTTP = "0.0.0.0:1", "127.0.0.1:1"
 	c.start(m)
 	c.ready(m)
 	requireOpen(true, 1)
@@ -155,8 +158,8 @@ func (m *netNode) requireRejectsPlaintext(t *testing.T) {
 	require.Equal(t, codes.Unauthenticated, status.Code(err), "%v", err)
 }
 
-// Plaintext is never accepted: neither before the cluster has bootstrapped, nor after a crash while
-// require_tls is in log entries that the node cannot apply yet.
+// A node that requires TLS never accepts plaintext. This holds before the cluster has bootstrapped,
+// and also after a crash, when the node cannot yet apply the log entry that sets require_tls.
 func TestPlaintextIsRejectedFromStartup(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -193,7 +196,7 @@ func TestPlaintextIsRejectedFromStartup(t *testing.T) {
 }
 
 // If the cluster requires TLS, a node that is restarted without its certificate rejects plaintext
-// clients. It works again once it has the certificate.
+// clients. The node serves requests again once it has the certificate.
 func TestNodeWithoutCertificateRejectsPlaintext(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -224,8 +227,8 @@ func TestNodeWithoutCertificateRejectsPlaintext(t *testing.T) {
 	c.ready(m)
 }
 
-// A plaintext cluster gets certificates one node at a time without any failed writes. It then
-// requires TLS.
+// The nodes of a plaintext cluster get certificates one at a time, and no write fails. The cluster
+// is then configured to require TLS.
 func TestRollingMigrationFromPlaintextToTLS(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -276,8 +279,8 @@ func TestRollingMigrationFromPlaintextToTLS(t *testing.T) {
 	require.Equal(t, "encrypted", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value), "they find each other again")
 }
 
-// If only one of the client and the node uses TLS, the client gets an explanatory error without
-// waiting for its timeout.
+// If the client uses TLS and the node does not, or vice versa, the client gets an explanatory error
+// without waiting for its timeout.
 func TestClientReportsTLSMismatch(t *testing.T) {
 	t.Parallel()
 	dir := newAuthority(t)

@@ -66,7 +66,7 @@ func TestWatchWithAuthentication(t *testing.T) {
 	rootToken, rootHash := client.NewToken()
 	root := c.open(client.WithToken(rootToken))
 	change := func(k client.Commands, changes ...*kvoncev1.AccessChange) {
-		require.Eventually(t, func() bool { // until the cluster has its feature level
+		require.Eventually(t, func() bool { // retry until the cluster reaches the required feature level
 			_, err := k.ChangeAccess(testContext(t), changes...)
 			return err == nil
 		}, testTimeout, 20*time.Millisecond)
@@ -146,7 +146,7 @@ func TestWatchAcrossARestore(t *testing.T) {
 }
 
 // Writes continue while every node restarts, the leader changes and a member is replaced.
-func TestWatchAcrossRestartsAndAReplacement(t *testing.T) {
+func TestWatchSurvivesRestartsAndMemberReplacement(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	c := startForWatches(t, 3, 32<<20)
@@ -194,7 +194,8 @@ func TestWatchAcrossRestartsAndAReplacement(t *testing.T) {
 	}
 }
 
-// A node that installed a snapshot lacks changes that the others still have.
+// A node that caught up by installing a snapshot lacks some of the watch history that the other
+// nodes still have.
 func TestWatchAvoidsANodeThatInstalledASnapshot(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -16,10 +16,10 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// smallHistory is the minimum of --watch-history-bytes.
+// smallHistory is the lowest allowed value of --watch-history-bytes.
 const smallHistory = 64 << 10
 
-// startForWatches starts a cluster whose nodes have a history of the given size.
+// startForWatches starts a cluster whose nodes keep a watch history of the given size.
 func startForWatches(t *testing.T, nodes, historyBytes int) *netCluster {
 	c := newNetCluster(t, nodes)
 	for _, m := range c.nodes {
@@ -56,7 +56,7 @@ func (w *pulledWatch) next() client.WatchBatch {
 	return b
 }
 
-// expect requires the next events, each written as "type key", or as "reset".
+// expect checks that the next events match want. Each event is written as "type key" or as "reset".
 func (w *pulledWatch) expect(want ...string) {
 	w.t.Helper()
 	var got []string
@@ -86,7 +86,8 @@ func putSized(t *testing.T, k *client.Client, key string, size int) uint64 {
 	return r.Revision
 }
 
-// displaceHistory writes more than a small history holds, to a key that no test watches.
+// displaceHistory pushes all earlier events out of a watch history of size smallHistory. It does so
+// by writing to a key that no test watches.
 func displaceHistory(t *testing.T, k *client.Client) (revision uint64) {
 	for range 6 {
 		revision = putSized(t, k, "filler", smallHistory/4)

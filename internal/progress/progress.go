@@ -1,9 +1,10 @@
-// Package progress reports on long-running work at a readable rate.
+// Package progress reports the progress of long-running work, at a rate that a person can follow.
 package progress
 
 import "time"
 
-// Interval is the time before the first report, and between two reports. Short work stays silent.
+// Interval is the time before the first report, and between two reports. Work that finishes sooner
+// produces no report.
 const Interval = 5 * time.Second
 
 // Counter counts units of work. As an io.Writer it counts bytes. It is not safe for concurrent use.

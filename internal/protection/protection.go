@@ -19,7 +19,7 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// retryMs is the delay before a failed write of the file is retried.
+// retryMs is the delay, in milliseconds, before retrying a failed write to the policy file.
 const retryMs = 10_000
 
 // ErrDamaged means that the policy file is corrupt.
@@ -62,8 +62,8 @@ func NewKeeper(file string) *Keeper {
 	return k
 }
 
-// Policy returns the newest policy. Its Index and Time are approximately those of its last change.
-// A nil Keeper returns the default policy, which allows all requests.
+// Policy returns the newest policy. The Index and Time fields of the result show approximately when
+// the policy last changed. A nil Keeper returns the default policy, which allows all requests.
 func (k *Keeper) Policy() Policy {
 	if k == nil {
 		return defaultPolicy
@@ -88,9 +88,9 @@ func (k *Keeper) Load() error {
 	return nil
 }
 
-// Note adopts p unless the Keeper has a newer policy, and persists it if it has changed. If the
-// write fails, the policy still applies in this process, and a later call retries the write. Note
-// must not be called concurrently.
+// Note makes p the current policy unless the Keeper has a newer one, and writes the policy to disk
+// if it has changed. If the write fails, the policy still applies in this process, and a later call
+// retries the write. Note must not be called concurrently.
 func (k *Keeper) Note(p Policy) error {
 	if changed := k.adopt(p); !changed && (k.retryAt == 0 || p.Time < k.retryAt) {
 		return nil

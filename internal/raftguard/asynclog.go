@@ -10,13 +10,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Ahead lets a leader write its log in parallel with replication. Raft sends an entry only after
-// storing it, so for a leader's commands StoreLogs returns immediately and a goroutine appends them
-// in batches. Raft then counts the leader's copy as durable too early. Three rules keep that safe:
+// Ahead is a log store that lets a leader write its log in parallel with replication. Raft sends an
+// entry only after storing it. For a leader's commands, StoreLogs therefore returns immediately,
+// and a goroutine appends the commands in batches. As a result, Raft counts the leader's copy as
+// durable too early. Three rules keep that safe:
 //
-//   - The commit index is capped at Stored, for the state machine (Wait) and peers (Transport).
-//   - A term is stored only after all entries of earlier terms (Terms), so in a later term this
-//     node reports only entries that are on disk. In its own term no peer queries a leader's log.
+//   - The commit index never exceeds the result of Stored. Wait enforces this for the state
+//     machine, and Transport enforces it for peers.
+//   - A term is stored only after all entries of earlier terms (see Terms). In a later term, this
+//     node therefore reports only entries that are on disk. During the leader's own term, no peer
+//     queries the leader's log.
 //   - Other entries, such as membership changes, are written before StoreLogs returns.
 type Ahead struct {
 	raft.LogStore
@@ -39,8 +42,8 @@ func NewAhead(inner raft.LogStore) (*Ahead, error) {
 	return a, err
 }
 
-// SetLeads sets the function that reports whether this node is the leader. Until it is called, all
-// writes are synchronous.
+// SetLeads sets the function that reports whether this node is the leader. Until SetLeads is
+// called, all writes are synchronous.
 func (a *Ahead) SetLeads(isLeader func() bool) { a.isLeader.Store(&isLeader) }
 
 // Stored returns the index of the last entry that is on this node's disk.
@@ -95,7 +98,8 @@ func (a *Ahead) canWriteAsync(logs []*raft.Log) bool {
 	return isLeader != nil && (*isLeader)() && !slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type != raft.LogCommand })
 }
 
-// storeSync waits for all pending entries and then writes logs synchronously.
+// storeSync waits until all pending entries are on disk, and then writes the given entries
+// synchronously.
 func (a *Ahead) storeSync(logs []*raft.Log) error {
 	if err := a.waitFlushed(); err != nil || len(logs) == 0 {
 		return err
@@ -167,9 +171,9 @@ func (a *Ahead) GetLog(index uint64, out *raft.Log) error {
 	return a.LogStore.GetLog(index, out)
 }
 
-// DeleteRange implements raft.LogStore. It waits only for pending entries up to high. Waiting for
-// all of them could block forever: compaction runs concurrently with Raft's main loop, and under
-// load some entries are always pending.
+// DeleteRange implements raft.LogStore. It waits only for the pending entries whose index is at
+// most high. Waiting for all pending entries could block forever: compaction runs concurrently with
+// Raft's main loop, and under load some entries are always pending.
 func (a *Ahead) DeleteRange(low, high uint64) error {
 	a.mu.Lock()
 	for len(a.pending) > 0 && a.pending[0].Index <= high && a.failed == nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Bounds of the model that checks Ahead: 3 nodes, at most modelTerms terms, and at most modelLog
-// log entries, each represented only by its term. The model explores all interleavings of
-// elections, appends, disk writes, RPCs and crashes.
+// Bounds of the model that checks the Ahead log store. The model has 3 nodes, at most modelTerms
+// terms and at most modelLog log entries. Each entry is represented only by its term. The model
+// explores all interleavings of elections, appends, disk writes, RPCs and crashes.
 const (
 	modelNodes, modelTerms, modelLog = 3, 3, 4
 )
@@ -23,7 +23,7 @@ type modelNode struct {
 	log       [modelLog]uint8 // the term of each entry; 0 past the end
 	stored    uint8
 	matches   [modelNodes]uint8 // leader only: entries acknowledged by each peer
-	termStart uint8             // leader only: index of its first entry of this term
+	termStart uint8             // leader only: index of its first entry in the current term
 }
 
 type modelState struct {
@@ -31,8 +31,8 @@ type modelState struct {
 	acked [modelLog]uint8 // entries reported as committed to clients or peers
 }
 
-// modelRules selects which of Ahead's safety rules apply. Disabling either must produce a
-// violation.
+// modelRules selects which safety rules of the Ahead log store apply. Disabling either rule must
+// produce a violation.
 type modelRules struct{ commitStored, termsLast bool }
 
 func (n *modelNode) length() (l uint8) {
@@ -59,8 +59,8 @@ func (n *modelNode) enterTerm(term uint8, r modelRules) {
 	}
 }
 
-// upToDate reports whether n's log is at least as up to date as the voter's, as Raft requires for a
-// vote.
+// upToDate reports whether the log of node n is at least as up to date as the voter's log. Raft
+// grants a vote only in that case.
 func (n *modelNode) upToDate(voter *modelNode) bool {
 	a, b := n.length(), voter.length()
 	var lastA, lastB uint8
@@ -89,8 +89,8 @@ func (s modelState) elect(i, voter int, r modelRules) (modelState, bool) {
 	return s, true
 }
 
-// send replicates the first length entries of the leader's log to a follower. It returns an error
-// if the follower acknowledges entries that are not on its disk.
+// send replicates a prefix of the leader's log, of the given length, to a follower. It returns an
+// error if the follower acknowledges entries that are not on its disk.
 func (s modelState) send(from, to int, length uint8, r modelRules) (modelState, error) {
 	l, f := &s.nodes[from], &s.nodes[to]
 	if l.term > f.term {
@@ -112,8 +112,8 @@ func (s modelState) send(from, to int, length uint8, r modelRules) (modelState, 
 	return s, nil
 }
 
-// commit makes leader i report the entries that a quorum has as committed. It returns an error if
-// they differ from entries reported as committed earlier.
+// commit makes leader i commit the entries that a quorum has. It returns an error if those entries
+// conflict with entries that were committed earlier.
 func (s modelState) commit(i int, r modelRules) (modelState, error) {
 	n := &s.nodes[i]
 	agreed := uint8(0)
@@ -137,7 +137,7 @@ func (s modelState) commit(i int, r modelRules) (modelState, error) {
 	return s, nil
 }
 
-// crash discards the state of node i that is not on disk.
+// crash simulates a crash of node i by discarding all of its state that is not on disk.
 func (s modelState) crash(i int) modelState {
 	n := &s.nodes[i]
 	clear(n.log[n.stored:])
@@ -194,7 +194,7 @@ func explore(r modelRules) (states int, violation error) {
 	return len(seen), violation
 }
 
-func TestAheadIsSafeInAllInterleavings(t *testing.T) {
+func TestAheadLogIsSafeInAllInterleavings(t *testing.T) {
 	slow.Test(t)
 	states, err := explore(modelRules{commitStored: true, termsLast: true})
 	require.NoError(t, err)

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowLog is a log store whose writes take 1 s and then fail with err, if it is set.
+// slowLog is a log store whose writes take 1 s. If err is set, the writes then fail with that
+// error.
 type slowLog struct {
 	raft.LogStore
 	writes int
@@ -26,7 +27,8 @@ func (l *slowLog) StoreLogs(logs []*raft.Log) error {
 	return l.LogStore.StoreLogs(logs)
 }
 
-// newTestAhead returns an Ahead on a slowLog. The node is the leader while *leads is true.
+// newTestAhead returns an Ahead log store that wraps a slowLog. The node is the leader while *leads
+// is true.
 func newTestAhead(t *testing.T, leads *bool) (*Ahead, *slowLog) {
 	disk := &slowLog{LogStore: raft.NewInmemStore()}
 	a, err := NewAhead(disk)
@@ -46,13 +48,13 @@ func elapsed(t *testing.T, f func() error) time.Duration {
 	return time.Since(start)
 }
 
-func TestAheadWritesLeaderCommandsAsynchronously(t *testing.T) {
+func TestAheadLogWritesLeaderCommandsAsynchronously(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leads := true
 		a, disk := newTestAhead(t, &leads)
 		require.Zero(t, elapsed(t, func() error { return a.StoreLog(command(1)) }))
 		synctest.Wait()
-		for i := range uint64(9) { // while the first entry is being written
+		for i := range uint64(9) { // append more entries while the first is being written
 			require.Zero(t, elapsed(t, func() error { return a.StoreLog(command(i + 2)) }))
 		}
 		var l raft.Log
@@ -72,9 +74,9 @@ func TestAheadWritesLeaderCommandsAsynchronously(t *testing.T) {
 	})
 }
 
-// Every write other than a leader's command returns only after it and all earlier entries are on
-// disk.
-func TestAheadFlushesPendingEntriesBeforeOtherWrites(t *testing.T) {
+// Except for a leader's commands, a write returns only after its own data and all earlier entries
+// are on disk.
+func TestAheadLogFlushesPendingEntriesBeforeOtherWrites(t *testing.T) {
 	for name, store := range map[string]func(a *Ahead, leads *bool) error{
 		"a new configuration": func(a *Ahead, _ *bool) error {
 			return a.StoreLog(&raft.Log{Index: 2, Type: raft.LogConfiguration})
@@ -99,7 +101,7 @@ func TestAheadFlushesPendingEntriesBeforeOtherWrites(t *testing.T) {
 }
 
 // Under load some entries are always pending, so compaction must not wait for all of them.
-func TestAheadCompactsUnderLoad(t *testing.T) {
+func TestAheadLogCompactsUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leads := true
 		a, _ := newTestAhead(t, &leads)
@@ -112,8 +114,9 @@ func TestAheadCompactsUnderLoad(t *testing.T) {
 	})
 }
 
-// A failed write terminates the process. Until it exits, no entry may be reported as stored.
-func TestAheadRejectsWritesAfterDiskFailure(t *testing.T) {
+// A failed write terminates the process. Until the process exits, no entry may be reported as
+// stored.
+func TestAheadLogRejectsWritesAfterDiskFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leads := true
 		a, disk := newTestAhead(t, &leads)

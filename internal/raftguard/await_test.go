@@ -36,9 +36,9 @@ func testAwait(t *testing.T) {
 	close(never)
 }
 
-// Reproduces #498: with BatchApplyCh, some calls made after Shutdown go into a queue that is never
-// read. Waiting directly on their futures blocks forever. Await returns and reports that the
-// outcome is unknown (G4).
+// Reproduces hashicorp/raft #498: with BatchApplyCh, some calls made after Shutdown go into a queue
+// that is never read. Waiting directly on their futures blocks forever. Await returns instead, and
+// reports that the outcome is unknown (G4).
 func TestAwaitDoesNotHangAfterShutdown(t *testing.T) {
 	n := newNode("a", inmem("a")[0])
 	n.config = testConfig("a", 50*time.Millisecond)

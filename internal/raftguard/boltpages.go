@@ -47,8 +47,9 @@ type boltPages struct {
 }
 
 // openPages reads both meta pages and returns the root page ID from the newer one. A transaction
-// writes one meta page, within a single sector, so both stay valid after a crash. An invalid meta
-// page is therefore corruption, and falling back to the other one could lose the last transaction.
+// writes only one meta page, and the write fits in a single sector, so both pages stay valid after
+// a crash. An invalid meta page therefore indicates corruption, and falling back to the other page
+// could lose the last transaction.
 func openPages(file io.ReaderAt, fileSize int64) (p *boltPages, root uint64, err error) {
 	first, err := readMeta(file, 0)
 	if err != nil {
@@ -198,8 +199,9 @@ func walkLeaf(id uint64, b []byte, keys *keyOrder, each visitFunc) error {
 	return nil
 }
 
-// elementKey returns the key of the element at offset at in page b. posField and sizeField are the
-// offsets, within the element, of the fields that hold the key's position and size.
+// elementKey returns the key of the element that starts at b[at], where b is a page. posField and
+// sizeField are the offsets, within the element, of the fields that hold the key's position and
+// size.
 func elementKey(b []byte, at, posField, sizeField int) ([]byte, bool) {
 	if at+pageElement > len(b) {
 		return nil, false
@@ -212,8 +214,8 @@ func elementKey(b []byte, at, posField, sizeField int) ([]byte, bool) {
 	return b[from:to], true
 }
 
-// walkBucket visits the elements of a bucket. A large bucket has its own pages; a small one is
-// stored inline in value.
+// walkBucket visits the elements of a bucket. A large bucket has its own pages; a small bucket is
+// stored inline in the value argument.
 func (p *boltPages) walkBucket(value []byte, each visitFunc) error {
 	if len(value) < bucketSize {
 		return &pageError{"truncated bucket"}

@@ -44,7 +44,8 @@ func VerifyBolt(path string) error {
 	return err
 }
 
-// verifyBucket checks that a top-level bucket and all of its keys are ones that the store uses.
+// verifyBucket checks that a top-level bucket has a name that the store uses, and contains only
+// keys that the store uses.
 func (p *boltPages) verifyBucket(name, value []byte, isBucket bool) error {
 	known := map[string]func(key []byte) bool{
 		bucketLogs: func(k []byte) bool { return len(k) == 8 },

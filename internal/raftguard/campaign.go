@@ -13,10 +13,10 @@ type campaign struct {
 	done        chan bool
 }
 
-// Stand starts an election immediately and reports whether it did. It skips pre-vote, and peers
-// vote even if they know a leader, so the caller must be sure that the leader is gone. A new leader
-// may be elected in the meantime, so stillNeeded is checked after all earlier RPCs have reached
-// Raft. ctx bounds the wait.
+// Stand starts an election immediately and reports whether the election was started. This election
+// skips pre-vote, and peers vote even if they know of a leader, so the caller must be sure that the
+// leader is gone. A new leader may be elected while Stand is waiting, so stillNeeded is checked
+// after all earlier RPCs have reached Raft. Stand stops waiting when ctx is done.
 func (t *Transport) Stand(ctx context.Context, stillNeeded func() bool) bool {
 	s := campaign{ctx, stillNeeded, make(chan bool, 1)}
 	select {

@@ -29,16 +29,17 @@ const (
 	sumSize   = 1 + 8
 )
 
-// CheckedLog adds a checksum to each log entry, because the log store has none. Without it, an
-// entry with a flipped bit on one node's disk would be applied there and replicated to lagging
-// nodes, and could spread to a majority.
+// CheckedLog adds a checksum to each log entry, because the log store has no checksums. Without
+// them, a node would apply an entry that has a flipped bit on disk and replicate it to lagging
+// nodes. The corrupt entry could then spread to a majority.
 type CheckedLog struct {
 	raft.LogStore
 	fatal func(error)
 }
 
 // NewCheckedLog wraps the innermost log store. When GetLog reads a corrupt entry, it calls fatal
-// with a *DamagedError before returning the error to Raft, which would panic.
+// with a *DamagedError. It does so before returning the error, because Raft would panic on that
+// error.
 func NewCheckedLog(inner raft.LogStore, fatal func(error)) *CheckedLog {
 	return &CheckedLog{LogStore: inner, fatal: fatal}
 }
@@ -191,8 +192,9 @@ func (c *CheckedStable) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-// Verify checks that the term and the vote are readable, and that the term is at least that of the
-// vote and of the last log entry. A node that has lost its term has lost its votes too.
+// Verify checks that the stored term and vote are readable. It also checks that the stored term is
+// not lower than the term of the vote or of the last log entry. A node that has lost its term has
+// lost its votes too.
 func (c *CheckedStable) Verify(lastTerm uint64) error {
 	term, err := zeroIfNotFound(c.GetUint64([]byte(keyTerm)))
 	if err != nil {

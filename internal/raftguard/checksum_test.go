@@ -105,8 +105,8 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// Flips random bits throughout the file. Each flip must either be harmless, because it hit an
-// unused page, or be reported as corruption. The store must never return wrong data or panic.
+// The test flips random bits throughout the file. Each flip must either be harmless, because it hit
+// an unused page, or be reported as corruption. The store must never panic or return wrong data.
 func TestG6BoltBitFlipsAreDetected(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -164,7 +164,7 @@ func TestG2TruncatedAndZeroedFilesAreDetected(t *testing.T) {
 }
 
 // An entry that becomes corrupt while the node runs must stop the node before Raft panics.
-func TestCorruptEntryCallsFatalBeforeRaftPanics(t *testing.T) {
+func TestCorruptEntryStopsNodeBeforeRaftPanics(t *testing.T) {
 	disk := raft.NewInmemStore()
 	fatal := make(chan error, 1)
 	logs := NewCheckedLog(disk, func(err error) { fatal <- err })
@@ -202,7 +202,7 @@ func TestFlippedBitIsDetectedOnlyWithChecksums(t *testing.T) {
 	})
 }
 
-func TestVerifyDetectsLostTerm(t *testing.T) {
+func TestVerificationDetectsLostTerm(t *testing.T) {
 	s := NewCheckedStable(raft.NewInmemStore())
 	require.ErrorAs(t, s.Verify(3), new(*DamagedError), "the log has entries of term 3")
 	require.NoError(t, s.SetUint64([]byte(keyTerm), 3))
@@ -213,7 +213,7 @@ func TestVerifyDetectsLostTerm(t *testing.T) {
 	require.ErrorAs(t, s.Verify(3), new(*DamagedError), "a vote of term 4")
 }
 
-func TestVerifyDetectsGapInLog(t *testing.T) {
+func TestVerificationDetectsGapInLog(t *testing.T) {
 	logs := NewCheckedLog(raft.NewInmemStore(), nil)
 	require.NoError(t, logs.StoreLogs([]*raft.Log{{Index: 1, Term: 1}, {Index: 3, Term: 1}}))
 	_, err := logs.Verify()

@@ -11,8 +11,8 @@ import (
 // their total size.
 const maxAppendEntries = 64
 
-// errUnbuffered rejects an unbuffered NotifyCh, on which Raft would block at every leadership
-// change until the channel is read.
+// errUnbuffered is returned if NotifyCh is unbuffered. With such a channel, Raft would block at
+// every leadership change until the channel is read.
 var errUnbuffered = errors.New("raft configuration: NotifyCh is unbuffered; use the channel of a Notify")
 
 // Config returns a copy of base with the settings that this package relies on. It returns an error
@@ -24,7 +24,9 @@ func Config(base *raft.Config) (*raft.Config, error) {
 	c.NoLegacyTelemetry = true // do not duplicate metrics under legacy names
 	c.PreVoteDisabled = false  // a rejoining node must not depose the leader
 	c.MaxAppendEntries = maxAppendEntries
-	c.NoSnapshotRestoreOnStart = true // the caller restores it; Raft may fall back to an older one
+	// The caller restores the newest snapshot itself, because Raft might fall back to an older
+	// snapshot.
+	c.NoSnapshotRestoreOnStart = true
 	if c.NotifyCh != nil && cap(c.NotifyCh) == 0 {
 		return nil, errUnbuffered
 	}

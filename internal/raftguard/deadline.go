@@ -11,9 +11,9 @@ import (
 // of this bandwidth.
 const minLinkBytesPerSecond = 16 << 10
 
-// Paced extends each RPC's deadline in proportion to its size. Raft uses one fixed timeout for RPCs
-// of any size, and its timeout for snapshots is too short. Dead peers are detected by the
-// connection, not by this deadline.
+// Paced is a stream layer that extends each RPC's deadline in proportion to the size of the RPC.
+// Raft uses one fixed timeout for RPCs of any size, and its timeout for snapshots is too short. The
+// underlying connection detects dead peers, so this deadline does not have to.
 type Paced struct{ raft.StreamLayer }
 
 // Dial implements raft.StreamLayer.
@@ -38,8 +38,8 @@ func (c *deadlineConn) SetDeadline(t time.Time) error {
 	return c.Conn.SetDeadline(t)
 }
 
-// Write implements net.Conn. It extends the deadline in proportion to len(b). That includes the
-// deadline for reading the response, because the written bytes may still be in network buffers.
+// Write implements net.Conn. It extends the deadline in proportion to len(b). The extension also
+// applies to reading the response, because the written bytes may still be in network buffers.
 func (c *deadlineConn) Write(b []byte) (int, error) {
 	if !c.deadline.IsZero() {
 		if err := c.SetDeadline(c.deadline.Add(time.Duration(len(b)) * time.Second / minLinkBytesPerSecond)); err != nil {

@@ -21,8 +21,8 @@ type fixedConnLayer struct {
 
 func (d fixedConnLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) { return d.conn, nil }
 
-// sendToSlowReader writes size bytes with a fixed deadline, as Raft does, to a peer that reads
-// bytesPerSecond.
+// sendToSlowReader writes the given number of bytes with a fixed deadline, as Raft does. The peer
+// reads at a rate of bytesPerSecond.
 func sendToSlowReader(t *testing.T, guarded bool, size, bytesPerSecond int) error {
 	near, far := net.Pipe()
 	var reader sync.WaitGroup

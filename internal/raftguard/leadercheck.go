@@ -26,7 +26,8 @@ func newAcks(self raft.ServerID) *acks {
 	return &acks{self: self, sent: map[raft.ServerID]time.Time{}, changed: make(chan struct{})}
 }
 
-// recordResponse records a peer's response to an RPC that was sent in the given term at time sent.
+// recordResponse records a peer's response to an RPC. The term argument is the term of the RPC, and
+// the sent argument is its send time.
 func (a *acks) recordResponse(id raft.ServerID, term, responseTerm uint64, sent time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,12 +49,13 @@ func (a *acks) LastAck(id raft.ServerID) (time.Time, bool) {
 	return at, ok
 }
 
-// confirmed reports whether this node was the leader of term at some point after since. That is the
-// case if a quorum of voters has acknowledged an RPC of that term sent after since; this node
-// counts if it is a voter. It returns false once a newer term has been seen.
+// confirmed reports whether this node was the leader of the given term at some point after the
+// given time. That is the case if a quorum of voters has acknowledged an RPC of that term that was
+// sent after that time. This node counts toward the quorum if it is a voter. The result is false
+// once a newer term has been seen.
 //
-// since must come from time.Now, so that wall clock changes have no effect. The caller must hold
-// mu.
+// The since argument must come from time.Now, so that wall clock changes have no effect. The caller
+// must hold mu.
 func (a *acks) confirmed(term uint64, since time.Time, c raft.Configuration) bool {
 	if a.term > term {
 		return false
@@ -71,20 +73,20 @@ func (a *acks) confirmed(term uint64, since time.Time, c raft.Configuration) boo
 	return acked > voters/2
 }
 
-// acceptedAfter reports whether a peer acknowledged an RPC sent strictly after since. With a coarse
-// clock, equal timestamps do not show which event came first.
+// acceptedAfter reports whether a peer acknowledged an RPC that was sent strictly after the given
+// time. With a coarse clock, equal timestamps do not show which event came first.
 func (a *acks) acceptedAfter(id raft.ServerID, since time.Time) bool {
 	at, ok := a.sent[id]
 	return ok && at.After(since)
 }
 
-// WaitConfirmed blocks until a quorum of voters has acknowledged an RPC sent after since, which
-// proves that this node was the leader of term at some point after that time. since must come from
-// time.Now. It returns ErrTermPassed once a newer term has been seen, or the cause of ctx if ctx is
-// done.
+// WaitConfirmed blocks until a quorum of voters has acknowledged an RPC that was sent after the
+// given time. This proves that this node was the leader of the given term at some point after that
+// time. The since argument must come from time.Now. WaitConfirmed returns ErrTermPassed once a
+// newer term has been seen, or context.Cause(ctx) if ctx is done.
 //
-// The caller triggers the RPCs by calling VerifyLeader, whose own result cannot be trusted.
-// configuration is called again after every response from a peer.
+// The caller triggers the RPCs by calling VerifyLeader, whose own result cannot be trusted. The
+// configuration function is called again after every response from a peer.
 func (a *acks) WaitConfirmed(ctx context.Context, term uint64, since time.Time, configuration func() raft.Configuration) error {
 	for {
 		voters := configuration()

@@ -40,7 +40,7 @@ func (a *acks) Confirmed(term uint64, since time.Time, c raft.Configuration) boo
 	return a.confirmed(term, since, c)
 }
 
-// Raft's VerifyLeader succeeds on the response of a non-voter, although the only other voter is
+// Raft's VerifyLeader succeeds when a non-voter responds, even though the only other voter is
 // unreachable and could be the leader of a new term. WaitConfirmed must not succeed (G5).
 func TestLeadershipCheckIgnoresNonVoters(t *testing.T) {
 	t.Parallel()
@@ -64,8 +64,8 @@ func TestLeadershipCheckIgnoresNonVoters(t *testing.T) {
 }
 
 // VerifyLeader counts any response that arrives after a read begins, but the guard counts only
-// responses to RPCs sent after it. A response to an older RPC may have been queued while the
-// process was paused (G5).
+// responses to RPCs that were sent after the read began. A response to an older RPC may have been
+// queued while the process was paused (G5).
 func TestLeadershipCheckRequiresRPCsSentAfterTheRead(t *testing.T) {
 	sent, release := make(chan struct{}, 1), make(chan struct{})
 	tr := newScripted("a", func(_ raft.ServerID, req *raft.AppendEntriesRequest) (uint64, error) {

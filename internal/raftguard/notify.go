@@ -18,9 +18,10 @@ func NewNotify() *Notify { return &Notify{make(chan bool, notifyBuffer)} }
 // Chan returns the channel to assign to raft.Config.NotifyCh.
 func (n *Notify) Chan() chan bool { return n.ch }
 
-// Run calls changed for leadership changes, one call at a time, until ctx is done. Changes that
-// arrive during a call are coalesced: losing and regaining leadership is reported as a loss
-// followed by a gain, while gaining and losing it again is not reported.
+// Run reports leadership changes to the given callback, one call at a time, until ctx is done.
+// Changes that arrive during a call are coalesced. If the node loses and regains leadership, Run
+// reports a loss followed by a gain. If the node gains leadership and loses it again, Run reports
+// nothing.
 //
 // Run returns after the last call has returned. The channel is then no longer drained and buffers
 // only a few more changes, so Raft should be shut down too.

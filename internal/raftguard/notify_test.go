@@ -54,7 +54,8 @@ func TestNotifyCoalescesLeadershipChanges(t *testing.T) {
 				synctest.Wait()
 				cancel()
 				<-done
-				if !c.first && len(reported) > 0 { // a gain may be reported before the loss arrives
+				// Run may report that leadership was gained before it receives the loss.
+				if !c.first && len(reported) > 0 {
 					require.False(t, reported[len(reported)-1])
 					return
 				}

@@ -42,7 +42,8 @@ func withAndWithoutGuardSynctest(t *testing.T, test func(t *testing.T, guarded b
 	})
 }
 
-// list is a state machine that appends each command's data to a list. Its snapshot is that list.
+// list is a state machine that appends each command's data to a list. A snapshot contains the whole
+// list.
 type list struct {
 	mu    sync.Mutex
 	items []string
@@ -107,8 +108,8 @@ func header(id raft.ServerID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id), Addr: []byte(id)}
 }
 
-// fill stores entries from..to with the given term. Entry 1 holds the configuration; the others are
-// commands.
+// fill stores the entries in the index range [from, to] with the given term. Entry 1 holds the
+// configuration; the others are commands.
 func fill(t *testing.T, logs raft.LogStore, c raft.Configuration, term, from, to uint64, data string) {
 	t.Helper()
 	for i := from; i <= to; i++ {
@@ -156,7 +157,8 @@ func stop(r *raft.Raft) {
 	_ = Await(ctx, r.Shutdown())
 }
 
-// peer is a fake remote node. It grants every vote and accepts every entry, unless handle is set.
+// peer is a fake remote node. It grants every vote and accepts every entry, unless its handle field
+// is set.
 type peer struct {
 	Inner
 	id raft.ServerID

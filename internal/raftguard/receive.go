@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SetApplied sets the function that returns Raft's applied index, which the transport uses to keep
-// delayed RPCs from rolling back the state. It must be called right after Raft starts, before other
-// nodes can send RPCs.
+// SetApplied sets the function that returns Raft's applied index. The transport uses that index to
+// keep delayed RPCs from rolling back the state. SetApplied must be called right after Raft starts,
+// before other nodes can send RPCs.
 func (t *Transport) SetApplied(index func() uint64) { t.applied.Store(&index) }
 
 func (t *Transport) lastApplied() uint64 {
@@ -49,12 +49,12 @@ func (t *Transport) forward() {
 func (t *Transport) receive(rpc raft.RPC) {
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		// A leader only reports commits that are on its disk.
+		// A leader sends a commit index only if the entries up to that index are on its own disk.
 		t.onConfirmed(raft.ServerID(req.ID), req.LeaderCommitIndex)
 		rpc.Command = t.trimApplied(req)
 	case *raft.InstallSnapshotRequest:
 		if t.isStaleSnapshot(req) {
-			go discardSnapshot(rpc, req.Term) // do not block other RPCs while draining it
+			go discardSnapshot(rpc, req.Term) // drain the snapshot without blocking other RPCs
 			return
 		}
 		if t.filter != nil {
@@ -72,27 +72,29 @@ func (t *Transport) deliver(rpc raft.RPC) {
 	}
 }
 
-// trimApplied removes already applied entries from a request, and disables the consistency check on
-// the previous entry if that entry is applied too. Raft would look these entries up in its log,
-// where they may have been compacted or may conflict with a snapshot installed over them. It would
-// then reject this request and every later one. Skipping them is safe because every leader has all
-// entries that this node has applied.
+// trimApplied removes from a request the entries that this node has already applied. If the
+// request's previous entry has been applied too, it also disables the consistency check on that
+// entry. Otherwise Raft would look these entries up in its log, where they may have been compacted
+// or may conflict with a snapshot that was installed over them. Raft would then reject this request
+// and every later one. Skipping the entries is safe because every leader has all entries that this
+// node has applied.
 func (t *Transport) trimApplied(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	applied := t.lastApplied()
 	if applied < req.PrevLogEntry {
 		return req
 	}
-	trimmed := *req // copy: the in-memory transport shares req with the sender
+	trimmed := *req // modify a copy, because the in-memory transport shares req with the sender
 	trimmed.PrevLogEntry, trimmed.PrevLogTerm = 0, 0
 	trimmed.Entries = req.Entries[min(applied-req.PrevLogEntry, uint64(len(req.Entries))):]
 	return &trimmed
 }
 
 // isStaleSnapshot reports whether this node has already applied everything in a snapshot. Raft
-// would install the snapshot anyway and roll back the state.
+// would install such a snapshot anyway and roll back the state.
 //
-// It first sends Raft a heartbeat with the snapshot's term. The response shows whether Raft accepts
-// the sender as leader, and arrives only after Raft has processed all earlier RPCs.
+// Before deciding, isStaleSnapshot sends Raft a heartbeat with the snapshot's term. The response
+// shows whether Raft accepts the sender as leader, and arrives only after Raft has processed all
+// earlier RPCs.
 func (t *Transport) isStaleSnapshot(req *raft.InstallSnapshotRequest) bool {
 	response := make(chan raft.RPCResponse, 1)
 	heartbeat := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}

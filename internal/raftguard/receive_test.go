@@ -10,7 +10,7 @@ import (
 )
 
 // A snapshot is delayed in the network while the follower applies later entries. Without the guard,
-// installing it rolls back the follower's state, and reads return older data (G2).
+// installing the snapshot rolls back the follower's state, and reads return older data (G2).
 func TestDelayedSnapshotDoesNotRollBackState(t *testing.T) {
 	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		f := startFollower(t, guarded, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
@@ -30,8 +30,8 @@ func TestDelayedSnapshotDoesNotRollBackState(t *testing.T) {
 	})
 }
 
-// Raft rejects a snapshot from an old term, and the guard must pass on the newer term in the
-// response.
+// Raft rejects a snapshot from an old term. The guard's response to the sender must include the
+// newer term.
 func TestSnapshotFromDeposedLeaderIsRejected(t *testing.T) {
 	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		f := startFollower(t, guarded, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
@@ -46,7 +46,7 @@ func TestSnapshotFromDeposedLeaderIsRejected(t *testing.T) {
 }
 
 // The response to an append was lost, and the follower has since compacted its log. Without the
-// guard it rejects the retry, and the leader would eventually send it an old snapshot.
+// guard, the follower rejects the retry, and the leader would eventually send it an old snapshot.
 func TestResentEntriesAreAcceptedAfterCompaction(t *testing.T) {
 	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		f := startFollower(t, guarded, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
@@ -74,9 +74,9 @@ type injectingTransport struct {
 
 func (h *injectingTransport) Consumer() <-chan raft.RPC { return h.messages }
 
-// An RPC that Raft never consumed gets an error response on Close, so that its sender does not have
-// to wait for a timeout.
-func TestCloseRespondsToPendingRPC(t *testing.T) {
+// When the transport is closed, an RPC that Raft never consumed gets an error response, so that its
+// sender does not have to wait for a timeout.
+func TestClosingTransportRespondsToPendingRPC(t *testing.T) {
 	inner := &injectingTransport{inmem("a")[0], make(chan raft.RPC)}
 	tr := NewTransport(inner, "a")
 	require.Equal(t, tr.Consumer(), tr.Consumer(), "Consumer always returns the same channel")
@@ -92,9 +92,9 @@ func TestCloseRespondsToPendingRPC(t *testing.T) {
 	}
 }
 
-// Leader and follower each learn which committed entries the other has on disk, and never
-// overestimate them.
-func TestTransportReportsCommittedIndexOnPeerDisk(t *testing.T) {
+// The leader and the follower each learn how many committed entries the other has on disk. Neither
+// ever overestimates that number.
+func TestTransportReportsWhichCommittedEntriesPeerHasOnDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { <-time.After(2 * longTimers) })
 		type confirmations map[raft.ServerID]uint64

@@ -25,7 +25,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return retryOnClosedConn(func() error { return t.Inner.RequestPreVote(id, target, req, resp) })
 }
 
-// retryOnClosedConn calls send, and retries while it fails because the peer closed the connection.
+// retryOnClosedConn calls the send function, and retries as long as it fails because the peer
+// closed the connection.
 func retryOnClosedConn(send func() error) (err error) {
 	for range maxVoteAttempts {
 		err = send()

@@ -16,8 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// File and directory names in the snapshot store. snapshotSum holds the checksum of the metadata;
-// Raft has its own checksum for the state.
+// File and directory names in the snapshot store. The snapshotSum file holds the checksum of the
+// metadata; Raft has its own checksum for the state.
 const (
 	snapshotsDir     = "snapshots"
 	snapshotMetadata = "meta.json"
@@ -26,9 +26,10 @@ const (
 	unfinishedSuffix = ".tmp"
 )
 
-// PrepareSnapshotDir removes unfinished snapshots left by a crash, and restricts the snapshot
-// directories, which Raft creates world-readable, to their owner. dir is the directory that the
-// caller then passes to raft.NewFileSnapshotStore; the snapshots are in a subdirectory.
+// PrepareSnapshotDir removes unfinished snapshots left by a crash. It also makes the snapshot
+// directories accessible only to their owner, because Raft creates them world-readable. dir is the
+// directory that the caller then passes to raft.NewFileSnapshotStore; the snapshots are in a
+// subdirectory.
 func PrepareSnapshotDir(dir string) error {
 	snapshots := filepath.Join(dir, snapshotsDir)
 	if err := os.MkdirAll(snapshots, 0o700); err != nil {
@@ -103,8 +104,8 @@ func parseSnapshotName(name string) (at position, ok bool) {
 	return at, n == 3 && name == fmt.Sprintf("%d-%d-%d", at.term, at.index, ms)
 }
 
-// covers reports whether a snapshot at index snapshot, together with the log after it, contains all
-// entries up to index.
+// covers reports whether a snapshot and the log after it together contain all entries up to index.
+// The snapshot argument is the snapshot's last index.
 func covers(logs raft.LogStore, snapshot, index uint64) (bool, error) {
 	first, err := logs.FirstIndex()
 	if err != nil {
@@ -124,7 +125,9 @@ func verifySnapshot(dir string, at position) error {
 	}
 	sum, err := os.ReadFile(filepath.Join(dir, snapshotSum))
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // written by an older version, or interrupted by a crash
+	// The checksum file is missing if an older version wrote the snapshot, or if a crash
+	// interrupted the write.
+	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return err
 	case string(sum) != string(sumOfMetadata(text)):

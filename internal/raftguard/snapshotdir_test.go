@@ -128,8 +128,8 @@ func TestCorruptSnapshotMetadataIsDetected(t *testing.T) {
 	}
 }
 
-// An old snapshot without metadata is left by a crash during its removal, and is deleted. For the
-// newest snapshot, missing metadata is corruption.
+// If an old snapshot has no metadata, a crash interrupted its removal, so the snapshot is deleted.
+// If the newest snapshot has no metadata, it is corrupt.
 func TestMissingMetadataIsAnErrorOnlyForNewestSnapshot(t *testing.T) {
 	dir, newestDir, store := twoSnapshots(t, true)
 	require.NoError(t, VerifySnapshots(dir, raft.NewInmemStore()))
@@ -147,7 +147,7 @@ func TestMissingMetadataIsAnErrorOnlyForNewestSnapshot(t *testing.T) {
 
 // Without the guard, a leader would send the older snapshot forever, because its log does not
 // continue from that snapshot.
-func TestListFailsWhenNewestSnapshotDisappears(t *testing.T) {
+func TestListingSnapshotsFailsWhenNewestOneDisappears(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		_, newestDir, store := twoSnapshots(t, true)
 		if guarded {
@@ -200,8 +200,8 @@ func TestPartialSnapshotIsRemovedWhenDiskIsFull(t *testing.T) {
 	require.Empty(t, modes(t, dir))
 }
 
-// A large snapshot fails rather than use the space reserved for the log. A small snapshot may use
-// it.
+// A large snapshot fails instead of using the disk space that is reserved for the log. A small
+// snapshot may use that space.
 func TestSnapshotLeavesDiskSpaceForTheLog(t *testing.T) {
 	dir := t.TempDir()
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())

@@ -60,8 +60,8 @@ func (g *SnapshotGuard) Logs() raft.LogStore { return guardedLogs{g} }
 // Snapshots returns the guarded snapshot store.
 func (g *SnapshotGuard) Snapshots() raft.SnapshotStore { return guardedSnapshots{g.snapshots, g} }
 
-// reconcile deletes the log up to p unless it matches the snapshot at p. The snapshot must already
-// be on disk.
+// reconcile deletes the log up to position p, unless the log matches the snapshot at p. The
+// snapshot must already be on disk.
 func (g *SnapshotGuard) reconcile(p position) error {
 	if !g.advance(p) {
 		return nil
@@ -77,8 +77,8 @@ func (g *SnapshotGuard) reconcile(p position) error {
 	return g.discard(p.index)
 }
 
-// advance records p as the newest snapshot, or returns false if a newer one exists. That happens
-// when a local snapshot completes after one received from the leader.
+// advance records p as the position of the newest snapshot. It returns false if a newer snapshot
+// exists, which happens when a local snapshot completes after a snapshot received from the leader.
 func (g *SnapshotGuard) advance(p position) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -120,9 +120,10 @@ func (g *SnapshotGuard) placeholderFor(index uint64) (position, bool) {
 	return g.newest, index > 1 && index == g.newest.index
 }
 
-// guardedLogs returns a placeholder with the snapshot's term if the entry at the newest snapshot's
-// index is missing or has another term. It never reports the store as monotonic, because Raft would
-// then delete entries that the guard keeps.
+// guardedLogs is a log store that substitutes a placeholder for the entry at the newest snapshot's
+// index, if that entry is missing or its term differs from the snapshot's term. The placeholder has
+// the snapshot's term. guardedLogs never reports itself as monotonic, because Raft would then
+// delete entries that the guard keeps.
 type guardedLogs struct{ *SnapshotGuard }
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -146,10 +147,11 @@ type guardedSnapshots struct {
 }
 
 // List implements raft.SnapshotStore. It returns an error if the newest snapshot has become
-// unreadable. Raft sends the first listed snapshot to followers, and would otherwise send an older
-// one forever, because the log does not continue from it.
+// unreadable. Raft sends the first listed snapshot to followers. Without the error, Raft would
+// resend an older snapshot forever, because the log does not continue from that snapshot.
 func (s guardedSnapshots) List() ([]*raft.SnapshotMeta, error) {
-	newest := s.guard.newestIndex() // read first: List may miss a snapshot that completes later
+	// Read the index before listing, because the list may miss a snapshot that completes later.
+	newest := s.guard.newestIndex()
 	list, err := s.SnapshotStore.List()
 	if err == nil && len(list) > 0 && list[0].Index < newest {
 		return nil, &DamagedError{fmt.Sprintf("the snapshot at %d", newest), "missing from the snapshot store"}

@@ -25,8 +25,8 @@ func snapshotData() string {
 	return strings.TrimSpace(b.String())
 }
 
-// staleLog returns the log of a node that was partitioned. It ends with uncommitted entries from
-// term 2.
+// staleLog returns the log of a node that was partitioned. The log ends with uncommitted entries
+// from term 2.
 func staleLog(t *testing.T, last uint64) *raft.InmemStore {
 	t.Helper()
 	s := raft.NewInmemStore()
@@ -94,8 +94,8 @@ func (f *follower) requireState(t *testing.T, more ...string) {
 	require.Equal(t, want, f.machine.get())
 }
 
-// staleLogEnds lists the last indexes to test for a stale log: before, at and after the snapshot's
-// index.
+// staleLogEnds lists the indexes at which the stale logs in these tests end: before, at and after
+// the snapshot's index.
 var staleLogEnds = map[string]uint64{"before": snapIndex - 3, "at": snapIndex, "after": snapIndex + 8}
 
 // Reproduces hashicorp/raft #697. Without the guard, a follower whose stale log reaches the
@@ -113,7 +113,7 @@ func TestInstalledSnapshotDiscardsConflictingLog(t *testing.T) {
 					}
 					f := startFollower(t, guarded, logs, raft.NewInmemSnapshotStore())
 					f.install(t)
-					f.install(t) // the first response may have been lost
+					f.install(t) // the leader resends the snapshot if the first response was lost
 					var l raft.Log
 					stale := f.logs.GetLog(20, &l)
 					accepted := f.appendAfter(t, snapIndex, snapTerm)
@@ -222,7 +222,7 @@ func TestLocalSnapshotDeletesNoLogEntries(t *testing.T) {
 	require.ErrorIs(t, g.Logs().GetLog(snapIndex-1, &l), raft.ErrLogNotFound)
 }
 
-// A local snapshot completes after a newer one from the leader was installed.
+// A local snapshot completes after a newer snapshot from the leader has been installed.
 func TestOlderSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 	g := newGuard(t, staleLog(t, 40))
 	own := sink(t, g.Snapshots(), 5, 1)
@@ -250,8 +250,9 @@ func TestFirstEntryIsNeverAPlaceholder(t *testing.T) {
 	require.ErrorIs(t, g.Logs().GetLog(1, new(raft.Log)), raft.ErrLogNotFound)
 }
 
-// A leader compacts its log between reading two entries, and gets a placeholder for the second. A
-// follower that received it would crash, and crash again on every restart.
+// A leader compacts its log between reading two entries, and gets a placeholder for the second
+// entry. A follower that received the placeholder would crash, and would crash again on every
+// restart.
 func TestPlaceholderIsNeverSent(t *testing.T) {
 	logs := raft.NewInmemStore()
 	fill(t, logs, voters("l", "f"), snapTerm, 1, snapIndex, "good")
@@ -294,7 +295,7 @@ func TestLogReadErrorIsNotTreatedAsMissingEntry(t *testing.T) {
 	require.ErrorIs(t, g.Logs().GetLog(snapIndex, new(raft.Log)), errRead)
 }
 
-// monotonic is a store that reports that it does not allow gaps.
+// monotonic is a log store that declares that gaps are not allowed.
 type monotonic struct{ *raft.InmemStore }
 
 func (monotonic) IsMonotonic() bool { return true }

@@ -22,13 +22,14 @@ var ErrInUse = errors.New("data directory in use by another process")
 const (
 	boltTimeout = time.Second
 	// boltMmapSize is the address space reserved when the store is opened: 1 GiB, or 64 MiB on
-	// 32-bit platforms. It avoids remapping as the file grows, which would wait for all readers.
+	// 32-bit platforms. The reservation avoids remapping the file as it grows, because a remap must
+	// wait for all readers.
 	boltMmapSize = 1 << (22 + bits.UintSize/8)
 )
 
-// OpenBolt opens the bbolt store for the log, terms and votes. Its options keep single appends fast
-// after a large truncation. It returns ErrInUse if another process holds the file for more than 1
-// s.
+// OpenBolt opens the bbolt store for the log, terms and votes, with options that keep single
+// appends fast after a large truncation. It returns ErrInUse if another process keeps the file
+// locked for more than one second.
 func OpenBolt(path string) (s *raftboltdb.BoltStore, err error) {
 	defer func() { // bbolt panics on corruption that VerifyBolt missed
 		if r := recover(); r != nil {
@@ -72,7 +73,8 @@ func DropBoltLog(path string) error {
 	return errors.Join(os.Rename(tmp, path), durable.SyncDir(filepath.Dir(path)))
 }
 
-// copyVotes creates a store at to and copies the term and vote into it from the store at from.
+// copyVotes creates a store at the destination path, and copies the term and vote into it from the
+// store at the source path.
 func copyVotes(to, from string) error {
 	src, err := bbolt.Open(from, 0o600, &bbolt.Options{Timeout: boltTimeout})
 	if err != nil {

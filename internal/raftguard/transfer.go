@@ -14,14 +14,14 @@ import (
 // Timing limits for leadership transfers (#696).
 const (
 	// TransferRest is the cooldown after a failed transfer. It exceeds Raft's maximum replication
-	// backoff, during which Raft leaves a transfer pending.
+	// backoff, because a transfer stays pending while Raft is backing off.
 	TransferRest = 15 * time.Second
 	// MaxTransportTimeout is the upper limit for the Raft transport's timeout. Raft considers a
 	// failed transfer finished only after its last RPC has returned or timed out.
 	MaxTransportTimeout = 4 * time.Second
-	// Raft's transfer-in-progress flag is probed every stuckProbeInterval. It is considered stuck
-	// if stuckLimit consecutive probes find it set while no transfer is running. The product of the
-	// two exceeds MaxTransportTimeout.
+	// Raft's transfer-in-progress flag is probed every stuckProbeInterval. The flag is considered
+	// stuck if stuckLimit consecutive probes find it set while no transfer is running. stuckLimit *
+	// stuckProbeInterval exceeds MaxTransportTimeout.
 	stuckProbeInterval = 2 * time.Second
 	stuckLimit         = 5
 	// stuckProbeTimeout bounds one probe.
@@ -67,10 +67,10 @@ type Transfer struct {
 	failed  time.Time
 }
 
-// NewTransfer returns a Transfer. probe checks that the target responds, and should also check that
-// it has all committed entries: Raft first sends the missing entries, which may take longer than
-// MaxTransportTimeout (see Paced), and rejects all writes in the meantime. fatal must terminate the
-// process.
+// NewTransfer returns a Transfer. The probe function checks that the target responds. It should
+// also check that the target has all committed entries, because Raft rejects all writes while it
+// sends the missing entries, and sending them may take longer than MaxTransportTimeout (see Paced).
+// The fatal function must terminate the process.
 func NewTransfer(r transferRaft, probe func(context.Context, raft.Server) error, fatal func(error)) *Transfer {
 	return &Transfer{raft: r, probe: probe, fatal: fatal}
 }
@@ -79,12 +79,12 @@ func NewTransfer(r transferRaft, probe func(context.Context, raft.Server) error,
 // become the leader.
 var ErrTransferOpen = errors.New("the transfer may still complete")
 
-// To transfers leadership to a voter and blocks until the transfer ends. It returns
+// To transfers leadership to a voter and blocks until the transfer ends. On failure it returns
 // ErrTransferRunning, a *TransferRestError, the probe's error, or Raft's error. Raft's error is
 // combined with ErrTransferOpen unless Raft never started the transfer.
 //
-// If ctx is done first, the transfer counts as failed, and Raft aborts it after its election
-// timeout.
+// If ctx is done first, the transfer counts as failed, and Raft aborts the transfer after the
+// election timeout.
 func (t *Transfer) To(ctx context.Context, id raft.ServerID, address raft.ServerAddress) error {
 	if err := t.begin(); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (t *Transfer) idle() bool {
 
 // Run watches for a stuck transfer until ctx is done, and calls fatal if it finds one. A failed
 // transfer can leave Raft's transfer-in-progress flag set. Raft does not expose the flag; the
-// symptom is that it rejects changes while no transfer is running.
+// symptom is that Raft rejects changes while no transfer is running.
 func (t *Transfer) Run(ctx context.Context) {
 	tick := time.NewTicker(stuckProbeInterval)
 	defer tick.Stop()
@@ -155,9 +155,10 @@ func (t *Transfer) Run(ctx context.Context) {
 	}
 }
 
-// stuck probes the flag once, by requesting a configuration change that cannot succeed. Raft checks
-// the flag first, and otherwise rejects the change because its previous index does not match.
-// Unlike a barrier, this writes nothing to the log, so an idle cluster stays idle.
+// stuck probes Raft's transfer-in-progress flag once, by requesting a configuration change that
+// cannot succeed. Raft checks the flag first. If the flag is clear, Raft rejects the change because
+// the change's previous index does not match. Unlike a barrier, this probe writes nothing to the
+// log, so an idle cluster stays idle.
 func (t *Transfer) stuck(ctx context.Context) bool {
 	if t.raft.State() != raft.Leader || !t.idle() {
 		return false

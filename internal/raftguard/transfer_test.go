@@ -19,9 +19,10 @@ var errDead = errors.New("no answer")
 func reachable(context.Context, raft.Server) error   { return nil }
 func unreachable(context.Context, raft.Server) error { return errDead }
 
-// Reproduces hashicorp/raft #696: after two transfers to a dead node and a loss of leadership, the
-// node rejects all writes when it becomes the leader again. The guard prevents the second transfer.
-// If Raft is already stuck, the watchdog detects that without writing to the log.
+// Reproduces hashicorp/raft #696: a leader attempts two transfers to a dead node and then loses
+// leadership. When it becomes the leader again, it rejects all writes. The guard prevents the
+// second transfer. If Raft is already stuck, the watchdog detects the problem without writing to
+// the log.
 func TestTransferToDeadNodeDoesNotBlockWrites(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -51,7 +52,7 @@ func TestTransferToDeadNodeDoesNotBlockWrites(t *testing.T) {
 func leaderAfterTransfers(t *testing.T, guarded bool) (*raft.Raft, *Transfer) {
 	t.Helper()
 	r, b := leaderWithDeadPeer(t)
-	transfer := NewTransfer(r, reachable, func(error) {}) // the node died after the probe
+	transfer := NewTransfer(r, reachable, func(error) {}) // simulates a target that dies after the probe
 	tryTransfer := func() error { return Await(within(t, testTimeout), r.LeadershipTransferToServer("d", "d")) }
 	if guarded {
 		tryTransfer = func() error { return transfer.To(within(t, testTimeout), "d", "d") }
@@ -64,9 +65,9 @@ func leaderAfterTransfers(t *testing.T, guarded bool) (*raft.Raft, *Transfer) {
 	return r, transfer
 }
 
-// deadTimers is how long a transfer to a dead node takes. No Raft timeout can be longer, so it must
-// be generous: a leader that loses its lease because the test machine stalls would report the
-// transfer as successful.
+// deadTimers is how long a transfer to a dead node takes. No Raft timeout can exceed this value, so
+// the value must be generous. Otherwise a stall of the test machine could make the leader lose its
+// lease and report the transfer as successful.
 const deadTimers = 2 * time.Second
 
 // leaderWithDeadPeer starts node "a" as the leader of "a", "b" and "d". Node "d" is missing an

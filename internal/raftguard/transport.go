@@ -44,7 +44,7 @@ type Transport struct {
 	closed    chan struct{}
 }
 
-// NewTransport wraps inner, the transport of the node with ID self.
+// NewTransport wraps a node's transport. The self argument is that node's ID.
 func NewTransport(inner Inner, self raft.ServerID) *Transport {
 	return &Transport{Inner: inner, acks: newAcks(self), onConfirmed: func(raft.ServerID, uint64) {},
 		stored: func() uint64 { return math.MaxUint64 }, campaigns: make(chan campaign), consumer: make(chan raft.RPC), closed: make(chan struct{})}
@@ -55,16 +55,16 @@ func NewTransport(inner Inner, self raft.ServerID) *Transport {
 // before Raft starts.
 func (t *Transport) SetInstallGate(check func() error) { t.mayInstall = check }
 
-// SetSnapshotFilter makes Raft read each incoming snapshot through a filter, which rejects it by
-// returning a read error. It must be called before Raft starts.
+// SetSnapshotFilter makes Raft read each incoming snapshot through a filter. The filter can reject
+// a snapshot by returning a read error. SetSnapshotFilter must be called before Raft starts.
 func (t *Transport) SetSnapshotFilter(filter func(io.Reader) io.Reader) { t.filter = filter }
 
-// SetStored sets the function that returns the last log index on this node's disk; see Ahead. It
-// must be called before Raft starts.
+// SetStored sets the function that returns the last log index on this node's disk; see the Ahead
+// type. SetStored must be called before Raft starts.
 func (t *Transport) SetStored(index func() uint64) { t.stored = index }
 
-// SetConfirmed sets a callback that is invoked on every RPC that shows that a peer has all
-// committed entries up to index on its disk. It must be called before Raft starts.
+// SetConfirmed sets a callback that is invoked whenever an RPC shows that a peer has stored all
+// committed entries up to an index. SetConfirmed must be called before Raft starts.
 func (t *Transport) SetConfirmed(callback func(id raft.ServerID, index uint64)) {
 	t.onConfirmed = callback
 }
@@ -92,14 +92,15 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// errCompacted makes Raft retry, at which point it finds that the follower needs a snapshot.
+// errCompacted makes Raft retry the RPC. On the retry, Raft finds that the follower needs a
+// snapshot.
 var errCompacted = errors.New("the log was compacted while this RPC was being built")
 
-// AppendEntries sends a request with its commit index capped at the entries that the follower can
-// verify from it, and records the send time if the follower responds.
+// AppendEntries sends a request to a follower, and records the send time if the follower responds.
+// It caps the commit index at the last entry that the follower can verify from this request.
 //
-// It never sends a placeholder. Raft reads one if the log is compacted between its reads of two
-// consecutive entries.
+// AppendEntries never sends a placeholder entry. Raft gets a placeholder from the log store if the
+// log is compacted between the reads of two consecutive entries.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if slices.ContainsFunc(req.Entries, func(l *raft.Log) bool { return l.Type == placeholder }) {
 		return errCompacted
@@ -117,8 +118,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	return err
 }
 
-// maxMessageBytes limits the total size of the entries in one RPC. A single larger entry is still
-// sent.
+// maxMessageBytes limits the total size of the entries in one RPC. A single entry that exceeds the
+// limit is still sent.
 const maxMessageBytes = 1 << 20
 
 // limitEntries truncates req.Entries to maxMessageBytes, leaving the rest for the next RPC. It must

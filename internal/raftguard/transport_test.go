@@ -20,9 +20,9 @@ func tcp(t *testing.T) *raft.NetworkTransport {
 	return tr
 }
 
-// Reproduces hashicorp/raft #695: the old leader handles a new leader's heartbeat while it is
-// waiting for its next entry. Without the guard, it stores that entry with the new term, in which
-// it was never the leader (G2, G6).
+// Reproduces hashicorp/raft #695: the old leader handles a new leader's heartbeat while waiting for
+// its own next entry. Without the guard, the old leader stores that entry with the new term, in
+// which it was never the leader (G2, G6).
 func TestDeposedLeaderStoresNoEntryInNewTerm(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		inner, b := tcp(t), newPeer(t, "b", tcp(t))
@@ -59,7 +59,7 @@ type onlyTransport struct{ raft.Transport }
 
 // Raft detects pre-vote and Close support with type assertions, and skips each feature if its
 // assertion fails.
-func TestTransportKeepsPreVoteAndClose(t *testing.T) {
+func TestTransportPreservesPreVoteAndCloseSupport(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		inner := tcp(t)
 		n := newNode("a", onlyTransport{inner})
@@ -153,9 +153,9 @@ func TestTransportAvoidsPipelineDeadlock(t *testing.T) {
 	})
 }
 
-// A follower's log ends with entries from a deposed leader, and it receives a commit index beyond
-// the entries that the request lets it verify. Without the guard it applies entries that were never
-// committed (G6).
+// A follower's log ends with entries from a deposed leader. The follower receives a request whose
+// commit index is beyond the entries that it can verify from that request. Without the guard, the
+// follower applies entries that were never committed (G6).
 func TestFollowerDoesNotApplyUnverifiedEntries(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
 		trs := inmem("leader", "f")

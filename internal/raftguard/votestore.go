@@ -80,8 +80,9 @@ func (s *VoteStore) Get(key []byte) ([]byte, error) {
 	return s.StableStore.Get(key)
 }
 
-// vote reads the combined vote; ok is false if there is none. v always has at least 8 bytes. Stores
-// have no sentinel error for a missing key, so vote matches the text "not found", as Raft does.
+// vote reads the stored term and candidate as one value; ok is false if no vote is stored. v always
+// has at least 8 bytes. Stores have no sentinel error for a missing key, so this method matches the
+// error text "not found", as Raft does.
 func (s *VoteStore) vote() (v []byte, ok bool, err error) {
 	none := make([]byte, 8)
 	v, err = s.StableStore.Get([]byte(keyVote))

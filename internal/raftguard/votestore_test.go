@@ -31,9 +31,9 @@ func (c *crashing) Set(key, v []byte) error {
 }
 
 // Reproduces hashicorp/raft #661: the power fails between the two writes of a vote. Without the
-// guard, the node mistakes its vote from an older term for one in the new term. It then votes for a
-// node whose log ends at (1, 1) although its own ends at (10, 5), and committed entries are lost
-// (G2).
+// guard, the node mistakes its vote from an older term for a vote in the new term. It then votes
+// for a node whose log ends at (1, 1), although its own log ends at (10, 5), and committed entries
+// are lost (G2).
 func TestVoteIsAtomicAcrossPowerFailure(t *testing.T) {
 	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		logs := raft.NewInmemStore()

@@ -97,7 +97,8 @@ func (w *WAL) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) { // the library hides the cause
+	// The library does not report why it could not create the next segment.
+	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) {
 		return fmt.Errorf("cannot create a log segment; check whether the disk is full: %w", err)
 	} else if err != nil {
 		return err
@@ -132,7 +133,9 @@ func (w *WAL) DeleteRange(low, high uint64) error {
 	if err != nil {
 		return err
 	}
-	if high >= last { // lower the mark first, or a crash in between would look like corruption
+	// Lower the end mark before deleting. In the opposite order, a crash between the two steps
+	// would look like corruption.
+	if high >= last {
 		newLast := uint64(0)
 		if low > first {
 			newLast = low - 1

@@ -12,9 +12,9 @@ import (
 
 const endFile = "end"
 
-// endMark is a file that records the index of the last stored log entry. It is written after the
-// entry and is not fsynced, so after a power failure it may be behind the log but never ahead of
-// it.
+// endMark is a file that records the index of the last stored log entry. The file is written after
+// the entry and is not fsynced, so after a power failure the mark may be behind the log, but never
+// ahead of the log.
 type endMark struct {
 	file        *os.File
 	indexAtOpen uint64 // the recorded index when the file was opened
@@ -51,8 +51,8 @@ func (m *endMark) set(index uint64) error {
 	return err
 }
 
-// lower records index and fsyncs the file. It must be called before the entries after index are
-// deleted.
+// lower moves the mark back to index and fsyncs the file. It must be called before the entries
+// after index are deleted.
 func (m *endMark) lower(index uint64) error {
 	if err := m.set(index); err != nil {
 		return err

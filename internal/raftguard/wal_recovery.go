@@ -17,21 +17,25 @@ import (
 	"github.com/kvonce/kvonce/internal/durable"
 )
 
-// A raft-wal segment is a header followed by frames, each padded to a multiple of the frame header.
-// A frame header has the type in its first byte and the payload length in its last four. Each
-// append ends with a commit frame, which holds the append's CRC-32C in place of the length.
+// A raft-wal segment is a header followed by frames. Each frame is padded to a multiple of the
+// frame header size. A frame header has the frame type in its first byte and the payload length in
+// its last four bytes. Each append ends with a commit frame, which holds the append's CRC-32C in
+// place of the length.
 const (
 	segmentHeaderSize = 32
 	frameHeaderSize   = 8
 )
 
-// recoverTail makes the last segment durable up to its last intact append and zeroes the rest.
+// recoverTail makes the last segment durable up to its last intact append, and zeroes the rest of
+// the segment.
 //
-// The library does neither. It would build on an append whose fsync failed, which Linux keeps
-// readable in the page cache but never writes again, and it would parse the remains of a torn
-// append as frames. Earlier segments were synced before they were sealed.
+// The library does neither. It would continue writing after an append whose fsync failed, although
+// Linux keeps such data readable only in the page cache and never writes it again. The library
+// would also parse the remains of a torn append as frames. Earlier segments need no recovery,
+// because they were synced before they were sealed.
 //
-// A log that ends before mark is corrupt, not torn, and is left unchanged for the caller to report.
+// A log that ends before the end mark is corrupt rather than torn. It is left unchanged, and the
+// caller reports the corruption.
 func (s segments) recoverTail(mark uint64) (err error) {
 	if err := durable.SyncDir(s.dir); err != nil { // makes the segment list and the last segment's name durable
 		return err
@@ -45,7 +49,7 @@ func (s segments) recoverTail(mark uint64) (err error) {
 		return nil
 	}
 	f, err := os.OpenFile(filepath.Join(s.dir, segment.FileName(tail)), os.O_RDWR, 0)
-	if errors.Is(err, fs.ErrNotExist) { // listed, but not created yet
+	if errors.Is(err, fs.ErrNotExist) { // the segment is listed, but its file has not been created yet
 		return nil
 	} else if err != nil {
 		return err
@@ -72,8 +76,9 @@ type scannedSegment struct {
 	indexStart uint64 // offset of the index that ends a full segment, or 0
 }
 
-// scanSegment reads a segment up to the last append with a valid checksum. An invalid append before
-// that one is corruption, and is included so that the entries' own checksums report it.
+// scanSegment reads a segment up to the last append that has a valid checksum. If an earlier append
+// is invalid, it is corrupt. scanSegment includes such an append in the result, so that the
+// entries' own checksums detect the corruption.
 func scanSegment(r io.Reader) (intact scannedSegment, err error) {
 	var (
 		read                bytes.Buffer
@@ -95,7 +100,8 @@ func scanSegment(r io.Reader) (intact scannedSegment, err error) {
 		case segment.FrameIndex:
 			indexStart = uint64(len(b))
 		case segment.FrameCommit:
-			// No append is empty, but the integer 3 in a torn value looks like the commit of one.
+			// Ignore empty appends, because a real append is never empty. The integer 3 in a torn
+			// value looks like the commit frame of an empty append.
 			if at > appendStart && field == crc32.Checksum(b[appendStart:at], crc32.MakeTable(crc32.Castagnoli)) {
 				intact = scannedSegment{b, entries, indexStart}
 			}

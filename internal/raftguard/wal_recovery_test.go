@@ -26,7 +26,7 @@ func editTail(t *testing.T, dir string, edit func([]byte) []byte) string {
 }
 
 // The torn data consists of small little-endian integers, which are also valid frame headers: 1 is
-// an entry, 2 an index and 3 a commit.
+// an entry frame, 2 is an index frame and 3 is a commit frame.
 func TestWALErasesATornAppend(t *testing.T) {
 	for name, gap := range map[string]int{"start of the append lost": 8, "left by an older version": 0} {
 		t.Run(name, func(t *testing.T) {

@@ -112,14 +112,14 @@ func TestWALDeletesPrefixAndSuffix(t *testing.T) {
 
 	w, err = OpenWAL(dir)
 	require.NoError(t, err)
-	appendTo(t, w, 501, 510) // as after installing a snapshot
+	appendTo(t, w, 501, 510) // leaves a gap, as happens after a snapshot is installed
 	require.NoError(t, w.Close())
 	first, last, err = readWAL(dir)
 	require.NoError(t, err)
 	require.Equal(t, []uint64{501, 510}, []uint64{first, last})
 }
 
-// hookedFiles creates segments that call *before once, just before the next entry is read.
+// hookedFiles creates segments that call the hook *before once, just before the next entry is read.
 type hookedFiles struct {
 	types.SegmentFiler
 	before *func()
@@ -171,8 +171,8 @@ func TestWALRejectsGaps(t *testing.T) {
 	require.NoError(t, w.Close())
 }
 
-// A power failure may lose anything written after the last fsync, including the end mark. That is
-// not corruption.
+// A power failure may lose anything written after the last fsync, including the end mark. An
+// outdated end mark must not be treated as corruption.
 func TestWALToleratesStaleEndMark(t *testing.T) {
 	dir := writeWAL(t, 100)
 	require.NoError(t, createEndMark(dir))

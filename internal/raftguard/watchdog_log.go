@@ -52,10 +52,10 @@ type LogStats struct {
 	Last    time.Duration // duration of the most recent write
 }
 
-// NewWatchedLog wraps a log store. It calls fatal, at most once, when a write fails or has been
-// blocked for longer than limit. fatal runs on the writing goroutine or on a timer goroutine. It
-// must terminate the process: returning an error is not enough, because a stalled write may still
-// reach the disk.
+// NewWatchedLog wraps a log store. The wrapper calls fatal, at most once, when a write fails or has
+// been blocked for longer than the given limit. The fatal function runs on the writing goroutine or
+// on a timer goroutine. It must terminate the process: returning an error is not enough, because a
+// stalled write may still reach the disk.
 func NewWatchedLog(inner raft.LogStore, limit time.Duration, fatal func(error)) *WatchedLog {
 	return &WatchedLog{LogStore: inner, limit: limit, fatal: fatal}
 }
@@ -72,7 +72,7 @@ func (w *WatchedLog) Stats() LogStats {
 func (w *WatchedLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs implements raft.LogStore. After one failure it rejects all writes, because a later
-// successful write would hide the data that the failed one lost.
+// successful write would hide the fact that data was lost.
 func (w *WatchedLog) StoreLogs(logs []*raft.Log) error {
 	start := time.Now()
 	err := w.watch(func() error { return w.LogStore.StoreLogs(logs) })

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// disk is a log store whose writes block while gate is set, and fail with err if it is not nil.
+// disk is a log store whose writes block while the gate field is set, and fail if the err field is
+// not nil.
 type disk struct {
 	raft.LogStore
 	gate    atomic.Pointer[chan struct{}]
@@ -185,9 +186,9 @@ func (s *sparse) DeleteRange(low, high uint64) error {
 	return nil
 }
 
-// A power failure at any point must leave a log without gaps: a suffix after a compaction, and a
-// prefix after a conflict. An unguarded store deletes everything in one transaction, which blocks
-// appends.
+// A power failure at any point must leave a log without gaps. An interrupted compaction leaves a
+// suffix of the log, and an interrupted removal of conflicting entries leaves a prefix. An
+// unguarded store deletes everything in one transaction, which blocks appends.
 func TestChunkedDeleteRangeLeavesNoGapAfterCrash(t *testing.T) {
 	t.Parallel()
 	const first, last = 1000, 1000 + 3*deleteChunk + 10

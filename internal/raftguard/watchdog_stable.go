@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// panicGrace is how long a storage error is withheld from Raft, which would panic on it. The delay
-// lets the process exit first, with a clear message and exit code.
+// panicGrace is how long a storage error is withheld from Raft, because the error would make Raft
+// panic. The delay lets the process exit first, with a clear message and exit code.
 const panicGrace = 5 * time.Second
 
 // StableStoreError reports that a term or vote could not be written.
@@ -32,9 +32,9 @@ type WatchedStable struct {
 	fatal func(error)
 }
 
-// NewWatchedStable wraps a stable store. The result should in turn be wrapped by a VoteStore. fatal
-// receives a *StableStoreError if a write fails, or a *DiskStallError if a write is still blocked
-// after limit.
+// NewWatchedStable wraps a stable store. The result should in turn be wrapped by a VoteStore. The
+// fatal function receives a *StableStoreError if a write fails, or a *DiskStallError if a write is
+// blocked for longer than the given limit.
 func NewWatchedStable(inner raft.StableStore, limit time.Duration, fatal func(error)) *WatchedStable {
 	return &WatchedStable{StableStore: inner, limit: limit, fatal: fatal}
 }

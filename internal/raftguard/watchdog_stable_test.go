@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// stableDisk is a stable store whose writes are delayed by latency, and fail with err if it is not
-// nil.
+// stableDisk is a stable store whose writes take the configured latency, and fail if the err field
+// is not nil.
 type stableDisk struct {
 	raft.StableStore
 	latency time.Duration
@@ -27,7 +27,7 @@ func (s *stableDisk) SetUint64(key []byte, v uint64) error {
 
 // Raft panics if it cannot store its term, so the cause must be reported before Raft sees the
 // error.
-func TestFailedTermWriteCallsFatalBeforeRaftPanics(t *testing.T) {
+func TestFailedTermWriteStopsNodeBeforeRaftPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &stableDisk{StableStore: raft.NewInmemStore()}
 		var reasons []error

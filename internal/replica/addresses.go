@@ -84,8 +84,8 @@ func (r *Replica) moveMember(ctx context.Context, id, address string) error {
 	return r.setAddress(ctx, id, address)
 }
 
-// releaseAddress gives a placeholder address to the member that has address, if any, because
-// another node has taken that address over.
+// releaseAddress frees an address that another node has taken over. The member that is listed at
+// that address, if any, gets a placeholder address instead.
 func (r *Replica) releaseAddress(ctx context.Context, address string) error {
 	s, had := r.member(func(s raft.Server) bool { return string(s.Address) == address })
 	if !had {
@@ -100,8 +100,8 @@ func (r *Replica) setAddress(ctx context.Context, id, address string) error {
 	return r.awaitMembershipChange(ctx, r.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, memberTimeout))
 }
 
-// withMembershipLock runs f, which reads and then changes the membership, with no other change
-// running concurrently. Otherwise f could re-add a member that was just removed.
+// withMembershipLock runs f while no other membership change can run. f reads the membership and
+// then changes it, so without the lock it could re-add a member that was just removed.
 func (r *Replica) withMembershipLock(ctx context.Context, f func() error) error {
 	if err := r.membershipLock.Acquire(ctx, 1); err != nil {
 		return err

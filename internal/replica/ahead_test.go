@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMinClockOffsetAllowsForRoundTripTime(t *testing.T) {
+func TestMinClockOffsetAccountsForRoundTripTime(t *testing.T) {
 	sent := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	received := sent.Add(100 * time.Millisecond)
 	for wall, want := range map[time.Duration]time.Duration{

@@ -8,12 +8,13 @@ import (
 
 const (
 	maintenanceInterval = time.Second
-	// cleanupBytesPerRecord, multiplied by the archiving threshold, is the size of expired records
-	// that triggers a snapshot. Without that snapshot, an idle node would keep them on disk for
-	// hours.
+	// cleanupBytesPerRecord determines when expired records trigger a snapshot: their total size
+	// must reach this value multiplied by the archiving threshold. Without that snapshot, an idle
+	// node would keep the expired records on disk for hours.
 	cleanupBytesPerRecord = 512
 
-	// The first scrub runs early, so that nodes that restart daily are scrubbed too.
+	// The first scrub (a full verification of the archive) runs early, so that even a node that
+	// restarts daily gets scrubbed.
 	firstScrubAfter = time.Hour
 	scrubInterval   = 24 * time.Hour
 	// scrubAfterTransfer delays the scrub after an archive transfer, so that the node can catch up
@@ -23,7 +24,8 @@ const (
 	scrubRestFactor = 9
 )
 
-// Run archives, cleans up and scrubs until ctx is cancelled.
+// Run archives finished messages, deletes obsolete rows and verifies the archive until ctx is
+// cancelled.
 func (a *archiver) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.archiveWhenDue(ctx) })
@@ -37,13 +39,13 @@ func (a *archiver) maintain(context.Context) {
 	a.store.Maintain(a.machine.View().Inbox().Extent().Len())
 }
 
-// cleanUp deletes the archive rows that no retained snapshot or pinned state needs.
+// cleanUp deletes the archive rows that are not needed by any retained snapshot or pinned state.
 func (a *archiver) cleanUp(ctx context.Context) {
 	if !a.pins.waiting() || a.store.DiskBytes() == 0 {
 		return
 	}
 	list, err := a.snapshots.List()
-	if err != nil || len(list) == 0 { // Raft reports an unreadable snapshot store
+	if err != nil || len(list) == 0 { // If the snapshot store is unreadable, Raft reports the error.
 		return
 	}
 	oldest, ok := a.pins.advance(list[len(list)-1].Index)

@@ -12,12 +12,13 @@ import (
 	"github.com/kvonce/kvonce/internal/archive"
 )
 
-// maxCandidates limits how many snapshot states are kept in memory while a long-held pin blocks
-// cleanup.
+// maxCandidates limits how many snapshot states are kept in memory while cleanup is blocked by a
+// pin that is held for a long time.
 const maxCandidates = 4
 
-// pins tracks which states still read the archive, and so how far cleanup may proceed. A row that
-// is obsolete at one log index is obsolete at all later ones, so a pin is just an index.
+// pins tracks which states still read from the archive, which determines how far cleanup may
+// proceed. A row that is obsolete at one log index is obsolete at all later indexes, so a pin is
+// just an index.
 type pins struct {
 	mu   sync.Mutex
 	held map[uint64]int
@@ -25,7 +26,8 @@ type pins struct {
 	horizon uint64
 	// candidates are the states of snapshots that no cleanup has used yet, oldest first.
 	candidates []archive.State
-	// expired holds the total expired archive bytes as of each of the two retained snapshots.
+	// expired holds, for each of the two retained snapshots, the total size in bytes of the
+	// archived records that had expired when the snapshot was taken.
 	expired [2]uint64
 }
 
@@ -64,11 +66,13 @@ func (p *pins) snapshotted(s *fsm.State) {
 	}
 	p.candidates = append(p.candidates, ArchiveState(s))
 	expired := s.Inbox().ExpiredArchiveBytes()
-	p.expired = [2]uint64{min(p.expired[1], expired), expired} // a restored state counts from 0
+	// The counter restarts at 0 when a state is restored from a snapshot.
+	p.expired = [2]uint64{min(p.expired[1], expired), expired}
 }
 
-// advance moves the horizon to the newest candidate that is not later than any pin or the oldest
-// snapshot, and returns that candidate. ok is false if there is none.
+// advance moves the horizon to the newest eligible candidate and returns that candidate. A
+// candidate is eligible if its index is at or before every pin and the oldest snapshot. ok is false
+// if no candidate is eligible.
 func (p *pins) advance(oldestSnapshot uint64) (s archive.State, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -89,8 +93,8 @@ func (p *pins) waiting() bool {
 	return len(p.candidates) > 0
 }
 
-// keptForSnapshots returns the size of the expired records that only the retained snapshots still
-// need.
+// keptForSnapshots returns the size of the expired records that are kept only because the retained
+// snapshots need them.
 func (p *pins) keptForSnapshots(view *fsm.State) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -100,7 +104,8 @@ func (p *pins) keptForSnapshots(view *fsm.State) uint64 {
 
 var errSnapshotReplaced = errors.New("the snapshot was replaced by a newer one")
 
-// pinnedSnapshots pins a snapshot while it is open, which covers sending it to a follower.
+// pinnedSnapshots pins a snapshot's archived records while the snapshot is open, including while it
+// is being sent to a follower.
 type pinnedSnapshots struct {
 	raft.SnapshotStore
 	pins *pins

@@ -17,37 +17,38 @@ import (
 )
 
 const (
-	// sliceRecords is the maximum number of archived records evicted from memory per acquisition of
-	// the state lock, so that entries can be applied in between.
+	// sliceRecords is the maximum number of archived records that are evicted from memory before
+	// the state lock is released. Releasing the lock lets log entries be applied in between.
 	sliceRecords = 1000
-	// maxBacklogBytes is the size of the archiving backlog at which applying entries blocks.
+	// maxBacklogBytes limits the size of the archiving backlog. When the backlog reaches this size,
+	// the node pauses applying entries.
 	maxBacklogBytes = archive.BatchBytes * 3 / 2
 )
 
 // archiver moves finished messages from the machine's state to the node's archive, and deletes them
-// there once they have expired. See docs/internals/archive.md.
+// from the archive once they have expired. See docs/internals/archive.md.
 type archiver struct {
 	machine   *machine
 	store     archive.Store
 	snapshots raft.SnapshotStore
-	threshold uint64 // records
+	threshold uint64 // number of records that triggers archiving
 	pins      pins
 
-	due        chan struct{} // signaled when there may be enough to archive
+	due        chan struct{} // signaled when enough records may be ready to archive
 	scrubDue   chan struct{}
 	receiver   archiveReceiver
-	unverified atomic.Bool // records were received since the last snapshot was installed
+	unverified atomic.Bool // true if records were received since the last snapshot was installed
 	scrubbed   atomic.Pointer[time.Time]
 	// running is cancelled when archiving has stopped permanently.
 	running context.Context
 	stop    context.CancelFunc
 	// inherited is the size of the backlog that came from an upgrade or a snapshot. It does not
-	// count toward maxBacklogBytes. The machine's stateMu guards it.
+	// count toward maxBacklogBytes. It is guarded by the machine's stateMu.
 	inherited uint64
 }
 
-// useArchive must be called before the machine restores a snapshot. Without a store, all messages
-// stay in memory.
+// useArchive sets up the machine's archiver. It must be called before the machine restores a
+// snapshot. If s has no archive store, all messages stay in memory.
 func (m *machine) useArchive(s Stores, threshold uint64) {
 	if s.Archive == nil {
 		return
@@ -59,7 +60,7 @@ func (m *machine) useArchive(s Stores, threshold uint64) {
 	m.state.UseArchive(a.store)
 }
 
-// ArchiveState returns what the archive needs to know about a state.
+// ArchiveState returns the properties of state s that the archive needs.
 func ArchiveState(s *fsm.State) archive.State {
 	return archive.State{Cluster: s.Incarnation(), Index: s.Index(), Extent: s.Inbox().Extent()}
 }
@@ -71,8 +72,8 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// observe is called with each published state, and wakes the archiver when there is enough to
-// archive.
+// observe is called with each published state, and wakes the archiver when enough records are ready
+// to archive.
 func (a *archiver) observe(s *fsm.State) {
 	records, bytes := s.Inbox().Unarchived()
 	if !s.Archives() || bytes < a.inherited {
@@ -83,8 +84,8 @@ func (a *archiver) observe(s *fsm.State) {
 	}
 }
 
-// prepare runs before a batch of entries is applied. It keeps memory bounded if the disk is slower
-// than the log, and warms the cache.
+// prepare runs before a batch of entries is applied. It blocks while archiving lags too far behind
+// the log, which keeps memory use bounded. It also warms the archive's cache.
 func (a *archiver) prepare(logs []*raft.Log) {
 	for a.running.Err() == nil {
 		next := a.machine.nextPublish()
@@ -130,12 +131,12 @@ func (a *archiver) archiveWhenDue(ctx context.Context) {
 	}
 }
 
-// archiveBacklog archives the finished messages of the current view. They fit in one batch, except
-// after an upgrade.
+// archiveBacklog archives the finished messages in the current view. The messages fit in one batch,
+// except after an upgrade.
 func (a *archiver) archiveBacklog(ctx context.Context) error {
 	view, restores := a.machine.viewAndRestores()
 	if records, bytes := view.Inbox().Unarchived(); records < a.threshold && bytes < archive.BatchBytes {
-		return nil // stale signal from before the last batch
+		return nil // the signal was sent before the last batch was archived
 	}
 	cluster, rest := view.Incarnation(), view.Archivable()
 	total := len(rest)
@@ -157,7 +158,7 @@ func (a *archiver) archiveBacklog(ctx context.Context) error {
 	return nil
 }
 
-// markArchived records in the state that a batch is durably archived. It returns false if a
+// markArchived updates the state to show that a batch is durably archived. It returns false if a
 // snapshot has replaced the state that the batch was taken from.
 func (a *archiver) markArchived(batch []*inbox.Record, restores uint64) bool {
 	for len(batch) > 0 {
@@ -191,19 +192,19 @@ func (m *machine) viewAndRestores() (view *fsm.State, restores uint64) {
 	return m.View(), m.restores.Load()
 }
 
-// archiveFailed stops the node. From now on nothing is applied, published or snapshotted: Raft
-// counts an interrupted batch as applied, so the state may be incomplete.
+// archiveFailed stops the node. After this call, nothing is applied, published or snapshotted. The
+// state may be incomplete, because Raft counts an interrupted batch as applied.
 func (m *machine) archiveFailed(err error) {
 	m.abandoned.Store(true)
 	m.archiver.stop()
 	if !m.failed.Swap(true) && !errors.Is(err, archive.ErrClosed) && m.archiver.store.Err() == nil {
-		m.fatal(err) // the store reports its own failures
+		m.fatal(err) // Report only errors that the store has not already reported itself.
 	}
 }
 
-// ReadArchive calls read with a view whose archived messages stay readable until read returns. It
-// uses the given view, or the current view if cleanup has already passed the given one. A failed
-// archive read stops the node.
+// ReadArchive calls the read function with a view whose archived messages stay readable until that
+// function returns. It uses the given view if possible, and the current view if cleanup has already
+// advanced past the given view. A failed archive read stops the node.
 func (r *Replica) ReadArchive(view *fsm.State, read func(*fsm.State) error) error {
 	a := r.machine.archiver
 	if a == nil {
@@ -223,10 +224,12 @@ func (r *Replica) ReadArchive(view *fsm.State, read func(*fsm.State) error) erro
 
 // ArchiveStats describes the archive of a node.
 type ArchiveStats struct {
-	// Records counts the live archived records, and Backlog the finished records still in memory.
+	// Records is the number of live archived records. Backlog is the number of finished records
+	// that are still in memory.
 	Records, Backlog uint64
 	DiskBytes        uint64
-	// Verified is when this process last completed a scrub, or zero.
+	// Verified is the time at which this process last finished verifying the archive, or zero if it
+	// never has.
 	Verified time.Time
 }
 

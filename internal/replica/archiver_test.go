@@ -20,8 +20,8 @@ import (
 	"github.com/kvonce/kvonce/internal/archive"
 )
 
-// archivingMachine is a machine with an archive and snapshots, which a test drives in place of
-// Raft.
+// archivingMachine is a state machine with an archive and snapshots. The test drives it directly,
+// without Raft.
 type archivingMachine struct {
 	*machine
 	t      *testing.T
@@ -115,7 +115,8 @@ func (m *archivingMachine) rows() int {
 	return len(rows)
 }
 
-// A snapshot lets Raft truncate the log, so it must hold every record that the archive does not.
+// A snapshot lets Raft truncate the log, so the snapshot must contain every record that is not in
+// the archive.
 func TestSnapshotKeepsRecordsUntilTheyAreDurablyArchived(t *testing.T) {
 	m := newArchivingMachine(t)
 	require.NoError(t, m.finishAndArchive(1))
@@ -192,7 +193,7 @@ func TestExpiredArchiveDataTriggersSnapshots(t *testing.T) {
 	require.False(t, m.archiver.wantsSnapshot())
 }
 
-func TestFailedArchiveReadStopsTheMachine(t *testing.T) {
+func TestFailedArchiveReadStopsTheStateMachine(t *testing.T) {
 	m := newArchivingMachine(t)
 	require.NoError(t, m.finishAndArchive(1))
 	m.snapshot()
@@ -251,7 +252,7 @@ func TestBatchIsDiscardedWhenASnapshotReplacesTheState(t *testing.T) {
 	require.Zero(t, m.View().Inbox().Extent().Bound())
 }
 
-func TestEntriesWaitForASlowArchive(t *testing.T) {
+func TestSlowArchiveDelaysApplyingEntries(t *testing.T) {
 	m := newArchivingMachine(t)
 	result := make([]byte, 1<<20-100)
 	for n := 0; !m.archiver.behind(); n++ {

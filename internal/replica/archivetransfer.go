@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	// The timeout of a transfer request is chunkTimeout plus the time to send it at slowestTransfer
-	// bytes/s.
+	// The timeout for a transfer request is chunkTimeout plus the time needed to send the request
+	// at slowestTransfer bytes/s.
 	chunkTimeout    = time.Minute
 	slowestTransfer = 16 << 10
-	// After a snapshot, a follower is catching up until it is at most catchUpLag entries behind, or
-	// has accepted nothing for catchUpGrace.
+	// After installing a snapshot, a follower counts as catching up until it is at most catchUpLag
+	// entries behind, or until it has accepted no entries for the duration of catchUpGrace.
 	catchUpLag   = 64
 	catchUpGrace = 10 * time.Second
 )
@@ -43,7 +43,8 @@ func peekSnapshot(content io.Reader) (archive.State, io.Reader, error) {
 	return archive.State{Cluster: info.Incarnation, Index: info.Index, Extent: info.Extent}, io.MultiReader(&start, content), err
 }
 
-// archiveSender sends a follower the archived messages of a snapshot before the snapshot itself.
+// archiveSender is a transport that sends a snapshot's archived messages to a follower before it
+// sends the snapshot itself.
 type archiveSender struct {
 	raftguard.Inner
 	archiver *archiver
@@ -123,8 +124,8 @@ func (t *archiveSender) send(id raft.ServerID, term uint64, snapshot archive.Sta
 	return err
 }
 
-// busy reports whether a follower is catching up. A new snapshot would truncate the log that it
-// needs next.
+// busy reports whether a follower is catching up. If so, a new snapshot would truncate the log
+// entries that the follower needs next.
 func (t *archiveSender) busy() bool {
 	c := t.installed.Load()
 	return t.sending.Load() > 0 || c != nil && time.Now().Before(c.until)
@@ -133,7 +134,7 @@ func (t *archiveSender) busy() bool {
 // archiveReceiver is the follower's side of a transfer.
 type archiveReceiver struct {
 	mu       sync.Mutex
-	received *progress.Counter // since the last snapshot was installed
+	received *progress.Counter // progress since the last snapshot was installed
 }
 
 // ReceiveArchive stores archived messages sent by the leader, and returns the response to send
@@ -158,8 +159,9 @@ func (r *Replica) ReceiveArchive(request []byte) ([]byte, error) {
 	return response, err
 }
 
-// guardSnapshot makes an incoming snapshot unreadable unless the archive has its messages. Raft
-// stores a snapshot before it restores it, so a later check would leave the node unable to restart.
+// guardSnapshot makes an incoming snapshot unreadable unless the archive has all messages that the
+// snapshot refers to. Raft stores a snapshot before restoring it, so rejecting the snapshot any
+// later would leave the node unable to restart.
 func (a *archiver) guardSnapshot(content io.Reader) io.Reader {
 	return lazyReader(sync.OnceValues(func() (io.Reader, error) {
 		snapshot, whole, err := peekSnapshot(content)
@@ -185,8 +187,8 @@ func (source lazyReader) Read(b []byte) (int, error) {
 	return r.Read(b)
 }
 
-// restored records that a snapshot has replaced the state, and schedules a scrub if archived
-// messages were received with it.
+// restored records that a snapshot has replaced the state. It schedules a scrub if archived
+// messages were received with the snapshot.
 func (a *archiver) restored(view *fsm.State) {
 	a.pins.snapshotted(view)
 	if a.unverified.Swap(false) {

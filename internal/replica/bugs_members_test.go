@@ -17,15 +17,15 @@ import (
 // These tests reproduce bugs in membership, leadership and partition handling that were reported in
 // other systems (see jepsen/BUGS.md). They run on an in-memory cluster.
 
-// timeoutCtx returns a context whose timeout is far longer than any operation in these tests should
-// take.
+// timeoutCtx returns a context whose timeout far exceeds the expected duration of any operation in
+// these tests.
 func timeoutCtx(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// cutOneWay drops RPCs from a to b. RPCs from b to a still arrive.
+// cutOneWay drops RPCs from node a to node b. RPCs in the opposite direction still arrive.
 func cutOneWay(a, b *Node) { a.Net.Disconnect(raft.ServerAddress(b.ID)) }
 
 // writesWithin requires that a write is acknowledged within d.
@@ -36,9 +36,9 @@ func writesWithin(t *testing.T, c *Cluster, d time.Duration, what string) {
 	require.Less(t, time.Since(began), d, what)
 }
 
-// Removing a peer while others were partitioned or dead lost acknowledged writes (nats-server
-// #7545).
-func TestBugM5RemovalWithoutAMajorityIsRefused(t *testing.T) {
+// Acknowledged writes were lost when a peer was removed while other peers were partitioned or dead
+// (nats-server #7545).
+func TestBugM5RemovalThatWouldLoseQuorumIsRejected(t *testing.T) {
 	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
@@ -58,7 +58,7 @@ func TestBugM5RemovalWithoutAMajorityIsRefused(t *testing.T) {
 
 // A leadership transfer hung if its target was dead or died during the transfer (hashicorp/raft
 // #581, #493, #487).
-func TestBugM11TransferToADeadNode(t *testing.T) {
+func TestBugM11TransferToDeadNodeDoesNotHang(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		dead := c.Others(l)[0]
@@ -77,7 +77,7 @@ func TestBugM11TransferToADeadNode(t *testing.T) {
 
 // When a link failed in one direction, an old leader's heartbeats prevented a successful election
 // (openraft #2080, #2083, hashicorp/raft #609, redpanda #30815).
-func TestBugM15OneWayCutStopsNobody(t *testing.T) {
+func TestBugM15OneWayPartitionDoesNotBlockWrites(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		for i := range 6 {
@@ -103,7 +103,7 @@ func TestBugM15OneWayCutStopsNobody(t *testing.T) {
 
 // In a ring where each node reaches only its two neighbors, every node sees a majority, but each
 // sees a different one.
-func TestBugM15MajoritiesRing(t *testing.T) {
+func TestBugM15RingPartitionDoesNotBlockWrites(t *testing.T) {
 	t.Parallel()
 	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
@@ -140,7 +140,7 @@ func TestBugN5LeaderWithoutAQuorumStepsDown(t *testing.T) {
 }
 
 // Client sessions were closed when their node installed a snapshot (camunda #3370).
-func TestBugC12ClientOfANodeThatGetsASnapshot(t *testing.T) {
+func TestBugC12ClientStaysRegisteredAfterSnapshotIsInstalled(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -162,8 +162,8 @@ func TestBugC12ClientOfANodeThatGetsASnapshot(t *testing.T) {
 	})
 }
 
-// A node restarted with no data, but the leader assumed that it still had the snapshot (atomix
-// #1028).
+// A node restarted with no data, but the leader assumed that the node still had the snapshot
+// (atomix #1028).
 func TestBugM18EmptyNodeIsSentASnapshot(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -172,8 +172,8 @@ func TestBugM18EmptyNodeIsSentASnapshot(t *testing.T) {
 			l.Do(transport.Caller{}, Put("k", fmt.Sprint(round)))
 			require.NoError(t, l.Snapshot(t.Context()))
 			c.Crash(m)
-			// Keep the term so that the node cannot vote twice. Replacing it under a new ID would
-			// guarantee the same.
+			// Keep the term so that the node cannot vote twice. Replacing the node with one that
+			// has a new ID would give the same guarantee.
 			term, err := m.Disk.GetUint64([]byte("CurrentTerm"))
 			require.NoError(t, err)
 			c.Wipe(m)

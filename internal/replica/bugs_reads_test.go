@@ -18,7 +18,7 @@ import (
 
 // A new leader that did not commit an entry at the start of its term returned empty or stale reads
 // (redisraft #18, #19, #22).
-func TestBugD3FirstReadAfterRestartOfAll(t *testing.T) {
+func TestBugD3FirstReadAfterClusterRestartIsNotStale(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
@@ -41,13 +41,13 @@ func TestBugD3FirstReadAfterRestartOfAll(t *testing.T) {
 
 // Repeatedly killing the leader produced a stale read after about 100 rounds, between the election
 // and the barrier (consul #2644, #3154; adjoint-io/raft #41, dqlite #258).
-func TestBugD4ReadAfterEveryLeaderCrash(t *testing.T) {
+func TestBugD4ReadsAreNotStaleAfterRepeatedLeaderCrashes(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		for i := range 200 {
 			l := c.Leader()
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", fmt.Sprint(i))).Code)
-			c.Crash(l) // before the followers learn that the entry is committed
+			c.Crash(l) // crash before the followers learn that the entry is committed
 			out := c.Settled(transport.Caller{}, Get("k"))
 			require.Equal(t, fmt.Sprint(i), string(out.GetRead().Kvs[0].Value))
 			c.Start(l)
@@ -57,7 +57,7 @@ func TestBugD4ReadAfterEveryLeaderCrash(t *testing.T) {
 
 // A node reported ready while still replaying its log, and served stale data (ellanetworks/core
 // #1350, formancehq/ledger #1471).
-func TestBugD7ReadyNodeReadsTheNewest(t *testing.T) {
+func TestBugD7ReadyNodeServesLatestData(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -86,7 +86,7 @@ func TestBugD7ReadyNodeReadsTheNewest(t *testing.T) {
 
 // Staleness was measured from the time of the last append, which is meaningless after a restart
 // (rqlite #1672, #1048).
-func TestBugD9AgeIsUnknownAfterARestart(t *testing.T) {
+func TestBugD9StalenessIsUnknownAfterRestart(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -106,8 +106,8 @@ func TestBugD9AgeIsUnknownAfterARestart(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code, "an unknown age exceeds every limit")
 		c.Heal(m)
 		require.Eventually(t, func() bool { return m.Do(transport.Caller{}, Get("k")).Code == kvoncev1.Code_OK }, time.Minute, time.Millisecond)
-		// Age counts from the start of a read, and the previous read may have waited for the log.
-		// Read again to refresh it.
+		// The age of the local state is measured from the start of the last linearizable read, and
+		// that read may have waited for the log. Read again to reset the age.
 		require.Equal(t, kvoncev1.Code_OK, m.Do(transport.Caller{}, Get("k")).Code)
 		out = m.Do(transport.Caller{}, serializable("k", time.Second))
 		require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
@@ -115,9 +115,9 @@ func TestBugD9AgeIsUnknownAfterARestart(t *testing.T) {
 	})
 }
 
-// A node's state is stale until it has caught up (etcd #3879, #14140). Local reads must report the
-// index they reflect, and linearizable reads must wait.
-func TestBugD6LocalReadCarriesItsIndex(t *testing.T) {
+// A node's state is stale until the node has caught up (etcd #3879, #14140). A local read must
+// report the log index of the state that it read, and a linearizable read must wait.
+func TestBugD6LocalReadReportsItsLogIndex(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()

@@ -21,9 +21,9 @@ import (
 // These tests reproduce bugs that were reported in other systems (see jepsen/BUGS.md). They run on
 // an in-memory cluster.
 
-// Apache Ratis evicted responses from its retry cache under load, and missed the cache after a
-// leader change (RATIS-489, RATIS-160, RATIS-872).
-func TestBugR10AnswersOfManyClientsAreKept(t *testing.T) {
+// Apache Ratis evicted responses from its retry cache under load, and retries missed the cache
+// after a leader change (RATIS-489, RATIS-160, RATIS-872).
+func TestBugR10ResponsesAreRetainedForManyClients(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		const clients = 500
@@ -45,7 +45,7 @@ func TestBugR10AnswersOfManyClientsAreKept(t *testing.T) {
 }
 
 // TigerBeetle's reply store let an old reply overwrite a newer one (tigerbeetle #2444, #1515).
-func TestBugR18AnswersAcrossAnInstalledSnapshot(t *testing.T) {
+func TestBugR18StoredResponsesSurviveSnapshotInstallation(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
@@ -65,7 +65,7 @@ func TestBugR18AnswersAcrossAnInstalledSnapshot(t *testing.T) {
 }
 
 // An ArcadeDB leader skipped applying its own entry after the proposal timed out (arcadedb #4790).
-func TestBugR19TimedOutWriteIsTheSameOnAllNodes(t *testing.T) {
+func TestBugR19TimedOutWriteHasSameEffectOnAllNodes(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		unknown := 0
@@ -94,9 +94,9 @@ func TestBugR19TimedOutWriteIsTheSameOnAllNodes(t *testing.T) {
 }
 
 // A "forward to the leader" response was mistaken for proof that the request had not executed
-// (openraft #2096). Here followers never forward: they reject the request, and a rejected request
-// has not executed anywhere.
-func TestBugR22FollowersForwardNothing(t *testing.T) {
+// (openraft #2096). In kvonce, followers never forward a request. They reject it, and a rejected
+// request has not executed anywhere.
+func TestBugR22FollowersRejectWritesInsteadOfForwarding(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
@@ -113,7 +113,7 @@ func TestBugR22FollowersForwardNothing(t *testing.T) {
 
 // Messages published during a leader change were acknowledged twice or not at all (nats-server
 // #7302).
-func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
+func TestBugR28WritesApplyOnceDuringLeadershipTransfers(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, func(m *Node) { m.Slow = 20 * time.Millisecond }, func(t *testing.T, c *Cluster) {
 		const clients, each = 30, 20
@@ -141,7 +141,8 @@ func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
 				for seq := uint64(1); seq <= each; seq++ {
 					first := c.Settled(me.Caller, IncrementFrom(seq, seq, "k"))
 					<-time.After(50 * time.Millisecond)
-					again := c.Settled(me.Caller, IncrementFrom(seq, seq, "k")) // retry, as after a lost response
+					// Retry as if the response had been lost.
+					again := c.Settled(me.Caller, IncrementFrom(seq, seq, "k"))
 					if first.GetCommand().String() != again.GetCommand().String() {
 						t.Error("the retry got a different response")
 					}
@@ -158,7 +159,7 @@ func TestBugR28AppendsWhileLeadershipMoves(t *testing.T) {
 
 // A leader that was stuck in an fsync was deposed, but still revoked leases that its successor had
 // kept alive (etcd #15247, #12528, #17425).
-func TestBugC1DeposedLeaderExpiresNobody(t *testing.T) {
+func TestBugC1DeposedLeaderDoesNotExpireClients(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		old := c.Leader()
@@ -169,7 +170,7 @@ func TestBugC1DeposedLeaderExpiresNobody(t *testing.T) {
 			require.Equal(t, kvoncev1.Code_OK, next.Do(me.Caller, Touch(1)).Code)
 			<-time.After(testTTL / 3)
 		}
-		old.Ahead.Store(int64(time.Hour)) // its wall clock also jumps ahead
+		old.Ahead.Store(int64(time.Hour)) // the old leader's wall clock also jumps ahead
 		c.Heal(old)
 		c.Applied(old, next)
 		require.NoError(t, next.TransferTo(timeoutCtx(t), old.ID), "the old leader takes over again")
@@ -180,7 +181,7 @@ func TestBugC1DeposedLeaderExpiresNobody(t *testing.T) {
 
 // During log replay, sessions were expired before their registration had been replayed (atomix
 // #330).
-func TestBugC6ReplayMakesTheSameTable(t *testing.T) {
+func TestBugC6LogReplayRebuildsTheSameClientRegistry(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 60 {
@@ -197,7 +198,7 @@ func TestBugC6ReplayMakesTheSameTable(t *testing.T) {
 }
 
 // A lease renewal succeeded after the lease had been revoked (etcd #20616).
-func TestBugC7TouchOfAnExpiredClient(t *testing.T) {
+func TestBugC7KeepaliveDoesNotReviveExpiredClient(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 2000)
@@ -251,7 +252,7 @@ func (fullSink) Cancel() error             { return nil }
 
 // Restoring a snapshot merged it into the existing state instead of replacing it (weaviate #11993,
 // jgroups-raft #301).
-func TestBugS2RestoreReplacesTheState(t *testing.T) {
+func TestBugS2RestoringSnapshotReplacesTheState(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		Register(t, l, "gone", 2000)
@@ -275,9 +276,9 @@ func TestBugS2RestoreReplacesTheState(t *testing.T) {
 	})
 }
 
-// The state restored from an installed snapshot was wrong, which was noticed only much later
-// (similar to etcd #20271).
-func TestBugS17StateAfterAnInstalledSnapshot(t *testing.T) {
+// The state restored from an installed snapshot was wrong, and the error was noticed only much
+// later (similar to etcd #20271).
+func TestBugS17StateIsCorrectAfterSnapshotInstallation(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, func(m *Node) { m.Tuning.SnapshotEntries, m.Tuning.TrailingEntries = 16, 0 }, func(t *testing.T, c *Cluster) {
 		for range 5 {

@@ -12,19 +12,19 @@ import (
 // uncommitted entries, and only a leader knows the commit index. Until the node hears from a
 // leader, its state may therefore be older than the state it served before the restart.
 
-// replayPollInterval is how often a restarted node checks whether its log was truncated, while it
-// is applying no entries.
+// replayPollInterval is how often a restarted node that is not applying any entries checks whether
+// its log was truncated.
 const replayPollInterval = 100 * time.Millisecond
 
-// ErrNotRecalled rejects a request that could see older data than the node served before its
-// restart.
+// ErrNotRecalled is returned for a request that could see data older than what the node served
+// before it restarted.
 var ErrNotRecalled = errors.New("this node has restarted and needs a leader to learn the commit index; " +
 	"start the other nodes or use another endpoint")
 
-// Recall calls done with nil once the state is at least as new as it was before the restart and
-// Arrived is true. It calls done with ErrNotRecalled if that takes longer than readTimeout, and
-// with ErrNotReady if a joining node started with an empty log and has not caught up. done may be
-// called asynchronously and must not block.
+// Recall waits until the state is at least as new as it was before the restart and the node has
+// finished joining (see Arrived). It then calls done with nil. If the wait exceeds readTimeout,
+// done receives ErrNotRecalled. If a joining node started with an empty log and has not caught up,
+// done receives ErrNotReady. The done callback may be called asynchronously and must not block.
 func (r *Replica) Recall(done func(error)) {
 	select {
 	case <-r.replayed:
@@ -32,7 +32,7 @@ func (r *Replica) Recall(done func(error)) {
 		return
 	default:
 	}
-	if r.logAtStart == 0 && !r.Arrived() { // an empty node may not even be a member yet
+	if r.logAtStart == 0 && !r.Arrived() { // a node with an empty log may not even be a member yet
 		done(ErrNotReady)
 		return
 	}
@@ -46,8 +46,8 @@ func (r *Replica) Recall(done func(error)) {
 	}()
 }
 
-// Arrived reports whether this node has finished joining the cluster. It is always true for a
-// founding member. A joining node first replays the cluster's history, so its data and permissions
+// Arrived reports whether this node has finished joining the cluster. The result is always true for
+// a founding member. A joining node first replays the cluster's history. Its data and permissions
 // are outdated until it applies its own node record, which the leader appends after that history.
 func (r *Replica) Arrived() bool { return r.hasJoined(r.View()) }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A node that restarts while the others are down must not report a key as missing after it has
-// served a value for it.
+// A node that restarts while the others are down must not report a key as missing if it returned a
+// value for that key before the restart.
 func TestRestartedNodeRejectsLocalReadsUntilLeaderIsElected(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		local := Get("k")
@@ -55,7 +55,8 @@ func TestJoiningNodeDoesNotServeHistoricalState(t *testing.T) {
 	joins := func(m *Node) {
 		if m.Joins = m.ID == "n3"; m.Joins {
 			m.Unheard.Store(true)
-			m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 10*time.Second, 10*time.Second // never elected
+			// Long timeouts keep this node from being elected.
+			m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 10*time.Second, 10*time.Second
 		}
 	}
 	Replay(t, 3, joins, func(t *testing.T, c *Cluster) {
@@ -80,8 +81,9 @@ func TestJoiningNodeDoesNotServeHistoricalState(t *testing.T) {
 	})
 }
 
-// openHookStore is a snapshot store that calls hook on the second Open. The first Open happens at
-// startup; the second is for a snapshot from the leader, just before it is restored.
+// openHookStore is a snapshot store that calls a hook the second time that Open is called. The
+// first call happens at startup. The second call happens just before a snapshot from the leader is
+// restored.
 type openHookStore struct {
 	raft.SnapshotStore
 	opened atomic.Int64

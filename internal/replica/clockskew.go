@@ -15,13 +15,13 @@ import (
 const (
 	// skewCheckInterval is how often a node compares its wall clock with the voters' clocks.
 	skewCheckInterval = 2 * time.Second
-	// skewTimeout bounds querying the voters' clocks.
+	// skewTimeout is the timeout for querying the voters' clocks.
 	skewTimeout = 500 * time.Millisecond
-	// skewElectionDelay is the number of heartbeat timeouts without a leader that a node with a
-	// skewed clock waits before it runs for election. After that, a leader with a wrong clock is
-	// better than none: the other nodes may be down or missing entries.
+	// skewElectionDelay is how long a node with a skewed clock waits without a leader before it
+	// runs for election, measured in heartbeat timeouts. After that delay, a leader with a wrong
+	// clock is better than no leader, because the other nodes may be down or missing entries.
 	skewElectionDelay = 10
-	// resignTimeout bounds a leadership transfer caused by clock skew.
+	// resignTimeout is the timeout for a leadership transfer that is caused by clock skew.
 	resignTimeout = 3 * time.Second
 )
 
@@ -38,8 +38,8 @@ type clocks struct {
 	maxSkew time.Duration // allowed difference between two clocks
 }
 
-// agreeing returns the number of voters whose clocks are within maxSkew of the given voter's,
-// including that voter.
+// agreeing returns the number of voters whose clocks are within maxSkew of the given voter's clock.
+// The count includes the given voter.
 func (c clocks) agreeing(id raft.ServerID) (n int) {
 	offset, known := c.ahead[id]
 	for _, ahead := range c.ahead {
@@ -65,9 +65,9 @@ func (r *Replica) compareClocks(ctx context.Context) clocks {
 	return clocks{ahead, voters, time.Duration(r.View().Settings()[fsm.MaxClockSkew]) * time.Millisecond}
 }
 
-// minClockOffset returns the smallest offset from the local clock that is consistent with a remote
-// clock reading wall, taken between the local times sent and received. It is negative if the remote
-// clock is behind.
+// minClockOffset returns the smallest possible offset between a remote clock and the local clock.
+// The wall argument is the remote clock's reading. The sent and received arguments are the local
+// times just before and after that reading. The offset is negative if the remote clock is behind.
 func minClockOffset(wall, sent, received time.Time) time.Duration {
 	return max(wall.Sub(received), min(wall.Sub(sent), 0))
 }
@@ -97,7 +97,8 @@ func (r *Replica) checkClock(ctx context.Context) {
 	}
 }
 
-// resign transfers leadership because of clock skew. If that fails, the next check retries.
+// resign transfers leadership because of clock skew. If the transfer fails, the next clock check
+// retries it.
 func (r *Replica) resign(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
@@ -106,9 +107,9 @@ func (r *Replica) resign(ctx context.Context) {
 	}
 }
 
-// reference returns the voter to compare this node's clock with, which is normally the leader. The
-// leader compares itself with another voter if a majority agrees with that voter and not with the
-// leader.
+// reference returns the voter whose clock this node compares its own clock with. That voter is
+// normally the leader. The leader uses another voter as its reference if a majority of the clocks
+// agree with that voter's clock and not with the leader's.
 func (r *Replica) reference(c clocks, leader raft.ServerID) raft.ServerID {
 	if leader != r.config.ID || c.agreeing(leader) > c.voters/2 {
 		return leader
@@ -145,8 +146,8 @@ func (c *campaignGate) RequestPreVote(id raft.ServerID, target raft.ServerAddres
 	return c.Inner.RequestPreVote(id, target, req, resp)
 }
 
-// Clock returns this node's wall clock time, and the committed index that it knows each member to
-// have on disk. The leader polls both periodically.
+// Clock returns this node's wall clock time and, for each member, the highest committed index that
+// the member is known to have on disk. The leader polls both values periodically.
 func (r *Replica) Clock() (wall time.Time, confirmed []*kvoncev1.PeerConfirmed) {
 	return r.config.Now(), r.config.Confirmed.List(r.Members().Servers)
 }

@@ -30,8 +30,8 @@ func TestClockSkewAlarmIsRaisedAndCleared(t *testing.T) {
 	})
 }
 
-// The skewed node would otherwise always win: it has the longest heartbeat timeout, and denies all
-// votes until that timeout fires.
+// Without the clock skew check, the skewed node would always win the election. It has the longest
+// heartbeat timeout, and denies all votes until that timeout fires.
 func TestSkewedNodeIsElectedOnlyAsLastResort(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -84,7 +84,7 @@ func TestLeaderWithSkewedClockTransfersLeadership(t *testing.T) {
 		awaitClockAlarm(t, true, wrong, alsoWrong)
 		right := c.Leader()
 		require.NotEqual(t, alsoWrong.ID, right.ID)
-		for range 20 { // the most recently responding voter varies between calls
+		for range 20 { // repeat, because the voter that responded last varies between calls
 			best, ok := right.BestVoter(t.Context())
 			require.True(t, ok)
 			require.NotContains(t, []string{wrong.ID, alsoWrong.ID}, best)

@@ -19,7 +19,7 @@ type Stores struct {
 	Logs      raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
-	// Archive holds the finished messages that the snapshots refer to; optional.
+	// Archive is optional. It holds the finished messages that the snapshots refer to.
 	Archive archive.Store
 }
 
@@ -33,16 +33,17 @@ type Config struct {
 	Remotes   Remotes
 	// Genesis is the initial state of a new cluster, without its incarnation.
 	Genesis fsm.Genesis
-	// Confirmed tracks what other nodes have confirmed to be on their disks.
+	// Confirmed tracks which committed entries the other nodes are known to have on disk.
 	Confirmed *Confirmations
-	// Directories is kept up to date with the node records in the snapshot and the log; optional.
+	// Directories is optional. The replica keeps it up to date with the node records in the
+	// snapshot and the log.
 	Directories *Directories
 	// PrepareLevel is called before a feature level first appears in the log or the state.
 	PrepareLevel func(level uint64) error
-	// BeforePublish is called with each state of a caught-up node before readers can see it. It
-	// blocks writes while it runs; optional.
+	// BeforePublish is optional. Once the node has caught up, BeforePublish is called with each new
+	// state before readers can see that state. Writes are blocked while it runs.
 	BeforePublish func(*fsm.State)
-	// Joins is true if the node started empty in an existing cluster.
+	// Joins is true if the node started without data in order to join an existing cluster.
 	Joins  bool
 	Now    func() time.Time // the local wall clock, which is not trusted
 	Log    *slog.Logger
@@ -54,8 +55,8 @@ type Config struct {
 type Peers interface {
 	// Records returns the node records that the state should have, as learned from handshakes.
 	Records() []fsm.Node
-	// Cluster returns the data directory's incarnation, or zero. It works before the state is
-	// loaded.
+	// Cluster returns the cluster incarnation that is recorded in the data directory, or zero. It
+	// can be called before the state is loaded.
 	Cluster() fsm.Incarnation
 	// Verify returns an error if the node at the address cannot be the member with that id.
 	Verify(ctx context.Context, id, address string) error
@@ -63,10 +64,11 @@ type Peers interface {
 	FeatureLevel(ctx context.Context, s raft.Server) (uint64, error)
 	// Probe checks that a node responds, before leadership is transferred to it.
 	Probe(ctx context.Context, id string) error
-	// Exited reports whether a node's process has certainly exited and, if not, whether it
+	// Exited reports whether a node's process is known to have exited and, if not, whether the node
 	// responds.
 	Exited(ctx context.Context, id string) (exited, responds bool)
-	// NewAddress returns the Raft address of a member that has moved, this node included, or "".
+	// NewAddress returns the new Raft address of a member that has moved, or "" otherwise. The
+	// member may be this node.
 	NewAddress(ctx context.Context, s raft.Server) string
 }
 
@@ -74,13 +76,14 @@ type Peers interface {
 type Remotes interface {
 	// ReadIndex returns an index from the leader that covers every write acknowledged so far.
 	ReadIndex(ctx context.Context, id string) (index uint64, err error)
-	// Digest queries a node's state digest at index, and passes it the result of the last
-	// comparison in alarm.
+	// Digest queries a node's state digest at index. The alarm argument informs the node whether
+	// the last comparison found a mismatch.
 	Digest(ctx context.Context, id string, index uint64, alarm bool) (sum uint64, known bool)
 	// SendArchive passes a request to a node's ReceiveArchive.
 	SendArchive(ctx context.Context, id string, request []byte) (response []byte, err error)
 	Clock(ctx context.Context, id string) (wall time.Time, err error)
-	// Succession queries a node about the leader of a term, which may be that node.
+	// Succession asks a node whether it considers the leader of a term to be gone. The queried node
+	// may itself be that leader.
 	Succession(ctx context.Context, id, leader string, term uint64) (*kvoncev1.SuccessionResponse, error)
 	Status(ctx context.Context, clientAddress string) (*kvoncev1.StatusResponse, error)
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Confirmations tracks the highest committed index that each node is known to have on disk. A node
-// never loses such entries, so one whose log ends earlier is running on an old copy of its data
-// directory, or on a disk that loses writes. The zero value is ready to use.
+// Confirmations tracks the highest committed index that each node is known to have on disk. A
+// healthy node never loses such entries. If a node's log ends before that index, the node is
+// running on an old copy of its data directory, or on a disk that loses writes. The zero value is
+// ready to use.
 type Confirmations struct {
 	mu   sync.Mutex
 	upTo map[string]uint64
@@ -36,15 +37,16 @@ func (c *Confirmations) Of(id string) uint64 {
 	return c.upTo[id]
 }
 
-// Heard merges the confirmations known to another node, so that they survive the loss of that node.
+// Heard merges in the confirmations that another node has collected, so that they survive the loss
+// of that node.
 func (c *Confirmations) Heard(list []*kvoncev1.PeerConfirmed) {
 	for _, other := range list {
 		c.Note(other.GetNodeId(), other.GetIndex())
 	}
 }
 
-// List returns the confirmations of the given members, for sending to other nodes. It omits removed
-// nodes, which never return and would make the list grow with every replacement.
+// List returns the confirmations of the given members, to be sent to other nodes. It omits removed
+// nodes, because they never return and would make the list grow with every replacement.
 func (c *Confirmations) List(members []raft.Server) (list []*kvoncev1.PeerConfirmed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

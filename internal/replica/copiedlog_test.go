@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Stores an entry that is embedded in a larger struct, as Raft's entries are embedded in futures.
-// The cache must not keep that struct alive.
+// The test stores an entry that is embedded in a larger struct, just as Raft's entries are embedded
+// in futures. The cache must not keep that struct alive.
 func TestLogCacheDoesNotRetainFutures(t *testing.T) {
 	t.Parallel()
 	cache, err := raft.NewLogCache(logCacheSize, raft.NewInmemStore())

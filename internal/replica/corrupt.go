@@ -7,8 +7,8 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// StopIfCorrupt stops the node if err, returned from serializing one of its views, reports memory
-// corruption. It returns err.
+// StopIfCorrupt stops the node if err indicates memory corruption. The error must come from
+// serializing a view of this replica's state. StopIfCorrupt returns err.
 func (r *Replica) StopIfCorrupt(err error) error { return r.machine.stopIfCorrupt(err) }
 
 // stopIfCorrupt implements StopIfCorrupt. The failure is recoverable: a corrupt state is never

@@ -26,7 +26,8 @@ func TestG6CorruptMemoryStopsTheNode(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			// Raft's in-memory store would keep the cancelled snapshot.
+			// Store snapshots on disk, because Raft's in-memory store would keep the cancelled
+			// snapshot.
 			onDisk := func(m *Node) { m.Snapshots = fileSnapshots(t, t.TempDir()) }
 			Replay(t, 3, onDisk, func(t *testing.T, c *Cluster) {
 				l := c.Leader()

@@ -17,9 +17,10 @@ import (
 const (
 	// digestCheckInterval is how often the leader compares digests, if the state has changed.
 	digestCheckInterval = 5 * time.Second
-	// digestCheckTimeout bounds querying all voters.
+	// digestCheckTimeout is the timeout for querying all voters.
 	digestCheckTimeout = time.Second
-	// digestCheckRetry is the delay before querying a voter again that has not reported its digest.
+	// digestCheckRetry is the delay before repeating the query to a voter that has not reported its
+	// digest.
 	digestCheckRetry = 20 * time.Millisecond
 	// retainedDigests is the number of recent entries for which a node keeps the state digest.
 	retainedDigests = 4096
@@ -29,7 +30,7 @@ const (
 type digests struct {
 	mu         sync.Mutex
 	ring       [retainedDigests]struct{ index, sum uint64 }
-	lastChange uint64 // index of the last entry that holds more than digest claims
+	lastChange uint64 // index of the last entry that holds anything other than digest claims
 }
 
 func (d *digests) add(index, sum uint64, claim bool) {
@@ -70,19 +71,20 @@ type digestChecker struct {
 	machine       *machine
 	remotes       Remotes
 	log           *slog.Logger
-	lastClaimed   uint64    // index of the last entry that a quorum agreed on
+	lastClaimed   uint64    // index of the last entry for which a quorum agreed on the digest
 	lastQuery     time.Time // when the voters were last queried
 	alarms        atomic.Uint64
-	// completed is when a quorum last agreed on a digest; nil if none has yet.
+	// completed is the time at which a quorum last agreed on a digest, or nil if that has not
+	// happened yet.
 	completed atomic.Pointer[time.Time]
-	// mismatch is true if the last comparison found no quorum for any digest. Followers learn it
-	// from the leader.
+	// mismatch is true if the last comparison found no quorum for any digest. Followers get this
+	// value from the leader.
 	mismatch atomic.Bool
 	// cleared is true if an operator has cleared the alarm. It is reset when a quorum agrees again.
 	cleared atomic.Bool
 }
 
-// alarm reports whether there is a mismatch that no operator has cleared.
+// alarm reports whether there is a digest mismatch that an operator has not yet cleared.
 func (a *digestChecker) alarm() bool { return a.mismatch.Load() && !a.cleared.Load() }
 
 // clear clears the alarm and reports whether it was active.
@@ -160,7 +162,9 @@ func (a *digestChecker) collectDigests(ctx context.Context, index uint64) (repor
 	}
 	var mu sync.Mutex
 	received := map[raft.ServerID]uint64{}
-	agreed, agree := context.WithCancel(ctx) // stops only retries; first requests must deliver the alarm
+	// Reaching agreement cancels only the retries. The first request to each voter must still
+	// complete, because it delivers the alarm status.
+	agreed, agree := context.WithCancel(ctx)
 	defer agree()
 	return AskVoters(members, func(s raft.Server) (uint64, bool) {
 		sum, known := a.awaitDigest(ctx, agreed.Done(), s, index)
@@ -176,7 +180,7 @@ func (a *digestChecker) collectDigests(ctx context.Context, index uint64) (repor
 	})
 }
 
-// awaitDigest polls one voter until it reports the digest or stop is closed.
+// awaitDigest polls one voter until the voter reports its digest or the stop channel is closed.
 func (a *digestChecker) awaitDigest(ctx context.Context, stop <-chan struct{}, s raft.Server, index uint64) (uint64, bool) {
 	for {
 		if sum, known := a.digestOf(ctx, s, index); known {
@@ -231,15 +235,16 @@ func (a *digestChecker) digestOf(ctx context.Context, s raft.Server, index uint6
 	return a.remotes.Digest(ctx, string(s.ID), index, a.mismatch.Load())
 }
 
-// Digest returns the state digest after the entry at index, if it is still retained. The leader
-// calls it, and reports in alarm whether its last comparison found a mismatch.
+// Digest returns the state digest after the entry at index, if that digest is still retained. The
+// leader calls this method, and sets the alarm argument if its last comparison found a mismatch.
 func (r *Replica) Digest(index uint64, alarm bool) (sum uint64, known bool) {
 	r.digestCheck.setMismatch(alarm)
 	return r.machine.digests.at(index)
 }
 
-// LastDigestComparison returns when this node, as leader, last found a quorum with the same digest,
-// or the zero time. Digests are compared only after the state has changed.
+// LastDigestComparison returns the time at which this node, as leader, last found that a quorum had
+// the same digest. It returns the zero time if that has never happened. Digests are compared only
+// after the state has changed.
 func (r *Replica) LastDigestComparison() time.Time {
 	if at := r.digestCheck.completed.Load(); at != nil {
 		return *at

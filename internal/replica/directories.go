@@ -15,11 +15,11 @@ import (
 // Directories pins each node ID to one data directory ID, so that a node that lost its disk cannot
 // rejoin as the same member. The zero value has no pins.
 //
-// Raft acts on a configuration as soon as it is in the log, even before it is applied. The pins
-// therefore come from the log too, and a member's record always precedes its promotion to voter.
-// See docs/internals/identity.md.
+// Raft acts on a configuration as soon as the configuration is in the log, even before it is
+// applied. The pins are therefore read from the log too, and a member's node record always precedes
+// its promotion to voter. See docs/internals/identity.md.
 type Directories struct {
-	// Changed, if not nil, is called after pins were added, before Raft continues.
+	// Changed, if not nil, is called after pins are added and before Raft continues.
 	Changed func()
 
 	mu       sync.Mutex
@@ -33,7 +33,7 @@ type pin struct {
 	index     uint64 // log index of the record; 0 if it came from a snapshot
 }
 
-// AddFounder pins a member of the cluster's first configuration.
+// AddFounder pins the directory ID of a member of the cluster's first configuration.
 func (d *Directories) AddFounder(id string, directory fsm.Incarnation) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -67,7 +67,8 @@ func (d *Directories) load(snapshot *fsm.State, logs raft.LogStore, snapshotInde
 	return nil
 }
 
-// restored replaces the pins from the part of the log that a snapshot covers.
+// restored updates the pins after a snapshot is restored. The node records in the snapshot replace
+// the pins that came from the log entries that the snapshot covers.
 func (d *Directories) restored(s *fsm.State) {
 	d.mu.Lock()
 	if d.recorded == nil {
@@ -110,8 +111,8 @@ func (d *Directories) changed() {
 	}
 }
 
-// pinningMachine updates the pins when a snapshot is installed, before Raft adopts the
-// configuration in it.
+// pinningMachine updates the directory pins when a snapshot is installed, before Raft adopts the
+// snapshot's configuration.
 type pinningMachine struct {
 	*machine
 	directories *Directories
@@ -136,7 +137,8 @@ func (r *Replica) loadDirectories(logs raft.LogStore, last uint64) error {
 }
 
 // recordFounders commits a node record for each founding member that has not contacted any leader
-// yet. Members that join later have no other way to learn its directory ID.
+// yet. Members that join later have no other way to learn the directory ID of such a founding
+// member.
 func (r *Replica) recordFounders(ctx context.Context) error {
 	for _, s := range r.Members().Servers {
 		id := string(s.ID)

@@ -30,8 +30,8 @@ func (s excludingLeader) Status(ctx context.Context, address string) (*kvoncev1.
 	return &kvoncev1.StatusResponse{Role: "leader", Ready: true, Term: 1 << 40, Incarnation: s.cluster[:]}, nil
 }
 
-// A node that exits because it was removed can never rejoin, so a different cluster with the same
-// name must not be able to trigger that exit.
+// A node that exits because it was removed can never rejoin. A different cluster with the same name
+// must therefore not be able to make the node exit in this way.
 func TestRemovalIsAcceptedOnlyFromOwnCluster(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

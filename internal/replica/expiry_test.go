@@ -18,8 +18,8 @@ import (
 
 const testTTL = 6 * time.Second
 
-// keepAliveFor sends keepalives to the current leader for d, as the client library does, and
-// requires that the client never expires. It calls disturb after each keepalive.
+// keepAliveFor sends keepalives to the current leader for duration d, as the client library does,
+// and checks that the client never expires. It calls the disturb function after each keepalive.
 func keepAliveFor(t *testing.T, c *Cluster, me Client, d time.Duration, disturb func(pass int)) {
 	t.Helper()
 	for pass := 0; time.Duration(pass)*testTTL/3 < d; pass++ {
@@ -77,7 +77,8 @@ func TestG9ClientSurvivesLeaderClockJumps(t *testing.T) {
 	})
 }
 
-// Simulates suspended machines: every wall clock jumps ahead by a minute, and nothing else happens.
+// The test simulates suspended machines: every wall clock jumps ahead by a minute, and nothing else
+// happens.
 func TestG9ClusterPauseDoesNotCountTowardTTL(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -119,7 +120,7 @@ func TestG9OnlyIdleClientsExpireDuringFrequentElections(t *testing.T) {
 	})
 }
 
-// sameDigest requires that all nodes converge to the state of l.
+// sameDigest checks that all nodes converge to the state of node l.
 func sameDigest(t *testing.T, c *Cluster, l *Node) {
 	t.Helper()
 	for _, m := range c.Others(l) {
@@ -146,7 +147,8 @@ func TestG9ClusterTimeAdvancesWhileLeaderChangesEverySecond(t *testing.T) {
 	})
 }
 
-// On an idle cluster, 20 times as many keys expire at once as a single entry can remove.
+// Many keys expire at once on an idle cluster: 20 times the number that a single log entry can
+// remove.
 func TestManyExpiredKeysAreRemovedPromptly(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

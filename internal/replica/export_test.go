@@ -58,24 +58,24 @@ func (r *Replica) BestVoter(ctx context.Context) (id string, ok bool) {
 	return string(best.ID), ok
 }
 
-// Disowned reports whether a node of the given cluster would consider itself removed, given the
-// responses from others. The node's peers are x0 and x1.
+// Disowned reports whether a node of the given cluster would consider itself removed, based on the
+// responses of its peers, x0 and x1.
 func (r *Replica) Disowned(ctx context.Context, cluster fsm.Incarnation, others Remotes) bool {
 	k := &Replica{config: r.config, raft: r.raft, machine: r.machine}
 	k.config.Peers, k.config.Remotes = twoPeers{r.config.Peers, cluster}, others
 	return k.leaderConfirmsRemoval(ctx)
 }
 
-// CatchesUp reports whether the state machine applies all commands up to commit within
-// applyTimeout.
+// CatchesUp reports whether the state machine applies all commands up to the given commit index
+// within applyTimeout.
 func (r *Replica) CatchesUp(commit uint64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
 	defer cancel()
 	return r.awaitApplied(ctx, commit)
 }
 
-// Applied adds to the estimated replay time. Applying entries takes no time on synctest's fake
-// clock.
+// Applied adds a duration to the estimated replay time. Tests need this method because applying
+// entries takes no time on synctest's fake clock.
 func (r *Replica) Applied(took time.Duration) { r.machine.replay.applied(took) }
 
 type twoPeers struct {
@@ -92,7 +92,7 @@ func (twoPeers) Records() []fsm.Node {
 // Demote makes a voter a non-voter.
 func (r *Replica) Demote(id string) error { return r.raft.DemoteVoter(raft.ServerID(id), 0, 0).Error() }
 
-// WithMembershipLock runs f while membership changes have to wait.
+// WithMembershipLock runs f and blocks membership changes until f returns.
 func (r *Replica) WithMembershipLock(ctx context.Context, f func() error) error {
 	return r.withMembershipLock(ctx, f)
 }

@@ -12,15 +12,15 @@ import (
 )
 
 // Fast failover: when the leader's process dies, its connections close and its port refuses new
-// ones. Its followers then need not wait for their timeouts. They query each other and agree on
-// which of them starts an election.
+// connections. The followers then do not need to wait for their timeouts. They query each other and
+// agree on which of them starts an election.
 //
-// Raft's safety does not depend on this, since votes are persisted and logs are compared as usual.
-// To avoid deposing a live leader, a quorum of voters must agree that it is gone.
+// Raft's safety does not depend on fast failover, because votes are persisted and logs are compared
+// as usual. To avoid deposing a live leader, a quorum of voters must agree that the leader is gone.
 
 const (
-	// successionTimeout bounds checking whether the leader is gone and whether the other voters
-	// agree.
+	// successionTimeout is the timeout for checking whether the leader is gone and whether the
+	// other voters agree.
 	successionTimeout = 500 * time.Millisecond
 	// successionPollInterval is the delay between checks while waiting for the other voters to
 	// agree. It is shorter than candidateDelay, so that the first candidate learns of the agreement
@@ -30,17 +30,18 @@ const (
 	// has not started a new term within this time.
 	candidateDelay = 150 * time.Millisecond
 	// activeCandidateWeight is the number of candidateDelay periods to wait for a node that is
-	// already campaigning. It persists its own vote before requesting others, and its disk may be
-	// slow. Two candidates in one term would split the vote and have to wait for a timeout.
+	// already campaigning. Such a node persists its own vote before it requests votes from the
+	// others, and its disk may be slow. Two candidates in one term would split the vote and have to
+	// wait for a timeout.
 	activeCandidateWeight = 10
 	// campaignTimeout bounds the wait for Raft's main loop to accept the request to start an
 	// election.
 	campaignTimeout = 50 * time.Millisecond
 )
 
-// Lost is called when the last connection from node id has closed. If that node was the leader and
-// its process is gone, this node starts an election, or defers to a node with a more up-to-date
-// log.
+// Lost is called when the last connection from the node with the given ID has closed. If that node
+// was the leader and its process is gone, this node either starts an election or defers to a node
+// with a more up-to-date log.
 func (r *Replica) Lost(ctx context.Context, id string) {
 	term := r.raft.CurrentTerm()
 	if !r.follows(id, term) || r.failoverTerm.Swap(term) == term {
@@ -60,9 +61,9 @@ func (r *Replica) Lost(ctx context.Context, id string) {
 			r.campaign(ctx, id, term)
 			return
 		}
-		// Poll again. Other nodes may still be reading the leader's last RPCs or be about to
-		// campaign, or the leader has restarted and cannot yet report that it is no longer the
-		// leader.
+		// Poll again. Other nodes may still be reading the leader's last RPCs, or may be about to
+		// campaign. It is also possible that the leader has restarted and cannot yet report that it
+		// is no longer the leader.
 		select {
 		case <-time.After(successionPollInterval):
 		case <-ctx.Done():
@@ -71,8 +72,8 @@ func (r *Replica) Lost(ctx context.Context, id string) {
 	}
 }
 
-// follows reports whether this node still considers node id the leader of term. It becomes false
-// when Raft's heartbeat timeout fires.
+// follows reports whether this node still considers the given node to be the leader of the given
+// term. The result becomes false when Raft's heartbeat timeout fires.
 func (r *Replica) follows(id string, term uint64) bool {
 	_, leader := r.raft.LeaderWithID()
 	return string(leader) == id && r.raft.State() == raft.Follower && r.raft.CurrentTerm() == term
@@ -95,11 +96,11 @@ const (
 	leaderUnknown leaderStatus = iota
 	leaderAlive                // running and still the leader
 	leaderGone
-	leaderGoneByQuorum // a quorum of voters agrees that it is gone
+	leaderGoneByQuorum // a quorum of voters agrees that the leader is gone
 )
 
-// pollVoters queries the voters about a leader. If a quorum agrees that it is gone, rank is this
-// node's position in the order of candidates, starting at 0.
+// pollVoters asks the voters whether a leader is gone. If a quorum agrees that the leader is gone,
+// rank is this node's position in the order of candidates, starting at 0.
 func (r *Replica) pollVoters(ctx context.Context, id string, term uint64) (rank int, status leaderStatus) {
 	ctx, cancel := context.WithTimeout(ctx, successionTimeout)
 	defer cancel()
@@ -124,10 +125,10 @@ func (r *Replica) pollVoters(ctx context.Context, id string, term uint64) (rank 
 	return rank, status
 }
 
-// candidateRank returns the position of self in the order of candidates, given the voters'
-// responses about the leader of term. Nodes that are already campaigning come first, then the most
-// up-to-date log, then the lowest ID. agreed is true if a quorum reports the leader as gone and no
-// voter knows a newer term.
+// candidateRank returns this node's position in the order of candidates, based on the voters'
+// responses about the leader of the given term. Nodes that are already campaigning come first. The
+// others are ordered by the most up-to-date log, and then by the lowest ID. The agreed result is
+// true if a quorum reports that the leader is gone and no voter knows of a newer term.
 func candidateRank(responses map[raft.ServerID]*kvoncev1.SuccessionResponse, self raft.ServerID, voters int, term uint64) (rank int, agreed bool) {
 	lost, own := 0, responses[self]
 	for id, a := range responses {
@@ -148,9 +149,10 @@ func candidateRank(responses map[raft.ServerID]*kvoncev1.SuccessionResponse, sel
 	return rank, lost > voters/2
 }
 
-// Succession reports whether this node also considers node id, the leader of term, to be gone, and
-// where this node's log ends. If id is this node's own ID, it reports whether this node has stopped
-// being the leader of term.
+// Succession responds to another voter's query about the leader of a term, which is identified by
+// id. The response states whether this node also considers that leader to be gone, and where this
+// node's log ends. If id is this node's own ID, the response states whether this node has stopped
+// being the leader of that term.
 func (r *Replica) Succession(ctx context.Context, id string, term uint64) *kvoncev1.SuccessionResponse {
 	if id == string(r.config.ID) {
 		out := &kvoncev1.SuccessionResponse{Term: r.raft.CurrentTerm()}
@@ -161,14 +163,15 @@ func (r *Replica) Succession(ctx context.Context, id string, term uint64) *kvonc
 	return out
 }
 
-// succession builds this node's response about another node that was the leader of term.
+// succession builds the response to a Succession query when the leader of the given term was
+// another node.
 func (r *Replica) succession(ctx context.Context, id string, term uint64) (*kvoncev1.SuccessionResponse, leaderStatus) {
 	status := leaderUnknown
 	if _, ok := r.memberByID(id); ok {
 		status = r.checkLeader(ctx, id, term)
 	}
-	// Read the log position only after checking the leader. Its connections close only once
-	// everything it sent is stored, so the position is then final.
+	// Read the log position only after checking the leader. The leader's connections close only
+	// after this node has stored everything that the leader sent, so the position is then final.
 	out, last := &kvoncev1.SuccessionResponse{Lost: status == leaderGone}, r.raft.Stats()
 	out.LastLogTerm, _ = strconv.ParseUint(last["last_log_term"], 10, 64) // always a valid number
 	out.LastLogIndex, _ = strconv.ParseUint(last["last_log_index"], 10, 64)
@@ -180,16 +183,17 @@ func (r *Replica) succession(ctx context.Context, id string, term uint64) (*kvon
 	return out, status
 }
 
-// leaderExit records when this node found that the leader process of a term had exited. No other
-// process can ever lead that term.
+// leaderExit records the time at which this node found that the leader of a term had exited. No
+// other process can ever be the leader of that term.
 type leaderExit struct {
 	term uint64
 	at   time.Time
 }
 
-// checkLeader determines whether the leader process of term is gone, meaning that nothing listens
-// at its address or a different process does. A restarted process cannot respond until it has read
-// its log, so a detected exit is cached until this node hears from a leader again.
+// checkLeader determines whether the leader process of the given term is gone. The process is gone
+// if nothing listens at its address, or if a different process listens there. A restarted process
+// cannot respond until it has read its log, so a detected exit is cached until this node hears from
+// a leader again.
 func (r *Replica) checkLeader(ctx context.Context, leader string, term uint64) leaderStatus {
 	if e := r.lastLeaderExit.Load(); e != nil && e.term == term && !r.raft.LastContact().After(e.at) {
 		return leaderGone

@@ -45,7 +45,8 @@ func TestDeadLeaderIsReplacedBeforeElectionTimeout(t *testing.T) {
 	}
 }
 
-// Connections can close while the leader is alive, even those to all followers at once.
+// A leader's connections can close while the leader is alive, even its connections to all followers
+// at once.
 func TestLiveLeaderIsNotDeposedWhenConnectionsClose(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -103,7 +104,7 @@ func TestFailoverWaitsForQuorumToDetectDeadLeader(t *testing.T) {
 }
 
 // A supervisor may restart a dead leader before the other nodes have agreed on a successor.
-func TestLeaderExitIsRememberedWhileItRestarts(t *testing.T) {
+func TestLeaderIsStillConsideredGoneWhileItRestarts(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m, term := c.Others(l)[0], l.Stats().Term

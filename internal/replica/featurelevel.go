@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// levelQueryTimeout bounds querying the members' feature levels. levelRetryDelay is the wait
-	// after a member fails to respond.
+	// levelQueryTimeout is the timeout for querying the members' feature levels. levelRetryDelay is
+	// the delay before retrying after a member fails to respond.
 	levelQueryTimeout = time.Second
 	levelRetryDelay   = 5 * time.Second
 )

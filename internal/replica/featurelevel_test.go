@@ -28,7 +28,7 @@ func TestFeatureLevelIsUpgradedWhenAllMembersSupportIt(t *testing.T) {
 	const old, silent = 1, 0
 	for _, c := range []struct {
 		name              string
-		records, reported []uint64 // levels in the state, and levels returned by a query
+		records, reported []uint64 // feature levels recorded in the state, and feature levels returned by a query
 		queries           int
 		level             uint64
 	}{

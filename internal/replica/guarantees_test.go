@@ -51,7 +51,7 @@ func TestG1G3RetryIsDeduplicatedAfterClusterRestart(t *testing.T) {
 	}
 }
 
-func TestG1G3RetryIsDeduplicatedAfterSnapshotInstall(t *testing.T) {
+func TestG1G3RetryIsDeduplicatedAfterSnapshotIsInstalled(t *testing.T) {
 	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		lagging := c.Others(l)[0]
@@ -88,8 +88,8 @@ func TestG1ConcurrentDuplicatesOnAllNodesExecuteOnce(t *testing.T) {
 	})
 }
 
-// retryWhileRefused sends a request to m, and then retries on each node in turn until the outcome
-// is not REFUSED.
+// retryWhileRefused sends a request to node m, and then retries on each node in turn as long as the
+// outcome is REFUSED.
 func retryWhileRefused(c *Cluster, me Client, m *Node, r *kvoncev1.Request) *kvoncev1.Response {
 	for i := 0; ; i++ {
 		if out := m.Do(me.Caller, r); out.Outcome != kvoncev1.Outcome_REFUSED {
@@ -164,7 +164,7 @@ func TestG5PartitionedLeaderRejectsReads(t *testing.T) {
 	})
 }
 
-func TestG9NoMassExpiryWithoutQuorum(t *testing.T) {
+func TestG9ClientsDoNotExpireWhileQuorumIsLost(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -272,7 +272,7 @@ func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
 }
 
 // A client that never acknowledges responses is rejected once it reaches its quota. Other clients
-// are unaffected, and the client recovers as soon as it acknowledges them.
+// are unaffected, and the rejected client recovers as soon as it acknowledges its responses.
 func TestG9UnacknowledgedResponsesAreLimitedPerClient(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
@@ -299,9 +299,9 @@ func TestG9UnacknowledgedResponsesAreLimitedPerClient(t *testing.T) {
 	})
 }
 
-// awaitComparison returns between two digest comparisons, so that a test can corrupt the digest of
-// its next write before the leader compares it.
+// awaitComparison waits until the leader is between two digest comparisons, so that a test can
+// corrupt the digest of its next write before the leader compares that digest.
 func awaitComparison(t *testing.T, l *Node) {
 	require.Eventually(t, func() bool { return !l.LastDigestComparison().IsZero() }, time.Minute, 10*time.Millisecond)
-	<-time.After(replica.AuditEvery / 5) // simulated time, in which the result is committed
+	<-time.After(replica.AuditEvery / 5) // Wait, in simulated time, for the result of the comparison to be committed.
 }

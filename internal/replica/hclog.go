@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
-// RaftLogger returns an hclog.Logger for Raft and its stores and transport that writes to l.
+// RaftLogger returns an hclog.Logger that writes to l. It is used by Raft and by Raft's stores and
+// transport.
 func RaftLogger(l *slog.Logger) hclog.Logger {
 	repeats := &logthrottle.Throttle{MaxInterval: time.Hour}
 	return &hclogBridge{Logger: hclog.NewNullLogger(), to: l.With("component", "raft"), repeats: repeats}
@@ -58,8 +59,8 @@ func peerOf(args []any) string {
 	return ""
 }
 
-// Log implements hclog.Logger. A peer being down is not an error on this node, so messages about a
-// peer are logged as warnings at most, and repeats are throttled.
+// Log implements hclog.Logger. An unreachable peer is not an error on this node, so messages about
+// a peer are logged at warning level or lower, and repeated messages are throttled.
 func (b *hclogBridge) Log(level hclog.Level, msg string, args ...any) {
 	if isBenign(msg, args) {
 		level = hclog.Debug

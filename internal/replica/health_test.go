@@ -20,7 +20,8 @@ func ready(m *Node) bool {
 	return !slices.ContainsFunc(m.Service.Checks(), func(c service.Check) bool { return !c.OK })
 }
 
-// Otherwise a load balancer that polls /readyz would remove nodes exactly when they are under load.
+// Nodes must stay ready while clients write. Otherwise a load balancer that polls /readyz would
+// remove nodes exactly when they are under load.
 func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
@@ -49,7 +50,7 @@ func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
 func TestNodeIsNotReadyWhileCommittedEntriesAreMissing(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
-		c.WaitRecords() // the node records are the last writes
+		c.WaitRecords() // nothing else is written after the node records
 		last := l.Stats().LastLogIndex
 		require.True(t, l.CatchesUp(last))
 		require.NoError(t, l.Disk.StoreLog(&raft.Log{Index: last + 1, Type: raft.LogCommand}))

@@ -6,8 +6,8 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// hookedLog prepares the node for new feature levels and updates the directory pins before entries
-// reach the log.
+// hookedLog is a log store that runs two hooks before it stores entries: it prepares the node for
+// any new feature level, and it updates the directory pins.
 type hookedLog struct {
 	raft.LogStore
 	directories  *Directories

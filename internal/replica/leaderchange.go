@@ -40,8 +40,8 @@ func (r *Replica) UntilNextLeader(ctx context.Context) (context.Context, context
 	return ctx, func() { stop(); cancel() }
 }
 
-// observeLeader counts and signals each new leader. It is registered as a Raft observer's filter
-// and always returns false, so no observation is queued.
+// observeLeader counts each new leader and notifies waiters. It is registered as the filter of a
+// Raft observer and always returns false, so no observation is queued.
 func (r *Replica) observeLeader(o *raft.Observation) bool {
 	if l, ok := o.Data.(raft.LeaderObservation); ok && l.LeaderID != "" {
 		r.leaderChanges.Add(1)

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// barrierTimeout bounds one attempt to commit a new leader's barrier. barrierRetryDelay is the
-	// wait before the next attempt.
+	// barrierTimeout is the timeout for one attempt to commit a new leader's barrier.
+	// barrierRetryDelay is the delay before the next attempt.
 	barrierTimeout    = 5 * time.Second
 	barrierRetryDelay = 50 * time.Millisecond
 	// housekeepingInterval is how often the leader runs its housekeeping.
 	housekeepingInterval = 200 * time.Millisecond
-	// expiryDelay is the pause between entries that only remove expired data, so that they do not
-	// delay other writes.
+	// expiryDelay is the pause between log entries whose only purpose is to remove expired data.
+	// The pause keeps these entries from delaying other writes.
 	expiryDelay = 5 * time.Millisecond
 )
 
-// leadRaft is the subset of *raft.Raft that leadership uses.
+// leadRaft is the subset of *raft.Raft that the leadership type uses.
 type leadRaft interface {
 	raftLog
 	Barrier(timeout time.Duration) raft.Future
@@ -34,8 +34,8 @@ type leadRaft interface {
 	State() raft.RaftState
 }
 
-// leadership opens and closes the gate, and proposes the leader's internal entries: the genesis,
-// node records and ticks.
+// leadership runs the tasks that only a leader performs. It opens and closes the gate that admits
+// requests, and proposes the leader's internal entries: the genesis, node records and ticks.
 type leadership struct {
 	raft    leadRaft
 	gate    *gate
@@ -53,8 +53,8 @@ type leadership struct {
 	now              func() time.Time
 	log              *slog.Logger
 
-	// stopLeading stops the current term's goroutine and waits for it to exit. It is owned by the
-	// goroutine that calls changed.
+	// stopLeading stops the current term's goroutine and waits for it to exit. This field is owned
+	// by the goroutine that calls the changed method.
 	stopLeading func()
 }
 
@@ -122,9 +122,9 @@ func (l *leadership) barrier(ctx context.Context) bool {
 	return false
 }
 
-// commitJump commits the first entry of a cluster restored from a backup, which makes the revision
-// and other counters jump ahead. Any entry would do that, but committing one before the gate opens
-// keeps linearizable reads from reporting the backup's revision.
+// commitJump commits the first entry of a cluster that was restored from a backup. This entry makes
+// the revision and other counters jump ahead. Any entry would have that effect, but committing one
+// before the gate opens keeps linearizable reads from reporting the backup's revision.
 func (l *leadership) commitJump(ctx context.Context) error {
 	view := l.machine.View()
 	if !view.JumpPending() {
@@ -134,8 +134,8 @@ func (l *leadership) commitJump(ctx context.Context) error {
 	return raftguard.Await(ctx, l.raft.Apply(entry.Encode(nil), enqueueTimeout))
 }
 
-// serve runs the leader's periodic tasks until ctx is done. Each has its own goroutine, because
-// housekeeping blocks on other nodes and on the log, and must not delay the clock.
+// serve runs the leader's periodic tasks until ctx is done. Each task has its own goroutine,
+// because housekeeping waits for other nodes and for the log, and must not delay the clock.
 func (l *leadership) serve(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { every(ctx, clockInterval, l.advanceClock) })
@@ -169,8 +169,8 @@ func (l *leadership) advanceClock(context.Context) {
 	}
 }
 
-// removeExpired proposes ticks until no expired data is left. Each entry removes only a limited
-// amount.
+// removeExpired proposes ticks until no expired data is left. Each tick removes only a limited
+// amount of data.
 func (l *leadership) removeExpired(ctx context.Context) {
 	for {
 		next := l.machine.nextPublish()
@@ -208,8 +208,8 @@ func (l *leadership) housekeeping(ctx context.Context) {
 	}
 }
 
-// proposeLevelUpgrade raises the feature level. The same entry initializes the settings that the
-// new level adds, because the genesis could not include them.
+// proposeLevelUpgrade proposes an entry that raises the feature level. The same entry initializes
+// the settings that the new level adds, because the genesis entry could not include them.
 func (l *leadership) proposeLevelUpgrade(from, to uint64) {
 	p := Proposal{newLevel: to, Reply: func(fsm.Result, error) {}}
 	if changes := l.genesis.Settings.AddedBetween(from, to); len(changes) > 0 {
@@ -240,7 +240,8 @@ func (l *leadership) tick() {
 	l.propose.Propose(Proposal{Reply: func(fsm.Result, error) {}})
 }
 
-// proposeAndWait proposes an internal item and waits until it is applied, it fails, or ctx is done.
+// proposeAndWait proposes an internal item and waits until the item is applied, the proposal fails,
+// or ctx is done.
 func (l *leadership) proposeAndWait(ctx context.Context, it fsm.Item) {
 	done := make(chan error, 1)
 	l.propose.Propose(Proposal{Item: &it, Size: 512, Reply: func(_ fsm.Result, err error) { done <- err }})

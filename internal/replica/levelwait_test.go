@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-func TestFeatureLevelUpgradeIsExpectedUnlessAMemberIsOld(t *testing.T) {
+func TestFeatureLevelUpgradeIsExpectedUnlessAMemberRunsAnOlderVersion(t *testing.T) {
 	members := raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}
 	hello := func(id string, level uint64) []fsm.Node { return []fsm.Node{{ID: id, FeatureLevel: level}} }
 	require.True(t, mayUpgradeLevel(stateWith(t, 2), members, nil), "new cluster")
@@ -21,7 +21,7 @@ func TestFeatureLevelUpgradeIsExpectedUnlessAMemberIsOld(t *testing.T) {
 	require.True(t, mayUpgradeLevel(stateWith(t, 2, 2, 2), members, hello("n4", 1)), "old node that is no member")
 }
 
-func TestFeatureLevelWaitTimesOutAndHappensOnce(t *testing.T) {
+func TestWaitingForFeatureLevelTimesOutAndIsNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pending := func() bool { return true }
 		var memberDown, upgrade levelWait

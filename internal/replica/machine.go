@@ -30,7 +30,7 @@ type machine struct {
 	waitStored    func(index uint64) error // blocks until the entry is on this node's disk
 	beforePublish func(*fsm.State)         // see Config.BeforePublish
 	archiver      *archiver                // nil without an archive
-	stateMu       sync.Mutex               // guards state
+	stateMu       sync.Mutex               // guards the state field
 	state         *fsm.State
 	// mutations holds the key changes that have not been published yet; guarded by stateMu.
 	mutations []fsm.Mutation
@@ -86,7 +86,8 @@ func (m *machine) publish() {
 	m.changed = make(chan struct{})
 }
 
-// notifyWatchers runs after the view is published, so that permissions are never older than events.
+// notifyWatchers sends the pending key changes to watchers. It runs after the view is published, so
+// that events are never checked against permissions from an older state.
 func (m *machine) notifyWatchers(old, view *fsm.State) {
 	mutations := m.mutations
 	m.mutations = nil
@@ -124,14 +125,15 @@ func (m *machine) WaitApplied(ctx context.Context, index uint64) (*fsm.State, er
 	}
 }
 
-// ApplyBatch implements raft.BatchingFSM. It returns one response per entry, including the
-// configuration entries that Raft also passes.
+// ApplyBatch implements raft.BatchingFSM. It returns one response per entry, even for the
+// configuration entries that Raft includes in the batch.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	faultpoint.Hit(faultpoint.BeforeApply)
 	defer faultpoint.Hit(faultpoint.AfterApply)
 	out := make([]any, len(logs))
 	if err := m.applyBatch(logs, out); err != nil {
-		m.abandoned.Store(true) // Raft considers the entries applied, so never snapshot
+		// Raft considers the entries applied, so this state must never be written to a snapshot.
+		m.abandoned.Store(true)
 		for i := range out {
 			out[i] = applied{err: errNotStored}
 		}
@@ -179,9 +181,9 @@ func (m *machine) applyEntries(logs []*raft.Log, out []any) {
 	}
 }
 
-// firstAwaited returns the position of the first entry of a batch that callers may be waiting for.
-// A leader has at most maxEntries in flight, so keeping the results of earlier entries would only
-// multiply the memory that a node needs to catch up.
+// firstAwaited returns the position in a batch of the first entry that callers may be waiting for.
+// A leader has at most maxEntries entries in flight, so no caller waits for earlier entries.
+// Keeping their results would only multiply the memory that a node needs while catching up.
 func firstAwaited(logs []*raft.Log) int {
 	commands := 0
 	for i, l := range slices.Backward(logs) {
@@ -207,7 +209,7 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 	return applied{results, err}
 }
 
-// verifyClaims stops the node if its state digest differs from one that a quorum has reported.
+// verifyClaims stops the node if its state digest differs from a digest that a quorum has reported.
 func (m *machine) verifyClaims(results []fsm.Result) {
 	for i := range results {
 		c := results[i].Claim
@@ -252,7 +254,8 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	loaded := progress.NewCounter(func(n uint64) { m.log.Info("loading the snapshot", "MiB", n>>20) })
 	s, err := fsm.ReadLocalSnapshot(io.TeeReader(r, io.MultiWriter(&size, loaded)))
 	if err := errors.Join(err, r.Close()); err != nil {
-		// Raft only logs this, although it has already stored the snapshot as the node's newest.
+		// Stop the node. Raft would only log this error, although it has already stored the
+		// unreadable snapshot as the node's newest snapshot.
 		m.fatal(snapshotReadFailure(err))
 		return fmt.Errorf("restore: %w", err)
 	}

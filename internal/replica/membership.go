@@ -48,7 +48,7 @@ func (r *Replica) AddMember(ctx context.Context, id, address string) error {
 	}
 	return r.withMembershipLock(ctx, func() error {
 		if s, ok := r.memberByID(id); ok && string(s.Address) == address {
-			return nil // an earlier attempt already added it
+			return nil // an earlier attempt already added the member
 		} else if ok {
 			return fmt.Errorf("node %s is already a member at %s; to move it, update its address", id, s.Address)
 		}
@@ -132,12 +132,14 @@ func (r *Replica) RemoveMember(ctx context.Context, id string) error {
 		return ErrNotLeader
 	}
 	return r.withMembershipLock(ctx, func() error {
-		s, ok := r.memberByID(id) // under the lock, because a promotion may have made it a voter
+		// Look up the member while holding the lock, because a concurrent promotion may have made
+		// it a voter.
+		s, ok := r.memberByID(id)
 		if !ok {
 			if _, known := r.View().Node(id); !known {
 				return fmt.Errorf("node %q has never been a member", id)
 			}
-			return nil // an earlier attempt already removed it
+			return nil // an earlier attempt already removed the member
 		}
 		if err := r.checkQuorumWithout(ctx, s); err != nil {
 			return fmt.Errorf("cannot remove node %s: %w", id, err)
@@ -146,9 +148,9 @@ func (r *Replica) RemoveMember(ctx context.Context, id string) error {
 	})
 }
 
-// checkQuorumWithout waits until a quorum of the voters other than removed has acknowledged an RPC
-// sent after this call began. Older responses do not count, because those nodes may have failed
-// since.
+// checkQuorumWithout waits until a quorum of the voters, excluding the one being removed, has
+// acknowledged an RPC that was sent after this call began. Older responses do not count, because
+// the nodes that sent them may have failed in the meantime.
 func (r *Replica) checkQuorumWithout(ctx context.Context, removed raft.Server) error {
 	if removed.Suffrage != raft.Voter {
 		return nil
@@ -172,8 +174,8 @@ func (r *Replica) checkQuorumWithout(ctx context.Context, removed raft.Server) e
 	}
 }
 
-// remainingVoters counts the voters other than removed, and how many of them have acknowledged an
-// RPC sent after since.
+// remainingVoters returns the number of voters, excluding the one being removed. It also returns
+// how many of them have acknowledged an RPC that was sent after the given time.
 func (r *Replica) remainingVoters(removed raft.Server, since time.Time) (voters, responding int) {
 	for _, s := range r.Members().Servers {
 		if s.Suffrage != raft.Voter || s.ID == removed.ID {
@@ -193,8 +195,8 @@ func (r *Replica) awaitMembershipChange(ctx context.Context, f raft.IndexFuture)
 	return raftguard.Await(ctx, f)
 }
 
-// MayHappen reports whether a membership change that failed with err may have taken effect or still
-// may, because Raft had already accepted it.
+// MayHappen reports whether a membership change that failed with err has an unknown outcome. If
+// Raft had already accepted the change, it may have taken effect or may take effect later.
 func MayHappen(err error) bool {
 	var unwritten *raftguard.LogStoreError
 	return errors.Is(err, raftguard.ErrAbandoned) || errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrRaftShutdown) ||

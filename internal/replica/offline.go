@@ -14,7 +14,7 @@ import (
 
 // Stored is the cluster state as recorded on one node's disk.
 type Stored struct {
-	// State includes every log entry, even those that this node cannot know to be committed.
+	// State reflects every log entry, even entries that this node cannot confirm as committed.
 	State *fsm.State
 	// Index and Term identify the last entry.
 	Index, Term uint64
@@ -26,7 +26,7 @@ type Stored struct {
 func ReadStored(s Stores) (*Stored, error) {
 	var fatalErr error
 	m := newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, func(err error) { fatalErr = errors.Join(fatalErr, err) })
-	m.useArchive(s, 0) // for reading only: the archiver does not run
+	m.useArchive(s, 0) // the archive is only read, so the archiver does not run
 	if err := (&Replica{machine: m}).restoreNewest(s); err != nil {
 		return nil, err
 	}
@@ -44,9 +44,10 @@ func ReadStored(s Stores) (*Stored, error) {
 	return out, errors.Join(err, fatalErr)
 }
 
-// lastValidIndex returns the index of the last entry that continues from the newest snapshot. After
-// a snapshot from the leader, the log may still hold conflicting entries, which have lower terms.
-// They are ignored, since Raft truncates them when it next hears from a leader.
+// lastValidIndex returns the index of the last log entry that is consistent with the newest
+// snapshot. After a node receives a snapshot from the leader, its log may still hold conflicting
+// entries, which have lower terms. These entries are ignored, because Raft truncates them when it
+// next hears from a leader.
 func (s *Stored) lastValidIndex(logs raft.LogStore) (uint64, error) {
 	_, last, err := raftguard.Bounds(logs)
 	if err != nil || last <= s.Index {

@@ -12,8 +12,8 @@ import (
 )
 
 // A node with uncommitted entries stopped just after receiving a snapshot, before Raft truncated
-// those entries. An operator who compares it with other nodes must see its true position.
-func TestReadStoredIgnoresEntriesThatConflictWithSnapshot(t *testing.T) {
+// those entries. An operator who compares this node with the others must see its true log position.
+func TestOfflineReadIgnoresEntriesThatConflictWithSnapshot(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		l.Do(transport.Caller{}, Put("k", "v"))

@@ -25,11 +25,11 @@ const (
 	// proposals fail with ErrBusy.
 	maxQueue      = 16384
 	maxQueueBytes = 64 << 20
-	// maxEntries is the maximum number of entries in flight. Two keep the disk busy while the next
-	// batch fills; more would make the batches smaller.
+	// maxEntries is the maximum number of entries in flight. Two entries are enough to keep the
+	// disk busy while the next batch fills. A higher limit would make the batches smaller.
 	maxEntries = 2
-	// enqueueTimeout bounds how long Raft may take to accept an entry. After this timeout, the
-	// entry is known not to have been proposed.
+	// enqueueTimeout limits how long Raft may take to accept an entry. If this timeout expires, the
+	// entry was definitely not proposed.
 	enqueueTimeout = time.Second
 	// proposalTimeout is how long a caller waits before the outcome is reported as unknown.
 	proposalTimeout = 10 * time.Second
@@ -55,8 +55,8 @@ var (
 )
 
 // Proposal is an item to append to the log, together with a callback for its result. It holds a
-// keepalive (Touch), a registered client's Request, or another Item. With none of these, it is a
-// feature level upgrade or a tick.
+// keepalive (Touch), a registered client's Request, or another Item. A proposal that has none of
+// these is a feature level upgrade or a tick.
 type Proposal struct {
 	Touch *fsm.Touch
 	// Client and Verifier identify the client that sent Request.
@@ -79,8 +79,8 @@ type raftLog interface {
 	Apply(cmd []byte, timeout time.Duration) raft.ApplyFuture
 }
 
-// proposer batches proposals into log entries. Only its Run goroutine reads the queue and
-// timestamps entries.
+// proposer batches proposals into log entries. Only the goroutine that executes Run reads the queue
+// and assigns timestamps to entries.
 type proposer struct {
 	log     raftLog
 	gate    *gate
@@ -166,8 +166,8 @@ func (p *proposer) rejectQueued() {
 	}
 }
 
-// nextBatch returns first and further queued proposals, up to the batch limits, and their total
-// size.
+// nextBatch builds a batch from the given proposal and as many queued proposals as the batch limits
+// allow. It returns the batch and its total size.
 func (p *proposer) nextBatch(first Proposal) (batch []Proposal, size int) {
 	batch, size = append(make([]Proposal, 0, min(1+len(p.queue), p.limits.BatchRequests)), first), first.Size
 	defer func() { p.queued.Add(-int64(size)) }()
@@ -213,8 +213,8 @@ func replyWithError(batch []Proposal, err error) {
 	}
 }
 
-// buildEntry returns the log entry for a batch, and the proposals in the order of the entry's
-// results. Consecutive requests from one client form a group.
+// buildEntry returns the log entry for a batch. It also returns the proposals, ordered to match the
+// entry's results. Consecutive requests from one client form a group.
 func buildEntry(batch []Proposal) (*fsm.Entry, []Proposal) {
 	e := &fsm.Entry{}
 	requests := make([]fsm.Request, 0, len(batch)) // backing array shared by all groups
@@ -235,8 +235,8 @@ func buildEntry(batch []Proposal) (*fsm.Entry, []Proposal) {
 	return e, inResultOrder(batch)
 }
 
-// groupOf returns the entry's last item if it is a group of the proposal's client. Otherwise it
-// appends a new group.
+// groupOf returns the entry's last item if that item is a group of requests from the proposal's
+// client. Otherwise groupOf appends a new group and returns it.
 func groupOf(e *fsm.Entry, x *Proposal) *fsm.Group {
 	if n := len(e.Items); n > 0 && e.Items[n-1].Kind == fsm.ItemGroup {
 		if g := &e.Items[n-1].Group; g.Client == x.Client && g.Verifier == x.Verifier {
@@ -247,8 +247,8 @@ func groupOf(e *fsm.Entry, x *Proposal) *fsm.Group {
 	return &e.Items[len(e.Items)-1].Group
 }
 
-// inResultOrder returns the proposals that produce results, in the order of those results:
-// keepalives first.
+// inResultOrder returns the proposals that produce results, ordered to match those results.
+// Keepalives come first.
 func inResultOrder(batch []Proposal) []Proposal {
 	noTouch := func(x Proposal) bool { return x.Touch == nil }
 	noItem := func(x Proposal) bool { return x.Request == nil && x.Item == nil }
@@ -258,8 +258,9 @@ func inResultOrder(batch []Proposal) []Proposal {
 	return append(slices.DeleteFunc(slices.Clone(batch), noTouch), slices.DeleteFunc(slices.Clone(batch), noItem)...)
 }
 
-// await waits for an entry proposed at began, and replies to its callers. It also replies when ctx
-// is done, because Raft may never resolve the future after a shutdown.
+// await waits for the result of an entry and replies to the entry's callers. The began argument is
+// the time at which the entry was proposed. await also replies when ctx is done, because Raft may
+// never resolve the future after a shutdown.
 func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Proposal, began time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
@@ -295,7 +296,7 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 	}
 }
 
-// fail responds to callers for which this node has no result.
+// fail sends an error to the callers of proposals for which this node has no result.
 func (p *proposer) fail(order []Proposal, err error) {
 	if errors.Is(err, ErrTimeout) || errors.Is(err, ErrLeadershipLost) {
 		p.counts.unknown.Add(uint64(len(order)))
@@ -305,8 +306,9 @@ func (p *proposer) fail(order []Proposal, err error) {
 	replyWithError(order, err)
 }
 
-// outcomeError converts a Raft error into one that tells the caller the outcome. Only errors that
-// Raft returns before accepting an entry are rejections. All others leave the outcome unknown.
+// outcomeError converts a Raft error into an error that indicates the outcome of the proposal. Only
+// errors that Raft returns before accepting an entry are rejections. All others leave the outcome
+// unknown.
 func outcomeError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
@@ -338,7 +340,8 @@ func (p *proposer) end(now time.Time) {
 	}
 }
 
-// Oldest returns when the oldest in-flight entry was proposed, or the zero time if there is none.
+// Oldest returns the time at which the oldest in-flight entry was proposed, or the zero time if no
+// entry is in flight.
 func (p *proposer) Oldest() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

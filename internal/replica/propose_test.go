@@ -48,7 +48,8 @@ func startProposer(t *testing.T) (*proposer, *stubLog) {
 	return p, log
 }
 
-// propose proposes an unregistered command and returns a channel that receives its error.
+// propose proposes a command that has no registered client, and returns a channel that receives the
+// command's error.
 func propose(p *proposer, size int) chan error {
 	out := make(chan error, 1)
 	p.Propose(Proposal{Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Size: size,

@@ -14,8 +14,8 @@ import (
 const (
 	// maxReads limits the number of queued reads. Further reads fail with ErrBusy.
 	maxReads = 65536
-	// readTimeout bounds one read round. If a quorum does not respond in time, the round's reads
-	// are rejected.
+	// readTimeout is the timeout for one round of reads. If a quorum does not respond in time, all
+	// reads in the round are rejected.
 	readTimeout = 2 * time.Second
 )
 
@@ -27,20 +27,21 @@ type readRaft interface {
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// leadershipChecker confirms that this node was the leader at some point after since, using
-// responses to RPCs sent after that time.
+// leadershipChecker confirms that this node was the leader at some point after a given time, using
+// responses to RPCs that were sent after that time.
 type leadershipChecker interface {
 	WaitConfirmed(ctx context.Context, term uint64, since time.Time, voters func() raft.Configuration) error
 }
 
 // reader serves linearizable reads. Its Run goroutine performs one round at a time, and all reads
-// that arrive during a round share the next one.
+// that arrive during a round share the next round.
 //
 // On the leader, a round records the commit index and then confirms leadership: a quorum of voters
 // must respond to an RPC sent after the round began (Raft thesis, section 6.4). Raft's VerifyLeader
-// is not enough, because it counts responses to older RPCs and from non-voters. The round then
-// waits until the state machine has applied the last command up to that index. A follower requests
-// such an index from the leader and waits until it has applied it.
+// is not enough, because it also counts responses to older RPCs and responses from non-voters. The
+// round then waits until the state machine has applied the last command up to the recorded index. A
+// follower requests such an index from the leader, and waits until its own state machine reaches
+// that index.
 type reader struct {
 	raft        readRaft
 	logs        raft.LogStore
@@ -50,17 +51,17 @@ type reader struct {
 	// remote requests a read index from the leader. It fails if no leader is known.
 	remote func(ctx context.Context) (index uint64, err error)
 	queue  chan read
-	// lastRoundStart is when the last completed round began, in nanoseconds since began plus 1. It
-	// is 0 before the first round.
+	// lastRoundStart is the start time of the last completed round, in nanoseconds relative to the
+	// began field. 1 is added to the value, so that 0 means that no round has completed yet.
 	lastRoundStart atomic.Int64
-	began          time.Time // origin of lastRoundStart
-	// syncedEpoch identifies the last leader that a readiness check completed a read with.
+	began          time.Time // reference time for lastRoundStart
+	// syncedEpoch identifies the most recent leader under which a readiness check completed a read.
 	syncedEpoch atomic.Uint64
 
 	counts struct{ reads, rounds atomic.Uint64 }
 }
 
-// read is a queued linearizable read. done is called exactly once and must not block.
+// read is a queued linearizable read. Its done callback is called exactly once and must not block.
 type read struct {
 	done func(*fsm.State, error)
 }
@@ -142,8 +143,8 @@ func (r *reader) round(ctx context.Context) (*fsm.State, error) {
 	return view, nil
 }
 
-// index returns the command index that a view must reach to include every write acknowledged before
-// since.
+// index returns the command index that a view must reach to include every write that was
+// acknowledged before the given time.
 func (r *reader) index(ctx context.Context, since time.Time) (uint64, error) {
 	term, ok := r.gate.leading()
 	if !ok {
@@ -171,16 +172,16 @@ func (r *reader) voters() raft.Configuration {
 	return r.raft.GetConfiguration().Configuration()
 }
 
-// lastCommand returns the index of the last unapplied command at or before commit, or 0 if there is
-// none. No-op and barrier entries never reach the state machine, so waiting for their indexes could
-// block forever.
+// lastCommand returns the index of the last unapplied command at or before the given commit index,
+// or 0 if there is none. No-op and barrier entries never reach the state machine, so waiting for
+// their indexes could block forever.
 func (r *reader) lastCommand(commit uint64) uint64 {
 	var l raft.Log
 	for i := commit; i > r.machine.View().Index(); i-- {
 		if err := r.logs.GetLog(i, &l); err != nil && r.raft.AppliedIndex() < i {
-			return i // in a received snapshot that is not restored yet
+			return i // the entry is in a snapshot that was received but is not restored yet
 		} else if err != nil {
-			return 0 // compacted, so the state already includes it
+			return 0 // the entry was compacted, so the state already includes it
 		}
 		if l.Type == raft.LogCommand {
 			return i
@@ -218,7 +219,7 @@ func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	return view.Index(), nil
 }
 
-// Newest is the blocking form of Read. It returns the view, or the cause of ctx if ctx is done
+// Newest is the blocking form of Read. It returns the view, or context.Cause(ctx) if ctx is done
 // first.
 func (r *Replica) Newest(ctx context.Context) (*fsm.State, error) {
 	type result struct {

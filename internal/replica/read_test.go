@@ -38,8 +38,8 @@ func (pausedLeaderCheck) WaitConfirmed(context.Context, uint64, time.Time, func(
 	return errors.New("no answer to a message that was sent since")
 }
 
-// After a pause, Raft's VerifyLeader counts responses from before the pause, and it also counts
-// non-voters. Reads must not depend on it.
+// After a leader is paused, Raft's VerifyLeader counts responses from before the pause. It also
+// counts responses from non-voters. Reads must therefore not depend on VerifyLeader.
 func TestG5ReadsDoNotRelyOnVerifyLeader(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

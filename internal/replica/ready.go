@@ -15,13 +15,15 @@ const (
 	// applyTimeout is how long CaughtUp waits. Under write load some entries are always in flight,
 	// and that should not make the node unready.
 	applyTimeout = 250 * time.Millisecond
-	// levelTimeout bounds how long a starting node waits for a feature level upgrade, which cannot
-	// happen while a member is down. It allows for one retry by the leader.
+	// levelTimeout limits how long a starting node waits for a feature level upgrade. The limit is
+	// needed because an upgrade cannot happen while a member is down. It is long enough for the
+	// leader to retry once.
 	levelTimeout = 2 * levelRetryDelay
 )
 
-// CaughtUp reports whether the state machine has applied a commit index obtained from the current
-// leader, and everything that this node knows to have been committed since.
+// CaughtUp reports whether the state machine is up to date. The state machine must have reached a
+// commit index obtained from the current leader, and must have applied every later entry that this
+// node knows is committed.
 func (r *Replica) CaughtUp() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
 	defer cancel()
@@ -29,20 +31,22 @@ func (r *Replica) CaughtUp() bool {
 }
 
 // syncedWithLeader reports whether a linearizable read has completed since this node last
-// discovered a leader, and attempts one if not. Raft's own commit index is not enough: heartbeats
-// name the leader but carry no commit index, so it is stale after a restart or a partition.
+// discovered a leader. If not, it attempts such a read. Raft's own commit index is not enough,
+// because it is stale after a restart or a partition: heartbeats identify the leader but carry no
+// commit index.
 func (r *Replica) syncedWithLeader(ctx context.Context) bool {
 	if r.Leader() == nil {
 		return false
 	}
-	epoch := r.leaderChanges.Load() + 1 // 0 means never
+	epoch := r.leaderChanges.Load() + 1 // add 1, because a syncedEpoch of 0 means "never synced"
 	if r.reads.syncedEpoch.Load() == epoch {
 		return true
 	}
 	done := make(chan error, 1)
 	r.Read(func(_ *fsm.State, err error) {
 		if err == nil {
-			r.reads.syncedEpoch.Store(epoch) // a read that outlasts ctx counts for the next check
+			// Even if the read completes after ctx is done, the next check can use its result.
+			r.reads.syncedEpoch.Store(epoch)
 		}
 		done <- err
 	})
@@ -60,8 +64,8 @@ func (r *Replica) awaitApplied(ctx context.Context, commit uint64) bool {
 }
 
 // AwaitsLevel reports whether this node is starting and a feature level upgrade is imminent. Until
-// the upgrade, the cluster would reject commands that all members support. The node must be caught
-// up.
+// the upgrade, the cluster would reject some commands even though all members support them. Call
+// AwaitsLevel only after the node has caught up.
 func (r *Replica) AwaitsLevel() bool {
 	return r.lead.upgrader.startup.continues(func() bool { return mayUpgradeLevel(r.View(), r.Members(), r.config.Peers.Records()) })
 }
@@ -82,9 +86,9 @@ func mayUpgradeLevel(view *fsm.State, members raft.Configuration, handshakes []f
 	return view.Level() < fsm.FeatureLevel
 }
 
-// levelWait tracks a starting node's wait for a feature level upgrade. The wait happens only once
-// per process. Otherwise the last step of a rolling upgrade would make all nodes unready at the
-// same time.
+// levelWait tracks how long a starting node has waited for a feature level upgrade. A node waits
+// only once per process. Otherwise the last step of a rolling upgrade would make all nodes unready
+// at the same time.
 type levelWait struct {
 	mu       sync.Mutex
 	deadline time.Time

@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// delayedSnapshots stalls every incoming snapshot until it is released.
+// delayedSnapshots blocks every incoming snapshot until the test releases it.
 type delayedSnapshots struct {
 	raft.SnapshotStore
 	arriving func()

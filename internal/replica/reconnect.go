@@ -12,16 +12,17 @@ import (
 )
 
 // reconnectTransport resumes replication as soon as a follower is reachable again. Raft doubles its
-// backoff after each failed message, up to 10 s, so a failure is reported to Raft only once a
-// heartbeat succeeds: an outage of any length then counts as one failure.
+// backoff after each failed message, up to 10 s. This transport therefore waits until a heartbeat
+// succeeds before it reports a failure to Raft, so that an outage of any length counts as only one
+// failure.
 type reconnectTransport struct {
 	raftguard.Inner
-	// leadsMember reports whether this node is the leader of term and id is a member. It is nil
-	// until Raft has started.
+	// leadsMember reports whether this node is the leader of the given term and the given node is a
+	// member. The field is nil until Raft has started.
 	leadsMember atomic.Pointer[func(id raft.ServerID, term uint64) bool]
 
 	mu         sync.Mutex
-	heartbeats map[raft.ServerID]*heartbeatResult // the next heartbeat to each peer
+	heartbeats map[raft.ServerID]*heartbeatResult // pending result of the next heartbeat to each peer
 	stopOnce   sync.Once
 	stopped    chan struct{}
 }
@@ -80,12 +81,13 @@ func (c *reconnectTransport) completeHeartbeat(id raft.ServerID, succeeded bool)
 	}
 }
 
-// leadershipRecheckInterval is how often awaitHeartbeat checks that this node still leads the peer.
-// Raft gives no notice when it stops sending heartbeats.
+// leadershipRecheckInterval is how often awaitHeartbeat checks that this node is still the leader
+// and that the peer is still a member. The check is needed because Raft gives no notice when it
+// stops sending heartbeats.
 const leadershipRecheckInterval = 5 * time.Second
 
-// awaitHeartbeat blocks until one of Raft's periodic heartbeats reaches a node. It returns early if
-// this node no longer leads that node, or if the transport is stopped.
+// awaitHeartbeat blocks until one of Raft's periodic heartbeats reaches a peer. It returns early if
+// this node loses leadership, the peer is removed, or the transport is stopped.
 func (c *reconnectTransport) awaitHeartbeat(id raft.ServerID, term uint64) {
 	for {
 		b, leadsMember := c.nextHeartbeat(id), c.leadsMember.Load()

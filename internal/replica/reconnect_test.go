@@ -32,7 +32,8 @@ func TestNodeCatchesUpImmediatelyAfterLongOutage(t *testing.T) {
 	})
 }
 
-// A node that crashes while receiving a snapshot is sent another as soon as it restarts.
+// If a node crashes while receiving a snapshot, the leader sends the snapshot again as soon as the
+// node restarts.
 func TestInterruptedSnapshotIsResentWhenNodeRestarts(t *testing.T) {
 	t.Parallel()
 	slowly := func(m *Node) { m.Tuning.TrailingEntries, m.Snapshots = 1, newSlowStore(t) }

@@ -34,8 +34,8 @@ func TestConcurrentRemovalsPreserveQuorum(t *testing.T) {
 	})
 }
 
-// A removal is requested for a non-voter, but waits behind that node's promotion. By then the node
-// is a voter that the quorum depends on, because another voter is unreachable.
+// A request to remove a non-voter has to wait until that node's promotion completes. By then the
+// node is a voter, and the quorum depends on it because another voter is unreachable.
 func TestRemovalChecksQuorumAfterConcurrentPromotion(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -46,7 +46,9 @@ func TestRemovalChecksQuorumAfterConcurrentPromotion(t *testing.T) {
 		promotion, removal := make(chan error, 1), make(chan error, 1)
 		require.NoError(t, l.WithMembershipLock(t.Context(), func() error {
 			go func() { promotion <- l.PromoteMember(timeoutCtx(t), promoted.ID) }()
-			<-time.After(time.Second) // the promotion has seen the node catch up, and waits for the lock
+			// By now PromoteMember has found that the node is caught up, and is waiting for the
+			// membership lock.
+			<-time.After(time.Second)
 			go func() { removal <- l.RemoveMember(timeoutCtx(t), promoted.ID) }()
 			synctest.Wait()
 			c.Isolate(unreachable)

@@ -13,15 +13,17 @@ import (
 )
 
 const (
-	// membershipCheckInterval is how often a node checks whether it is still a member. It stops
-	// after removedChecks consecutive checks find that it was removed.
+	// membershipCheckInterval is how often a node checks whether it is still a member.
+	// removedChecks is the number of consecutive checks that must find the node removed before it
+	// stops.
 	membershipCheckInterval = time.Second
 	removedChecks           = 3
 )
 
-// watchMembership stops the node once a leader confirms that it is no longer a member. The node's
-// own configuration proves nothing: it may predate the node's join, hold a removal that will never
-// commit, or lack a removal that happened while the node was unreachable.
+// watchMembership stops the node once a leader confirms that the node is no longer a member. The
+// node's own Raft configuration is not reliable for this purpose. That configuration may date from
+// before the node joined, contain a removal that will never commit, or lack a removal that happened
+// while the node was unreachable.
 func (r *Replica) watchMembership(ctx context.Context) {
 	missing := 0
 	every(ctx, membershipCheckInterval, func(ctx context.Context) {
@@ -38,12 +40,12 @@ func (r *Replica) watchMembership(ctx context.Context) {
 }
 
 // leaderConfirmsRemoval queries the other nodes, and reports whether the leader of this node's
-// cluster has a membership that excludes this node. A node that has just started may have applied
-// nothing, so the nodes known from handshakes are queried too.
+// cluster no longer lists this node as a member. A node that has just started may not have applied
+// any entries, so it also queries the nodes that it knows from handshakes.
 func (r *Replica) leaderConfirmsRemoval(ctx context.Context) bool {
 	cluster := r.config.Peers.Cluster()
 	if cluster == (fsm.Incarnation{}) {
-		return false // cannot verify that a response comes from this cluster
+		return false // Without the cluster's ID, this node cannot verify that a response comes from its own cluster.
 	}
 	ctx, cancel := context.WithTimeout(ctx, membershipCheckInterval)
 	defer cancel()
@@ -60,7 +62,7 @@ func (r *Replica) leaderConfirmsRemoval(ctx context.Context) bool {
 			others.Servers = append(others.Servers, raft.Server{ID: raft.ServerID(n.ID), Address: raft.ServerAddress(n.ClientAddress)})
 		}
 	}
-	// Concurrently, as some may hang.
+	// Query the nodes concurrently, because some of them may hang.
 	leaders, _ := AskVoters(others, func(s raft.Server) (*kvoncev1.StatusResponse, bool) {
 		out, err := r.config.Remotes.Status(ctx, string(s.Address))
 		return out, err == nil && out.GetRole() == "leader" && out.GetReady() && out.GetTerm() >= r.raft.CurrentTerm() && bytes.Equal(out.GetIncarnation(), cluster[:])

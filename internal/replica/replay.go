@@ -15,7 +15,7 @@ type Snapshot struct {
 	Size  int64
 }
 
-// snapshotIndex describes a snapshot of state s with the given size.
+// snapshotOf returns the description of a snapshot of state s that has the given size.
 func snapshotOf(s *fsm.State, size byteCount) Snapshot {
 	return Snapshot{s.Index(), time.UnixMilli(int64(s.Wall())), int64(size)}
 }
@@ -30,14 +30,14 @@ func (n *byteCount) Write(b []byte) (int, error) {
 }
 
 // replay estimates how long a restart would take to reapply the entries after the newest snapshot,
-// based on how long this process took to apply them. It also records how long that snapshot took,
-// so that the two costs can be compared.
+// based on how long this process took to apply them. It also records how long it took to write or
+// restore that snapshot, so that the two costs can be compared.
 type replay struct {
 	mu           sync.Mutex
 	last         Snapshot
-	applyTime    time.Duration // time spent applying the entries after last
-	snapshotTime time.Duration // time spent writing or restoring last
-	at           time.Time     // when last was written or restored; zero if never
+	applyTime    time.Duration // time spent applying entries since the last snapshot
+	snapshotTime time.Duration // time spent writing or restoring the last snapshot
+	at           time.Time     // when the last snapshot was written or restored, or zero
 }
 
 // applied adds the time spent applying a batch of entries.
@@ -54,8 +54,8 @@ func (p *replay) cost() time.Duration {
 	return p.applyTime
 }
 
-// saved records that a snapshot is on disk. covered is the replay cost at the time its state was
-// captured.
+// saved records that a snapshot is on disk. The covered argument is the replay cost at the time
+// when the snapshot's state was captured.
 func (p *replay) saved(s Snapshot, covered, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,16 +65,16 @@ func (p *replay) saved(s Snapshot, covered, took time.Duration) {
 	p.last, p.applyTime, p.snapshotTime, p.at = s, p.applyTime-covered, took, time.Now()
 }
 
-// newest returns when the newest snapshot was written or restored, how long that took, and its
-// description.
+// newest returns the time at which the newest snapshot was written or restored, how long that took,
+// and the snapshot's description.
 func (p *replay) newest() (at time.Time, took time.Duration, s Snapshot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.at, p.snapshotTime, p.last
 }
 
-// exceeds reports whether a replay would take longer than both minimum and the time to write the
-// given number of snapshots.
+// exceeds reports whether the replay time is above both the given minimum and the time needed to
+// write the given number of snapshots.
 func (p *replay) exceeds(snapshots int, minimum time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

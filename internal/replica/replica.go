@@ -43,19 +43,19 @@ type Replica struct {
 	skew           *skew
 	lead           *leadership
 	membershipLock *semaphore.Weighted // serializes membership changes
-	// failoverTerm is the last term for which Lost started a fast failover.
+	// failoverTerm is the last term for which the Lost method started a fast failover.
 	failoverTerm   atomic.Uint64
 	lastLeaderExit atomic.Pointer[leaderExit]
 	// leaderChanges counts how often this node has learned of a new leader.
 	leaderChanges   atomic.Uint64
 	nextLeader      leaderSignal
 	failedSnapshots atomic.Uint64
-	// logAtStart is the last log index at startup. replayed is closed once the state has caught up
-	// with it.
+	// logAtStart is the last log index at startup. The replayed channel is closed once the state
+	// has caught up with that index.
 	logAtStart uint64
 	replayed   chan struct{}
-	// finalSnapshot requests the snapshot before shutdown. The channel sent on it is closed when
-	// that snapshot is finished or not needed.
+	// finalSnapshot carries the request for a snapshot before shutdown. The request is itself a
+	// channel, which is closed when the snapshot is finished or turns out to be unnecessary.
 	finalSnapshot chan chan struct{}
 }
 
@@ -127,8 +127,9 @@ func (r *Replica) Close(ctx context.Context) {
 // Closed reports whether Close was called or Run has returned.
 func (r *Replica) Closed() bool { return r.propose.closed.Load() }
 
-// Shutdown aborts any snapshot in progress and stops Raft. ctx bounds the wait. The transport must
-// be closed first, because Raft may be blocked receiving a snapshot that never completes.
+// Shutdown aborts any snapshot in progress and stops Raft. It stops waiting when ctx is done. The
+// transport must be closed first, because Raft may be blocked receiving a snapshot that never
+// completes.
 func (r *Replica) Shutdown(ctx context.Context) error {
 	r.machine.abandoned.Store(true)
 	r.reconnect.stop()
@@ -144,11 +145,12 @@ func (r *Replica) Shutdown(ctx context.Context) error {
 // Propose queues a proposal for the log, or rejects it by calling its Reply with an error.
 func (r *Replica) Propose(p Proposal) { r.propose.Propose(p) }
 
-// Read calls done with a view that includes every write acknowledged before this call. done must
-// not block.
+// Read calls done with a view that includes every write acknowledged before this call. The done
+// callback must not block.
 func (r *Replica) Read(done func(*fsm.State, error)) { r.reads.Read(done) }
 
-// Age returns an upper bound on the staleness of View. known is false until a Read has succeeded.
+// Age returns an upper bound on the staleness of the current view. The known result is false until
+// a call to Read has succeeded.
 func (r *Replica) Age() (age time.Duration, known bool) { return r.reads.Age() }
 
 // View returns the immutable state after the last applied batch.

@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Until a new member has caught up, its configuration predates its join and does not include it.
-// The node must not treat that as a removal, whether or not it can reach a leader.
+// Until a new member has caught up, it has an old Raft configuration that does not list it as a
+// member. The node must not conclude that it was removed, whether or not it can reach a leader.
 func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 	t.Parallel()
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {

@@ -15,18 +15,19 @@ import (
 const (
 	// snapshotCheckInterval is how often a running node checks whether a snapshot is due.
 	snapshotCheckInterval = time.Second
-	// A running node takes a snapshot when replaying its log would take longer than both
-	// replayLimit and the time to write replaySnapshots snapshots. This keeps restarts after a
-	// crash short, and limits snapshots to 20% of the work regardless of the state's size.
+	// A running node takes a snapshot when the time to replay its log exceeds two limits:
+	// replayLimit, and replaySnapshots times the duration of one snapshot. This keeps restarts
+	// after a crash short, and limits snapshots to 20% of the work regardless of the state's size.
 	replayLimit     = 2 * time.Second
 	replaySnapshots = 4
-	// replayAtStop is the replay time up to which a stopping node skips its final snapshot.
+	// replayAtStop is the threshold for the final snapshot. A stopping node skips that snapshot
+	// unless the replay time exceeds this value.
 	replayAtStop = 100 * time.Millisecond
-	// minSnapshotInterval is the minimum time between snapshots triggered by the entry count,
-	// however low the operator sets that threshold.
+	// minSnapshotInterval is the minimum time between snapshots that are triggered by the entry
+	// count. It applies no matter how low the operator sets the entry threshold.
 	minSnapshotInterval = 10 * time.Second
-	// cleanupSnapshots limits snapshots taken for archive cleanup to 1/cleanupSnapshots of the
-	// node's time.
+	// cleanupSnapshots limits how often snapshots are taken for archive cleanup. The node spends at
+	// most 1/cleanupSnapshots of its time on them.
 	cleanupSnapshots = 20
 	// Failed snapshots are retried with exponential backoff. If a snapshot is too large for the
 	// disk, each attempt briefly fills the disk.
@@ -49,7 +50,9 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 		case <-tick.C:
 		case done := <-r.finalSnapshot:
 			if r.machine.replay.exceeds(1, replayAtStop) {
-				_ = r.trySnapshot(ctx, 0) // already logged; the next start replays the log
+				// trySnapshot logs any error. Without the snapshot, the node replays the log at the
+				// next startup.
+				_ = r.trySnapshot(ctx, 0)
 			}
 			close(done)
 			return
@@ -68,9 +71,9 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 	}
 }
 
-// snapshotDue reports whether to take a snapshot. One is due if a replay would take too long, if
-// the log has grown by too many bytes or entries, or if old snapshots keep many expired messages in
-// the archive.
+// snapshotDue reports whether to take a snapshot. A snapshot is due if a replay would take too
+// long, if the log has grown by too many bytes or entries, or if old snapshots keep many expired
+// messages in the archive.
 func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
 	switch a := r.machine.archiver; {
@@ -85,8 +88,8 @@ func (r *Replica) snapshotDue(written uint64) bool {
 		time.Since(at) >= minSnapshotInterval && r.machine.View().Index() >= last.Index+r.config.Tuning.SnapshotEntries
 }
 
-// trySnapshot takes a snapshot. It counts a failure and logs it together with backoff, the time
-// until the next attempt.
+// trySnapshot takes a snapshot. If that fails, it counts the failure and logs it. The log line
+// includes the backoff argument, which is the time until the next attempt.
 func (r *Replica) trySnapshot(ctx context.Context, backoff time.Duration) error {
 	err := r.Snapshot(ctx)
 	if err != nil && !r.machine.abandoned.Load() {
@@ -106,9 +109,9 @@ func (r *Replica) Snapshot(ctx context.Context) error {
 	return err
 }
 
-// SpareReplay takes a final snapshot before shutdown, if writing it takes less time than replaying
-// the log at the next start would. If ctx is done first, the snapshot is aborted and the next start
-// replays the log. Run must still be running.
+// SpareReplay takes a final snapshot before shutdown, if writing the snapshot is faster than
+// replaying the log at the next startup. If ctx is done first, the snapshot is aborted and the node
+// replays the log at the next startup. Run must not have returned yet.
 func (r *Replica) SpareReplay(ctx context.Context) {
 	done := make(chan struct{})
 	select {
@@ -123,7 +126,7 @@ func (r *Replica) SpareReplay(ctx context.Context) {
 	}
 }
 
-// abandonable is a snapshot writer that fails once abandoned is set.
+// abandonable is a snapshot writer that fails once its abandoned flag is set.
 type abandonable struct {
 	io.Writer
 	abandoned *atomic.Bool

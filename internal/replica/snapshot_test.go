@@ -89,7 +89,7 @@ func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			Replay(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
-				for _, key := range []string{"a", "b", "c"} { // one snapshot write per key
+				for _, key := range []string{"a", "b", "c"} { // each key causes one write to the snapshot
 					require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(key, strings.Repeat(key, 1<<18))).Code)
 				}
 				l.Applied(x.replay)

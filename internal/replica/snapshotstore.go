@@ -12,11 +12,13 @@ import (
 	"github.com/kvonce/kvonce/internal/raftguard"
 )
 
-// crcMismatch is the text of the untyped error with which Raft's file store rejects a snapshot.
+// crcMismatch is the text of the untyped error that Raft's file store returns for a corrupt
+// snapshot.
 const crcMismatch = "CRC mismatch"
 
-// watchedSnapshots stops a node whose snapshot turns out to be corrupt while it runs. Raft would
-// log the error and retry forever, leaving a follower that needs the snapshot unable to catch up.
+// watchedSnapshots stops a running node if its snapshot turns out to be corrupt. Otherwise Raft
+// would log the error and retry forever, and a follower that needs the snapshot could never catch
+// up.
 type watchedSnapshots struct {
 	raft.SnapshotStore
 	fatal func(error)
@@ -36,8 +38,9 @@ func (s *watchedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 func (s *watchedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	list, err := s.SnapshotStore.List()
 	if _, ok := errors.AsType[*raftguard.DamagedError](err); ok {
-		// Not wrapped: a transient read error also hides a snapshot, so the checks at startup
-		// decide.
+		// Do not wrap the error, so that it is not treated as corruption. A transient read error
+		// can also hide a snapshot, so the checks at the next startup decide whether the snapshot
+		// is corrupt.
 		s.stop(fmt.Errorf("%v; restart the node to verify its snapshots", err))
 	}
 	return list, err
@@ -45,7 +48,8 @@ func (s *watchedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 
 func (s *watchedSnapshots) stop(err error) { s.once.Do(func() { s.fatal(err) }) }
 
-// snapshotReadFailure separates I/O errors, which a restart may cure, from corrupt content.
+// snapshotReadFailure classifies an error from reading a snapshot. It distinguishes I/O errors,
+// which a restart may fix, from corrupt content.
 func snapshotReadFailure(err error) error {
 	if _, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("%w; restart the node to verify its snapshots", err)

@@ -13,9 +13,10 @@ import (
 // entry is up to about 1 MiB.
 const logCacheSize = 256
 
-// restoreNewest restores the newest snapshot into the machine, or returns an error that explains
-// why the data directory is unusable. If the newest snapshot is unreadable, Raft would fall back to
-// an older one even though the log entries between them are gone.
+// restoreNewest restores the newest snapshot into the state machine, or returns an error that
+// explains why the data directory is unusable. This step is not left to Raft, because Raft would
+// fall back to an older snapshot if the newest one is unreadable, even though the log entries
+// between the two are gone.
 func (r *Replica) restoreNewest(s Stores) error {
 	list, err := s.Snapshots.List()
 	if err != nil {
@@ -126,7 +127,8 @@ func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
 	conf.LeaderLeaseTimeout = c.Tuning.LeaderLeaseTimeout
 	conf.CommitTimeout = 10 * time.Millisecond
 	conf.TrailingLogs = c.Tuning.TrailingEntries
-	conf.SnapshotInterval = math.MaxInt64 / 2 // disabled: snapshotWhenDue takes the snapshots
+	// Disable Raft's automatic snapshots, because snapshotWhenDue takes them instead.
+	conf.SnapshotInterval = math.MaxInt64 / 2
 	conf.NotifyCh = notify.Chan()
 	conf.Logger = RaftLogger(c.Log)
 	return raftguard.Config(conf)

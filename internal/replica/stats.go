@@ -23,7 +23,7 @@ type Stats struct {
 	ClockAhead                                 time.Duration
 	// DigestsCompared is the result of LastDigestComparison.
 	DigestsCompared time.Time
-	// LeaderChanges counts how often this node learned of a new leader, including the first.
+	// LeaderChanges counts how often this node learned of a new leader, including the first leader.
 	LeaderChanges uint64
 	// SnapshotAt is when this process last took, received or restored a snapshot, or zero if it
 	// never has. SnapshotTook is how long that took.

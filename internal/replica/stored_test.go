@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Both followers store the entry long before the leader does. Until the leader has it on disk,
-// neither the writer nor a client reading from a follower may see it.
+// Both followers store the entry long before the leader does. Until the leader has the entry on
+// disk, the write must not be visible to the writer or to a client that reads from a follower.
 func TestG1WriteIsNotVisibleUntilOnLeadersDisk(t *testing.T) {
 	const slow = 2 * time.Second
 	Replay(t, 3, func(m *Node) {
@@ -21,7 +21,8 @@ func TestG1WriteIsNotVisibleUntilOnLeadersDisk(t *testing.T) {
 		}
 	}, func(t *testing.T, c *Cluster) {
 		n1 := c.Nodes[0]
-		require.Eventually(t, func() bool { // transfers fail while n1 lags, which is most of the time
+		// Retry, because a transfer fails whenever n1 is lagging, and n1 lags most of the time.
+		require.Eventually(t, func() bool {
 			l := c.Leader()
 			if l != n1 {
 				_ = l.TransferTo(t.Context(), n1.ID)

@@ -9,8 +9,8 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
 )
 
-// startSpan starts a span for a log entry, linked to each traced request in the batch, and returns
-// a function that ends it. It does nothing if no request is traced.
+// startSpan starts a tracing span for a log entry, and links the span to each traced request in the
+// batch. It returns a function that ends the span. It does nothing if no request is traced.
 func (p *proposer) startSpan(batch []Proposal) (end func()) {
 	var links []trace.Link
 	for i := range batch {

@@ -32,8 +32,8 @@ func (r *Replica) HandOver(ctx context.Context) error {
 	return r.transfer.To(ctx, target.ID, target.Address)
 }
 
-// bestVoter returns the other voter whose clock agrees with the most voters. Ties go to the one
-// that responded most recently.
+// bestVoter returns the voter, other than this node, whose clock agrees with the largest number of
+// voters' clocks. If there is a tie, it returns the voter that responded most recently.
 func (r *Replica) bestVoter(c clocks) (best raft.Server, ok bool) {
 	var newest time.Time
 	most := 0
@@ -83,7 +83,7 @@ func (r *Replica) TransferTo(ctx context.Context, id string) error {
 }
 
 // NextLeader waits for this node to learn of the new leader after a transfer, and returns that
-// leader. It returns nil if that does not happen within the election timeout.
+// leader. It returns nil if no new leader is known within the election timeout.
 func (r *Replica) NextLeader(ctx context.Context) *kvoncev1.Leader {
 	ctx, cancel := context.WithTimeout(ctx, r.config.Tuning.ElectionTimeout)
 	defer cancel()

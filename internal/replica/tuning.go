@@ -10,25 +10,27 @@ import (
 // Tuning holds the per-node settings that an operator may adjust. They do not affect replicated
 // state.
 type Tuning struct {
-	// HeartbeatTimeout is how long a follower waits for the leader before it starts an election:
-	// 200 ms to 10 s.
+	// HeartbeatTimeout is how long a follower waits for the leader before it starts an election. It
+	// must be between 200 ms and 10 s.
 	HeartbeatTimeout time.Duration
-	// ElectionTimeout is how long a candidate waits for votes: HeartbeatTimeout to 10 s.
+	// ElectionTimeout is how long a candidate waits for votes. It must be between HeartbeatTimeout
+	// and 10 s.
 	ElectionTimeout time.Duration
 	// LeaderLeaseTimeout is how long a leader may go without hearing from a quorum before it steps
-	// down: at most HeartbeatTimeout.
+	// down. It must not exceed HeartbeatTimeout.
 	LeaderLeaseTimeout time.Duration
 	// BatchRequests and BatchBytes limit the number of requests and the bytes in one log entry.
 	BatchRequests, BatchBytes int
 	// SnapshotEntries and SnapshotBytes trigger a snapshot once the log has grown by that many
 	// entries or bytes. The minimums are 16 entries and 1 MiB.
 	SnapshotEntries, SnapshotBytes uint64
-	// TrailingEntries is how many entries stay in the log after compaction, for lagging followers;
-	// may be 0.
+	// TrailingEntries is the number of entries that stay in the log after compaction, so that
+	// lagging followers can catch up. It may be 0.
 	TrailingEntries uint64
 	// ArchiveRecords is how many finished messages are archived at a time: 1 to 100,000.
 	ArchiveRecords uint64
-	// WatchHistoryBytes bounds the memory for recent key changes: 64 KiB to 1 GiB.
+	// WatchHistoryBytes limits the memory used to keep recent key changes for watches. It must be
+	// between 64 KiB and 1 GiB.
 	WatchHistoryBytes int
 	// DiskStallTimeout is how long a log write or an archive access may take before the process
 	// exits: 1 s to 10 min.

@@ -21,8 +21,8 @@ func (unreachableTransport) AppendEntries(raft.ServerID, raft.ServerAddress, *ra
 	return errUnreachable
 }
 
-// Raft stops sending heartbeats to a removed node, or when it loses leadership, so a sender must
-// not keep waiting for one.
+// Raft stops sending heartbeats to a node when that node is removed or when the leader steps down.
+// A sender must then stop waiting for a heartbeat.
 func TestSenderStopsWaitingForRemovedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var member atomic.Bool

@@ -2,8 +2,8 @@ package replica
 
 import "fmt"
 
-// UnrecoverableError stops a node that a restart cannot fix: its data is corrupt or from another
-// cluster.
+// UnrecoverableError is a fatal error that a restart cannot fix, because the node's data is corrupt
+// or belongs to another cluster.
 type UnrecoverableError struct{ Err error }
 
 func (e *UnrecoverableError) Error() string { return e.Err.Error() }
@@ -11,14 +11,14 @@ func (e *UnrecoverableError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *UnrecoverableError) Unwrap() error { return e.Err }
 
-// Unrecoverable formats an UnrecoverableError.
+// Unrecoverable returns an UnrecoverableError with a formatted message.
 func Unrecoverable(format string, args ...any) error {
 	return &UnrecoverableError{fmt.Errorf(format, args...)}
 }
 
-// Replace tells an operator what to do about a member that has lost its data.
+// Replace is the advice shown to an operator when a member has lost its data.
 const Replace = "replace the node under a new id (kvnode --join with a new data directory, then kvclient member add)"
 
-// CorruptionAdvice tells an operator what to do about corrupt data, which may still be the newest
-// copy.
+// CorruptionAdvice is the advice shown to an operator when a node's data is corrupt. The directory
+// must be kept because it may still hold the newest copy of the data.
 const CorruptionAdvice = "keep this data directory until the cluster is healthy, and " + Replace

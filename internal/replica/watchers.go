@@ -11,16 +11,16 @@ import (
 const (
 	// contactInterval is how often a node with watchers confirms that its state is current.
 	contactInterval = 500 * time.Millisecond
-	// contactTimeout is how long that check may keep failing before watchers are interrupted. It is
-	// longer than a normal election.
+	// contactTimeout is how long a node may fail to confirm that its state is current before it
+	// interrupts its watchers. The timeout exceeds the duration of a normal election.
 	contactTimeout = 2 * time.Second
 )
 
 // Watches returns the hub that has this node's recent key changes.
 func (r *Replica) Watches() *watch.Hub { return r.machine.watches }
 
-// guardWatchers interrupts the watchers of a node that cannot keep up with a leader. Otherwise they
-// would mistake the lack of events for a lack of changes.
+// guardWatchers interrupts this node's watchers if the node cannot keep up with a leader. Otherwise
+// the watchers would receive no events and wrongly conclude that nothing has changed.
 func (r *Replica) guardWatchers(ctx context.Context) {
 	defer r.Watches().Interrupt(ErrShuttingDown)
 	current := time.Now()

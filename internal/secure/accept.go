@@ -11,7 +11,8 @@ import (
 // case no client can connect.
 const noCertificateHint = ", but the node has no certificate: start it with --tls-cert, --tls-key and --tls-ca"
 
-// ErrPlain rejects a plaintext connection. Released clients match its text, so it cannot change.
+// ErrPlain is the error for a rejected plaintext connection. Clients from earlier releases match on
+// its text, so the text must not change.
 var ErrPlain = errors.New("this port takes TLS alone")
 
 // ErrNoKeys reports that the remote side started a TLS handshake, but this node has no certificate.
@@ -22,7 +23,7 @@ var ErrNoKeys = errors.New("this node has no TLS certificate and accepts only pl
 var ErrShut = fmt.Errorf("%w"+noCertificateHint, ErrPlain)
 
 // tlsRecord is the first byte of a TLS connection (RFC 8446, section 5.1). Neither HTTP nor the
-// Raft port's protocol starts with it.
+// Raft port's protocol starts with this byte.
 const tlsRecord = 22
 
 // peekedConn is a connection that replays the bytes that were already read from it.
@@ -80,7 +81,8 @@ func (k *Keys) accept(c net.Conn, config func() *tls.Config) (net.Conn, error) {
 	return rest, nil
 }
 
-// Good reports whether a connection is allowed: either it uses TLS, or TLS is not required.
+// Good reports whether a connection is allowed. A connection is allowed if it uses TLS or if TLS is
+// not required.
 func (k *Keys) Good(c net.Conn) bool {
 	_, encrypted := c.(*tls.Conn)
 	return encrypted || !k.RefusesPlain()
@@ -90,8 +92,8 @@ func (k *Keys) Good(c net.Conn) bool {
 // a certificate accepts no connections at all.
 func (k *Keys) RefusesPlain() bool { return k.required() }
 
-// mismatchError returns the error for a connection whose protocol, TLS or plaintext, this node does
-// not accept.
+// mismatchError returns the error for a connection that uses a protocol (TLS or plaintext) that
+// this node does not accept.
 func (k *Keys) mismatchError() error {
 	switch {
 	case !k.noCertificate():

@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// signed creates a certificate signed by the given parent, or a self-signed one if by is nil.
+// signed creates a certificate that is signed by the given parent. If the parent is nil, the
+// certificate is self-signed.
 func signed(t *testing.T, c, by *x509.Certificate, signer *ecdsa.PrivateKey) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -28,8 +29,8 @@ func signed(t *testing.T, c, by *x509.Certificate, signer *ecdsa.PrivateKey) (*x
 	return c, key
 }
 
-// A corporate CA signs through intermediate CAs, whose certificates follow the node's in its
-// certificate file.
+// A corporate CA signs through intermediate CAs. In the node's certificate file, the intermediate
+// certificates follow the node's own certificate.
 func TestCertificateFromIntermediateCAIsAccepted(t *testing.T) {
 	ca := testCA{}.sub(t, "root", time.Hour).sub(t, "intermediate", time.Hour)
 	k := keys(t, ca.issue(t, "n1", time.Hour, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth), true)

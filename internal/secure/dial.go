@@ -39,12 +39,12 @@ func (k *Keys) Dial(ctx context.Context, address string, protocols []string, dia
 	return dial(ctx)
 }
 
-// DialNode calls Dial for a node's Raft port.
+// DialNode connects to a node's Raft port; see Dial.
 func (k *Keys) DialNode(ctx context.Context, address string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	return k.Dial(ctx, address, nil, dial)
 }
 
-// DialCaller calls Dial for a node's client port, which serves gRPC.
+// DialCaller connects to a node's client port, which serves gRPC; see Dial.
 func (k *Keys) DialCaller(ctx context.Context, address string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	return k.Dial(ctx, address, []string{"h2"}, dial)
 }

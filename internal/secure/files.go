@@ -1,4 +1,5 @@
-// Package secure provides a node's TLS: detection, peer verification and certificate reloading.
+// Package secure implements TLS for a node: protocol detection, peer verification and certificate
+// reloading.
 package secure
 
 import (
@@ -23,10 +24,11 @@ const reloadInterval = time.Second
 // format.
 type Files struct {
 	Certificate, Key, Authority string
-	// PeerAuthority optionally names the CAs to which the certificate of a node must also chain.
+	// PeerAuthority is the optional path of a second CA file. If it is set, a node's certificate
+	// must also chain to a CA in that file.
 	PeerAuthority string
-	// PeerNames is an optional comma-separated list. The certificate of a node must have one of
-	// them.
+	// PeerNames is an optional comma-separated list of names. If it is set, a node's certificate
+	// must contain one of these names.
 	PeerNames string
 }
 
@@ -52,11 +54,12 @@ type Keys struct {
 	active    *keyMaterial
 	lastCheck time.Time
 	host      string        // host that the certificate must match, if set
-	rejected  *[4]time.Time // modification times of the files whose rejection was last logged
+	rejected  *[4]time.Time // modification times of the files at the last logged rejection
 }
 
-// Load reads the files. If f is empty, the node has no certificate. required reports whether
-// plaintext connections must currently be rejected, and may be called at any time.
+// Load reads the files named in f. If f is empty, the node has no certificate. The required
+// function reports whether plaintext connections must currently be rejected. It may be called at
+// any time.
 func Load(f Files, required func() bool, log *slog.Logger) (*Keys, error) {
 	if f == (Files{}) {
 		return &Keys{required: required}, nil
@@ -66,7 +69,9 @@ func Load(f Files, required func() bool, log *slog.Logger) (*Keys, error) {
 		return nil, err
 	}
 	k := &Keys{files: f, required: required, log: log, active: active, lastCheck: time.Now()}
-	if err := k.Check(); err != nil { // the node still starts, and loads a replacement when it appears
+	// The node starts even if the certificate is unusable, and loads a replacement as soon as the
+	// files change.
+	if err := k.Check(); err != nil {
 		log.Error("TLS connections will fail", "error", err)
 	}
 	return k, nil
@@ -92,7 +97,7 @@ func (f Files) load() (*keyMaterial, error) {
 		_, err = verify(l.chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now())
 	}
 	if expired := new(x509.CertificateInvalidError); errors.As(err, expired) && expired.Reason == x509.Expired {
-		err = nil // not fatal at startup; Check and canReplace report it
+		err = nil // An expired certificate is not fatal at startup. Check and canReplace report the expiry.
 	}
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s is not a node certificate issued by the CA in %s: %w", f.Certificate, f.Authority, err)
@@ -137,7 +142,7 @@ func (f Files) modTimes() (times [4]time.Time, err error) {
 }
 
 // current returns the certificates, reloading them if the files have changed. If a reload fails, it
-// returns the previous ones.
+// returns the previous certificates.
 func (k *Keys) current() *keyMaterial {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -167,7 +172,8 @@ func (k *Keys) current() *keyMaterial {
 }
 
 // At sets the address at which peers reach this node. It returns an error if the certificate is not
-// valid for that host, because peers would reject it. Later reloads reject such certificates too.
+// valid for the host in that address, because peers would reject the certificate. Later reloads
+// reject such certificates too.
 func (k *Keys) At(address string) error {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil || k.noCertificate() {
@@ -179,7 +185,8 @@ func (k *Keys) At(address string) error {
 	return k.verifyHost(k.active)
 }
 
-// verifyHost returns an error if a certificate is not valid for the host set by At.
+// verifyHost returns an error if a certificate is not valid for the host that was passed to the At
+// method.
 func (k *Keys) verifyHost(l *keyMaterial) error {
 	if k.host == "" {
 		return nil
@@ -190,8 +197,8 @@ func (k *Keys) verifyHost(l *keyMaterial) error {
 	return nil
 }
 
-// End returns the earliest expiry in the chain in use, including the CA; zero without a
-// certificate.
+// End returns the earliest expiry time in the current certificate chain, including the CA. It
+// returns the zero time if the node has no certificate.
 func (k *Keys) End() time.Time {
 	if k.noCertificate() {
 		return time.Time{}

@@ -44,7 +44,7 @@ type plaintextInfo struct {
 	keys *Keys
 }
 
-// Refusal returns an error if TLS is currently required. The server checks it on every call,
+// Refusal returns an error if TLS is currently required. The server calls Refusal for every RPC,
 // because the policy can change after a connection is opened.
 func (p plaintextInfo) Refusal() error {
 	if p.keys.RefusesPlain() {
@@ -64,8 +64,8 @@ func (k *Keys) clientPortConfig() *tls.Config {
 	return config
 }
 
-// rejectTimeout is how long a rejected client has to read the reason. maxUnread limits how much of
-// its input is read and discarded.
+// rejectTimeout is how long a rejected client has to read the reason for the rejection. maxUnread
+// limits how much of the client's input is read and discarded.
 const (
 	rejectTimeout = time.Second
 	maxUnread     = 64 << 10

@@ -10,7 +10,7 @@ import (
 )
 
 // ServeHTTP serves both HTTPS and plaintext HTTP on one listener. While TLS is required, plaintext
-// requests get an error response that explains this.
+// requests get an error response stating that the port requires HTTPS.
 func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
 	next, message := s.Handler, "This port requires HTTPS"
 	if k.noCertificate() {
@@ -69,8 +69,8 @@ func (u *lazyTLSConn) Read(b []byte) (int, error) {
 	return u.current().Read(b)
 }
 
-// current returns the connection chosen by the first read, or the raw connection before that. An
-// HTTP server always reads before it writes.
+// current returns the TLS or plaintext connection that the first read selected. Before the first
+// read, it returns the raw connection. An HTTP server always reads before it writes.
 func (u *lazyTLSConn) current() net.Conn {
 	if c := u.detected.Load(); c != nil {
 		return *c

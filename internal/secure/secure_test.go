@@ -150,19 +150,21 @@ func TestClientCertificateIsRejectedAsPeer(t *testing.T) {
 	require.ErrorContains(t, <-refused, `certificate "caller" is not accepted as a node certificate`)
 }
 
-// replace overwrites the certificate and key in f with those in other.
+// replace overwrites the certificate and key files of f with the contents of the other files.
 func replace(t *testing.T, f, other Files) {
 	t.Helper()
 	for from, to := range map[string]string{other.Certificate: f.Certificate, other.Key: f.Key} {
 		b, err := os.ReadFile(from)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(to, b, 0o600))
-		later := time.Now().Add(time.Minute) // differs at any timestamp resolution
+		// A minute is enough to change the modification time at any timestamp resolution.
+		later := time.Now().Add(time.Minute)
 		require.NoError(t, os.Chtimes(to, later, later))
 	}
 }
 
-// Reloading a certificate for another host would make the node unreachable.
+// If a node reloaded a certificate that was issued for another host, the node would become
+// unreachable.
 func TestReloadRejectsCertificateForAnotherHost(t *testing.T) {
 	ours := authority(t)
 	f := ours("node")

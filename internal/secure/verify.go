@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// verify returns the paths from chain[0] to a root that are valid for a usage at the given time.
+// verify returns the certification paths from chain[0] to a root CA that are valid for the given
+// key usage at the given time.
 func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, at time.Time) ([][]*x509.Certificate, error) {
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
@@ -20,8 +21,9 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUs
 	})
 }
 
-// verifyNode checks that a chain identifies a node. Client certificates from kvnode certs lack
-// serverAuth. Those of other CAs may have it, which is what the peer CA and peer names are for.
+// verifyNode checks that a certificate chain identifies a node. Client certificates issued by
+// "kvnode certs" fail this check because they lack the serverAuth key usage. Client certificates
+// from other CAs may have serverAuth, so the peer CA and peer names settings exist to exclude them.
 func (l *keyMaterial) verifyNode(chain []*x509.Certificate) error {
 	if _, err := verify(chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now()); err != nil {
 		return err
@@ -56,8 +58,9 @@ func namesOf(c *x509.Certificate) []string {
 	return names
 }
 
-// defects returns why this node's certificate would be rejected now in each of its roles: serving
-// clients, accepting peers and dialling peers. An element is nil if that role works.
+// defects returns the reason why this node's certificate would currently be rejected in each of
+// three roles: serving clients, accepting peers and dialling peers. An element is nil if the
+// certificate works in that role.
 func (l *keyMaterial) defects() [3]error {
 	_, serving := verify(l.chain, l.authority, x509.ExtKeyUsageServerAuth, time.Now())
 	_, dialling := verify(l.chain, l.authority, x509.ExtKeyUsageClientAuth, time.Now())
@@ -67,8 +70,9 @@ func (l *keyMaterial) defects() [3]error {
 	return [3]error{serving, l.verifyNode(l.chain), dialling}
 }
 
-// canReplace rejects a certificate that fails in a role in which the old one works. A single node
-// with a serverAuth-only certificate can therefore still renew it.
+// canReplace returns an error if the new certificate fails in a role in which the old certificate
+// works. Other defects are tolerated, so that a single-node cluster with a serverAuth-only
+// certificate can still renew it.
 func (l *keyMaterial) canReplace(old *keyMaterial) error {
 	before := old.defects()
 	for role, err := range l.defects() {
@@ -79,7 +83,7 @@ func (l *keyMaterial) canReplace(old *keyMaterial) error {
 	return nil
 }
 
-// Check returns why clients or other nodes would reject the certificate in use.
+// Check returns an error if clients or other nodes would reject the current certificate.
 func (k *Keys) Check() error {
 	if k.noCertificate() {
 		return nil
@@ -93,11 +97,14 @@ func (k *Keys) Check() error {
 	return nil
 }
 
-// expiry returns when the chain stops verifying against roots. A path lasts until its earliest
-// expiry; with cross-signed or renewed CAs, the longest-lived path counts.
+// expiry returns the time at which the chain can no longer be verified against the given root CAs.
+// A certification path is valid until any of its certificates expires. Cross-signed or renewed CAs
+// produce several paths, and the path that stays valid longest determines the result.
 func expiry(chain []*x509.Certificate, roots *x509.CertPool) time.Time {
 	paths, err := verify(chain, roots, x509.ExtKeyUsageAny, time.Now())
-	if err != nil { // perhaps expired already: find the path that was valid when it was issued
+	// The certificate may have expired already, so look for the path that was valid when the
+	// certificate was issued.
+	if err != nil {
 		paths, err = verify(chain, roots, x509.ExtKeyUsageAny, chain[0].NotBefore)
 	}
 	if err != nil {

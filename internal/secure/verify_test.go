@@ -42,7 +42,8 @@ func (ca testCA) sub(t *testing.T, name string, life time.Duration) testCA {
 	return next
 }
 
-// issue creates a certificate for 127.0.0.1. Without usages it is valid for all of them.
+// issue creates a certificate for 127.0.0.1. If no key usages are given, the certificate is valid
+// for all usages.
 func (ca testCA) issue(t *testing.T, name string, life time.Duration, usages ...x509.ExtKeyUsage) Files {
 	cert, key := signed(t, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name + ".test"},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, ExtKeyUsage: usages, NotAfter: time.Now().Add(life)}, ca.cert, ca.key)
@@ -79,7 +80,7 @@ func TestReloadKeepsWorkingCertificateIfNewOneIsUnusable(t *testing.T) {
 	}
 }
 
-func TestExpiryIsTheEarliestInTheChain(t *testing.T) {
+func TestChainExpiresWhenAnyOfItsCertificatesExpires(t *testing.T) {
 	for earliest := range 3 {
 		life := []time.Duration{9 * time.Hour, 9 * time.Hour, 9 * time.Hour}
 		life[earliest] = time.Hour
@@ -95,14 +96,14 @@ func TestExpiryIsTheEarliestInTheChain(t *testing.T) {
 	require.Equal(t, ca.cert.NotAfter, keys(t, f, true).End(), "unrelated CAs in a bundle do not count")
 }
 
-func TestCheckRejectsUnusableCertificates(t *testing.T) {
+func TestCertificateCheckRejectsUnusableCertificates(t *testing.T) {
 	ca := testCA{}.sub(t, "root", time.Hour)
 	require.NoError(t, keys(t, ca.issue(t, "n1", time.Hour), true).Check())
 	require.ErrorContains(t, keys(t, ca.issue(t, "n1", -time.Minute), true).Check(), "expired")
 	require.ErrorContains(t, keys(t, ca.issue(t, "n1", time.Hour, x509.ExtKeyUsageServerAuth), true).Check(), "clientAuth")
 }
 
-func TestPeerRestrictions(t *testing.T) {
+func TestPeerCAAndPeerNamesRestrictWhichCertificatesIdentifyNodes(t *testing.T) {
 	company := testCA{}.sub(t, "company", time.Hour)
 	peers := company.sub(t, "peers", time.Hour)
 	for name, restrict := range map[string]func(*Files){
@@ -137,7 +138,7 @@ func TestPeerRestrictions(t *testing.T) {
 	}
 }
 
-func TestCheckPointsToThePeerFlagThatExcludesTheNode(t *testing.T) {
+func TestCertificateErrorMentionsTheFlagThatExcludesTheNode(t *testing.T) {
 	ca := testCA{}.sub(t, "root", time.Hour)
 	for flag, restrict := range map[string]func(*Files){
 		"--tls-peer-names": func(f *Files) { f.PeerNames = "n2,n3" },

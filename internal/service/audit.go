@@ -20,13 +20,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// audited wraps reply so that the request is also recorded in the audit log, if this node decides
-// its outcome.
+// audited wraps the reply function so that the request is also recorded in the audit log, provided
+// that this node decides the request's outcome.
 func (q *requestHandler) audited(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	if q.audit == nil {
 		return reply
 	}
-	caller := q.callerEvent(claim) // look up the user first, because the request may delete it
+	caller := q.callerEvent(claim) // Look up the user first, because the request may delete that user.
 	return func(out *kvoncev1.Response) {
 		for _, e := range q.auditEvents(r, out) {
 			e.User, e.Address = caller.User, caller.Address
@@ -136,8 +136,8 @@ func eventOfAccess(c *access.Change) audit.Event {
 	return audit.Event{Action: "auth disable"}
 }
 
-// eventOfCall returns the audit event for an inbox call. About starts with the consumer and the
-// message key.
+// eventOfCall returns the audit event for an inbox call. The event's About field starts with the
+// consumer and the message key.
 func eventOfCall(c *fsm.Command) audit.Event {
 	x := c.Inbox
 	e := audit.Event{Action: "message", About: []string{quoteIfNeeded(x.Name), quoteIfNeeded(x.Message)}}
@@ -161,12 +161,14 @@ func eventOfCall(c *fsm.Command) audit.Event {
 	case inbox.SetConsumer:
 		e.Action, e.About = "inbox consumer", append(e.About[:1], declaredIn(x)...)
 	default:
-		e.About = append(e.About, namesIn(needsOf(c)[1:])...) // skip the first need, which is for the consumer
+		// Skip the first required permission, which applies to the consumer.
+		e.About = append(e.About, namesIn(needsOf(c)[1:])...)
 	}
 	return e
 }
 
-// declaredIn returns the values that a consumer declaration specifies, or "default" for a reset.
+// declaredIn returns the values that a consumer declaration specifies, or "default" if the call
+// resets them.
 func declaredIn(x *inbox.Call) (list []string) {
 	if !x.Declared {
 		return []string{"default"}
@@ -207,8 +209,8 @@ func quoteIfNeeded(name string) string {
 	return strconv.Quote(name)
 }
 
-// recordAudit adds a cluster-wide operation to the audit log, if this node decided its outcome. err
-// is the error that was returned to the caller.
+// recordAudit adds a cluster-wide operation to the audit log if this node decided the operation's
+// outcome. The err argument is the error that was returned to the caller.
 func (s *Service) recordAudit(ctx context.Context, err error, action string, about ...string) {
 	q := s.started.Load()
 	if q == nil || q.audit == nil || errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition {

@@ -85,7 +85,7 @@ func TestAuditLogRecordsEachActionOnce(t *testing.T) {
 			"a denied read":              {func() { l.Service.Call(contextAs(t, "writer"), rangeOf("", "c")) }, []string{"writer|10.0.0.7:999|read|..c|REFUSED|NOT_ALLOWED|"}},
 			"an unauthenticated request": {func() { follower.Call(contextAs(t, "sesame"), setting) }, []string{"|10.0.0.7:999|settings set|page_keys=7|REFUSED|UNAUTHENTICATED|"}},
 			"a member": {func() {
-				// Not audited, because this node is not the leader.
+				// This call is not audited, because the node that receives it is not the leader.
 				_, _ = follower.RemoveMember(contextAs(t, "chief"), &kvoncev1.RemoveMemberRequest{NodeId: "n9"})
 				_, _ = l.Service.RemoveMember(contextAs(t, "operator"), &kvoncev1.RemoveMemberRequest{NodeId: "n9"})
 			}, []string{"operator|10.0.0.7:999|member remove|n9|REFUSED|NOT_ALLOWED|"}},

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestAuthenticationErrorsNameTheirCause(t *testing.T) {
+func TestAuthenticationErrorsExplainTheirCause(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		temporary := user("temporary")
@@ -49,7 +49,7 @@ func TestAuthenticationErrorsNameTheirCause(t *testing.T) {
 	})
 }
 
-func TestDenialsNameUserPermissionAndResource(t *testing.T) {
+func TestPermissionErrorsIncludeUserPermissionAndResource(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		read := func(r *kvoncev1.InboxRead) *kvoncev1.Request {

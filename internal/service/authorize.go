@@ -24,8 +24,8 @@ import (
 // errUnauthenticated means that authentication is enabled and the credentials match no user.
 var errUnauthenticated = errors.New("authentication failed")
 
-// permissionError names a missing permission. Version 0.3.0 of kvclient parses its prefix, "user
-// NAME needs".
+// permissionError names a missing permission. Version 0.3.0 of kvclient parses the prefix of the
+// error message, "user NAME needs".
 type permissionError struct {
 	user string
 	need access.Need
@@ -41,7 +41,8 @@ func claimFrom(m *kvoncev1.Caller) access.Claim {
 	return access.Claim{Token: access.Hash(m.GetTokenHash()), Name: m.GetName(), Local: m.GetLocal(), Address: m.GetAddress()}
 }
 
-// authorize checks the caller's credentials and permissions against a state.
+// authorize checks the caller's credentials and permissions against the access rules in the given
+// state.
 func authorize(view *fsm.State, claim access.Claim, needs ...access.Need) error {
 	return authorizeAt(view.Access(), view.Time(), claim, needs...)
 }
@@ -73,8 +74,8 @@ func (s *Service) UserOf(c transport.Caller) string {
 	return q.callerEvent(c.Claim).User
 }
 
-// Refusal checks that the caller has the cluster-wide permission that an HTTP path requires. It
-// returns nil if so. Otherwise it audits the denial and returns an error response.
+// Refusal returns nil if the caller has the cluster-wide permission that an HTTP path requires.
+// Otherwise it records the denial in the audit log and returns an error response.
 func (s *Service) Refusal(ctx context.Context, permission access.Right, path string) *kvoncev1.Response {
 	err := s.authorizeCluster(ctx, permission)
 	if err == nil {
@@ -99,8 +100,8 @@ func (s *Service) authorizeCluster(ctx context.Context, permission access.Right)
 	return err
 }
 
-// policy returns the access policy of the current state, or the persisted policy if that is newer,
-// as it can be after a restart.
+// policy returns the access policy of the current state, or the persisted policy if it is newer.
+// The persisted policy can be newer after a restart.
 func (s *Service) policy() protection.Policy {
 	persisted := s.self.Protection.Policy()
 	if q := s.started.Load(); q != nil && q.replica.View().Index() >= persisted.Index {
@@ -125,9 +126,9 @@ func statusOf(err error) error {
 }
 
 // admit validates a command before it is proposed. It rejects a command that needs a higher feature
-// level, so that older versions never see it in the log. It also rejects one that the caller is not
-// authorized for, or that would disconnect nodes. Only the leader has the current state for these
-// checks, so other nodes report that they are not the leader.
+// level, so that older versions never see that command in the log. It also rejects a command that
+// the caller is not authorized to run, or that would disconnect nodes. Only the leader has the
+// current state that these checks need, so other nodes report that they are not the leader.
 func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 	if err := q.replica.Leads(); err != nil {
 		return err
@@ -203,8 +204,8 @@ var operatorCalls = []inbox.Kind{
 	inbox.Resolve, inbox.Redrive, inbox.Retry, inbox.Pause, inbox.Resume, inbox.PauseAll, inbox.ResumeAll,
 }
 
-// needOfCall returns the permissions that an inbox call requires, excluding its transaction.
-// Recording an HTTP Idempotency-Key requires none.
+// needOfCall returns the permissions that an inbox call requires, excluding the permissions for the
+// call's transaction. Recording an HTTP Idempotency-Key requires no permission.
 func needOfCall(c *inbox.Call) []access.Need {
 	switch {
 	case c.Scope == inbox.ScopeHTTP:
@@ -212,8 +213,8 @@ func needOfCall(c *inbox.Call) []access.Need {
 	case slices.Contains(operatorCalls, c.Kind):
 		return []access.Need{{Right: access.Operate}}
 	}
-	// Workers may make these calls too: they discard a dead letter after notifying its sender, and
-	// they declare their own retention.
+	// Both operators and workers may make these calls. A worker discards a dead letter after
+	// notifying its sender, and declares the retention of its own consumer.
 	operators := c.Kind == inbox.Discard || c.Kind == inbox.SetConsumer
 	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: operators}}
 }
@@ -231,7 +232,8 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 		switch query := k.Inbox.GetKind().(type) {
 		case *kvoncev1.InboxRead_Consumers:
 			n.Range = !query.Consumers.GetOnly()
-		case *kvoncev1.InboxRead_Stats: // covers all consumers, whichever one the request names
+		// Statistics cover all consumers, regardless of which consumer the request names.
+		case *kvoncev1.InboxRead_Stats:
 			n.Name, n.Range = "", true
 		}
 	default:
@@ -240,9 +242,10 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 	return n
 }
 
-// verifier returns the value that authenticates a registered client's requests. A client registered
-// by a user is bound to that user, so its secret does not match when sent with another user's
-// token. A client registered before authentication was enabled needs only its secret.
+// verifier returns the value that authenticates a registered client's requests. A client that a
+// user registered is bound to that user, so the client's secret does not match when it is sent with
+// another user's token. A client that was registered before authentication was enabled needs only
+// its secret.
 func (q *requestHandler) verifier(c transport.Caller) registry.Verifier {
 	view := q.replica.View()
 	u, ok := view.Access().Who(c.Claim, view.Time())

@@ -88,7 +88,7 @@ func TestRequestsAreAuthorizedByRole(t *testing.T) {
 		}
 		for name, x := range map[string]struct {
 			request      *kvoncev1.Request
-			allowedUsers []string // in addition to chief
+			allowedUsers []string // the users who may send the request, in addition to the administrator "chief"
 		}{
 			"read":                                {Get("a/1"), []string{"reader", "writer"}},
 			"read another key":                    {Get("b"), nil},
@@ -138,7 +138,8 @@ func TestClusterMethodsRequirePermissions(t *testing.T) {
 			call := func(who string) (any, error) {
 				f := reflect.ValueOf(l.Service).MethodByName(m.MethodName)
 				require.True(t, f.IsValid(), m.MethodName)
-				// PromoteMember would wait for a node that does not exist.
+				// Without a timeout, PromoteMember would keep waiting for a node that does not
+				// exist.
 				ctx, cancel := context.WithTimeout(transport.WithClaim(t.Context(), bearer(who)), time.Second)
 				defer cancel()
 				out := f.Call([]reflect.Value{reflect.ValueOf(ctx), reflect.New(f.Type().In(1).Elem())})
@@ -165,7 +166,7 @@ func TestClusterMethodsRequirePermissions(t *testing.T) {
 	})
 }
 
-func TestAdministratorLockoutIsRejected(t *testing.T) {
+func TestChangeThatLocksOutAdministratorsIsRejected(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Rise()
 		l := c.Leader()
@@ -246,8 +247,8 @@ func valueFor(t *testing.T, m *Node, who string) string {
 	return string(out.GetRead().GetKvs()[0].GetValue())
 }
 
-// A client is bound to the user who registered it. A client registered before authentication was
-// enabled can be used by any user with its secret.
+// A client is bound to the user who registered it. If a client was registered before authentication
+// was enabled, any user who has the client's secret can use it.
 func TestRegisteredClientsAreBoundToTheirUser(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		before := Register(t, c.Leader(), "before", 0).Caller
@@ -275,8 +276,8 @@ func TestRegisteredClientsAreBoundToTheirUser(t *testing.T) {
 	})
 }
 
-// An HTTP write reads its key back as a single-key range, so a grant for that key must cover the
-// range.
+// An HTTP write reads its key back as a single-key range, so a permission that is granted for the
+// key must also cover that range.
 func TestGrantForKeyCoversSingleKeyRange(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
@@ -324,7 +325,8 @@ func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 			s := service.Beside(follower.Replica, &scriptedLeader{responses: []*kvoncev1.Response{lost, refused}})
 			outcome := kvoncev1.Outcome_UNKNOWN
 			if index > 0 {
-				// This attempt reached the log, which would have detected the first one.
+				// This attempt reached the log, so it would have been detected as a duplicate if
+				// the first attempt had taken effect.
 				outcome = kvoncev1.Outcome_REFUSED
 			}
 			out := s.Process(t.Context(), keyedWrite("k", "x"))
@@ -370,7 +372,7 @@ func TestLockoutCheckDoesNotAllocateForOrdinaryWrites(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(1000, func() { service.CheckLockout(s, access.Claim{}, nil) }))
 }
 
-func TestUserOfReturnsOnlyAuthenticatedUsers(t *testing.T) {
+func TestUserLookupReturnsOnlyAuthenticatedUsers(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		chief := transport.Caller{Claim: bearer("chief")}

@@ -38,8 +38,11 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	w.Incarnation = incarnation[:]
 	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(incarnation[:]) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
-		if last, ok := view.Replaces(fsm.Incarnation(want)); ok { // the length of want was validated earlier
-			if !view.Established() { // it may never reach a quorum, and a client that switches to it cannot switch back
+		// The length of the requested cluster ID was validated earlier.
+		if last, ok := view.Replaces(fsm.Incarnation(want)); ok {
+			// This restored cluster may never reach a quorum, and a client that switches to it
+			// cannot switch back.
+			if !view.Established() {
 				w.Code, w.Incarnation, w.Message = kvoncev1.Code_NOT_READY, nil, "the restored cluster has not started yet"
 				return w
 			}
@@ -84,8 +87,8 @@ func restricted(s *kvoncev1.StatusResponse) *kvoncev1.StatusResponse {
 
 var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 
-// loadedReplica returns the replica once it is initialized and has replayed the history from before
-// this node joined. Until then it returns nil.
+// loadedReplica returns the replica once the replica is initialized and has replayed the log
+// entries that were written before this node joined. Until then it returns nil.
 func (s *Service) loadedReplica() *replica.Replica {
 	if q := s.started.Load(); q != nil && q.replica.View().Born() && q.replica.Arrived() {
 		return q.replica
@@ -93,9 +96,12 @@ func (s *Service) loadedReplica() *replica.Replica {
 	return nil
 }
 
-// authorizedReplica checks a cluster-wide permission and returns the replica once it is ready.
+// authorizedReplica checks a cluster-wide permission and returns the replica. It fails if the
+// replica is not ready yet.
 func (s *Service) authorizedReplica(ctx context.Context, permission access.Right) (*replica.Replica, error) {
-	k := s.loadedReplica() // check first, because the rules may be stale until it is loaded
+	// Get the replica before checking the permission, because the access rules may be stale until
+	// the replica is loaded.
+	k := s.loadedReplica()
 	if err := s.requirePermission(ctx, permission); err != nil {
 		return nil, err
 	}
@@ -164,7 +170,9 @@ func (s *Service) transfer(ctx context.Context, r *kvoncev1.TransferLeaderReques
 	if !k.Stats().Leader {
 		return nil, status.Error(codes.FailedPrecondition, replica.ErrNotLeader.Error())
 	}
-	if r.GetNodeId() == s.self.ID { // Raft would treat this as a failure, which delays later transfers
+	// Raft would treat a transfer to this same node as a failure, which would delay later
+	// transfers.
+	if r.GetNodeId() == s.self.ID {
 		return &kvoncev1.TransferLeaderResponse{Leader: k.Leader()}, nil
 	}
 	if err := k.TransferTo(ctx, r.GetNodeId()); errors.Is(err, raftguard.ErrTransferOpen) {

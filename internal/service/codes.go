@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// registryCodes maps client registry results to wire codes. Done is absent because its code depends
-// on the stored response.
+// registryCodes maps client registry results to wire codes. The result registry.Done is absent
+// because its code depends on the stored response.
 var registryCodes = map[registry.Code]kvoncev1.Code{
 	registry.Invalid:        kvoncev1.Code_INVALID,
 	registry.WrongSecret:    kvoncev1.Code_WRONG_SECRET,
@@ -70,8 +70,8 @@ var failureCodes = map[fsm.Failure]kvoncev1.Code{
 
 func inboxFailure(c inbox.Code) fsm.Failure { return fsm.InboxFailure + fsm.Failure(c) }
 
-// messages has the text of each code; %d is the limit. Before rewording a failure of a transaction,
-// copy its text to recordedMessages.
+// messages holds the error message for each code, in which %d stands for the limit. Before you
+// reword the message for a transaction failure, copy the old text to recordedMessages.
 var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_INVALID:           "the sequence number, first outstanding sequence number or TTL is out of range",
 	kvoncev1.Code_WRONG_SECRET:      "the secret or user does not match this client's registration",
@@ -118,7 +118,8 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_KEY_TAKEN:           "the new message key is in use, or the dead letter was already redriven",
 }
 
-// inboxMessages has the text of inbox failures that share a code, by their detail.
+// inboxMessages holds the error messages for inbox failures that share a code, keyed by the
+// failure's detail string.
 var inboxMessages = map[string]string{
 	"state":            "the message cannot be resolved: it is not uncertain; 'kvclient inbox get' shows its state",
 	"lease":            "the message cannot be resolved while a worker's lease is active; retry after it expires",
@@ -131,8 +132,8 @@ var inboxMessages = map[string]string{
 	inbox.DetailKeyReused: "the key now belongs to a different message; redrive the dead letter under a new key",
 }
 
-// recordedMessages preserves the released wording of failures that are recorded under an
-// Idempotency-Key: a retry must get the same HTTP body from every version.
+// recordedMessages preserves the wording that earlier releases used for failures that are recorded
+// under an Idempotency-Key. A retry must get the same HTTP body from every version.
 var recordedMessages = map[kvoncev1.Code]string{
 	kvoncev1.Code_NOT_A_NUMBER:    "the value isn't a decimal number of 64 bits",
 	kvoncev1.Code_OVERFLOW:        "the sum doesn't fit 64 bits",
@@ -226,7 +227,8 @@ func responseTo(r *fsm.Result) *kvoncev1.Response {
 	return out
 }
 
-// detail returns a suffix that names the offending field or limit, if the code's message does not.
+// detail returns a message suffix that names the offending field or limit, unless the message for
+// the code already names it.
 func detail(a *fsm.Answer) string {
 	switch {
 	case a.Failure == fsm.InvalidSetting:

@@ -20,7 +20,7 @@ func TestCodesAreMappedExhaustively(t *testing.T) {
 	requireMapped(t, decisions, registryCodes)
 	failures := constantsOf[fsm.Failure](t)
 	delete(failures, "NoFailure")
-	delete(failures, "InboxFailure") // the offset of the inbox's codes
+	delete(failures, "InboxFailure") // InboxFailure is only the offset at which the inbox's codes start.
 	for name, c := range constantsOf[inbox.Code](t) {
 		require.LessOrEqual(t, c, inbox.MaxCode, name)
 		failures["inbox."+name] = inboxFailure(c)
@@ -106,7 +106,7 @@ func TestEnumValuesMatchWireProtocol(t *testing.T) {
 	}
 }
 
-func TestRecordedFailuresKeepTheirReleasedText(t *testing.T) {
+func TestRecordedFailuresKeepWordingOfEarlierReleases(t *testing.T) {
 	for want, a := range map[string]fsm.Answer{
 		"the sum doesn't fit 64 bits":                                                     {Failure: fsm.Overflow},
 		"the command has a field that can't be: ttl_ms is above 9":                        {Failure: fsm.InvalidCommand, Detail: "ttl_ms"},
@@ -121,7 +121,7 @@ func TestRecordedFailuresKeepTheirReleasedText(t *testing.T) {
 	require.Equal(t, "the result overflows a 64-bit integer", failureMessage(&fsm.Answer{Failure: fsm.Overflow}))
 }
 
-func TestInboxFullNamesQuotaAndRemedy(t *testing.T) {
+func TestInboxFullErrorIncludesQuotaAndRemedy(t *testing.T) {
 	a := &fsm.Answer{Failure: inboxFailure(inbox.Full), Limit: 10, Detail: "inbox_records"}
 	require.Regexp(t, `^inbox quota exceeded \(inbox_records=10\); .*kvclient settings set`, failureMessage(a))
 	a.Detail = "http_key_records"
@@ -130,11 +130,11 @@ func TestInboxFullNamesQuotaAndRemedy(t *testing.T) {
 	require.Regexp(t, `^inbox quota exceeded \(inbox_memory_bytes=10\); .*dead letters.*kvclient settings set`, failureMessage(a))
 }
 
-func TestUnknownNameErrorNamesTheKindOfObject(t *testing.T) {
+func TestErrorForUnknownNameIncludesObjectKind(t *testing.T) {
 	require.Equal(t, "no such role; see 'kvclient role list'", failureMessage(&fsm.Answer{Failure: fsm.NameUnknown, Detail: "role"}))
 }
 
-func TestDenialNamesTheUser(t *testing.T) {
+func TestPermissionErrorIncludesUserName(t *testing.T) {
 	out := responseToError(&permissionError{user: "anna"})
 	require.Equal(t, "anna", out.GetUser())
 	require.Regexp(t, "^user anna needs ", out.GetMessage(), "version 0.3.0 of kvclient parses this")

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// constantsOf returns the exported constants of a type in a top-level package, by name. It reads
-// the source, so that a new constant is found without any list being updated.
+// constantsOf returns the exported constants of a type in a top-level package, keyed by name. It
+// reads the source code, so it finds new constants automatically.
 func constantsOf[T ~uint8](t *testing.T) map[string]T {
 	t.Helper()
 	typ := reflect.TypeFor[T]()
@@ -33,7 +33,8 @@ func constantsOf[T ~uint8](t *testing.T) map[string]T {
 	return all
 }
 
-// declarations type-checks a package without its imports, which constants do not need.
+// declarations type-checks a package without loading its imports, because the constants do not
+// depend on them.
 func declarations(t *testing.T, dir string) *types.Scope {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
@@ -48,6 +49,6 @@ func declarations(t *testing.T, dir string) *types.Scope {
 		}
 	}
 	config := types.Config{IgnoreFuncBodies: true, Error: func(error) {}}
-	p, _ := config.Check(dir, set, files, nil) // reports the missing imports
+	p, _ := config.Check(dir, set, files, nil) // Ignore the error, which reports the missing imports.
 	return p.Scope()
 }

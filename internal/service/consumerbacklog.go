@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	// abandonedAfter is how long an unfinished message stays pending without a worker. Some are
-	// never redelivered, such as a failed HTTP request or yesterday's cron job, and must not keep
-	// an alert firing for their whole retention.
+	// abandonedAfter is how long an unfinished message counts as pending while no worker is
+	// handling it. Some messages, such as a failed HTTP request or yesterday's cron job, are never
+	// redelivered. They must not keep an alert firing for their whole retention period.
 	abandonedAfter = time.Hour
-	// scanRestFactor limits scans to 2% of a CPU, however large the inbox or frequent the scrapes.
+	// scanRestFactor limits inbox scans to 2% of a CPU, regardless of the size of the inbox and the
+	// frequency of metric scrapes.
 	scanRestFactor = 50
 )
 
-// Backlog describes the unfinished messages of one consumer, or the sum over several.
+// Backlog describes the unfinished messages of one consumer, or the totals for several consumers.
 type Backlog struct {
 	Consumer string
 	// Failing counts the pending messages that have failed at least once.
@@ -39,8 +40,9 @@ func (b *Backlog) add(other Backlog) {
 	b.LongestPending = max(b.LongestPending, other.LongestPending)
 }
 
-// byUrgency puts the consumers that need attention first. It ignores short-lived work, which would
-// change the set of named consumers at every scrape.
+// byUrgency orders backlogs so that the consumers that need attention come first. It ignores
+// short-lived work, which would otherwise change the set of consumers that the metrics name at
+// every scrape.
 func byUrgency(a, b Backlog) int {
 	return cmp.Or(
 		cmp.Compare(b.LongestPending.Truncate(time.Minute), a.LongestPending.Truncate(time.Minute)),
@@ -70,8 +72,8 @@ func (c *backlogCache) read(currentView func() *fsm.State) (named []Backlog, oth
 	return c.named, c.others
 }
 
-// scanBacklogs returns the most urgent consumers and the sum of the others. It does not visit
-// finished messages.
+// scanBacklogs returns the backlogs of the most urgent consumers, and the total backlog of all
+// other consumers. It does not visit finished messages.
 func scanBacklogs(box *inbox.Inbox, now uint64) (named []Backlog, others Backlog) {
 	box.Consumers(consumerOf(nil), func(c *inbox.Consumer) bool {
 		backlog := backlogOf(box, c.ConsumerKey, now)
@@ -107,7 +109,7 @@ func backlogOf(box *inbox.Inbox, consumer inbox.ConsumerKey, now uint64) Backlog
 func pendingFor(r *inbox.Record, now uint64) (duration time.Duration, pending bool) {
 	lastActive := r.Since
 	switch {
-	case r.External: // its idempotency window runs out even if no worker retries it
+	case r.External: // The idempotency window of an external message elapses even if no worker retries the message.
 		lastActive = now
 	case r.State == inbox.InProgress:
 		lastActive = min(now, r.Lease)

@@ -11,7 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The stuck-message alert must fire even if the only worker has crashed and nothing else writes.
+// The alert for stuck messages must fire even if the only worker has crashed and there are no other
+// writes.
 func TestPendingTimeGrowsOnAnIdleCluster(t *testing.T) {
 	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		leader := c.Leader()

@@ -11,22 +11,24 @@ import (
 // CallCounts counts inbox calls by kvoncev1.InboxResult_Status.
 type CallCounts [statuses]uint64
 
-// consumerCalls counts the inbox calls of each consumer. The first MaxNamedConsumers keep their
-// names until the process exits, because evicting one would make a counter jump or decrease.
+// consumerCalls counts the inbox calls of each consumer. The first MaxNamedConsumers consumers are
+// counted by name until the process exits, because evicting one of them would make a counter jump
+// or decrease.
 type consumerCalls struct {
 	mu     sync.Mutex
 	named  map[string]CallCounts
 	others CallCounts
 }
 
-// counting wraps reply so that it counts the response to call, which may be nil.
+// counting wraps the reply function so that the response to an inbox call is counted. The call
+// argument may be nil.
 func (c *consumerCalls) counting(call *inbox.Call, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	if call == nil || call.Scope != inbox.ScopeUser {
 		return reply
 	}
 	consumer := call.Name
 	return func(out *kvoncev1.Response) {
-		// CHANGED is the response to an operator, not to a worker.
+		// CHANGED is not counted, because it is a response to an operator rather than to a worker.
 		status := out.GetCommand().GetInbox().GetStatus()
 		if status > 0 && status < statuses && status != kvoncev1.InboxResult_CHANGED {
 			c.add(consumer, status)

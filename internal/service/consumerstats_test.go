@@ -33,7 +33,8 @@ func TestPendingDurationEndsAtLatestActivity(t *testing.T) {
 	}
 }
 
-// busyInbox has one message in progress per consumer. The last one started an hour before now.
+// busyInbox returns an inbox with one message in progress per consumer. The last consumer's message
+// was started an hour before the returned time.
 func busyInbox(t testing.TB, consumers int) (box *inbox.Inbox, now uint64) {
 	box, now = inbox.New(), 60*minuteMs
 	limits := inbox.Limits{Records: 1 << 30, Bytes: 1 << 40, Consumers: 1 << 30, Retention: now, Lease: 2 * now}

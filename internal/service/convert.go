@@ -273,8 +273,8 @@ func commandResultTo(a *fsm.Answer) *kvoncev1.CommandResult {
 	return out
 }
 
-// opResultTo converts an operation's result to its wire form. The keys of a range read go in Kvs,
-// and the single key of any other operation goes in Previous.
+// opResultTo converts an operation's result to its wire form. The keys of a range read go in the
+// Kvs field, and the single key of any other operation goes in the Previous field.
 func opResultTo(o *fsm.OpResult) *kvoncev1.OpResult {
 	out := &kvoncev1.OpResult{Deleted: o.Deleted, Number: o.Number, Length: o.Length, More: o.More}
 	if o.Page {

@@ -6,7 +6,8 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-// minDiskReserve covers the log's growth between two snapshots and a batch of archived records.
+// minDiskReserve is enough disk space for one batch of archived records and for the growth of the
+// log between two snapshots.
 const minDiskReserve = 512 << 20
 
 // DiskSpace describes the file system of the data directory, in bytes. Total is 0 if it is unknown.
@@ -16,8 +17,9 @@ type DiskSpace struct {
 	Reserve uint64
 }
 
-// diskReserve adds space for the next snapshot and for compacting the archive. A percentage of the
-// disk would warn too early on a large, shared disk and too late on a small one.
+// diskReserve returns minDiskReserve plus space for the next snapshot and for compacting the
+// archive. A reserve defined as a percentage of the disk would trigger the warning too early on a
+// large, shared disk and too late on a small disk.
 func diskReserve(s *replica.Stats) uint64 {
 	return minDiskReserve + uint64(s.Snapshot.Size) + s.Archive.DiskBytes/10
 }

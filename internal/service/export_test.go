@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Internals exported for the cluster tests in package service_test.
+// These internal names are exported for the cluster tests in package service_test.
 
 const (
 	IdentityLevel = identityLevel
@@ -32,7 +32,7 @@ func (s *Service) ProposeIdempotent(ctx context.Context, r *kvoncev1.ProcessKeye
 	})
 }
 
-// Beside returns a second Service for an existing replica, which uses the given Remotes.
+// Beside returns a second Service for an existing replica. The new Service uses the given Remotes.
 func Beside(r *replica.Replica, remotes Remotes) *Service {
 	s := New(Identity{}, nil)
 	s.Start(r, remotes)

@@ -15,9 +15,9 @@ func (e *levelError) Error() string {
 		e.needs, e.has)
 }
 
-// clarifyLevelError returns the leader's response to a forwarded command. An older leader rejects a
-// command that it does not know as invalid. If the real cause is the feature level, the response is
-// replaced by an error that explains this.
+// clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an
+// older release rejects an unknown command as invalid. If the real cause is the feature level,
+// clarifyLevelError replaces the response with a feature level error.
 func (q *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.Command) *kvoncev1.Response {
 	if out.GetCode() != kvoncev1.Code_INVALID_ARGUMENT {
 		return out

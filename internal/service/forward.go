@@ -35,8 +35,8 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 var ErrFirstRelease = errors.New("the node runs release 0.1.0 and cannot accept forwarded credentials")
 
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
-// identity that this node sends. A 0.1.0 leader has no users, so it gets the request anonymously on
-// its client port.
+// identity that this node sends. Release 0.1.0 has no users, so a 0.1.0 leader gets the request
+// anonymously on its client port.
 func (q *requestHandler) callLeader(ctx context.Context, claim access.Claim, r *kvoncev1.Request) *kvoncev1.Response {
 	leader, clientAddress := q.replica.OtherLeader()
 	send := func(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
@@ -49,8 +49,8 @@ func (q *requestHandler) callLeader(ctx context.Context, claim access.Claim, r *
 	return forward(ctx, leader, send, &kvoncev1.CallForRequest{Caller: callerTo(claim), Request: r})
 }
 
-// await calls start, which must reply exactly once, and waits for the reply or for ctx to be
-// cancelled.
+// await calls the start function and waits until it replies or ctx is cancelled. The start function
+// must reply exactly once.
 func await(ctx context.Context, start func(reply func(*kvoncev1.Response))) *kvoncev1.Response {
 	replies := make(chan *kvoncev1.Response, 1)
 	start(func(out *kvoncev1.Response) { replies <- out })

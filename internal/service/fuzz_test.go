@@ -10,8 +10,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A command is either rejected, or requires the same permissions and feature level after it is
-// decoded from the log as when it was authorized.
+// Unless a command is rejected, the version that is decoded from the log requires the same
+// permissions and feature level as the version that was authorized.
 func FuzzCommand(f *testing.F) {
 	key := []byte("k")
 	txn := &kvoncev1.Txn{
@@ -42,7 +42,7 @@ func FuzzCommand(f *testing.F) {
 			return
 		}
 		logged, err := fsm.DecodeCommand(b)
-		if err != nil { // the state machine rejects it too
+		if err != nil { // The state machine also rejects a command that cannot be decoded.
 			return
 		}
 		require.Equal(t, needsOf(&authorized), needsOf(&logged))

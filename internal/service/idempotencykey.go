@@ -18,15 +18,17 @@ const (
 	// attemptTimeout limits one attempt at a write with an Idempotency-Key. It can be short,
 	// because a leader that hangs is soon replaced.
 	attemptTimeout = 3 * time.Second
-	// The delay between attempts starts well below the duration of a fast failover, and doubles.
+	// The delay between attempts starts well below the duration of a fast failover, and doubles
+	// after each attempt.
 	minRetryDelay = 4 * time.Millisecond
 	maxRetryDelay = 50 * time.Millisecond
 )
 
-// Process executes the transaction of a process call exactly once per consumer and message key,
-// forwarding it to the leader if necessary. A retry gets the first response. These consumers are in
-// a separate namespace from the consumers that users create. Because duplicates are never executed,
-// Process retries across leader changes until it has a result or ctx is cancelled.
+// Process executes the transaction of an inbox "process" call exactly once per consumer and message
+// key, and forwards the call to the leader if necessary. A retry gets the first response. The
+// consumers of these calls are in a separate namespace from the consumers that users create.
+// Because duplicates are never executed, Process retries across leader changes until it has a
+// result or ctx is cancelled.
 //
 // The cluster records the result, even if it is a failure. A failure that is not recorded, such as
 // a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
@@ -36,7 +38,8 @@ func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		out := s.attempt(ctx, r)
 		if !retryable(out.GetCode()) {
-			// Rejected before the log, so an earlier attempt may still apply.
+			// This attempt was rejected before it reached the log, so an earlier attempt may still
+			// take effect.
 			if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 {
 				out.Outcome = kvoncev1.Outcome_UNKNOWN
 			}
@@ -53,7 +56,8 @@ func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 	}
 }
 
-// retryable reports whether another attempt can succeed after this code.
+// retryable reports whether a request that failed with the given code can succeed on another
+// attempt.
 func retryable(c kvoncev1.Code) bool {
 	for _, r := range rejections {
 		if r.code == c {
@@ -63,7 +67,7 @@ func retryable(c kvoncev1.Code) bool {
 	return false
 }
 
-// waitToRetry sleeps for delay, and reports whether to make another attempt.
+// waitToRetry sleeps for the given delay, and reports whether to make another attempt.
 func (s *Service) waitToRetry(ctx context.Context, delay time.Duration) bool {
 	if q := s.started.Load(); q != nil && q.replica.Closed() {
 		return false
@@ -84,7 +88,8 @@ func (s *Service) attempt(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) 
 	case q == nil:
 		return responseToError(replica.ErrNotReady)
 	case q.replica.Leads() != nil:
-		ctx, cancel := q.replica.UntilNextLeader(ctx) // a frozen leader would never respond
+		// Stop waiting when the leader changes, because a frozen leader would never respond.
+		ctx, cancel := q.replica.UntilNextLeader(ctx)
 		defer cancel()
 		leader, _ := q.replica.OtherLeader()
 		out := forward(ctx, leader, q.remotes.Process, r)
@@ -124,7 +129,7 @@ func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, comm
 			reply(out)
 			return
 		}
-		go func() { // other replies must not wait for the archive
+		go func() { // Use a goroutine, so that other replies do not wait for the archive read.
 			if q.commandIsOutdated(r, command) {
 				q.startIdempotent(r, reply)
 			} else {
@@ -134,16 +139,17 @@ func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, comm
 	})
 }
 
-// commandIsOutdated reports whether a keyed write would now produce a different command. That
-// happens if the feature level rose while an earlier attempt was in flight, so that the two
-// attempts use different fingerprint formats. It also happens if authentication was enabled or
-// disabled, which moves the key to a different namespace.
+// commandIsOutdated reports whether a write with an Idempotency-Key would now produce a different
+// command. The command changes if the feature level rose while an earlier attempt was in flight,
+// because the two attempts then use different fingerprint formats. It also changes if
+// authentication was enabled or disabled, which moves the key to a different namespace.
 func (q *requestHandler) commandIsOutdated(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
 	current, err := q.idempotentCommand(r)
 	return err == nil && !bytes.Equal(current.Encode(), command.Encode())
 }
 
-// idempotentCommand builds the command from the current view, and may read the archive.
+// idempotentCommand builds the command for a write with an Idempotency-Key from the current state.
+// It may read the archive.
 func (q *requestHandler) idempotentCommand(r *kvoncev1.ProcessKeyedRequest) (c fsm.Command, err error) {
 	err = q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) (err error) {
 		c, err = idempotentCommand(r, view)
@@ -191,13 +197,14 @@ func scopeToUser(x *inbox.Call, user string, view *fsm.State) {
 // distinguished by their identity hash, instead of by the fingerprint that release 0.1.0 uses.
 const identityLevel = 2
 
-// identityPrefix marks a stored fingerprint as an identity hash. Without it the two formats would
-// be indistinguishable: they have the same length, and are equal for a typical request.
+// identityPrefix marks a stored fingerprint as an identity hash. Without the prefix, an identity
+// hash would be indistinguishable from a 0.1.0 fingerprint: they have the same length, and are
+// equal for a typical request.
 const identityPrefix = "identity "
 
-// usesLegacyFingerprint reports whether a request must still use the 0.1.0 fingerprint. It must if
-// the feature level is below identityLevel, or if an earlier attempt was recorded with that
-// fingerprint, perhaps while the level was rising.
+// usesLegacyFingerprint reports whether a request must still use the 0.1.0 fingerprint. That
+// fingerprint is required if the feature level is below identityLevel, or if an earlier attempt was
+// recorded with it, perhaps while the level was rising.
 func usesLegacyFingerprint(x *inbox.Call, view *fsm.State) bool {
 	r, known := view.Inbox().Get(x.Key)
 	return view.Level() < identityLevel || known && r.Fingerprint == x.Fingerprint

@@ -17,8 +17,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// keyedWrite returns a write with an Idempotency-Key, as the HTTP API would send it. It increments
-// the key n.
+// keyedWrite returns a write with an Idempotency-Key, as the HTTP API would send it. The write
+// increments the key "n".
 func keyedWrite(key, content string) *kvoncev1.ProcessKeyedRequest {
 	op := &kvoncev1.Op{Kind: &kvoncev1.Op_Increment{Increment: &kvoncev1.Increment{Key: []byte("n"), Delta: 1}}}
 	return &kvoncev1.ProcessKeyedRequest{Call: &kvoncev1.InboxCall{Consumer: []byte("\x00route"), MessageKey: []byte(key), Kind: &kvoncev1.InboxCall_Process{
@@ -30,8 +30,9 @@ func unregistered(c *kvoncev1.Command) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}
 }
 
-// G1, G3: a keyed write runs once and always gets the same response, whichever nodes receive it. A
-// user's consumer with the same name is in a separate namespace.
+// G1, G3: a write with an Idempotency-Key runs once and always gets the same response, no matter
+// which nodes receive it. A user-created consumer with the same name as the write's consumer is in
+// a separate namespace.
 func TestG1KeyedWriteRunsOnce(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
@@ -62,7 +63,7 @@ func TestG1KeyedWriteRunsOnce(t *testing.T) {
 }
 
 // G4: once an attempt may have taken effect, the outcome stays unknown even if later attempts are
-// rejected. Retrying with the same key resolves it.
+// rejected. Retrying with the same key resolves the outcome.
 func TestG4KeyedWriteOutcomeStaysUnknownUntilRetried(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -82,7 +83,8 @@ func TestG4KeyedWriteOutcomeStaysUnknownUntilRetried(t *testing.T) {
 }
 
 // Once the feature level rises, requests with the same key are distinguished by their identity
-// hash. Earlier records have the 0.1.0 fingerprint and are still matched by it.
+// hash. Earlier records hold the 0.1.0 fingerprint, and retries are still matched against that
+// fingerprint.
 func TestIdentityReplacesFingerprintAfterFeatureLevelRises(t *testing.T) {
 	s, index := fsm.New(), uint64(0)
 	apply := func(e *fsm.Entry) []fsm.Result {
@@ -126,7 +128,7 @@ func TestIdentityReplacesFingerprintAfterFeatureLevelRises(t *testing.T) {
 }
 
 // A retry that arrives while the first attempt is in flight is a duplicate, even if the feature
-// level rose between the two.
+// level rose between the two attempts.
 func TestG1RetryIsDeduplicatedAcrossFeatureLevelRise(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

@@ -133,9 +133,9 @@ func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
 		Failures: a.Failures, MaybeSent: a.MaybeSent, SameSequence: a.SameSequence}
 }
 
-// addClusterLimits adds the feature level and payload limit that a worker's next call must respect.
-// Workers cannot look these up, because they may lack permission to read the status or the
-// settings.
+// addClusterLimits adds the feature level and the payload limit to an inbox result, because the
+// worker's next call must respect them. Workers cannot look up these values, because they may lack
+// permission to read the status or the settings.
 func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 	if r.GetStatus() == kvoncev1.InboxResult_GRANTED || r.GetWantsPayload() {
 		view := q.replica.View()
@@ -171,8 +171,8 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 // large. The first record is included even if it exceeds the limit.
 const maxListedBytes = 1 << 20
 
-// page collects items from each until it reaches limit or maxListedBytes, and reports whether more
-// remain.
+// page collects the items that the each function yields, until it reaches the given limit or
+// maxListedBytes. It also reports whether more items remain.
 func page[T proto.Message](limit uint64, each func(add func(T) bool)) (list []T, more bool) {
 	if limit == 0 || limit > maxListed {
 		limit = maxListed
@@ -200,7 +200,9 @@ func listMessages(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ListMessages
 func listDeadLetters(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListDeadLetters) ([]*kvoncev1.DeadLetter, bool) {
 	only, after := string(m.GetMessageKey()), string(m.GetAfterMessageKey())
 	return page(m.GetLimit(), func(add func(*kvoncev1.DeadLetter) bool) {
-		if after < only { // the cursor is exclusive, so it would skip a dead letter with an empty fingerprint
+		// The cursor is exclusive, so listing from it would skip a dead letter with an empty
+		// fingerprint.
+		if after < only {
 			after = only
 			if d, ok := box.DeadLetter(inbox.Key{ConsumerKey: c, Message: only}, ""); ok && !add(deadLetterTo(d, m.GetPayloads())) {
 				return

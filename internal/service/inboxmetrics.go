@@ -23,14 +23,15 @@ type Deliveries struct {
 
 const statuses = kvoncev1.InboxResult_CHANGED + 1
 
-// deliveryCounters holds the live counters behind Deliveries.
+// deliveryCounters holds the atomic counters from which a Deliveries value is built.
 type deliveryCounters struct {
 	statuses [statuses]atomic.Uint64
 	ages     [len(DuplicateAges)]atomic.Uint64
 	permille atomic.Uint64 // sum of the ages, in thousandths
 }
 
-// count records an inbox result that was produced at cluster time now.
+// count records an inbox result. The now argument is the cluster time at which the result was
+// produced.
 func (d *deliveryCounters) count(r *kvoncev1.InboxResult, now uint64) {
 	s := r.GetStatus()
 	if s <= 0 || s >= statuses {

@@ -53,7 +53,7 @@ func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
 	})
 }
 
-func TestReleaseRequiresFeatureLevel3(t *testing.T) {
+func TestReleasingAMessageRequiresFeatureLevel3(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		worker := inboxUser{t, c.Leader(), "writer"}
 		grant := worker.result(beginMail)
@@ -77,7 +77,7 @@ func TestReleaseRequiresFeatureLevel3(t *testing.T) {
 	})
 }
 
-func TestRetryAndPauseAreAuditedOperatorCalls(t *testing.T) {
+func TestRetryAndPauseRequireOperatorAndAreAudited(t *testing.T) {
 	withAuditLog(t, false, func(t *testing.T, c *Cluster, events func() []string) {
 		l := enableAuth(t, c)
 		worker, operator := inboxUser{t, l, "writer"}, inboxUser{t, c.Others(l)[0], "operator"}
@@ -103,8 +103,9 @@ func TestRetryAndPauseAreAuditedOperatorCalls(t *testing.T) {
 	})
 }
 
-// Released clients acknowledge a message on an unknown status, and drop it on INVALID_ARGUMENT.
-func TestPauseUsesARetryableCode(t *testing.T) {
+// A paused consumer must be reported with a retryable code. Clients from earlier releases
+// acknowledge a message if they get an unknown status, and drop it if they get INVALID_ARGUMENT.
+func TestPausedConsumerReturnsRetryableCode(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.result(`pause {all: true}`)
@@ -122,7 +123,7 @@ func TestPauseUsesARetryableCode(t *testing.T) {
 	})
 }
 
-func TestLeaseAboveTheMaximumNamesTheSetting(t *testing.T) {
+func TestErrorForTooLongLeaseIncludesSettingName(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		out := inboxUser{t, enableAuth(t, c), "writer"}.call(mailMessage + `begin {owner: "0123456789abcdef" lease_ms: 86400000}`)
 		require.Equal(t, kvoncev1.Code_INVALID_COMMAND, out.GetCode())
@@ -130,13 +131,13 @@ func TestLeaseAboveTheMaximumNamesTheSetting(t *testing.T) {
 	})
 }
 
-func TestPauseAndFailuresSurviveARestart(t *testing.T) {
+func TestPausedStateAndFailuresSurviveRestart(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.result(beginMail)
 		u.result(`pause {all: true}`)
 		c.SnapshotAll(u.node)
-		u.result(mailMessage + `release {fence: 1 reason: "timeout"}`) // only in the log
+		u.result(mailMessage + `release {fence: 1 reason: "timeout"}`) // This call comes after the snapshot, so it is stored only in the log.
 		for _, m := range c.Nodes {
 			c.Restart(m)
 		}

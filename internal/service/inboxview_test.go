@@ -32,8 +32,8 @@ func processed(message, fingerprint string) inbox.Call {
 	return inbox.Call{Kind: inbox.Process, Key: inbox.Key{Message: message}, Fingerprint: fingerprint}
 }
 
-// A page ends before the response exceeds the stream's size limit, and the next page continues from
-// there.
+// A page ends before the response exceeds the stream's size limit, and the next page continues
+// where the previous one ended.
 func TestDeadLetterPagesAreLimitedInSize(t *testing.T) {
 	var calls []inbox.Call
 	for _, key := range []string{"a", "b", "c"} {
@@ -71,7 +71,7 @@ func TestListDeadLettersFiltersByMessageKey(t *testing.T) {
 	require.Equal(t, []string{"", "2"}, found)
 }
 
-func TestListConsumersOnlyMatchesExactName(t *testing.T) {
+func TestListingSingleConsumerRequiresExactName(t *testing.T) {
 	box := inboxAfter(t, processed("a", ""))
 	list, _ := listConsumers(box, consumerOf([]byte("payments")), &kvoncev1.ListConsumers{Only: true})
 	require.Len(t, list, 1)

@@ -15,8 +15,8 @@ var latencyBuckets = []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .2, .
 // latencyHistogram records request latency by method and response code.
 type latencyHistogram struct {
 	*prometheus.HistogramVec
-	// ok caches the series for successful responses, by method. Nearly all responses go there, and
-	// a lookup by labels costs more than the observation itself.
+	// ok caches the series for successful responses, by method. Nearly all responses are
+	// successful, and looking up a series by its labels costs more than recording the observation.
 	ok map[string]prometheus.Observer
 }
 
@@ -38,7 +38,7 @@ func (t *latencyHistogram) series(method string, code kvoncev1.Code) prometheus.
 	return t.WithLabelValues(method, kvoncev1.Code_name[int32(code)])
 }
 
-// timed wraps reply so that it records the request's latency.
+// timed wraps the reply function so that the request's latency is recorded.
 func (q *requestHandler) timed(method string, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	began := time.Now()
 	return func(out *kvoncev1.Response) {
@@ -65,7 +65,7 @@ func (q *requestHandler) writeLatencies() *kvoncev1.Times {
 }
 
 // methodOf returns the method label of a request for metrics and traces. HTTP requests get the same
-// labels as those from registered clients.
+// labels as requests from registered clients.
 func methodOf(r *kvoncev1.Request) string {
 	command := r.GetUnregistered()
 	switch k := r.GetKind().(type) {

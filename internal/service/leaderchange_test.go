@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// frozenLeader never responds to a forwarded write, and reports when the follower stops waiting.
+// frozenLeader is a remote leader that never responds to a forwarded write. It signals when the
+// follower stops waiting for the response.
 type frozenLeader struct {
 	service.Remotes
 	id      string

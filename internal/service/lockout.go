@@ -10,8 +10,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// checkLockout rejects changes after which no administrator is known to have credentials.
-// Certificates do not count, except the caller's: the cluster cannot know who holds one.
+// checkLockout rejects access changes that would leave no administrator with known credentials.
+// Certificates other than the caller's do not count, because the cluster cannot know who holds a
+// certificate.
 func checkLockout(view *fsm.State, claim access.Claim, changes []access.Change) error {
 	if len(changes) == 0 {
 		return nil // the common case
@@ -38,9 +39,10 @@ func checkLockout(view *fsm.State, claim access.Claim, changes []access.Change) 
 	return nil
 }
 
-// admitExclusively is like admit, but allows only one removal of a user or token in flight at a
-// time. Two concurrent removals could each pass the lockout check by relying on credentials that
-// the other deletes. If it returns no error, the caller must call the returned reply function.
+// admitExclusively is like the admit method, but allows only one removal of a user or token to be
+// in flight at a time. Two concurrent removals could each pass the lockout check by relying on
+// credentials that the other removal deletes. If admitExclusively returns no error, the caller must
+// call the returned reply function.
 func (q *requestHandler) admitExclusively(claim access.Claim, c *fsm.Command, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
 	removes := func(c access.Change) bool { return c.Verb == access.RemoveToken || c.Verb == access.RemoveUser }
 	if err := q.admit(claim, c); err != nil || !slices.ContainsFunc(c.Access, removes) {

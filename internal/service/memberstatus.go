@@ -14,8 +14,8 @@ import (
 // memberStatusTimeout bounds the wait for a member's status.
 const memberStatusTimeout = time.Second
 
-// Survey returns the status of every member, given this node's own from [Service.Describe]. For an
-// unresponsive member, only the ID is set.
+// Survey returns the status of every member. The self argument is this node's own status, from
+// [Service.Describe]. For an unresponsive member, only the ID is set.
 func (s *Service) Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse {
 	ctx, cancel := context.WithTimeout(ctx, memberStatusTimeout)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// level2Txns returns transactions that need feature level 2. Each decrements the key n if it is
-// positive.
+// level2Txns returns transactions that need feature level 2. Each transaction decrements the key
+// "n" if its value is positive.
 func level2Txns() []*kvoncev1.Txn {
 	take := &kvoncev1.Op{Kind: &kvoncev1.Op_Increment{Increment: &kvoncev1.Increment{Key: []byte("n"), Delta: -1}}}
 	enough := &kvoncev1.Compare{Key: []byte("n"), Relation: kvoncev1.Compare_GREATER, Target: &kvoncev1.Compare_Number{Number: 0}}
@@ -24,8 +24,8 @@ func level2Txns() []*kvoncev1.Txn {
 	}
 }
 
-// No node proposes a command that an older member could not apply, whichever API it arrives
-// through. Once the feature level has risen, the same requests succeed.
+// No node proposes a command that a member on an older release could not apply, regardless of the
+// API that receives the command. Once the feature level has risen, the same requests succeed.
 func TestNumericOperationsRequireFeatureLevel2(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) { // no member has advertised a feature level yet
 		l := c.Leader()
@@ -71,8 +71,8 @@ func (firstRelease) Process(context.Context, string, *kvoncev1.ProcessKeyedReque
 	return service.Refusal(service.Invalid("compare.target", "is missing")), nil
 }
 
-// If the leader is too old for a command, a newer node reports the required feature level instead
-// of an invalid request.
+// If the leader's release is too old for a command, a node on a newer release reports the required
+// feature level instead of reporting that the request is invalid.
 func TestFollowerReportsFeatureLevelWhenOldLeaderRejectsCommand(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()

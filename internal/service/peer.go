@@ -47,8 +47,8 @@ func (p *peer) Digest(_ context.Context, r *kvoncev1.DigestRequest) (*kvoncev1.D
 	return &kvoncev1.DigestResponse{Known: known, Sum: sum, Scheme: fsm.DigestScheme}, nil
 }
 
-// SendArchive implements the Peer service. The replica checks the cluster ID, because a node that
-// joins has none until it installs the snapshot.
+// SendArchive implements the Peer service. It leaves the cluster ID check to the replica, because a
+// joining node has no cluster ID until it installs the snapshot.
 func (p *peer) SendArchive(_ context.Context, r *kvoncev1.SendArchiveRequest) (*kvoncev1.SendArchiveResponse, error) {
 	q := p.service.started.Load()
 	if q == nil {
@@ -108,7 +108,7 @@ func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvonce
 }
 
 // handlerFor returns the request handler if the node has started and the caller's cluster ID
-// (incarnation) matches this cluster's.
+// (incarnation) matches the ID of this cluster.
 func (p *peer) handlerFor(incarnation []byte) (*requestHandler, error) {
 	q := p.service.started.Load()
 	if q == nil {

@@ -14,12 +14,13 @@ const (
 	maxRateWindow = 10 * time.Minute
 )
 
-// inboxSize is a share of the inbox, in the units of its quotas.
+// inboxSize is the size of all or part of the inbox, in the units that the inbox quotas use.
 type inboxSize struct{ records, bytes uint64 }
 
 func sizeOf(u inbox.Usage) inboxSize { return inboxSize{u.Records, u.Bytes} }
 
-// largestConsumers holds the most records and the most bytes of any one consumer, and their names.
+// largestConsumers holds the highest record count and the highest byte count of any single
+// consumer, and the names of those consumers.
 type largestConsumers struct {
 	inboxSize
 	byRecords, byBytes string
@@ -34,13 +35,14 @@ func (l *largestConsumers) consider(name string, size inboxSize) {
 	}
 }
 
-// inboxUsage is the part of [inbox.Inbox] that projections read.
+// inboxUsage is the subset of [inbox.Inbox] methods that are needed to compute a projection.
 type inboxUsage interface {
 	ScopeUsage(inbox.Scope) inbox.Usage
 	Usages(func(inbox.ConsumerKey, inbox.Usage) bool)
 }
 
-// eachConsumer skips HTTP keys, to which the per-consumer quotas do not apply.
+// eachConsumer calls f with the usage of each consumer. It skips HTTP idempotency keys, because the
+// per-consumer quotas do not apply to them.
 func eachConsumer(box inboxUsage, f func(name string, u inbox.Usage)) {
 	box.Usages(func(k inbox.ConsumerKey, u inbox.Usage) bool {
 		if k.Scope == inbox.ScopeUser {
@@ -55,17 +57,19 @@ func findLargestConsumers(box inboxUsage) (largest largestConsumers) {
 	return largest
 }
 
-// projection is the size at which the inbox settles if messages keep finishing at the current rate.
+// projection is the size at which the inbox will level off if messages keep finishing at the
+// current rate.
 type projection struct {
 	total, http inboxSize
 	largest     largestConsumers
 }
 
-// sampleTime is when the inbox was read.
+// sampleTime is the time at which the inbox was sampled.
 type sampleTime struct {
 	wall      time.Time
 	clusterMs uint64
-	// restores counts loaded snapshots, each of which restarts the inbox's sums.
+	// restores counts the snapshots that have been loaded. Loading a snapshot resets the inbox's
+	// cumulative sums.
 	restores uint64
 }
 
@@ -75,14 +79,14 @@ func (t sampleTime) since(earlier sampleTime) time.Duration {
 	return max(t.wall.Sub(earlier.wall), time.Duration(t.clusterMs-earlier.clusterMs)*time.Millisecond)
 }
 
-// retentionSums are the cumulative fields of [inbox.Usage].
+// retentionSums holds the cumulative fields of [inbox.Usage].
 type retentionSums struct{ records, bytes float64 }
 
 func sumsOf(u inbox.Usage) retentionSums { return retentionSums{u.RecordTime, u.ByteTime} }
 
 // growthSince returns the growth per millisecond.
 func (s retentionSums) growthSince(before retentionSums, window time.Duration) inboxSize {
-	if s.records < before.records { // a consumer's sums restart when it empties
+	if s.records < before.records { // A consumer's sums are reset when the consumer becomes empty.
 		before = retentionSums{}
 	}
 	perMs := func(growth float64) uint64 {
@@ -115,8 +119,8 @@ func (b *baseline) project(box inboxUsage, window time.Duration) (p projection) 
 	return p
 }
 
-// projector keeps at most two baselines, half a window apart, because each has an entry for every
-// consumer.
+// projector computes projections. It keeps at most two baselines, half a window apart, because each
+// baseline has an entry for every consumer.
 type projector struct{ baselines []*baseline }
 
 // update returns the projection, which is zero until there is enough data.

@@ -10,7 +10,8 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// fakeInbox finishes messages of 300 bytes that are retained for an hour.
+// fakeInbox simulates an inbox in which each finished message takes 300 bytes and is retained for
+// an hour.
 type fakeInbox struct {
 	projector
 	now    sampleTime
@@ -40,7 +41,8 @@ func (f *fakeInbox) Usages(visit func(inbox.ConsumerKey, inbox.Usage) bool) {
 	}
 }
 
-// finish advances cluster time, but not the wall clock.
+// finish simulates messages finishing at the given rates. It advances cluster time, but not the
+// wall clock.
 func (f *fakeInbox) finish(d time.Duration, rates ratesPerSecond) {
 	f.now.clusterMs += uint64(d.Milliseconds())
 	for k, rate := range rates {
@@ -53,7 +55,8 @@ func (f *fakeInbox) finish(d time.Duration, rates ratesPerSecond) {
 	}
 }
 
-// run returns the last projection. Without traffic, cluster time stops.
+// run simulates the given rates for the duration d and returns the last projection. Without
+// traffic, cluster time stops.
 func (f *fakeInbox) run(d time.Duration, rates ratesPerSecond) (p projection) {
 	for range d / sampleInterval {
 		if len(rates) > 0 {
@@ -65,7 +68,7 @@ func (f *fakeInbox) run(d time.Duration, rates ratesPerSecond) (p projection) {
 	return p
 }
 
-func TestProjectionIsRateTimesRetention(t *testing.T) {
+func TestProjectionEqualsRateMultipliedByRetention(t *testing.T) {
 	f, rates := newFakeInbox(), ratesPerSecond{orders: 2, invoices: 1, httpKeys: 7}
 	require.Zero(t, f.run(minRateWindow-sampleInterval, rates))
 	want := projection{total: inboxSize{36_000, 300 * 36_000}, http: inboxSize{25_200, 300 * 25_200},
@@ -100,7 +103,7 @@ func TestProjectionResetsWhenInboxCountersReset(t *testing.T) {
 	require.EqualValues(t, 3_600, f.run(sampleInterval, rates).total.records)
 }
 
-func TestOnlyEnforcedQuotasWarn(t *testing.T) {
+func TestOnlyEnforcedQuotasProduceWarnings(t *testing.T) {
 	off := []Quota{{Name: "inbox_consumer_records", Usage: Usage{Used: 5}}}
 	require.Empty(t, quotaWarnings(off))
 	require.Empty(t, projectionWarnings(off))

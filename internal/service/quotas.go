@@ -8,12 +8,14 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Quota is the use of one cluster-wide limit. A Limit of 0 means that the quota is off.
+// Quota describes one cluster-wide limit and how much of it is in use. A Limit of 0 means that the
+// quota is disabled.
 type Quota struct {
 	// Name is the name of the setting.
 	Name string
 	Usage
-	// Consumer names the consumer that uses the most, if the quota applies to each consumer.
+	// Consumer is the name of the consumer with the highest usage. It is set only for per-consumer
+	// quotas.
 	Consumer string
 }
 
@@ -24,7 +26,7 @@ func (q Quota) subject() string {
 	return fmt.Sprintf("quota %s of consumer %.128q", q.Name, q.Consumer)
 }
 
-// quotaList builds quotas with the limits of one state.
+// quotaList builds a list of quotas, taking their limits from the settings of one state.
 type quotaList struct {
 	limits fsm.Settings
 	quotas []Quota
@@ -44,7 +46,8 @@ func (l *quotaList) addShares(http inboxSize, largest largestConsumers) {
 	l.add(fsm.InboxConsumerBytes, largest.bytes, largest.byBytes)
 }
 
-// usedQuotas covers every cluster-wide limit at which requests are rejected.
+// usedQuotas returns the current usage of every cluster-wide limit that can cause requests to be
+// rejected.
 func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
 	registry, box, l := view.Registry(), view.Inbox(), quotaList{limits: view.Settings()}
 	stats := box.Stats()
@@ -63,7 +66,8 @@ func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
 	return l.quotas
 }
 
-// projectedQuotas returns the quotas that depend on retention, with the projection as their usage.
+// projectedQuotas returns the quotas that depend on retention, with their projected usage instead
+// of their current usage.
 func projectedQuotas(view *fsm.State, p projection) []Quota {
 	l := quotaList{limits: view.Settings()}
 	l.add(fsm.InboxRecords, p.total.records, "")
@@ -97,8 +101,8 @@ func projectionWarnings(projected []Quota) (list []Warning) {
 	return list
 }
 
-// roundUp keeps two significant digits. Each node measures a slightly different rate, and status
-// output merges only identical messages.
+// roundUp rounds n up to two significant digits. Rounding is needed because each node measures a
+// slightly different rate, and the status output merges only identical messages.
 func roundUp(n uint64) float64 {
 	unit := 1.0
 	for float64(n) >= 100*unit {

@@ -16,8 +16,8 @@ type Check struct {
 	Detail string
 }
 
-// Checks reports whether the node can serve requests, and if not, why not. Every readiness signal
-// is derived from it.
+// Checks returns the readiness checks, which show whether the node can serve requests and, if it
+// cannot, the reason. Every readiness signal is derived from these checks.
 func (s *Service) Checks() []Check {
 	q := s.started.Load()
 	if q == nil {

@@ -7,9 +7,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// withholdOps removes the operation results from the response to a duplicate, unless the caller may
-// read every key that they came from. They belong to the first delivery's transaction, which
-// another user may have sent, so the permission check on this caller's request does not cover them.
+// withholdOps removes the operation results from the response to a duplicate message, unless the
+// caller may read every key that the results came from. The results belong to the transaction of
+// the first delivery, which another user may have sent. The permission check on this caller's
+// request therefore does not cover them.
 func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvoncev1.CommandResult) {
 	if out.GetInbox().GetStatus() != kvoncev1.InboxResult_DUPLICATE || len(out.GetOps()) == 0 {
 		return
@@ -23,10 +24,12 @@ func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvo
 	}
 }
 
-// recipientOf returns the caller whose permissions limit the response to an admitted command.
+// recipientOf returns the caller whose permissions determine what the response to an admitted
+// command may contain.
 //
-// An Idempotency-Key needs no limit: the node computes its fingerprint from the request, so a
-// duplicate has the same transaction, for which the caller has just been authorized.
+// The response to a write with an Idempotency-Key needs no restriction. The node computes the
+// fingerprint from the request, so a duplicate has the same transaction, and the caller has just
+// been authorized for that transaction.
 func recipientOf(claim access.Claim, c *fsm.Command) access.Claim {
 	if c.Inbox != nil && c.Inbox.Scope == inbox.ScopeHTTP {
 		return access.Claim{Local: true}
@@ -34,7 +37,8 @@ func recipientOf(claim access.Claim, c *fsm.Command) access.Claim {
 	return claim
 }
 
-// needsToSee returns the permissions required for the operation results of a stored response.
+// needsToSee returns the permissions that are required to see the operation results in a stored
+// response.
 func needsToSee(a *fsm.Answer) (needs []access.Need) {
 	sources := a.Sources
 	if len(sources) == 0 {
@@ -51,7 +55,7 @@ func needsToSee(a *fsm.Answer) (needs []access.Need) {
 }
 
 // inferSources derives the source keys of a response that was stored without them. A numeric result
-// does not name its key, so it is treated as coming from any key.
+// does not name its key, so inferSources assumes that it may have come from any key.
 func inferSources(ops []fsm.OpResult) (list []fsm.Source) {
 	for _, o := range ops {
 		if o.Number != 0 || o.Length != 0 || o.Deleted > uint64(len(o.Keys)) {

@@ -18,7 +18,8 @@ func mustCall(t *testing.T, m *Node, who string, r *kvoncev1.Request) *kvoncev1.
 	return out
 }
 
-// addOutsider adds a user who shares the consumers of "writer" but none of its keys.
+// addOutsider adds a user who has access to the same consumers as the user "writer", but to none of
+// the same keys.
 func addOutsider(t *testing.T, l *Node) {
 	t.Helper()
 	mustCall(t, l, "chief", changes(user("outsider", grant(kvoncev1.Grant_WRITE, kvoncev1.Grant_KEYS, "b/"),
@@ -50,7 +51,7 @@ func requireWithheld(t *testing.T, out *kvoncev1.Response) {
 	require.Empty(t, out.GetCommand().GetOps())
 }
 
-func TestDuplicateResultsRequireReadPermission(t *testing.T) {
+func TestStoredResultOfDuplicateMessageRequiresReadPermission(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		addOutsider(t, l)
@@ -68,9 +69,9 @@ func TestDuplicateResultsRequireReadPermission(t *testing.T) {
 	})
 }
 
-// Every call on a completed message returns its stored response, and so does the client registry
-// when that call is retried or cancelled.
-func TestDuplicateResultsAreRedactedOnEveryPath(t *testing.T) {
+// Every inbox call on a completed message returns the message's stored response. The client
+// registry also returns that response when such a call is retried or cancelled.
+func TestStoredResultIsRedactedInEveryKindOfResponse(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		caller := Register(t, c.Leader(), "outsider", 0).Caller
 		caller.Claim = bearer("outsider")
@@ -98,8 +99,9 @@ func TestDuplicateResultsAreRedactedOnEveryPath(t *testing.T) {
 	})
 }
 
-// Responses stored before authentication was enabled, or below level 3, do not list their sources.
-func TestDuplicateResultsAreRedactedWithoutRecordedSources(t *testing.T) {
+// Responses that were stored before authentication was enabled, or below feature level 3, do not
+// list their source keys.
+func TestStoredResultWithoutSourceKeysIsRedacted(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		ops := readingOps("a/secret")
 		for name, op := range ops {

@@ -5,18 +5,21 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Below feature level 3 the state machine drops a redelivery horizon that a later declaration
-// omits. Until the level rises, the leader protects the horizon before the command reaches the log.
+// Below feature level 3, the state machine drops a consumer's redelivery horizon if a later
+// declaration omits it. Until the level rises, the leader protects the horizon before the command
+// reaches the log.
 
-// inheritHorizon adds the declared horizon to the command of an unregistered caller.
+// inheritHorizon adds the previously declared redelivery horizon to the command of an unregistered
+// caller.
 func inheritHorizon(view *fsm.State, c *fsm.Command) {
 	if c.Inbox != nil && !view.KeepsHorizons() {
 		view.Inbox().InheritHorizon(c.Inbox)
 	}
 }
 
-// checkRetention rejects a retention that is too short for the omitted horizon. It covers
-// registered clients, whose commands cannot be amended because retries are matched by fingerprint.
+// checkRetention rejects a declaration that omits the redelivery horizon and sets a retention that
+// is too short for the existing horizon. The check is for registered clients, whose commands cannot
+// be modified because their retries are matched by fingerprint.
 func checkRetention(view *fsm.State, c *fsm.Command) error {
 	if c.Inbox == nil || view.KeepsHorizons() {
 		return nil

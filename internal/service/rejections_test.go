@@ -27,7 +27,7 @@ func TestRejectionReportsThatClusterHasNoLeader(t *testing.T) {
 	})
 }
 
-func TestRedriveRequiresDifferentKey(t *testing.T) {
+func TestRedriveRequiresDifferentMessageKey(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		out := c.Leader().Do(transport.Caller{}, inboxRequest("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{
 			Redrive: &kvoncev1.Redrive{NewMessageKey: []byte("m"), RedriveKey: "r"}}}))

@@ -29,10 +29,11 @@ type requestHandler struct {
 	audit   *audit.Log // nil if audit logging is disabled
 	// replayed counts the retries that got a stored response.
 	replayed atomic.Uint64
-	// duplicates counts responses that were replayed or reported a duplicate message, each once.
+	// duplicates counts the responses that were replayed or that reported a duplicate message. A
+	// response in both categories is counted once.
 	duplicates atomic.Uint64
-	// leaderless explains why this node knows of no leader. It is nil or empty if the reason is
-	// unknown.
+	// leaderless holds the reason why this node does not know of a leader. It is nil or empty if
+	// the reason is unknown.
 	leaderless atomic.Pointer[string]
 	// delivered counts inbox results by status.
 	delivered         deliveryCounters
@@ -41,11 +42,11 @@ type requestHandler struct {
 	latency           *latencyHistogram
 	tracer            trace.Tracer // nil if tracing is disabled
 	keepsTLS          bool         // see Identity.KeepsTLS
-	watches, listings atomic.Int64 // in progress
+	watches, listings atomic.Int64 // number currently in progress
 	removing          atomic.Bool  // see admitExclusively
 }
 
-// Do starts one request; reply is called exactly once.
+// Do starts handling one request. It calls the reply function exactly once.
 func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	method := methodOf(r)
 	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c.Claim, r, reply)))
@@ -134,7 +135,8 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	}
 	reply = q.consumerCalls.counting(decoded.Inbox, reply)
 	q.replica.Propose(replica.Proposal{
-		// Recompute the verifier, because the state seen before admission may have been stale.
+		// Recompute the verifier, because the state that was read before the request was admitted
+		// may have been stale.
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64,
 		Request: &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command},
 		Reply:   q.onResult(c.Claim, reply), Trace: r.GetTrace(),
@@ -143,8 +145,9 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 }
 
 // replayStored replies from the applied state if the response is already stored, and reports
-// whether it did. A stored response never changes, so any node can do this without the log. The
-// retry shows that the client is alive, so the leader also proposes a keepalive.
+// whether it replied. A stored response never changes, so any node can return it without going
+// through the log. The retry shows that the client is alive, so the leader also proposes a
+// keepalive.
 func (q *requestHandler) replayStored(c transport.Caller, seq uint64, salt, command []byte, p registry.Progress, reply func(*kvoncev1.Response)) bool {
 	client, v := c.ClientID, q.verifier(c)
 	view := q.replica.View()
@@ -228,7 +231,7 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 		return q.rejection(err)
 	}
 	out := responseTo(&r)
-	if r.Code == registry.Invalid { // the name is already validated, so the TTL is the cause
+	if r.Code == registry.Invalid { // The name has already been validated, so the TTL must be invalid.
 		s := q.replica.View().Settings()
 		out.Message = fmt.Sprintf("the client TTL (--ttl, --journal-ttl, client.WithTTL, client.LockTTL) must be %d to %d ms "+
 			"(settings client_ttl_min_ms and client_ttl_max_ms)",
@@ -318,7 +321,7 @@ func (q *requestHandler) readCaughtUp(claim access.Claim, m *kvoncev1.Read, repl
 }
 
 // readLocal serves a read from the local state and reports the state's age. It reads the age before
-// the state, so that the state is never older than reported.
+// it reads the state, so that the state is never older than the reported age.
 func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	age, known := q.replica.Age()
 	if limit := time.Duration(m.GetMaxAgeMs()) * time.Millisecond; limit > 0 && (!known || age > limit) {
@@ -340,7 +343,8 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 	return nil
 }
 
-// respondToRead does not block: a read that may wait for the archive gets its own goroutine.
+// respondToRead replies to a read without blocking. A read that may have to wait for the archive
+// runs in its own goroutine.
 func (q *requestHandler) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	if i := m.GetInbox(); i.GetMessage() == nil && i.GetMessages() == nil || view.Inbox().Extent().Len() == 0 {
 		reply(readResponse(view, m))

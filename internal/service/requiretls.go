@@ -25,9 +25,9 @@ func (s *Service) RequiresTLS() bool {
 	return q != nil && q.replica.View().Settings()[fsm.RequireTLS] == 1
 }
 
-// RequireTLS sets require_tls to 1 on behalf of the local operator. It does so only if this node
-// runs with --require-tls, is the leader, and the cluster is ready for the change. Call it
-// periodically.
+// RequireTLS sets require_tls to 1 on behalf of the local operator. It does so only if this node is
+// the leader and runs with --require-tls, and if the cluster is ready for the change. Call
+// RequireTLS periodically.
 func (s *Service) RequireTLS(ctx context.Context) {
 	q := s.started.Load()
 	if q == nil || !q.keepsTLS || q.replica.Leads() != nil {
@@ -51,7 +51,8 @@ func (q *requestHandler) checkTLSFlag(c *fsm.Command) error {
 }
 
 // checkMemberCertificates rejects enabling require_tls while a member has no known certificate,
-// which would disconnect it. Only the leader has heard from every member.
+// because the change would disconnect that member. Only the leader has been in contact with every
+// member.
 func (q *requestHandler) checkMemberCertificates(c *fsm.Command) error {
 	if !slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 1}) {
 		return nil

@@ -15,16 +15,16 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxSaves limits concurrent backups. Each pins a version of the state, which takes more memory as
-// later writes diverge from it.
+// maxSaves limits the number of concurrent backups. Each backup keeps a version of the state in
+// memory, and that version takes more memory as later writes change the current state.
 const maxSaves = 4
 
 var errAlarm = status.Error(codes.Aborted,
 	"digest alarm: the nodes' states differ and no majority agrees; "+
 		"choose a node and back it up with serializable consistency")
 
-// SaveSnapshot implements transport.SnapshotSaver. It writes an immutable version of the state, so
-// writes continue during the backup.
+// SaveSnapshot implements transport.SnapshotSaver. It saves an immutable version of the state, so
+// clients can keep writing during the backup.
 func (s *Service) SaveSnapshot(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
 	defer s.saves.Add(-1)
 	if s.saves.Add(1) > maxSaves {
@@ -44,7 +44,7 @@ func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w i
 	if err != nil {
 		return err
 	}
-	// Check again, because the first check may have used stale rules.
+	// Check the permission again, because the first check may have used stale access rules.
 	if err := s.requirePermission(ctx, access.Operate); err != nil {
 		return err
 	}
@@ -53,8 +53,8 @@ func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w i
 	})
 }
 
-// stateToSave returns the state to back up: the cluster's newest, or this node's local state if c
-// is SERIALIZABLE.
+// stateToSave returns the state to back up: the cluster's newest state, or this node's local state
+// if c is SERIALIZABLE.
 func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*fsm.State, error) {
 	if c == kvoncev1.Consistency_SERIALIZABLE {
 		recalled := make(chan error, 1)
@@ -64,7 +64,7 @@ func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency
 		}
 		return k.View(), nil
 	}
-	if k.Stats().DigestAlarm { // otherwise scheduled backups could replace good ones with corrupt ones
+	if k.Stats().DigestAlarm { // Without this check, scheduled backups could replace good backups with corrupt ones.
 		return nil, errAlarm
 	}
 	view, err := k.Newest(ctx)

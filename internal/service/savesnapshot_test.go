@@ -49,7 +49,8 @@ func TestBackupFailsBeforeNodeStarts(t *testing.T) {
 	require.Equal(t, codes.Unavailable, status.Code(err))
 }
 
-// blockingWriter signals on started at each write, and then blocks until release is closed.
+// blockingWriter signals on its started channel at each write, and then blocks until its release
+// channel is closed.
 type blockingWriter struct{ started, release chan struct{} }
 
 func (h blockingWriter) Write(b []byte) (int, error) {
@@ -96,7 +97,8 @@ func TestBackupRequiresOperatePermission(t *testing.T) {
 }
 
 // A node's data includes the log entries after its newest snapshot. After a restart without a
-// quorum, the node cannot tell which of them are committed, so even a serializable backup fails.
+// quorum, the node cannot determine which of those entries are committed, so even a serializable
+// backup fails.
 func TestBackupFailsAfterRestartWithoutQuorum(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		local := &kvoncev1.SaveSnapshotRequest{Consistency: kvoncev1.Consistency_SERIALIZABLE}

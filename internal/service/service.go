@@ -1,7 +1,8 @@
 // Package service implements a node's APIs on top of its replica. It validates and authorizes
 // requests from clients, peers and the local admin socket, and builds their responses.
 //
-// A follower rejects a write with a leader hint (Do) or forwards it to the leader (Call, Process).
+// On a follower, Service.Do rejects a write with a leader hint, whereas Service.Call and
+// Service.Process forward the write to the leader.
 package service
 
 import (
@@ -28,18 +29,20 @@ type Identity struct {
 	Protection *protection.Keeper
 	// KeepsTLS reports that the node keeps the require_tls setting at 1 (--require-tls).
 	KeepsTLS bool
-	// Exposed reports whether other machines can currently reach the node without TLS. Nil means
-	// that they never can.
+	// Exposed reports whether other machines can currently reach the node without TLS. If Exposed
+	// is nil, the node is never reachable without TLS.
 	Exposed func() bool
 	// CertificateEnd returns the expiry time of the node's certificate. If it is nil or returns the
 	// zero time, the node has no certificate.
 	CertificateEnd func() time.Time
-	// ConflictingCluster describes another live cluster that competes with this node's. There is no
-	// alarm if it is nil or returns an empty string.
+	// ConflictingCluster describes another live cluster that competes with this node's cluster. No
+	// alarm is raised if the function is nil or returns an empty string.
 	ConflictingCluster func() string
-	// Memory returns the live heap and the memory limit of the process, in bytes; nil if unknown.
+	// Memory returns the live heap size and the memory limit of the process, in bytes. The function
+	// is nil if these values are unknown.
 	Memory func() Usage
-	// Disk returns the free and total bytes of the data directory's file system; nil if unknown.
+	// Disk returns the free and total bytes of the data directory's file system. The function is
+	// nil if these values are unknown.
 	Disk func() (free, total uint64)
 	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled.
 	BackupEvery time.Duration
@@ -62,21 +65,24 @@ type Service struct {
 // New returns a Service that records events in the given audit log, which may be nil.
 func New(self Identity, log *audit.Log) *Service { return &Service{self: self, audit: log} }
 
-// Start begins serving requests from r. Requests that need another node are sent through remotes.
+// Start begins serving requests from the replica r. Requests that need another node are sent
+// through the given Remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
 	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
 }
 
-// Leaderless records why this node knows of no leader. Pass an empty string once it knows one.
+// Leaderless records why this node does not know of a leader. Pass an empty string once a leader is
+// known.
 func (s *Service) Leaderless(reason string) { s.started.Load().leaderless.Store(&reason) }
 
 // Remotes sends requests to other nodes. Any error other than an explicit rejection leaves the
 // outcome unknown.
 type Remotes interface {
-	// Call forwards an unregistered caller's request to a client address. It is sent at most once.
+	// Call forwards an unregistered caller's request to a node's client address. The request is
+	// sent at most once.
 	Call(ctx context.Context, clientAddress string, r *kvoncev1.Request) (*kvoncev1.Response, error)
-	// CallFor forwards a request and the caller's identity to a node. It is sent at most once. The
-	// error is ErrFirstRelease if the node is too old to accept it.
+	// CallFor forwards a request and the caller's identity to a node. The request is sent at most
+	// once. The error is ErrFirstRelease if the node's release is too old to accept the request.
 	CallFor(ctx context.Context, id string, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error)
 	// Process forwards a write with an Idempotency-Key to a node. It is safe to retry.
 	Process(ctx context.Context, id string, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error)

@@ -27,7 +27,7 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 	return out
 }
 
-// unixMs returns 0 for the zero time.
+// unixMs returns t in Unix milliseconds, or 0 for the zero time.
 func unixMs(t time.Time) int64 { return max(t.UnixMilli(), 0) }
 
 // OpenToAll reports whether other machines can reach this node while authentication is disabled. It
@@ -39,7 +39,9 @@ func (s *Service) OpenToAll() bool {
 // describe fills in the status fields that come from Raft and the state machine.
 func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk DiskSpace) {
 	caughtUp := q.replica.CaughtUp()
-	out.Role = q.replica.Role() // read before the leader, so that a newly elected node is not reported as ready
+	// Read the role before looking up the leader, so that a newly elected node is not reported as
+	// ready.
+	out.Role = q.replica.Role()
 	out.Leader = q.replica.Leader()
 	if out.Leader == nil {
 		out.Leaderless = q.whyLeaderless()
@@ -47,7 +49,8 @@ func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk DiskSpace) 
 	out.Ready = Ready(q.checks(caughtUp, out.Leader))
 	view, stats := q.replica.View(), q.replica.Stats()
 	out.Term, out.CommitIndex, out.LastLogIndex = stats.Term, stats.CommitIndex, stats.LastLogIndex
-	out.SnapshotIndex, _ = q.replica.NewestSnapshot() // also 0 if the snapshots cannot be listed
+	// The index is 0 if there is no snapshot or if the snapshots cannot be listed.
+	out.SnapshotIndex, _ = q.replica.NewestSnapshot()
 	describeState(out, view)
 	out.Storage = &kvoncev1.Storage{DiskFreeBytes: disk.Free, DiskTotalBytes: disk.Total,
 		ArchiveDiskBytes: stats.Archive.DiskBytes, ArchiveRecords: stats.Archive.Records}
@@ -89,8 +92,8 @@ func (q *requestHandler) whyLeaderless() string {
 
 // Stats is a snapshot of a node's statistics.
 type Stats struct {
-	// Started is false while the node waits for its cluster. Until then, the values from Raft and
-	// the state machine are 0.
+	// Started is false while the node is waiting for its cluster. During that time, the values from
+	// Raft and the state machine are 0.
 	Started bool
 	// Loaded reports that the node has caught up since it started. Until then, the values from the
 	// state machine may be far too low.
@@ -113,15 +116,15 @@ type Stats struct {
 	Memory Usage
 	Disk   DiskSpace
 	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
-	// usage that they will reach at the current rate.
+	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []Quota
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
 	Replayed, FeatureLevel                    uint64
 	ClusterTime                               time.Duration
-	// BackedUp is the time of the newest scheduled backup, or the zero time if this node knows of
-	// none.
+	// BackedUp is the time of the newest scheduled backup, or the zero time if this node does not
+	// know of any backup.
 	BackedUp time.Time
 	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled on this
 	// node.
@@ -141,7 +144,8 @@ func (s *Service) Stats() Stats {
 		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
 	if q := s.started.Load(); q != nil {
-		out.Loaded = s.loadedReplica() != nil // read first, so that the other values are at least as new
+		// Read the Loaded flag first, so that the other values are at least as recent as the flag.
+		out.Loaded = s.loadedReplica() != nil
 		q.fillStats(&out, s.lastSample())
 		out.BackupEvery, out.BackedUp = s.self.BackupEvery, s.lastBackup()
 	}
@@ -162,7 +166,7 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 
-// MaxPayloadBytes returns the setting inbox_payload_bytes, as far as this node knows it.
+// MaxPayloadBytes returns the latest value of the inbox_payload_bytes setting that this node knows.
 func (s *Service) MaxPayloadBytes() uint64 {
 	if k := s.loadedReplica(); k != nil {
 		return k.View().Settings()[fsm.InboxPayloadBytes]

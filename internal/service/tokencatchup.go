@@ -8,11 +8,12 @@ import (
 	"github.com/kvonce/kvonce/internal/access"
 )
 
-// catchUpTimeout bounds the delay before an unknown token is rejected. It is shorter than the time
-// for which a client waits for one node.
+// catchUpTimeout limits how long a node waits before it rejects an unknown token. It is shorter
+// than the time that a client waits for a response from one node.
 const catchUpTimeout = time.Second
 
-// unknownToken reports whether err rejects a token that may just be newer than the local state.
+// unknownToken reports whether err is the rejection of a token that may have been created too
+// recently to be in the local state.
 func unknownToken(claim access.Claim, err error) bool {
 	return claim.Token != "" && errors.Is(err, errUnauthenticated)
 }

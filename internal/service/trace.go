@@ -11,8 +11,8 @@ import (
 )
 
 // traced starts a span if the caller is tracing the request, and returns a reply function that ends
-// it. It replaces the caller's span context in *spanContext with the new one, so that later work on
-// the request creates child spans.
+// the span. It replaces the caller's span context in *spanContext with the context of the new span,
+// so that later work on the request creates child spans.
 func (q *requestHandler) traced(method string, spanContext *[]byte, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
 	if q.tracer == nil || len(*spanContext) == 0 {
 		return reply

@@ -18,8 +18,9 @@ type Waiting struct {
 	Reason string
 }
 
-// Waiting returns up to limit messages that need an operator, uncertain ones first. It omits dead
-// letters that were retried or redriven. A caller without the operate permission gets none.
+// Waiting returns up to limit messages that need an operator's decision, with uncertain messages
+// first. It omits dead letters that were retried or redriven. A caller without the operate
+// permission gets no messages.
 func (s *Service) Waiting(ctx context.Context, limit int) []Waiting {
 	if k := s.loadedReplica(); k != nil && s.authorizeCluster(ctx, access.Operate) == nil {
 		return waitingIn(k.View().Inbox(), limit)

@@ -12,9 +12,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Messages that need an operator are listed, whatever their consumer's name, until they are
-// resolved or redriven.
-func TestWaitingListsMessagesThatNeedAnOperator(t *testing.T) {
+// Messages that need an operator's decision are listed until they are resolved or redriven,
+// regardless of their consumer's name.
+func TestMessagesThatNeedAnOperatorAreListed(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		do := func(consumer string, call *kvoncev1.InboxCall) *kvoncev1.InboxResult {

@@ -50,7 +50,7 @@ func (s *Service) diskSpace(r *replica.Replica) DiskSpace {
 }
 
 func sampleInbox(r *replica.Replica, rates *projector) (largestConsumers, projection) {
-	if !r.Arrived() { // rates measured during the startup log replay would be historical
+	if !r.Arrived() { // Rates measured while the log is replayed at startup would reflect past traffic.
 		return largestConsumers{}, projection{}
 	}
 	view := r.View()

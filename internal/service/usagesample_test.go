@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// watchedService samples the leader's usage until stop is called.
+// watchedService returns a Service that samples the leader's usage until the returned stop function
+// is called.
 func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service.Service, stop func()) {
 	c.Leader()
 	c.Rise()
@@ -48,7 +49,7 @@ func warningsByName(s *service.Service) map[string]string {
 	return all
 }
 
-func TestCallerQuotasWarnAndReject(t *testing.T) {
+func TestPerCallerQuotasProduceWarningsAndRejectRequests(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, stop := watchedService(t, c, service.Identity{})
 		defer stop()
@@ -70,7 +71,7 @@ func TestCallerQuotasWarnAndReject(t *testing.T) {
 	})
 }
 
-func TestRateThatWillExceedAQuotaWarns(t *testing.T) {
+func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, stop := watchedService(t, c, service.Identity{})
 		defer stop()
@@ -92,7 +93,7 @@ func TestRateThatWillExceedAQuotaWarns(t *testing.T) {
 	})
 }
 
-func TestLowDiskSpaceWarns(t *testing.T) {
+func TestLowDiskSpaceProducesWarning(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		var free, total atomic.Uint64
 		s, stop := watchedService(t, c, service.Identity{Disk: func() (uint64, uint64) { return free.Load(), total.Load() }})

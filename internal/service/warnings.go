@@ -7,14 +7,16 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// The usage at which a node warns; deploy/alerts.yaml has the same thresholds. Memory warns earlier
-// because garbage and requests in flight need space in addition to the live heap.
+// These are the usage percentages at which a node reports a warning; deploy/alerts.yaml has the
+// same thresholds. The memory threshold is lower, because garbage and in-flight requests need space
+// in addition to the live heap.
 const (
 	quotaWarningPercent  = 80
 	memoryWarningPercent = 70
 )
 
-// Usage is how much of a limited resource is in use. A Limit of 0 is unknown or unlimited.
+// Usage is how much of a limited resource is in use. A Limit of 0 means that there is no limit or
+// that it is unknown.
 type Usage struct{ Used, Limit uint64 }
 
 func (u Usage) percent() uint64 {
@@ -26,8 +28,9 @@ func (u Usage) percent() uint64 {
 
 // Warning is a condition that needs an operator's attention, although the node may be ready.
 type Warning struct {
-	// Name is the setting name of a quota, that name followed by "_projected", "consumers_paused",
-	// "disk_space", "memory" or "audit_log".
+	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
+	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
+	// "disk_space", "memory" and "audit_log".
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// maxWatches bounds the watches of one node.
+	// maxWatches limits the number of watches on one node.
 	maxWatches = 100_000
-	// maxListings bounds the listings of more than one frame. Each retains a version of the key
-	// space.
+	// maxListings limits the number of concurrent listings that span more than one frame. Each such
+	// listing retains a version of the key space.
 	maxListings = 64
 
 	defaultHeartbeat = 10 * time.Second
@@ -84,7 +84,8 @@ func (w *watchStream) run(ctx context.Context) error {
 	return w.follow(ctx, watcher)
 }
 
-// open validates the request against a linearizable read, and returns where the watch starts.
+// open validates the request against the state from a linearizable read, and returns the starting
+// point of the watch.
 func (w *watchStream) open(ctx context.Context) (watcher *watch.Watcher, listing iter.Seq[fsm.KeyValue], revision uint64, err error) {
 	r := w.request
 	keys := watch.Range{Start: string(r.GetStart()), End: string(r.GetEnd())}
@@ -132,8 +133,8 @@ func validateWatch(r *kvoncev1.WatchRequest, view *fsm.State) error {
 	return nil
 }
 
-// deliver sends a frame if the caller may still read it. The view is at least as new as the frame's
-// events, so nothing that follows a revocation is ever sent.
+// deliver sends a frame if the caller still has permission to read it. The state used for the check
+// is at least as new as the frame's events, so no event that follows a revocation is ever sent.
 func (w *watchStream) deliver(frame *kvoncev1.WatchResponse) error {
 	if err := w.authorized(); err != nil {
 		return err
@@ -187,7 +188,7 @@ func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error 
 	}
 }
 
-// sendNext sends the watcher's next batch, unless it is empty and no heartbeat is due.
+// sendNext sends the watcher's next batch. It skips an empty batch unless a heartbeat is due.
 func (w *watchStream) sendNext(watcher *watch.Watcher, heartbeat bool) (sent bool, err error) {
 	memory := frameMemories.Get().(*frameMemory)
 	defer memory.release()

@@ -18,7 +18,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// frames is a watch that sends each frame only when the test receives it.
+// frames is the stream of a watch. The watch sends each frame only when the test is ready to
+// receive it.
 type frames <-chan *kvoncev1.WatchResponse
 
 func watchAs(t *testing.T, m *Node, token string, r *kvoncev1.WatchRequest) frames {
@@ -45,7 +46,7 @@ func (f frames) started(t *testing.T) frames {
 	return f
 }
 
-// end returns the keys of the remaining frames, and the code of the last one.
+// end reads the remaining frames, and returns their keys and the code of the last frame.
 func (f frames) end() (keys []string, code kvoncev1.Code) {
 	for frame := range f {
 		for _, e := range frame.GetEvents() {
@@ -102,7 +103,7 @@ func TestIsolatedNodeDisconnectsItsWatchers(t *testing.T) {
 	})
 }
 
-func TestSlowlyReadListingStaysAtOneRevision(t *testing.T) {
+func TestListingStaysAtOneRevisionForSlowReader(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		write := func(i int, value string) { c.Settled(transport.Caller{}, Put(fmt.Sprint("a/", i), value)) }
 		for i := range 6 {
@@ -128,7 +129,7 @@ func TestSlowlyReadListingStaysAtOneRevision(t *testing.T) {
 	})
 }
 
-func TestLargeListingsAreLimited(t *testing.T) {
+func TestNumberOfConcurrentLargeListingsIsLimited(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("a/1", strings.Repeat("v", 100_000)))
 		c.Settled(transport.Caller{}, Put("a/2", "v"))
@@ -150,7 +151,7 @@ func TestLargeListingsAreLimited(t *testing.T) {
 	})
 }
 
-func TestHeartbeatAdvancesAnIdleWatch(t *testing.T) {
+func TestHeartbeatAdvancesRevisionOfIdleWatch(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("other", "1"))
 		w := watchAs(t, c.Leader(), "", prefixA()).started(t)
@@ -161,7 +162,7 @@ func TestHeartbeatAdvancesAnIdleWatch(t *testing.T) {
 	})
 }
 
-func TestInvalidWatchesNameTheirCause(t *testing.T) {
+func TestErrorsForInvalidWatchesExplainTheCause(t *testing.T) {
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("k", "v"))
 		for cause, r := range map[string]*kvoncev1.WatchRequest{

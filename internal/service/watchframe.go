@@ -12,7 +12,8 @@ import (
 const (
 	// listingFrameBytes is the size at which a listing starts a new frame.
 	listingFrameBytes = 48 << 10
-	// maxPooledBytes keeps the memory for a rare large value out of the pool.
+	// maxPooledBytes is a size limit that keeps the buffer for a rare large value from being
+	// pooled.
 	maxPooledBytes = 256 << 10
 )
 
@@ -33,7 +34,8 @@ func (m *frameMemory) release() {
 	}
 }
 
-// convert returns the messages for m.events. They are valid until release.
+// convert returns the protobuf messages for m.events. The messages are valid until the release
+// method is called.
 func (m *frameMemory) convert() []*kvoncev1.Event {
 	size := 0
 	for i := range m.events {
@@ -58,7 +60,8 @@ func (m *frameMemory) copyOf(s string) []byte {
 	return m.bytes[len(m.bytes)-len(s):]
 }
 
-// listingFrames yields at least one frame. All but the last are partial.
+// listingFrames splits a listing into one or more frames. All frames except the last are marked as
+// partial.
 func listingFrames(listing iter.Seq[fsm.KeyValue]) iter.Seq[*kvoncev1.WatchResponse] {
 	const keyOverhead = 32
 	return func(yield func(*kvoncev1.WatchResponse) bool) {

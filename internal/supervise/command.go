@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// Command is a supervised command. A process must start no other children while it has one.
+// Command is a supervised command. A process must not start any other child processes while it is
+// running a Command.
 type Command struct {
 	supervisor *exec.Cmd
 	link       link
@@ -28,8 +29,8 @@ func Check() error {
 	return err
 }
 
-// Start starts a command and forwards signals to it until [Command.Close]. ctx applies only to this
-// call. After an error, the command has not run.
+// Start starts a command and forwards signals to it until [Command.Close] is called. The context
+// applies only to the Start call itself. If Start returns an error, the command has not run.
 func Start(ctx context.Context, config Config) (*Command, error) {
 	children, err := processesByParent()
 	if err := cmp.Or(err, adoptOrphans()); err != nil {
@@ -61,9 +62,9 @@ func (c *Command) startSupervisor() error {
 	}
 	defer func() { _ = syscall.Close(fds[1]) }()
 	c.link = newLink(fds[0])
-	// The socket keeps its descriptor number, because ExtraFiles would overwrite a descriptor 3
-	// that is meant for the command. The supervisor has a different process name, so it survives
-	// when an operator kills the caller by name.
+	// The socket keeps its descriptor number, because passing it in ExtraFiles would overwrite
+	// descriptor 3, which may be meant for the command. The supervisor has a different process
+	// name, so it survives when an operator kills the calling process by name.
 	c.supervisor = &exec.Cmd{Path: path, Args: []string{"job-supervisor", Argument, strconv.Itoa(fds[1])},
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}
 	if err = c.supervisor.Start(); err != nil {
@@ -91,16 +92,16 @@ func (c *Command) forwardSignals() {
 	}
 }
 
-// send sends a request to the supervisor. It ignores errors: they mean that the supervisor has
-// exited, which Wait detects.
+// send sends a request to the supervisor. It ignores errors, because an error means that the
+// supervisor has exited, and Command.Wait detects that case.
 func (c *Command) send(r request) { _ = c.link.Encode(r) }
 
-// SetDeadline replaces the deadline. Once SIGTERM has been sent, it can only bring SIGKILL forward.
-// It may be called concurrently with Wait.
+// SetDeadline replaces the deadline. Once SIGTERM has been sent, a new deadline can only make
+// SIGKILL happen sooner. SetDeadline may be called concurrently with Wait.
 func (c *Command) SetDeadline(deadline Instant) { c.send(request{Deadline: deadline}) }
 
-// Wait waits for the command to exit. After a failure, it also stops all descendants. After a
-// success, they remain under supervision.
+// Wait waits for the command to exit. If the command failed, Wait also stops all its descendants.
+// If the command succeeded, its descendants remain under supervision.
 func (c *Command) Wait() Result {
 	var result Result
 	if err := c.link.Decode(&result); err != nil {
@@ -111,7 +112,8 @@ func (c *Command) Wait() Result {
 	return result
 }
 
-// killOrphans kills the processes adopted from a dead supervisor, and returns the survivors.
+// killOrphans kills the processes that were adopted from a dead supervisor, and returns the IDs of
+// any processes that survive.
 func (c *Command) killOrphans() []int {
 	for limit := Now().Add(killTimeout); ; time.Sleep(pollInterval) {
 		pids := c.tree.signal(syscall.SIGKILL)
@@ -130,7 +132,7 @@ func (c *Command) Detach() { c.send(request{Detach: true}) }
 // Close stops any processes that are still supervised, and waits for them.
 func (c *Command) Close() {
 	_ = c.link.file.Close()
-	_ = c.supervisor.Wait() // Wait has reported the result
+	_ = c.supervisor.Wait() // Ignore the error, because Command.Wait has already reported the result.
 	signal.Stop(c.signals)
 	close(c.signals)
 }

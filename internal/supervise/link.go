@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// link is one end of the socket between the caller and the supervisor. The supervisor sends true
-// when it is ready, and later a Result. The caller sends a Config, and then requests.
+// link is one end of the socket between the caller and the supervisor. The supervisor sends the
+// value true when it is ready, and later sends a Result. The caller sends a Config, followed by any
+// number of requests.
 type link struct {
 	*gob.Encoder
 	*gob.Decoder
@@ -19,12 +20,12 @@ type link struct {
 }
 
 func newLink(fd int) link {
-	syscall.CloseOnExec(fd) // an inherited copy would hide this process's death from its peer
+	syscall.CloseOnExec(fd) // If a child inherited the descriptor, the peer would not notice when this process dies.
 	file := os.NewFile(uintptr(fd), "supervisor socket")
 	return link{gob.NewEncoder(file), gob.NewDecoder(file), file}
 }
 
-// request sets one of Deadline, Detach and Signal.
+// request is a message to the supervisor. It sets one of the fields Deadline, Detach and Signal.
 type request struct {
 	Deadline Instant
 	Detach   bool

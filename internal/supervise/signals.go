@@ -14,8 +14,8 @@ var forwardedSignals = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }
 
-// catchSignals subscribes to the forwarded signals. It skips those that are ignored, so that the
-// command inherits the effect of nohup.
+// catchSignals subscribes to the signals that are forwarded to the command. It skips signals that
+// this process ignores, so that the command inherits the effect of nohup.
 func catchSignals() chan os.Signal {
 	caught := make(chan os.Signal, len(forwardedSignals))
 	for _, sig := range forwardedSignals {
@@ -26,8 +26,9 @@ func catchSignals() chan os.Signal {
 	return caught
 }
 
-// keyboardGroup returns the process group that has already received sig if it was typed at the
-// terminal, or 0. Many programs treat a second Ctrl-C as a request to skip their cleanup.
+// keyboardGroup returns the process group that has already received sig if the signal came from the
+// terminal's keyboard. Otherwise it returns 0. The signal must not be sent twice, because many
+// programs treat a second Ctrl-C as a request to skip their cleanup.
 func keyboardGroup(sig os.Signal) int {
 	if sig != syscall.SIGINT && sig != syscall.SIGQUIT {
 		return 0

@@ -1,7 +1,7 @@
 // Package supervise runs a command so that neither it nor its descendants outlive a renewable
 // deadline or the calling process.
 //
-// A process cannot clean up after its own SIGKILL, or keep a deadline while it is suspended.
+// A process cannot clean up after it receives SIGKILL, or enforce a deadline while it is suspended.
 // [Start] therefore runs a second copy of the program, the supervisor, as the command's parent. The
 // command stays in the caller's process group, so terminals, pipelines and job control work as
 // usual.
@@ -27,14 +27,15 @@ type Instant time.Duration
 // Add returns the instant d after i.
 func (i Instant) Add(d time.Duration) Instant { return i + Instant(d) }
 
-// Config describes a command. It inherits the caller's environment, directory and open files.
+// Config describes a command. The command inherits the caller's environment, working directory and
+// open files.
 type Config struct {
 	Args []string
-	// Env has additional environment variables, as NAME=value.
+	// Env holds additional environment variables, in the form NAME=value.
 	Env []string
-	// Deadline is when the command and its descendants receive SIGKILL.
+	// Deadline is the time at which the command and its descendants receive SIGKILL.
 	Deadline Instant
-	// Grace is how long before SIGKILL they receive SIGTERM.
+	// Grace is the time between SIGTERM and SIGKILL.
 	Grace time.Duration
 }
 
@@ -44,15 +45,17 @@ type Result struct {
 	Code int
 	// Failure describes why the command did not succeed. It is empty after a success.
 	Failure string
-	// NotStarted reports that the command certainly never ran.
+	// NotStarted reports that the command definitely did not run.
 	NotStarted bool
-	// Expired reports that the deadline interrupted the command, whatever its exit code.
+	// Expired reports that the command was interrupted by the deadline, regardless of its exit
+	// code.
 	Expired bool
-	// Survivors lists the processes that SIGKILL did not end, such as those of another user.
+	// Survivors lists the processes that SIGKILL did not terminate, such as processes that belong
+	// to another user.
 	Survivors []int
 }
 
-// NotStarted returns the result for a command that err prevented from starting.
+// NotStarted returns the result for a command that could not start because of err.
 func NotStarted(code int, err error) Result {
 	return Result{Code: code, Failure: "could not start: " + err.Error(), NotStarted: true}
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// pollInterval is how often the deadline is checked. A timer would pause while the machine
-	// sleeps.
+	// pollInterval is how often the deadline is checked. The supervisor polls because a timer would
+	// pause while the machine sleeps.
 	pollInterval = 25 * time.Millisecond
 	// killTimeout is how long to wait for processes to exit after SIGKILL.
 	killTimeout = 10 * time.Second
@@ -43,7 +43,7 @@ func Main(args []string) error {
 		return errors.New(Argument + " is for internal use")
 	}
 	runtime.LockOSThread() // the parent-death signal is tied to the thread that starts the command
-	catchSignals()         // discarded: only the caller forwards signals
+	catchSignals()         // Catch and discard signals, because only the caller forwards them to the command.
 	s := &supervisor{link: newLink(fd)}
 	if err := cmp.Or(adoptOrphans(), s.link.Encode(true)); err != nil {
 		return err
@@ -60,7 +60,8 @@ func Main(args []string) error {
 	return nil
 }
 
-// report sends the result to the caller. It ignores errors: they mean that the caller has died.
+// report sends the result to the caller. It ignores errors, because an error means that the caller
+// has died.
 func (s *supervisor) report() { _ = s.link.Encode(s.result) }
 
 func (s *supervisor) expiring() bool { return Now().Add(s.Grace) >= s.Deadline }
@@ -82,8 +83,8 @@ func (s *supervisor) start() bool {
 		return false
 	}
 	s.pid = cmd.Process.Pid
-	// Leave the caller's process group, which may be suspended or killed as a whole. This fails
-	// only for a group leader, which the supervisor never is.
+	// Leave the caller's process group, which may be suspended or killed as a whole. Setsid fails
+	// only for a process group leader, and the supervisor is never a group leader.
 	_, _ = syscall.Setsid()
 	return true
 }
@@ -133,7 +134,7 @@ func (s *supervisor) forward(r request) {
 	if s.pid == 0 {
 		return
 	}
-	s.tree.scan() // the signal may orphan the command's children
+	s.tree.scan() // Record the descendants first, because the signal may orphan the command's children.
 	if group, _ := syscall.Getpgid(s.pid); r.SignalledGroup == 0 || group != r.SignalledGroup {
 		_ = syscall.Kill(s.pid, r.Signal)
 	}
@@ -152,8 +153,8 @@ func (s *supervisor) reap() bool {
 	}
 }
 
-// commandExited records the command's exit status. It reports a success immediately. A failure
-// allows the caller to retry, so Main reports it only after all descendants have stopped.
+// commandExited records the command's exit status, and reports a success immediately. A failure
+// allows the caller to retry, so Main reports a failure only after all descendants have stopped.
 func (s *supervisor) commandExited(status syscall.WaitStatus) {
 	s.pid = 0
 	switch {

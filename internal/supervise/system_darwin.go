@@ -11,7 +11,7 @@ const sharedClock = unix.CLOCK_MONOTONIC
 
 func executable() (string, error) { return os.Executable() }
 
-// adoptOrphans does nothing: macOS always gives orphans to launchd.
+// adoptOrphans does nothing, because macOS always reparents orphaned processes to launchd.
 func adoptOrphans() error { return nil }
 
 func commandAttributes() *syscall.SysProcAttr { return nil }

@@ -13,7 +13,8 @@ import (
 
 const sharedClock = unix.CLOCK_BOOTTIME
 
-// executable returns a path to this program that stays valid after an upgrade replaces its file.
+// executable returns a path to this program. The path stays valid even after an upgrade replaces
+// the program's file.
 func executable() (string, error) { return "/proc/self/exe", nil }
 
 // adoptOrphans keeps a descendant in this process's tree after its parent exits.
@@ -43,7 +44,8 @@ func processesByParent() (map[int][]process, error) {
 
 // readProcess parses /proc/NAME/stat. It fails if the entry is not a process, or no longer exists.
 func readProcess(name string) (p process, parent int, ok bool) {
-	const parentField, startField = 1, 19 // counted after the program name, which may contain spaces
+	// Fields are counted from the end of the program name, because the name may contain spaces.
+	const parentField, startField = 1, 19
 	pid, err := strconv.Atoi(name)
 	if err != nil {
 		return process{}, 0, false

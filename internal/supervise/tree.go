@@ -14,20 +14,21 @@ type process struct {
 	started int64
 }
 
-// tree finds this process's descendants. A process group would miss those that start their own
-// group, as timeout(1) does.
+// tree finds this process's descendants. Relying on a process group would miss descendants that
+// start their own group, as timeout(1) does.
 type tree struct {
 	// known holds the descendants found by the last scan. On macOS, a descendant is reparented to
 	// launchd when its parent exits, and would otherwise be missed.
 	known map[process]bool
-	// unrelated processes and their descendants are left out.
+	// unrelated lists processes that are excluded from the tree, together with their descendants.
 	unrelated []process
 }
 
-// scan returns the descendants' IDs with parents first. Signalling in that order keeps a shell from
-// starting its next command when the current one dies.
+// scan returns the process IDs of the descendants, with parents before their children. Signalling
+// them in that order prevents a shell from starting its next command when the current command dies.
 func (t *tree) scan() (pids []int) {
-	children, _ := processesByParent() // Check reports persistent failures, and callers rescan
+	// Ignore the error: the Check function reports persistent failures, and callers scan again.
+	children, _ := processesByParent()
 	found := map[process]bool{}
 	var visit func(process)
 	visit = func(p process) {
@@ -56,7 +57,7 @@ func (t *tree) scan() (pids []int) {
 func (t *tree) signal(sig syscall.Signal) []int {
 	pids := t.scan()
 	for _, pid := range pids {
-		_ = syscall.Kill(pid, sig) // a later scan finds any survivor
+		_ = syscall.Kill(pid, sig) // A later scan finds any process that survives.
 	}
 	return pids
 }

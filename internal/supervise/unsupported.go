@@ -9,7 +9,8 @@ import (
 
 var errUnsupported = errors.New("process supervision requires Linux or macOS; on Windows, use WSL")
 
-// Check reports that this system is not supported. The other declarations only let callers compile.
+// Check returns an error, because this system is not supported. The other declarations in this file
+// exist only so that callers compile.
 func Check() error { return errUnsupported }
 
 type Command struct{}

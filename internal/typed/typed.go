@@ -1,4 +1,4 @@
-// Package typed parses values that users type: lists, addresses, numbers, durations and sizes.
+// Package typed parses values that users enter: lists, addresses, numbers, durations and sizes.
 package typed
 
 import (
@@ -20,7 +20,7 @@ func List(text string) (list []string) {
 	return list
 }
 
-// Pair parses name=value and trims spaces from both.
+// Pair parses text of the form name=value, and trims spaces from the name and the value.
 func Pair(text string) (name, value string, ok bool) {
 	name, value, ok = strings.Cut(text, "=")
 	name, value = strings.TrimSpace(name), strings.TrimSpace(value)
@@ -33,8 +33,8 @@ func Uint(text string) (uint64, error) { return strconv.ParseUint(Number(text), 
 // leadingZeros matches a decimal number with leading zeros.
 var leadingZeros = regexp.MustCompile(`^([+-]?)0[0_]*([0-9][0-9_]*)$`)
 
-// Number prepares an integer for strconv with base 0. It strips leading zeros, so that 010 is not
-// read as octal, and keeps the prefixes 0x, 0o and 0b.
+// Number prepares the text of an integer for parsing by strconv with base 0. It strips leading
+// zeros, so that 010 is not read as octal, and keeps the prefixes 0x, 0o and 0b.
 func Number(text string) string {
 	return leadingZeros.ReplaceAllString(strings.TrimSpace(text), "$1$2")
 }
@@ -59,8 +59,8 @@ func Address(text string) (string, error) {
 	return net.JoinHostPort(host, strconv.FormatUint(n, 10)), nil
 }
 
-// Endpoints parses client addresses; each text may be a list. It rejects only HTTP URLs, because
-// programs may use gRPC targets other than host:port.
+// Endpoints parses client addresses. Each argument may be a comma-separated list. Only HTTP URLs
+// are rejected, because programs may use gRPC targets other than host:port.
 func Endpoints(texts ...string) (endpoints []string, err error) {
 	for _, text := range texts {
 		for _, e := range List(text) {

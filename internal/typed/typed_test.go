@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLists(t *testing.T) {
+func TestListParsing(t *testing.T) {
 	for text, want := range map[string][]string{
 		"":               nil,
 		" , ":            nil,
@@ -19,7 +19,7 @@ func TestLists(t *testing.T) {
 	}
 }
 
-func TestPairs(t *testing.T) {
+func TestNameValuePairParsing(t *testing.T) {
 	for text, want := range map[string][2]string{"n1=a:1": {"n1", "a:1"}, " n1 = a:1 ": {"n1", "a:1"}, "n1=": {"n1", ""}, "a=b=c": {"a", "b=c"}} {
 		name, value, ok := Pair(text)
 		require.True(t, ok, text)
@@ -31,7 +31,7 @@ func TestPairs(t *testing.T) {
 	}
 }
 
-func TestNumbers(t *testing.T) {
+func TestNumberParsing(t *testing.T) {
 	for text, want := range map[string]uint64{
 		"0": 0, "000": 0, "010": 10, "08": 8, "056534": 56534, " 7 ": 7, "0x10": 16, "0X1f": 31, "0o17": 15, "0b101": 5, "1_000": 1000, "0_010": 10,
 		"0018446744073709551615": 1<<64 - 1,
@@ -47,7 +47,7 @@ func TestNumbers(t *testing.T) {
 	require.Equal(t, "-10", Number("-010"))
 }
 
-func TestAddresses(t *testing.T) {
+func TestAddressParsing(t *testing.T) {
 	for text, want := range map[string]string{
 		"127.0.0.1:4101": "127.0.0.1:4101", " localhost:04101 ": "localhost:4101", "[::1]:4101": "[::1]:4101", ":4101": ":4101",
 	} {
@@ -72,7 +72,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-func TestEndpoints(t *testing.T) {
+func TestEndpointParsing(t *testing.T) {
 	got, err := Endpoints("a:1, b:2,", "", " dns:///c ", "unix:///run/kvonce.sock")
 	require.NoError(t, err)
 	require.Equal(t, []string{"a:1", "b:2", "dns:///c", "unix:///run/kvonce.sock"}, got)

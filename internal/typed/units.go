@@ -35,10 +35,12 @@ var (
 	calendarUnit = regexp.MustCompile(`^(M|(?i:mo|months?|y|years?))$`)
 )
 
-// maxQuantity bounds the cost of exact arithmetic on untrusted input, in characters.
+// maxQuantity is the maximum length of a quantity, in characters. It limits the cost of exact
+// arithmetic on untrusted input.
 const maxQuantity = 100
 
-// cutQuantity splits off a leading decimal number and its unit. The number is nil if there is none.
+// cutQuantity splits off a leading decimal number and its unit. The result n is nil if the text
+// does not start with a number.
 func cutQuantity(text string) (n *big.Rat, unit, rest string) {
 	m := quantity.FindStringSubmatch(text)
 	if m == nil || len(text) > maxQuantity {
@@ -48,8 +50,9 @@ func cutQuantity(text string) (n *big.Rat, unit, rest string) {
 	return n, m[2], text[len(m[0]):]
 }
 
-// Duration parses what time.ParseDuration does, plus days (d, 24 hours) and weeks (w), as in 1d12h.
-// It ignores spaces and letter case, but rejects M, which could mean minutes or months.
+// Duration parses the same formats as time.ParseDuration, plus days (d, 24 hours) and weeks (w), as
+// in 1d12h. It ignores spaces and letter case, but rejects the unit M, which could mean minutes or
+// months.
 func Duration(text string) (time.Duration, error) {
 	text = strings.Join(strings.Fields(text), "")
 	if d, err := time.ParseDuration(text); err == nil {
@@ -89,8 +92,9 @@ func sumNanoseconds(text string) (*big.Int, error) {
 	}
 }
 
-// Size parses a number of bytes with an optional unit in any letter case. KiB to TiB (or Ki to Ti)
-// are powers of 1024, and KB to TB are powers of 1000. K to T could be either and are rejected.
+// Size parses a number of bytes with an optional, case-insensitive unit. The units KiB through TiB
+// (or Ki through Ti) are powers of 1024, and KB through TB are powers of 1000. The single letters K
+// through T are ambiguous and are rejected.
 func Size(text string) (uint64, error) {
 	if n, err := Uint(text); err == nil {
 		return n, nil
@@ -98,7 +102,8 @@ func Size(text string) (uint64, error) {
 	n, unit, rest := cutQuantity(strings.TrimSpace(text))
 	unit = strings.ToLower(unit)
 	switch {
-	case n == nil || rest != "" || unit == "" && strings.Contains(text, "."): // 4.000 may mean 4000
+	// Reject a decimal point without a unit, because 4.000 may mean 4000.
+	case n == nil || rest != "" || unit == "" && strings.Contains(text, "."):
 		return 0, errSize
 	case sizeUnits[unit+"ib"] != 0:
 		return 0, fmt.Errorf("but the unit is ambiguous; use %[1]siB (base 1024) or %[1]sB (base 1000)",
@@ -127,7 +132,8 @@ func Bool(text string) (bool, error) {
 	return false, errors.New("must be true or false")
 }
 
-// Enum returns the value that matches text in any letter case. It needs at least two values.
+// Enum returns the value that matches the text, ignoring letter case. The caller must pass at least
+// two values.
 func Enum(text string, values ...string) (string, error) {
 	for _, v := range values {
 		if Name(text) == Name(v) {
@@ -143,8 +149,8 @@ func Name(text string) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimSpace(text)), "-", "_")
 }
 
-// Setting parses the value of a cluster setting that has the given unit (see fsm.SettingInfo).
-// A plain integer is always accepted, and is in that unit.
+// Setting parses the value of a cluster setting that has the given unit (see fsm.SettingInfo). A
+// plain integer is always accepted, and is interpreted in that unit.
 func Setting(unit, text string) (uint64, error) {
 	n, err := Uint(text)
 	switch {

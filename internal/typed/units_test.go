@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSettingValues(t *testing.T) {
+func TestSettingValuesAreParsedInTheirUnit(t *testing.T) {
 	for unit, cases := range map[string]map[string]uint64{
 		"bytes": {
 			"4096": 4096, "0x1B": 27, "0B": 0, "010KiB": 10 << 10, "8GiB": 8 << 30, " 8 gib\r": 8 << 30,
@@ -32,7 +32,7 @@ func TestSettingValues(t *testing.T) {
 	}
 }
 
-func TestSettingErrorsNameTheCause(t *testing.T) {
+func TestErrorsForInvalidSettingsExplainTheCause(t *testing.T) {
 	for unit, cases := range map[string]map[string]string{
 		"bytes": {
 			"8G": "ambiguous; use GiB", "16777216TiB": "less than 2^64", "0.1KiB": "whole number",
@@ -53,7 +53,7 @@ func TestSettingErrorsNameTheCause(t *testing.T) {
 	}
 }
 
-func TestUnitsAreExactOrOverflow(t *testing.T) {
+func TestUnitConversionIsExactOrReportsOverflow(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
 		days, rest := random.Int64N(150_000), time.Duration(random.Int64N(int64(day)))
@@ -70,8 +70,9 @@ func TestUnitsAreExactOrOverflow(t *testing.T) {
 	}
 }
 
-// No input causes a panic, and input that time.ParseDuration or Uint accepts yields the same value.
-func TestRandomInputAgreesWithPlainParsers(t *testing.T) {
+// No input causes a panic. Duration returns the same value as time.ParseDuration, and Setting
+// returns the same value as Uint, for any input that the simpler parser accepts.
+func TestUnitParsersAgreeWithPlainParsersOnRandomInput(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	parts := strings.Split("0|1|9|99999999999|.|,|_|-|+| |0x|e|d|h|m|M|s|µs|B|Gi|\xff", "|")
 	for range 10_000 {

@@ -8,13 +8,14 @@ import (
 )
 
 const (
-	// chunkBytes is the target size of a chunk. A chunk ends after the revision that reaches it.
+	// chunkBytes is the target size of a chunk. A chunk ends with the revision that brings it to
+	// this size.
 	chunkBytes    = 64 << 10
 	chunkOverhead = 96
 )
 
-// chunk holds the events of consecutive, whole revisions. It never changes, so watchers read it
-// without a lock, and the history is evicted a chunk at a time.
+// chunk holds the events of consecutive, whole revisions. A chunk is immutable, so watchers read it
+// without a lock. The history is evicted one chunk at a time.
 type chunk struct {
 	first, last uint64
 	events      []fsm.Event
@@ -26,7 +27,8 @@ type chunk struct {
 
 func (c *chunk) affects(r Range) bool { return slices.ContainsFunc(c.omitted, r.overlaps) }
 
-// nextChunk expands mutations into one chunk, and returns those that remain.
+// nextChunk expands the leading mutations into one chunk of events, and returns the chunk and the
+// remaining mutations.
 func nextChunk(mutations []fsm.Mutation, historyBytes int) (*chunk, []fsm.Mutation) {
 	first := mutations[0].Revision()
 	c := &chunk{first: first, last: first - 1, bytes: chunkOverhead, events: make([]fsm.Event, 0, min(len(mutations), 256))}
@@ -55,7 +57,8 @@ func revisionLength(mutations []fsm.Mutation) int {
 	return n
 }
 
-// expand appends the events of one revision unless they exceed limit, and reports whether it did.
+// expand appends the events of one revision unless their size exceeds the limit, and reports
+// whether it appended them.
 func (c *chunk) expand(revision []fsm.Mutation, limit int) bool {
 	events, bytes := c.events, 0
 	for i := range revision {

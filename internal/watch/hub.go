@@ -1,7 +1,8 @@
-// Package watch keeps a node's recent key changes in memory and hands them to watchers.
+// Package watch keeps a node's recent key changes in memory and delivers them to watchers.
 //
-// A watcher is only a position in the shared history, so a slow one holds no events and delays no
-// other. If the history has moved past its position, it gets [ErrHistoryGone], never a gap.
+// A watcher is only a position in the shared history, so a slow watcher retains no events and does
+// not delay other watchers. If the history has moved past a watcher's position, the watcher gets
+// [ErrHistoryGone]; it never silently misses events.
 package watch
 
 import (
@@ -19,7 +20,7 @@ var ErrHistoryGone = errors.New("this node's watch history no longer has the req
 // block, so excess mutations are dropped, and watchers get [ErrHistoryGone].
 const maxBacklogBytes = 64 << 20
 
-// Hub connects the state machine with its watchers. Use [NewHub].
+// Hub connects the state machine to its watchers. Create a Hub with [NewHub].
 type Hub struct {
 	inboxMu    sync.Mutex
 	inbox      []update
@@ -33,7 +34,7 @@ type Hub struct {
 	waiting rangeIndex
 }
 
-// update is a published state: its revision, and the mutations since the previous one.
+// update describes a published state: its revision, and the mutations since the previous update.
 type update struct {
 	mutations []fsm.Mutation
 	revision  uint64
@@ -74,7 +75,9 @@ func (h *Hub) Run(ctx context.Context) {
 		h.inboxMu.Unlock()
 		for i, u := range updates {
 			h.record(u)
-			updates[i] = update{} // free it early, because a deleted range retains a whole key space
+			// Free the update early, because a range deletion keeps a whole version of the key
+			// space in memory.
+			updates[i] = update{}
 		}
 	}
 }
@@ -82,7 +85,7 @@ func (h *Hub) Run(ctx context.Context) {
 func (h *Hub) record(u update) {
 	for rest := u.mutations; len(rest) > 0; {
 		var c *chunk
-		c, rest = nextChunk(rest, h.history.limit) // may be slow, so without the lock
+		c, rest = nextChunk(rest, h.history.limit) // This call may be slow, so it runs without holding the lock.
 		h.add(c)
 	}
 	h.mu.Lock()
@@ -113,7 +116,7 @@ func (h *Hub) skipTo(revision uint64) {
 	}
 }
 
-// WakeAll makes every watcher return from its wait, so that its owner can check permissions.
+// WakeAll wakes every waiting watcher, so that the watcher's owner can check permissions.
 func (h *Hub) WakeAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -122,7 +125,7 @@ func (h *Hub) WakeAll() {
 	}
 }
 
-// Interrupt ends all current watchers with an error.
+// Interrupt makes all current watchers fail with the given error.
 func (h *Hub) Interrupt(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

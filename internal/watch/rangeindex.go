@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Range is the keys in [Start, End). An empty End means unbounded.
+// Range is the set of keys in [Start, End). An empty End means that there is no upper bound.
 type Range struct{ Start, End string }
 
 func (r Range) contains(key string) bool { return key >= r.Start && r.endsAfter(key) }
@@ -23,20 +23,22 @@ func (r Range) union(o Range) Range {
 
 func (r Range) clone() Range { return Range{strings.Clone(r.Start), strings.Clone(r.End)} }
 
-// prefix returns a long prefix that all keys of the range share.
+// prefix returns a prefix that all keys in the range share. It tries to make the prefix as long as
+// possible.
 func (r Range) prefix() string {
 	n := 0
 	for n < len(r.Start) && n < len(r.End) && r.Start[n] == r.End[n] {
 		n++
 	}
-	if n < len(r.Start) && n == len(r.End)-1 && r.End[n]-1 == r.Start[n] { // as in [a/b, a/c)
+	// For example, all keys in [a/b, a/c) start with a/b.
+	if n < len(r.Start) && n == len(r.End)-1 && r.End[n]-1 == r.Start[n] {
 		n++
 	}
 	return r.Start[:n]
 }
 
-// rangeIndex finds the watchers of a key by its prefixes, so that watchers of other keys cost
-// almost nothing. The zero value is ready to use.
+// rangeIndex finds the watchers of a key by looking up the key's prefixes, so that watchers of
+// other keys add almost no cost. The zero value is ready to use.
 type rangeIndex struct {
 	byPrefix map[string]map[*Watcher]struct{}
 	// lengths holds the distinct prefix lengths in ascending order. counts holds the number of
@@ -76,7 +78,8 @@ func (x *rangeIndex) remove(w *Watcher) {
 
 // removeMatching removes the watchers of a key and passes them to f.
 func (x *rangeIndex) removeMatching(key string, f func(*Watcher)) {
-	for i := len(x.lengths) - 1; i >= 0; i-- { // backwards, because remove may delete this length
+	// Iterate backward, because removing a watcher may delete the current entry from x.lengths.
+	for i := len(x.lengths) - 1; i >= 0; i-- {
 		if x.lengths[i] > len(key) {
 			continue
 		}

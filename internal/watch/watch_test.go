@@ -48,7 +48,7 @@ func (s *source) publish() {
 	s.pending = nil
 }
 
-// installSnapshot publishes the state without the mutations that led to it.
+// installSnapshot publishes the current state, but omits the mutations that led to it.
 func (s *source) installSnapshot() {
 	s.pending = nil
 	s.publish()
@@ -82,7 +82,7 @@ func next(w *Watcher) (Batch, error) {
 	return w.Next(nil)
 }
 
-// follower consumes a watcher like a client, and checks each complete batch.
+// follower reads from a watcher as a client would, and checks each complete batch.
 type follower struct {
 	*Watcher
 	revision uint64
@@ -103,7 +103,7 @@ func (f *follower) step(s *source) {
 	}
 }
 
-func TestWatchersGetExactlyTheirEventsOrAnError(t *testing.T) {
+func TestWatchersGetExactlyTheEventsInTheirRangeOrAnError(t *testing.T) {
 	key := rapid.StringMatching(`[ab]{1,3}`)
 	op := rapid.Custom(func(t *rapid.T) fsm.Op {
 		if rapid.IntRange(0, 5).Draw(t, "kind") == 0 {
@@ -177,7 +177,7 @@ func TestHistoryEvictionFailsSlowWatcherButNotIdleOne(t *testing.T) {
 	require.Equal(t, s.all[200:], b.Events)
 }
 
-func TestSnapshotInstallFailsWatchersWithHistoryGone(t *testing.T) {
+func TestWatchersGetErrHistoryGoneAfterSnapshotInstall(t *testing.T) {
 	s := newSource(t, 1<<20)
 	w := s.watch(Range{}, 0)
 	_, err := next(w)
@@ -189,7 +189,7 @@ func TestSnapshotInstallFailsWatchersWithHistoryGone(t *testing.T) {
 	require.ErrorIs(t, err, ErrHistoryGone)
 }
 
-func TestHugeDeletionResetsOnlyItsOwnWatchers(t *testing.T) {
+func TestHugeDeletionResetsOnlyWatchersOfDeletedKeys(t *testing.T) {
 	s := newSource(t, 64<<10)
 	for i := range 2000 {
 		s.write(put(fmt.Sprint("big/", i), 1))
@@ -212,7 +212,7 @@ func TestHugeDeletionResetsOnlyItsOwnWatchers(t *testing.T) {
 	require.Len(t, b.Events, 2)
 }
 
-func TestPrefixIsSharedByTheWholeRange(t *testing.T) {
+func TestAllKeysInRangeShareItsPrefix(t *testing.T) {
 	text := rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]byte{0, 1, 2, 0xfe, 0xff}), 0, 3), func(b []byte) string { return string(b) })
 	rapid.Check(t, func(t *rapid.T) {
 		r, key := Range{text.Draw(t, "start"), text.Draw(t, "end")}, text.Draw(t, "key")

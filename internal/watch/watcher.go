@@ -17,14 +17,16 @@ type Watcher struct {
 	prefix string
 	ready  chan struct{}
 
-	// Guarded by hub.mu while waiting is set: the hub then advances the position.
+	// While the waiting field is set, the hub advances the position, so the position is then
+	// guarded by hub.mu.
 	position
 	// Guarded by hub.mu.
 	waiting     bool
 	interrupted error
 }
 
-// position records how far a watcher has read: through revision, plus some events of the next one.
+// position records how far a watcher has read: the last revision that it has read completely, and
+// the number of events that it has read from the next revision.
 type position struct {
 	revision uint64
 	events   int
@@ -33,7 +35,8 @@ type position struct {
 // Batch is a sequence of consecutive events.
 type Batch struct {
 	Events []fsm.Event
-	// Revision is the revision up to which the watcher has now been given all its events.
+	// Revision is the revision up to which the watcher has received all its events, including this
+	// batch.
 	Revision uint64
 	// Partial reports that the last revision continues in the next batch.
 	Partial bool
@@ -42,8 +45,8 @@ type Batch struct {
 	Continued bool
 }
 
-// Watch starts a watcher after the given revision, which the hub need not have reached yet. The
-// caller must close the watcher.
+// Watch starts a watcher for the events after the given revision. The hub does not need to have
+// reached that revision yet. The caller must close the watcher.
 func (h *Hub) Watch(keys Range, after uint64) (*Watcher, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -67,18 +70,18 @@ func (w *Watcher) Close() {
 	}
 }
 
-// Ready returns a channel that receives when Next may have something new.
+// Ready returns a channel that is signaled when the Next method may have something new to return.
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 
-// stopWaiting wakes the watcher. The hub calls it with the last revision known to have no events
+// stopWaiting wakes the watcher. The hub passes the last revision that is known to have no events
 // for the watcher.
 func (w *Watcher) stopWaiting(revision uint64) {
 	w.waiting, w.revision = false, max(w.revision, revision)
 	signal(w.ready)
 }
 
-// Next returns the next events without waiting, reusing the memory of buffer. A batch without
-// events still reports progress.
+// Next returns the next events without waiting, and reuses the given buffer for them. A batch
+// without events still reports progress.
 func (w *Watcher) Next(buffer []fsm.Event) (Batch, error) {
 	b := batchBuilder{Batch: Batch{Events: buffer[:0]}}
 	for {
@@ -89,7 +92,8 @@ func (w *Watcher) Next(buffer []fsm.Event) (Batch, error) {
 		case err == nil && c == nil:
 			b.Revision = revision
 			return b.Batch, nil
-		case err != nil || b.read(w, c): // the next call reports the error
+		// If there was an error, return the events read so far. The next call reports the error.
+		case err != nil || b.read(w, c):
 			signal(w.ready)
 			b.Revision, b.Partial = w.revision, w.events > 0
 			return b.Batch, nil
@@ -97,8 +101,8 @@ func (w *Watcher) Next(buffer []fsm.Event) (Batch, error) {
 	}
 }
 
-// nextChunk returns the chunk to read. At the end of the history, it makes the watcher wait and
-// returns the revision that it has reached.
+// nextChunk returns the next chunk to read. At the end of the history, it marks the watcher as
+// waiting and returns the revision that the watcher has reached.
 func (w *Watcher) nextChunk() (c *chunk, revision uint64, err error) {
 	h := w.hub
 	h.mu.Lock()
@@ -126,10 +130,12 @@ type batchBuilder struct {
 	bytes int
 }
 
-// read adds a chunk's events from the watcher's position on, and reports whether the batch is full.
+// read adds a chunk's events to the batch, starting at the watcher's position, and reports whether
+// the batch is full.
 func (b *batchBuilder) read(w *Watcher, c *chunk) (full bool) {
 	start, _ := slices.BinarySearchFunc(c.events, w.revision+1, func(e fsm.Event, r uint64) int { return cmp.Compare(e.Revision, r) })
-	// The receiver buffers partial batches, so a chain of them must end with its revision.
+	// The receiver buffers partial batches, so a batch that continues a revision must end as soon
+	// as that revision is complete.
 	b.Continued = w.events > 0
 	for i := start + w.events; i < len(c.events); i++ {
 		e := &c.events[i]

@@ -1,4 +1,4 @@
-// Package watchdog implements the --timeout of kvclient.
+// Package watchdog implements the --timeout flag of kvclient.
 package watchdog
 
 import (
@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Watchdog is a context with a timeout that can be paused and renewed. It reports no deadline,
-// because a child context with a later deadline would then not start a timer of its own.
+// Watchdog is a context with a timeout that can be paused and renewed. It does not report a
+// deadline. If it did, a child context with a later deadline would not start its own timer.
 type Watchdog struct {
 	context.Context
 	cancel context.CancelCauseFunc
@@ -32,7 +32,7 @@ func (t timeoutError) Is(target error) bool {
 	return target == context.Canceled || target == context.DeadlineExceeded
 }
 
-// New starts a watchdog that cancels its context after limit.
+// New starts a watchdog that cancels its context once the given time limit has elapsed.
 func New(ctx context.Context, limit time.Duration) *Watchdog {
 	w := &Watchdog{limit: limit, deadline: time.Now().Add(limit)}
 	w.Context, w.cancel = context.WithCancelCause(ctx)
@@ -40,7 +40,8 @@ func New(ctx context.Context, limit time.Duration) *Watchdog {
 	return w
 }
 
-// Pause stops the timer until resume is called. It does nothing on a nil watchdog.
+// Pause stops the timer until the returned resume function is called. It does nothing on a nil
+// watchdog.
 func (w *Watchdog) Pause() (resume func()) {
 	if w == nil || !w.timer.Stop() {
 		return func() {}

@@ -2,6 +2,6 @@
 
 package writable
 
-// mayCreateIn always succeeds, because access(2) is not available. The first write reports a
-// missing permission.
+// mayCreateIn always succeeds, because access(2) is not available. If the permission is missing,
+// the first write fails instead.
 func mayCreateIn(string) error { return nil }

@@ -9,7 +9,8 @@ import (
 	"path/filepath"
 )
 
-// Dir checks that files can be created in a directory, or that os.MkdirAll could create it.
+// Dir checks that files can be created in a directory, or that os.MkdirAll could create the
+// directory.
 func Dir(path string) error {
 	path = filepath.Clean(path)
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && filepath.Dir(path) != path {

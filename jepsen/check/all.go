@@ -16,18 +16,19 @@ const registerTimeout = 30 * time.Second
 type Basis struct {
 	Windows []Window `json:"windows"`
 	Expect  Expect   `json:"expect"`
-	// Heartbeat is the heartbeat timeout of the nodes. If it is set, leader changes are checked
-	// against it; see Succession.
+	// Heartbeat is the heartbeat timeout of the nodes. If it is set, the Succession checker
+	// compares leader changes with this timeout.
 	Heartbeat time.Duration `json:"heartbeat,omitempty"`
-	// Steady requires flat memory and disk use; see the function Steady.
+	// Steady requires that memory and disk use stay flat; see the Steady checker function.
 	Steady bool `json:"steady,omitempty"`
 	// ProcessFailures lists process failures that no client operation reveals, such as a panic in a
 	// node's log.
 	ProcessFailures []string `json:"troubles,omitempty"`
 }
 
-// All runs every checker that applies to the history. A checker runs even if the history has only
-// writes of its kind; without a read that could reveal an error, its verdict is undecided.
+// All runs every checker that applies to the history. A checker runs even if the history has writes
+// for it to check but no reads. Its verdict is then undecided, because only a read could reveal an
+// error.
 func All(ops []history.Operation, events []history.Event, b Basis) []history.Verdict {
 	verdicts := []history.Verdict{Indices(ops), Replicas(events), Restores(events), Local(ops, events)}
 	if slices.ContainsFunc(ops, func(op history.Operation) bool { return op.Sequence > 0 }) {
@@ -44,7 +45,7 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 		{[]history.Kind{history.Append, history.List}, Append},
 		{[]history.Kind{history.Increment, history.Count}, Counter},
 		{[]history.Kind{history.Transfer, history.Balances}, Transfers},
-		{[]history.Kind{history.Scan}, Set}, // puts without a scan belong to registers
+		{[]history.Kind{history.Scan}, Set}, // If there is no scan, puts are checked as register writes.
 		{[]history.Kind{history.Grant}, Fences},
 		{[]history.Kind{history.Deliver}, func(ops []history.Operation) history.Verdict { return Redeliveries(ops, events) }},
 		{registerKinds, func(ops []history.Operation) history.Verdict { return Register(ops, registerTimeout) }},
@@ -83,7 +84,7 @@ func isBackground(op history.Operation) bool {
 	return false
 }
 
-// Processes reports a violation for each process failure in troubles. These are failures that no
+// Processes reports a violation for each of the given process failures. These are failures that no
 // client operation reveals.
 func Processes(troubles []string) history.Verdict {
 	f := &findings{checker: "processes"}

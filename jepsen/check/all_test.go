@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// validHistory returns a history that passes all checkers. For each data type it has a write and a
-// read that observes it.
+// validHistory returns a history that passes all checkers. For each data type, the history has a
+// write and a read that observes that write.
 func validHistory() ([]history.Operation, []history.Event, check.Basis) {
 	ops := []history.Operation{
 		appended(1, "a", 1, 10, 20), listed(2, "a", 50, 60),
@@ -30,9 +30,9 @@ func validHistory() ([]history.Operation, []history.Event, check.Basis) {
 	return ops, events, check.Basis{Windows: []check.Window{{Name: "all", Recovery: time.Second}}}
 }
 
-// All passes only if the history meets every requirement in its Basis, and each kind of write has a
-// read that could reveal an error.
-func TestAllPassesOnlyWithReadsAndFullBasis(t *testing.T) {
+// The check.All function passes a history only if the history meets every requirement in its Basis,
+// and each kind of write has a read that could reveal an error.
+func TestHistoryPassesOnlyIfItHasReadsAndMeetsAllRequirements(t *testing.T) {
 	ops, events, basis := validHistory()
 	require.Equal(t, history.Pass, history.Worst(check.All(ops, events, basis)), "%+v", check.All(ops, events, basis))
 	for _, kind := range []history.Kind{history.List, history.Count, history.Get, history.Scan, history.Balances} {
@@ -51,7 +51,7 @@ func TestAllPassesOnlyWithReadsAndFullBasis(t *testing.T) {
 }
 
 // The verdict text claims "no panic" only if no process failed.
-func TestProcessesVerdictTextReflectsFailures(t *testing.T) {
+func TestProcessesCheckerMentionsFailuresInVerdictText(t *testing.T) {
 	require.Contains(t, check.Processes(nil).Text, "no panic")
 	v := check.Processes([]string{"n1: panic: oh"})
 	require.Equal(t, history.Fail, v.Result)
@@ -59,7 +59,7 @@ func TestProcessesVerdictTextReflectsFailures(t *testing.T) {
 	require.NotContains(t, v.Text, "no panic")
 }
 
-func TestAllChecksReadinessAndFencingTokens(t *testing.T) {
+func TestFullCheckCoversReadinessAndFencingTokens(t *testing.T) {
 	ops, events, basis := validHistory()
 	decreasing := slices.Concat(ops, grants([3]int64{2, 10, 20}, [3]int64{1, 30, 40}))
 	require.Equal(t, history.Fail, history.Worst(check.All(decreasing, events, basis)))

@@ -11,7 +11,7 @@ import (
 //
 // The check is as exact as a linearizability search, but runs in linear time. The longest list that
 // was read defines the order, so an append with an unknown outcome is either in that list or
-// ignored. A key with appends but no final read is undecided.
+// ignored. If a key has appends but no final read, the verdict is undecided.
 func Append(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "append"}
 	keys, groups := byKey(merged(ops, history.Append, history.List))
@@ -25,16 +25,16 @@ func Append(ops []history.Operation) history.Verdict {
 	return f.verdict("%d appends and %d reads of %d lists", appends, reads, len(keys))
 }
 
-// list holds the operations on one key checked by Append.
+// list holds the operations on one key for the Append checker.
 type list struct {
 	*findings
 	key      string
-	writes   map[string]*history.Operation // appends by element
+	writes   map[string]*history.Operation // the append operations, keyed by element
 	sent     []*history.Operation          // the same appends, in history order
 	reads    []*history.Operation          // reads that got a response
 	final    *history.Operation
 	order    string         // the longest list that was read
-	position map[string]int // 1-based position of each element in order
+	position map[string]int // 1-based position of each element in the order field
 }
 
 // newList separates the operations on a key into appends and reads.
@@ -68,7 +68,8 @@ func (l *list) check() {
 	}
 }
 
-// longest returns the list from the final read, or the longest list read that has it as a prefix.
+// longest returns the longest list that was read and that starts with the list from the final read.
+// The result may be the final list itself.
 func (l *list) longest() string {
 	order := ""
 	if l.final != nil {
@@ -82,7 +83,7 @@ func (l *list) longest() string {
 	return order
 }
 
-// isPrefix reports whether the comma-separated list short is a prefix of the list long.
+// isPrefix reports whether the first comma-separated list is a prefix of the second.
 func isPrefix(short, long string) bool {
 	return short == "" || strings.HasPrefix(long, short) && (len(long) == len(short) || long[len(short)] == ',')
 }
@@ -114,7 +115,7 @@ func (l *list) checkElements() {
 }
 
 // writeSteps returns a step for each append that took effect. It also checks that every
-// acknowledged append is in the list and returned its position.
+// acknowledged append is in the list, and that its response contained the correct position.
 func (l *list) writeSteps() (steps []step) {
 	for _, op := range l.sent {
 		position, found := l.position[op.Argument]
@@ -129,8 +130,8 @@ func (l *list) writeSteps() (steps []step) {
 }
 
 // checkAcknowledged checks one acknowledged append. The position is 0 if the element is missing
-// from l.order. An append that was applied but whose stored response is gone has no Number to
-// compare.
+// from l.order. If the append was applied but its stored response is gone, there is no op.Number to
+// compare with the position.
 func (l *list) checkAcknowledged(op *history.Operation, position int) {
 	if position == 0 {
 		l.checkLost(op)

@@ -34,7 +34,8 @@ func (b balances) sum() (total int64) {
 	return total
 }
 
-// minus returns b - other for each account, omitting accounts whose balances are equal.
+// minus subtracts the other balances from b, account by account. It omits accounts whose balances
+// are equal.
 func (b balances) minus(other balances) balances {
 	diff := balances{}
 	for name := range b {
@@ -63,7 +64,7 @@ type transfer struct {
 	since    uint64 // revision of the read that the transfer is conditional on
 }
 
-// newTransfer parses the argument of op, "from>to:amount", and its expected revision.
+// newTransfer parses op's expected revision and op's argument, which has the form "from>to:amount".
 func newTransfer(op *history.Operation) (*transfer, error) {
 	accounts, amount, _ := strings.Cut(op.Argument, ":")
 	from, to, _ := strings.Cut(accounts, ">")
@@ -78,13 +79,13 @@ func newTransfer(op *history.Operation) (*transfer, error) {
 	return &transfer{op: op, from: from, to: to, amount: n, since: since}, nil
 }
 
-// explains reports whether applying t the given number of times accounts for the difference in the
-// balances of its two accounts.
+// explains reports whether applying t the given number of times would produce the difference in the
+// balances of t's two accounts.
 func (t *transfer) explains(difference balances, times int64) bool {
 	return difference[t.from] == -times*t.amount && difference[t.to] == times*t.amount
 }
 
-// explainsAll is like explains, but also requires that no other account differs.
+// explainsAll is like the explains method, but also requires that no other account differs.
 func (t *transfer) explainsAll(difference balances, times int64) bool {
 	return len(difference) == 2 && t.explains(difference, times)
 }

@@ -11,18 +11,19 @@ import (
 
 // changelog is the sequence of events that watchers must see.
 //
-// Writes determine all of it, except when TTL and ephemeral keys are removed. Those removals are
-// taken from whichever watcher saw them, and then required of all others.
+// The writes determine the whole sequence, except for the revisions at which keys with a TTL and
+// ephemeral keys are removed. Each such removal is taken from a watcher that saw it, and all other
+// watchers must then see it too.
 type changelog struct {
 	events []history.KeyEvent
-	// transient holds the TTL and ephemeral keys.
+	// transient holds the ephemeral keys and the keys with a TTL.
 	transient map[string]*transientKey
 }
 
 type transientKey struct {
 	ttl     bool
 	created uint64
-	// removal is the zero value if no watcher saw it.
+	// removal is the event that removed the key, or the zero value if no watcher saw that event.
 	removal history.KeyEvent
 	seenBy  uint64
 }
@@ -60,7 +61,7 @@ func (s keyState) eventsOf(edit history.Edit, revision uint64) (events []history
 	return events
 }
 
-// newChangelog replays writes, which must be in the order of their revisions.
+// newChangelog builds a changelog by replaying the given writes, which must be sorted by revision.
 func newChangelog(writes []history.Operation) *changelog {
 	log, state := &changelog{transient: map[string]*transientKey{}}, keyState{}
 	for _, op := range writes {
@@ -79,8 +80,8 @@ func newChangelog(writes []history.Operation) *changelog {
 	return log
 }
 
-// append adds events. Consecutive puts of one key in one transaction are reported as the last of
-// them.
+// append adds events to the changelog. If one transaction has consecutive puts of the same key,
+// only the last put is kept.
 func (l *changelog) append(events []history.KeyEvent) {
 	if n := len(l.events); n > 0 && len(events) == 1 {
 		last, e := l.events[n-1], events[0]
@@ -91,8 +92,8 @@ func (l *changelog) append(events []history.KeyEvent) {
 	l.events = append(l.events, events...)
 }
 
-// addRemovals adds the removals of transient keys that watchers saw. An impossible one is left out,
-// so that it is later reported as invented.
+// addRemovals adds the removals of transient keys that watchers saw. It leaves out any impossible
+// removal, so that the removal is later reported as an invented event.
 func (l *changelog) addRemovals(f *findings, watches []*history.Operation) {
 	for _, op := range watches {
 		for _, b := range op.Watch.Batches {

@@ -37,8 +37,8 @@ const (
 	NonPrefixRead = "non-prefix read"
 	// TornRead means that a scan returned a state that never existed.
 	TornRead = "torn read"
-	// Order means that a write is ordered before another write that had been acknowledged before it
-	// was sent.
+	// Order means that write A is ordered before write B, although B was acknowledged before A was
+	// sent.
 	Order = "order"
 	// IndexOrder means that the log indexes of two writes contradict their real-time order.
 	IndexOrder = "index order"
@@ -48,7 +48,7 @@ const (
 	SumChanged = "sum changed"
 	// WrongBalance means that the transfers do not explain an account's balance.
 	WrongBalance = "wrong balance"
-	// ConditionIgnored means that a transaction ran although a key that it compared had changed.
+	// ConditionIgnored means that a transaction ran although one of its compared keys had changed.
 	ConditionIgnored = "condition ignored"
 	// ConditionDenied means that a transaction's comparison failed although none of the compared
 	// keys had changed.
@@ -88,7 +88,7 @@ const (
 	// NoRecovery means that the cluster did not resume serving requests after its faults were
 	// healed.
 	NoRecovery = "no recovery"
-	// WriteGap means that no write was acknowledged for longer than the allowed time.
+	// WriteGap means that the time without an acknowledged write exceeded the allowed limit.
 	WriteGap = "write gap"
 	// CallerFailed means that a write failed or had an unknown outcome in a window in which every
 	// write must succeed.
@@ -103,9 +103,10 @@ const (
 )
 
 const (
-	// maxViolations limits how many violations a verdict stores. Its text still counts all of them.
+	// maxViolations limits how many violations a verdict stores. The verdict's text still counts
+	// all of them.
 	maxViolations = 50
-	// maxReasons limits how many reasons for an undecided result a verdict's text lists.
+	// maxReasons limits how many reasons are listed in the text of an undecided verdict.
 	maxReasons = 5
 )
 
@@ -117,8 +118,8 @@ type runTime int64
 
 func (m runTime) String() string { return fmt.Sprintf("%.3f s", float64(m)/1e9) }
 
-// findings collects the violations that one checker finds, and the reasons why its result is
-// undecided.
+// findings collects the violations that one checker finds, and any reasons why the checker's result
+// is undecided.
 type findings struct {
 	checker          string
 	violations       []history.Violation

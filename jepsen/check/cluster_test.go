@@ -16,8 +16,8 @@ func digest(node string, index uint64, sum string) history.Event {
 	return history.Event{Type: history.Digest, Node: node, Index: index, Digest: sum}
 }
 
-// Replicas detects violations of G6: different digests at the same log index.
-func TestReplicasDetectsDivergedState(t *testing.T) {
+// The Replicas checker detects violations of G6: different digests at the same log index.
+func TestReplicasCheckerDetectsDivergedState(t *testing.T) {
 	v := check.Replicas([]history.Event{digest("n1", 5, "x"), digest("n2", 5, "x"), digest("n3", 6, "y")})
 	require.Equal(t, history.Pass, v.Result)
 	v = check.Replicas([]history.Event{digest("n1", 5, "x"), digest("n1", 5, "x"), digest("n3", 6, "y"), {Type: history.Note, Node: "n2", Index: 5}})
@@ -37,15 +37,16 @@ func restores(node string, n int, interval int64) (events []history.Event) {
 }
 
 // Restoring 20 snapshots within a minute is a violation. Fewer or slower restores are not.
-func TestRestoresDetectsRestoreLoop(t *testing.T) {
+func TestRestoresCheckerDetectsRestoreLoop(t *testing.T) {
 	v := check.Restores(append(restores("n1", 19, second), restores("n2", 19, second)...))
 	require.Equal(t, history.Pass, v.Result)
 	require.Equal(t, history.Pass, check.Restores(restores("n1", 100, 4*second)).Result)
 	require.Equal(t, []string{check.RestoreLoop}, kinds(check.Restores(restores("n1", 20, second))))
 }
 
-// Liveness detects a cluster that is unavailable during a window in which it must serve requests.
-func TestLivenessDetectsUnavailability(t *testing.T) {
+// The Liveness checker detects a cluster that is unavailable during a window in which it must serve
+// requests.
+func TestLivenessCheckerDetectsUnavailability(t *testing.T) {
 	window := check.Window{Name: "healed", From: 100 * second, To: 130 * second, Recovery: 15 * time.Second, Gap: 5 * time.Second}
 	steady := func(from, to int64) (ops []history.Operation) {
 		for at := from; at < to; at += 2 {
@@ -95,8 +96,8 @@ func TestLivenessDetectsUnavailability(t *testing.T) {
 	}
 }
 
-// eventsWithFault returns the events of a run with two leaders, a confirmed fault that leaves a
-// quorum, a snapshot restore and a process exit.
+// eventsWithFault returns the events of a run that has two leaders, a snapshot restore, a process
+// exit, and a confirmed fault that leaves a quorum available.
 func eventsWithFault() []history.Event {
 	return []history.Event{
 		{At: 1, Type: history.Leader, Node: "n1", Term: 1},
@@ -111,7 +112,7 @@ func eventsWithFault() []history.Event {
 }
 
 // A run without the expected activity is undecided, and the verdict states what is missing.
-func TestVacuousReportsMissingActivity(t *testing.T) {
+func TestVacuousRunCheckerReportsMissingActivity(t *testing.T) {
 	inside := with(put(1, "a", 12*second, 13*second), func(op *history.Operation) {
 		op.Attempts = []history.Attempt{{Outcome: history.Applied, Replayed: true, End: 13 * second}}
 	})
@@ -163,7 +164,7 @@ func TestVacuousReportsMissingActivity(t *testing.T) {
 }
 
 // A verdict stores at most 50 violations, to stay readable, but its text counts all of them.
-func TestVerdictLimitsViolationsButCountsAll(t *testing.T) {
+func TestVerdictLimitsStoredViolationsButCountsAllOfThem(t *testing.T) {
 	var samples []history.Event
 	for range 160 {
 		samples = append(samples, digest("n1", 1, "x"), digest("n2", 1, "y"))

@@ -10,12 +10,11 @@ import (
 
 // Counter checks counters that start at 0 and are incremented by 1:
 //
-//   - Each increment returns a distinct value, and all its attempts return the same one.
+//   - Each increment returns a distinct value, and all its attempts return the same value.
 //   - The values of increments and reads are consistent with real time.
-//   - Every value that no increment returned is explained by an increment whose response is
-//     unknown.
+//   - If no increment returned a certain value, an increment whose response is unknown explains it.
 //
-// A key with increments but no final read is undecided.
+// If a key has increments but no final read, the verdict is undecided.
 func Counter(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "counter"}
 	keys, groups := byKey(merged(ops, history.Increment, history.Count))
@@ -29,13 +28,13 @@ func Counter(ops []history.Operation) history.Verdict {
 	return f.verdict("%d increments and %d reads of %d counters", increments, reads, len(keys))
 }
 
-// counter holds the operations on one key checked by Counter.
+// counter holds the operations on one key for the Counter checker.
 type counter struct {
 	*findings
 	key          string
 	acked        []*history.Operation // increments whose result is known
-	unresolved   []*history.Operation // increments without a result that may have been applied
-	knownApplied int                  // how many of unresolved are known to have been applied
+	unresolved   []*history.Operation // increments that have no result but may have been applied
+	knownApplied int                  // number of unresolved increments that are known to have been applied
 	failed       []uint64
 	reads        []*history.Operation
 	final        *history.Operation
@@ -156,14 +155,16 @@ func (c *counter) reportGap(g gap, why string, args ...any) {
 	c.add(DuplicateEffect, c.key, append([]uint64{g.seenBy.ID}, c.failed...), "%s", text)
 }
 
-// gaps returns the missing values in ascending order, up to the highest value seen. If there are
-// more than the unresolved increments can explain, it returns only the highest ones.
+// gaps returns the missing values in ascending order, up to the highest value seen. If the
+// unresolved increments are too few to explain all missing values, it returns only the highest
+// missing values.
 func (c *counter) gaps(sorted []step) (gaps []gap) {
 	if len(sorted) == 0 {
 		return nil
 	}
 	last := len(sorted) - 1
-	seenBy, next := sorted[last].op, sorted[last].value()+1 // values >= next have been handled
+	// Values greater than or equal to the variable next have already been handled.
+	seenBy, next := sorted[last].op, sorted[last].value()+1
 	addGaps := func(above int64) {
 		for next--; next > above && len(gaps) <= len(c.unresolved); next-- {
 			gaps = append(gaps, gap{next, seenBy})

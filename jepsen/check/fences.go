@@ -7,8 +7,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Fences checks that fencing tokens are unique, and that no grant has a lower token than one that
-// was acknowledged before it was requested.
+// Fences checks that fencing tokens are unique and never decrease. If grant A was acknowledged
+// before grant B was requested, B's token must not be lower than A's.
 func Fences(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "fencing tokens"}
 	var grants []*history.Operation
@@ -18,7 +18,8 @@ func Fences(ops []history.Operation) history.Verdict {
 		}
 	}
 	slices.SortStableFunc(grants, func(a, b *history.Operation) int { return cmp.Compare(b.Number, a.Number) })
-	var earliest *history.Operation // the earliest acknowledged grant with a higher token
+	// Among the grants with a higher token, this is the one that was acknowledged first.
+	var earliest *history.Operation
 	for i, op := range grants {
 		switch {
 		case i == 0:

@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// grants builds Grant operations from triples of token, start time and end time.
+// grants builds Grant operations. Each triple holds a token, a start time and an end time.
 func grants(triples ...[3]int64) (ops []history.Operation) {
 	for i, g := range triples {
 		ops = append(ops, history.Operation{ID: uint64(i + 1), Kind: history.Grant, Key: "m", Outcome: history.Applied,

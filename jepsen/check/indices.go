@@ -8,8 +8,9 @@ import (
 )
 
 // Indices checks log indexes against real time. An acknowledged write must have a higher index than
-// every write acknowledged before it began, and a linearizable read must not have a lower one.
-// Responses without an index are ignored.
+// every write that was acknowledged before it began. A linearizable read must have an index at
+// least as high as every write that was acknowledged before the read began. Responses without an
+// index are ignored.
 func Indices(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "indices"}
 	var byStart, writesByEnd []*history.Operation
@@ -35,8 +36,8 @@ func Indices(ops []history.Operation) history.Verdict {
 	return f.verdict("%d writes and %d reads with an index", len(writesByEnd), reads)
 }
 
-// checkIndexOrder visits the operations in start order and compares each with the highest index
-// acknowledged before it began.
+// checkIndexOrder visits the operations in order of start time. It compares each operation's index
+// with the highest index that was acknowledged before the operation began.
 func (f *findings) checkIndexOrder(byStart, writesByEnd []*history.Operation) {
 	var highest *history.Operation
 	for _, op := range byStart {

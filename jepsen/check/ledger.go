@@ -7,7 +7,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// ledgerOf returns the read of a ledger, or nil if there is none.
+// ledgerOf returns the operation that read the ledger with the given prefix, or nil if there is
+// none.
 func ledgerOf(ops []history.Operation, prefix string) *history.Operation {
 	i := slices.IndexFunc(ops, func(op history.Operation) bool {
 		return op.Kind == history.Ledger && op.Key == prefix && op.Outcome == history.Applied

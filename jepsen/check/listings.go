@@ -45,8 +45,8 @@ func (c *watchCheck) checkListings() {
 }
 
 // checkUnseenRemoval handles a transient key that existed at the given revision but is missing from
-// listing l. No watcher saw its removal, which is valid only if some revision in between had no
-// watcher.
+// listing l, although no watcher saw its removal. This is valid only if the key was unwatched at
+// some revision between the given revision and the listing.
 func (c *watchCheck) checkUnseenRemoval(key string, existed uint64, l listing) {
 	for _, s := range c.ranges {
 		if s.after <= existed && s.op.Watch.Contains(key) {

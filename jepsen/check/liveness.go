@@ -12,13 +12,14 @@ import (
 // Window is a period in which the cluster is expected to be available.
 type Window struct {
 	Name string `json:"name"`
-	// From and To are nanoseconds on the run's clock. If To is 0, the window extends to the end of
-	// the history.
+	// From and To are nanoseconds on the run's clock. If the To field is 0, the window extends to
+	// the end of the history.
 	From int64 `json:"from"`
 	To   int64 `json:"to,omitempty"`
-	// Recovery is the time within which a write and a linearizable read must succeed, as must one
-	// operation of each kind that was tried often enough. It is measured from the first attempt in
-	// the window, because nothing can succeed earlier. Zero disables the check.
+	// Recovery is the time within which a write and a linearizable read must succeed. For each kind
+	// of operation that was tried often enough, one operation must also succeed within this time.
+	// The time is measured from the first attempt in the window, because nothing can succeed
+	// earlier. Zero disables the check.
 	Recovery time.Duration `json:"recovery,omitempty"`
 	// Gap is the longest allowed time without an acknowledged write. Zero disables the check.
 	Gap time.Duration `json:"gap,omitempty"`
@@ -26,13 +27,13 @@ type Window struct {
 	NoErrors bool `json:"flawless,omitempty"`
 }
 
-// minTriesPerKind is how often a kind of operation must have been tried before it is a violation
-// that none succeeded. One or two tries could all fail during the leader election that a returning
-// node can trigger.
+// minTriesPerKind is the number of times that a kind of operation must have been tried before a
+// lack of successes counts as a violation. One or two tries could all fail during the leader
+// election that a returning node can trigger.
 const minTriesPerKind = 5
 
-// Liveness checks that the cluster is available in each window. A window in which no operation was
-// tried is undecided.
+// Liveness checks that the cluster is available in each window. If no operation was tried in a
+// window, the verdict is undecided.
 func Liveness(ops []history.Operation, windows []Window) history.Verdict {
 	f := &findings{checker: "liveness"}
 	if len(windows) == 0 {
@@ -72,7 +73,7 @@ func executed(op *history.Operation) bool {
 
 // recoveryStats summarizes one class of operations in a window.
 type recoveryStats struct {
-	minTries int // the class is not checked with fewer tries
+	minTries int // The class is checked only if it was tried at least this many times.
 	tries    int
 	first    int64 // start time of the first try
 	success  int64 // earliest end time of a successful try
@@ -93,7 +94,9 @@ func (f *findings) checkRecoveries(ops []history.Operation, w Window) {
 		}
 		classes[class].add(op)
 		if slices.Contains(paymentKinds, op.Kind) {
-			continue // every try may correctly be rejected, e.g. if another consumer holds the payment
+			// Every payment operation may be correctly rejected, for example if another consumer
+			// holds the payment.
+			continue
 		}
 		if classes[string(op.Kind)] == nil {
 			classes[string(op.Kind)] = newRecoveryStats(minTriesPerKind)
@@ -141,7 +144,7 @@ func (f *findings) checkNoFailedWrites(ops []history.Operation, w Window) {
 }
 
 // checkWriteGaps records a violation for each period in w that has no acknowledged write and is
-// longer than w.Gap. It returns the longest period without one.
+// longer than w.Gap. It returns the longest period without an acknowledged write.
 func (f *findings) checkWriteGaps(ops []history.Operation, w Window) (longest time.Duration) {
 	tried := false
 	times := []int64{w.From, w.To}

@@ -41,8 +41,8 @@ func restartTimes(events []history.Event, node string) (times []int64) {
 	return times
 }
 
-// checkLocalReads compares each local read on a node with the highest index that the same process
-// had returned before. Operations that overlap a process exit or start are ignored.
+// checkLocalReads compares the index of each local read on a node with the highest index that the
+// same process had returned earlier. Operations that overlap a process exit or start are ignored.
 func (f *findings) checkLocalReads(ops []*history.Operation, restarts []int64) {
 	slices.Sort(restarts)
 	incarnation := func(at int64) int { n, _ := slices.BinarySearch(restarts, at); return n }

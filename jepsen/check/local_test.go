@@ -7,7 +7,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// servedBy returns op with the node that served it and the log index of the response.
+// servedBy returns a copy of op that records the node that served it and the log index of the
+// response.
 func servedBy(node string, index uint64, op history.Operation) history.Operation {
 	op.Node, op.Index = node, index
 	return op
@@ -18,8 +19,9 @@ func localRead(id uint64, from, to int64) history.Operation {
 	return with(got(id, "a", from, to), serializable)
 }
 
-// A node whose state goes backward is a violation. A node that only lags behind the others is not.
-func TestLocalDetectsNodeStateGoingBackward(t *testing.T) {
+// It is a violation if a node's state goes backward, but not if the node only lags behind the
+// others.
+func TestLocalReadCheckerDetectsNodeStateGoingBackward(t *testing.T) {
 	restarted := []history.Event{{Type: history.Exited, Node: "n1", At: 45}, {Type: history.Started, Node: "n1", At: 48}}
 	back := []string{check.IndexDecreased}
 	first := servedBy("n1", 7, localRead(1, 10, 20))

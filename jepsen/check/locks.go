@@ -10,27 +10,30 @@ import (
 
 // Violation kinds for locks, in addition to FenceReused and FenceDecreased.
 const (
-	// TwoHolders means that a lock was granted while the context of another holder was live.
+	// TwoHolders means that a lock was granted before the context of another holder had been
+	// cancelled.
 	TwoHolders = "two lock holders"
-	// LateWriteApplied means that a write was applied through a lock that had passed to another
-	// holder.
+	// LateWriteApplied means that a write guarded by a lock was applied after the lock had passed
+	// to another holder.
 	LateWriteApplied = "write through a lost lock"
-	// WrongCount means that the counter differs from the number of its increments.
+	// WrongCount means that the counter's value differs from the number of increments.
 	WrongCount = "wrong count"
-	// GrantedAfterRestore means that a lock was granted while a holder from before a restore could
-	// still be active.
+	// GrantedAfterRestore means that a lock was granted after a restore, while a client that held
+	// the lock before the restore could still be active.
 	GrantedAfterRestore = "lock granted after a restore"
 )
 
 const (
-	// lockSuspension is how long a restored or recovered cluster grants no lock.
+	// lockSuspension is the period after a restore or recovery during which the cluster grants no
+	// locks.
 	lockSuspension = int64(60 * time.Second)
 
 	codeLockLost       = "LOCK_LOST"
 	codeLocksSuspended = "LOCKS_SUSPENDED"
 )
 
-// Locks checks a counter that the holders of one lock read and then write through the lock.
+// Locks checks the lock workload. Each holder of the lock reads a counter, and then updates it with
+// a write that the lock guards.
 func Locks(ops []history.Operation, events []history.Event, expect Expect) history.Verdict {
 	f := &findings{checker: "locks"}
 	ledger := ledgerOf(ops, history.LockLedger)
@@ -56,10 +59,12 @@ func Locks(ops []history.Operation, events []history.Event, expect Expect) histo
 		len(holds), len(writes), late, suspended)
 }
 
-// checkExclusive checks that each hold ended before the next was granted. The holds must be sorted
-// by token.
+// checkExclusive checks that each holder had stopped holding the lock before the lock was granted
+// to the next holder. The holds argument must be sorted by fencing token.
 func (f *findings) checkExclusive(holds []history.Operation) {
-	var latest *history.Operation // of the holds with a lower token, the one that was live last
+	// Among the lock grants with a lower token, this is the one whose context was the last to be
+	// active.
+	var latest *history.Operation
 	for i := range holds {
 		h := &holds[i]
 		switch {
@@ -98,8 +103,9 @@ func (f *findings) checkLockedCount(writes []history.Operation, ledger *history.
 	}
 }
 
-// checkLateWrites checks the writes that left their client after a higher token had been granted.
-// It returns how many of them were rejected in the log, as opposed to by the client library.
+// checkLateWrites checks the writes that a client sent after the lock had been granted with a
+// higher token. It returns how many of these writes reached the log and were rejected there, rather
+// than being rejected by the client library.
 func (f *findings) checkLateWrites(ops, holds []history.Operation, ledger *history.Operation) (rejected int) {
 	for _, w := range ops {
 		if w.Kind != history.LockedWrite {
@@ -119,8 +125,8 @@ func (f *findings) checkLateWrites(ops, holds []history.Operation, ledger *histo
 	return rejected
 }
 
-// checkSuspensions checks that no lock was granted within lockSuspension of a restore or recovery.
-// It returns how many lock requests were rejected for that reason.
+// checkSuspensions checks that no lock was granted during the lockSuspension period after a restore
+// or recovery. It returns how many lock requests were rejected because of the suspension.
 func (f *findings) checkSuspensions(ops []history.Operation, events []history.Event) (rejected int) {
 	for _, h := range ops {
 		if h.Kind != history.Hold {

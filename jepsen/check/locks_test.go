@@ -39,7 +39,7 @@ func (r *lockRun) verdict() history.Verdict {
 	return check.Locks(append(append(r.holds, r.writes...), r.ledger), r.events, check.Expect{LateWrites: 1})
 }
 
-func TestLocksAcceptCorrectHistories(t *testing.T) {
+func TestLocksCheckerAcceptsCorrectHistories(t *testing.T) {
 	r := newLockRun()
 	require.Equal(t, history.Pass, r.verdict().Result, r.verdict())
 	r.events = []history.Event{{Type: history.Rebuilt, At: 40}}
@@ -48,7 +48,7 @@ func TestLocksAcceptCorrectHistories(t *testing.T) {
 	require.Equal(t, history.Pass, r.verdict().Result, "the suspension is over")
 }
 
-func TestLocksUndecidedUnlessClusterRejectsLateWrite(t *testing.T) {
+func TestLocksCheckerIsUndecidedUnlessClusterRejectsLateWrite(t *testing.T) {
 	for name, weaken := range map[string]func(*lockRun){
 		"rejected by the library": func(r *lockRun) { r.writes[1].Index = 0 },
 		"not late":                func(r *lockRun) { r.writes[1].Lock.DelayedUntil = 0 },
@@ -60,7 +60,7 @@ func TestLocksUndecidedUnlessClusterRejectsLateWrite(t *testing.T) {
 	}
 }
 
-func TestLocksFindViolations(t *testing.T) {
+func TestLocksCheckerDetectsViolations(t *testing.T) {
 	applyLateWrite := func(r *lockRun, revision uint64) {
 		r.writes[1].Outcome, r.ledger.Revisions["w2"] = history.Unknown, revision
 	}

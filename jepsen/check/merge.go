@@ -5,9 +5,10 @@ import "github.com/kvonce/kvonce/jepsen/history"
 // request identifies a write that must take effect at most once.
 type request struct{ client, sequence uint64 }
 
-// merged returns the operations of the given kinds, combining those that are attempts of the same
-// request. The End of each is the time by which it had certainly taken effect: the first applied
-// response to any attempt, or forever.
+// merged returns the operations of the given kinds, and combines attempts of the same request into
+// one operation. Each operation's End field is the time by which it had definitely taken effect.
+// That is the time of the first applied response to any attempt, or the constant forever if there
+// was no such response.
 func merged(ops []history.Operation, kinds ...history.Kind) []*history.Operation {
 	wanted := map[history.Kind]bool{}
 	for _, k := range kinds {
@@ -31,8 +32,8 @@ func merged(ops []history.Operation, kinds ...history.Kind) []*history.Operation
 	return all
 }
 
-// withEffectiveEnd returns a copy of op whose End is the time by which it had certainly taken
-// effect.
+// withEffectiveEnd returns a copy of op whose End field is the time by which op had definitely
+// taken effect.
 func withEffectiveEnd(op history.Operation) *history.Operation {
 	if op.Outcome == history.Unknown || op.End == 0 {
 		op.End = forever
@@ -46,8 +47,9 @@ func withEffectiveEnd(op history.Operation) *history.Operation {
 	return &op
 }
 
-// merge merges other into first. Both are attempts of the same request. An applied outcome takes
-// precedence, because an effect cannot be undone, and any response takes precedence over none.
+// merge merges the second operation into the first. Both are attempts of the same request. An
+// applied outcome takes precedence, because an effect cannot be undone. An attempt with a response
+// takes precedence over an attempt without one.
 func merge(first, other *history.Operation) {
 	start, end := min(first.Start, other.Start), min(first.End, other.End)
 	attempts := append(first.Attempts[:len(first.Attempts):len(first.Attempts)], other.Attempts...)

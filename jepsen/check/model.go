@@ -9,8 +9,8 @@ import (
 )
 
 // CompareFailed is the error code of a compare-and-set or put-if-absent whose condition did not
-// hold. Whichever outcome is recorded with it, the operation counts as a read of a state that fails
-// the condition.
+// hold. Regardless of the recorded outcome, such an operation counts as a read that saw a state in
+// which the condition is false.
 const CompareFailed = "COMPARE_FAILED"
 
 // registerState is the state of one key.
@@ -20,14 +20,15 @@ type registerState struct {
 }
 
 // call is an operation on a register. An open call has an unknown outcome: it may take effect at
-// any time or never. It has no end time, so "never" is equivalent to "after all other calls".
+// any time, or not at all. An open call has no end time, so never taking effect is equivalent to
+// taking effect after all other calls.
 type call struct {
 	op   *history.Operation
 	open bool
 }
 
-// compareFailed reports whether op got a response that its comparison failed, which makes it a
-// read.
+// compareFailed reports whether the response to op shows that its comparison failed. Such an
+// operation counts as a read.
 func compareFailed(op *history.Operation) bool {
 	return op.Code == CompareFailed && op.Outcome != history.Unknown
 }

@@ -2,13 +2,15 @@ package check
 
 import "github.com/kvonce/kvonce/jepsen/history"
 
-// observed summarizes what the responses on a register reveal about its writes with unknown
-// outcomes.
+// observed summarizes what the responses for a register reveal about the writes whose outcomes are
+// unknown.
 type observed struct {
-	writers          map[string]int   // number of operations that may have written each value
-	seenBy           map[string]int64 // earliest end time of an operation that saw each value
-	expected         map[string]bool  // values that a compare-and-set may have matched
-	anyCompareFailed bool             // some operation showed only that the value was not the expected one
+	writers  map[string]int   // number of operations that may have written each value
+	seenBy   map[string]int64 // earliest end time of an operation that saw each value
+	expected map[string]bool  // values that a compare-and-set may have matched
+	// Whether any comparison failed, which shows only that the value differed from the expected
+	// value.
+	anyCompareFailed bool
 }
 
 // valueSeen returns the value that op observed, if any.
@@ -46,17 +48,18 @@ func observe(ops []*history.Operation) observed {
 	return o
 }
 
-// droppable reports whether a write with an unknown outcome can be left out of the search. It can
-// if no operation saw or may have matched its value, and no comparison failed, since the write
-// could be the cause. In that case a valid order with the write is also valid without it.
+// droppable reports whether a write with an unknown outcome can be left out of the search. There
+// are two conditions. First, no operation saw or may have matched the write's value. Second, no
+// comparison failed, because the write could have caused the failure. Under these conditions, an
+// order that is valid with the write is also valid without it.
 func (o observed) droppable(op *history.Operation) bool {
 	_, seen := o.seenBy[op.Argument]
 	return op.Kind != history.Delete && !seen && !o.expected[op.Argument] && !o.anyCompareFailed
 }
 
-// end returns the time by which a write with an unknown outcome must have taken effect. If it is
-// the only possible writer of its value, that is when the value was first seen. Otherwise it is
-// forever.
+// end returns the time by which a write with an unknown outcome must have taken effect. If no other
+// write could have written the same value, the result is the time at which the value was first
+// seen. Otherwise the result is the constant forever.
 func (o observed) end(op *history.Operation) int64 {
 	end, seen := o.seenBy[op.Argument]
 	if op.Kind == history.Delete || !seen || o.writers[op.Argument] != 1 {

@@ -7,7 +7,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// step is an operation and its place in the only order that the responses allow. The p-th write has
+// step is an operation and its place in the only order that the responses allow. Write number p has
 // place 2p, and a read that saw p writes has place 2p+1. Steps with the same place may occur in any
 // order.
 type step struct {
@@ -19,13 +19,13 @@ type step struct {
 func writePlace(position int) int { return 2 * position }
 func readPlace(length int) int    { return 2*length + 1 }
 
-// value returns the position of a write, or the length that a read saw.
+// value returns the position of a write, or the number of writes that a read saw.
 func (s step) value() int64 { return int64(s.place / 2) }
 
-// contradiction is a pair of steps whose order contradicts real time: early has the lower place,
-// but began after late had ended.
+// contradiction is a pair of steps whose order contradicts real time. The early step has the lower
+// place, but began after the late step had ended.
 type contradiction struct {
-	early step // ordered first, but began after late ended
+	early step // ordered first, but began after the late step had ended
 	late  step
 }
 

@@ -24,8 +24,9 @@ func (p *matching) choose() (chosen []*transfer) {
 	return chosen
 }
 
-// augment tries to select a transfer from payer, and reports whether it succeeded. If the payee is
-// already matched, its current payer must be rematched to a payee that has not been tried.
+// augment tries to select a transfer from the given payer, and reports whether it succeeded. If the
+// transfer's payee is already matched, that payee's current payer must be rematched to a payee that
+// has not been tried.
 func (p *matching) augment(payer string, tried map[string]bool) bool {
 	for _, t := range p.byPayer[payer] {
 		if tried[t.to] {

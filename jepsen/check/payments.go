@@ -16,8 +16,8 @@ var paymentKinds = []history.Kind{history.Process, history.Begin, history.Comple
 type payment struct {
 	*findings
 	key string
-	// granted is sorted by fencing token. ended holds the operations that completed or abandoned
-	// the payment.
+	// The granted list is sorted by fencing token. The ended list holds the operations that
+	// completed or abandoned the payment.
 	granted, ended, uncertain, resolved []*history.Operation
 	charged                             int
 	settled                             *history.Operation
@@ -61,7 +61,7 @@ func Payments(ops []history.Operation, events []history.Event) history.Verdict {
 	return f.verdict("%d payments, %d duplicates, %d taken over, %d uncertain", len(all), duplicates, takenOver, uncertain)
 }
 
-// classify files op under its result.
+// classify adds op to the list that corresponds to its result.
 func (p *payment) classify(op *history.Operation) {
 	switch {
 	case op.Kind == history.Settled:
@@ -96,7 +96,7 @@ func (p *payment) checkCharges() {
 }
 
 // checkGrants checks that no fencing token was issued twice, and that no operation was accepted
-// from a consumer that had already lost the payment to another one.
+// from a consumer after another consumer had taken over the payment.
 func (p *payment) checkGrants() {
 	for i, g := range p.granted {
 		if i > 0 && g.Number == p.granted[i-1].Number {

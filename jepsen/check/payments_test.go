@@ -7,8 +7,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// paymentOp returns an operation on payment "p" whose start and end times equal its ID. The number
-// is a fencing token or, for a Settled read, the number of charges.
+// paymentOp returns an operation on payment "p". The operation's start and end times equal its ID.
+// The number argument is a fencing token or, for a history.Settled read, the number of charges.
 func paymentOp(id uint64, kind history.Kind, code string, number int64) history.Operation {
 	return history.Operation{ID: id, Kind: kind, Key: "p", Code: code, Number: number, Outcome: history.Applied, Start: int64(id), End: int64(id)}
 }
@@ -26,9 +26,9 @@ func conclusivePayment() []history.Operation {
 	return all
 }
 
-// Payments detects double, lost and unrecorded charges, stale consumers and reruns of uncertain
-// payments, and reports each under the right name.
-func TestPaymentsDetectsViolations(t *testing.T) {
+// The Payments checker detects double charges, lost charges, unrecorded charges, stale consumers
+// and reruns of uncertain payments. It reports each violation under the right name.
+func TestPaymentsCheckerDetectsViolations(t *testing.T) {
 	granted := func(id uint64, fence int64) history.Operation { return paymentOp(id, history.Begin, "granted", fence) }
 	settled := func(state string, charges int64) history.Operation {
 		return paymentOp(99, history.Settled, state, charges)

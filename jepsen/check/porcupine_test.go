@@ -48,7 +48,7 @@ func counterStep(state string, op history.Operation) (bool, string) {
 	return op.Outcome == history.Unknown || int(op.Number) == len(state)+1, state + "1"
 }
 
-// perturb makes one random change to a history, which may or may not make it invalid.
+// perturb makes one random change to a history. The change may or may not make the history invalid.
 func perturb(w *simulator) {
 	op := &w.ops[w.IntN(len(w.ops))]
 	if op == w.finalRead() {
@@ -77,7 +77,7 @@ func perturb(w *simulator) {
 	}
 }
 
-// swapTimes swaps the start and end times of op with those of a random other operation.
+// swapTimes swaps the start and end times of op with those of another, randomly chosen operation.
 func (w *simulator) swapTimes(op *history.Operation) {
 	final := w.finalRead()
 	other := &w.ops[w.IntN(len(w.ops))]
@@ -134,12 +134,12 @@ func describe(ops []history.Operation) string {
 }
 
 // The linear-time list checker gives the same verdicts as an exhaustive search.
-func TestAppendAgreesWithSearch(t *testing.T) {
+func TestAppendCheckerAgreesWithExhaustiveSearch(t *testing.T) {
 	requireAgreesWithSearch(t, 3000, listRun, check.Append, listStep)
 }
 
 // The linear-time counter checker gives the same verdicts as an exhaustive search.
-func TestCounterAgreesWithSearch(t *testing.T) {
+func TestCounterCheckerAgreesWithExhaustiveSearch(t *testing.T) {
 	requireAgreesWithSearch(t, 3000, counterRun, check.Counter, counterStep)
 }
 
@@ -166,9 +166,9 @@ func registerStep(state string, op history.Operation) (bool, string) {
 	return op.Outcome == history.Unknown, state
 }
 
-// Register drops some writes with unknown outcomes and gives others an end time. Those
-// optimizations never change the verdict.
-func TestRegisterAgreesWithSearch(t *testing.T) {
+// The Register checker drops some writes with unknown outcomes, and assigns an end time to others.
+// Those optimizations never change the verdict.
+func TestRegisterCheckerAgreesWithExhaustiveSearch(t *testing.T) {
 	count := map[bool]int{}
 	for seed := range uint64(slow.Cases(t, 3000)) {
 		w := newSimulator(seed)

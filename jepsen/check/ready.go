@@ -2,8 +2,8 @@ package check
 
 import "github.com/kvonce/kvonce/jepsen/history"
 
-// Ready checks that a node that reports ready has applied every write that was acknowledged before
-// its process started. Later writes may still be in flight to it.
+// Ready checks that when a node reports ready, it has applied every write that was acknowledged
+// before its process started. Later writes may not have reached the node yet.
 func Ready(ops []history.Operation, events []history.Event) history.Verdict {
 	f := &findings{checker: "ready"}
 	for _, e := range events {
@@ -19,7 +19,8 @@ func Ready(ops []history.Operation, events []history.Event) history.Verdict {
 	return f.verdict("%d processes became ready", countEvents(events, history.Ready))
 }
 
-// lastAcknowledged returns the write with the highest index among those acknowledged before a time.
+// lastAcknowledged returns the write with the highest index among the writes that were acknowledged
+// before the given time.
 func lastAcknowledged(ops []history.Operation, before int64) (highest *history.Operation) {
 	for i := range ops {
 		op := &ops[i]

@@ -7,7 +7,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-func TestReadyNodeHasAllWritesFromBeforeItsStart(t *testing.T) {
+func TestReadyNodeMustHaveAllWritesAcknowledgedBeforeItStarted(t *testing.T) {
 	events := []history.Event{{Type: history.Ready, Node: "n2", Index: 7, Since: 50, At: 90}}
 	write := func(index uint64, end int64) history.Operation {
 		return servedBy("n1", index, put(index, "a", 10, end))

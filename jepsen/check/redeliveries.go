@@ -12,10 +12,10 @@ import (
 // minDuplicates is how many duplicate deliveries a run needs after the first record was archived.
 const minDuplicates = 20
 
-// Redeliveries checks that a finished message is a duplicate with its original result until its
-// retention periods have passed, and that an expired record or result never reappears. The verdict
-// is undecided unless duplicates were delivered after archiving began, a result expired and a key
-// was reused.
+// Redeliveries checks that a redelivery of a finished message is reported as a duplicate, with the
+// original result, until the message's retention periods have passed. It also checks that an
+// expired record or result never reappears. The verdict is undecided unless duplicates were
+// delivered after archiving began, a result expired and a key was reused.
 func Redeliveries(ops []history.Operation, events []history.Event) history.Verdict {
 	f := &findings{checker: "redeliveries"}
 	messages, reused := messagesOf(f, ops), 0
@@ -60,11 +60,11 @@ type message struct {
 	executions []execution // in log order
 }
 
-// execution is one run of a message's transaction. The counter value that it returned identifies
-// it.
+// execution is one run of a message's transaction. An execution is identified by the counter value
+// that it returned.
 type execution struct {
-	origin *history.Operation // the delivery whose result it stored
-	seen   *history.Operation // the first response that showed it
+	origin *history.Operation // the delivery whose result this execution stored
+	seen   *history.Operation // the first response that revealed this execution
 }
 
 func messagesOf(f *findings, ops []history.Operation) map[string]*message {
@@ -104,7 +104,8 @@ func (m *message) check() {
 	}
 }
 
-// observe adds a response with a result. Responses must arrive in the order of their executions.
+// observe records a response that contains a result. Responses must be passed in the order of their
+// executions.
 func (m *message) observe(op *history.Operation) {
 	i := slices.IndexFunc(m.deliveries, func(d *history.Operation) bool { return d.Argument == op.Answer })
 	if i < 0 || !op.Duplicate && m.deliveries[i] != op {
@@ -137,8 +138,8 @@ func (m *message) latestBefore(op *history.Operation) (execution, bool) {
 	return execution{}, false
 }
 
-// checkExpired checks a response that reports its result as expired. The response belongs to the
-// latest known execution or to a later one.
+// checkExpired checks a response that reports that the message's result has expired. The response
+// belongs to the latest known execution or to a later execution.
 func (m *message) checkExpired(op *history.Operation, responses []*history.Operation) {
 	x, known := m.latestBefore(op)
 	if !known {

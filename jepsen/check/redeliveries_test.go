@@ -11,16 +11,16 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// processed returns a delivery that executed at the given second. That number is also its ID,
-// result and counter value.
+// processed returns a delivery that was executed at the given time, in seconds. The same number is
+// also used as the delivery's ID, result and counter value.
 func processed(at int64) history.Operation {
 	result := strconv.FormatInt(at, 10)
 	return history.Operation{ID: uint64(at), Kind: history.Deliver, Consumer: "c", Key: "k", Outcome: history.Applied,
 		Argument: result, Answer: result, Number: at, Start: at * 1e9, End: at*1e9 + 1e6}
 }
 
-// duplicate returns a delivery at the given second that receives the stored result of
-// processed(of).
+// duplicate returns a delivery that happens at the time "at", in seconds. The delivery receives the
+// stored result of an earlier delivery, which was processed at the time "of".
 func duplicate(at, of int64) history.Operation {
 	op := processed(at)
 	op.Duplicate, op.Answer, op.Number = true, processed(of).Answer, of
@@ -50,7 +50,7 @@ func conclusive() []history.Operation {
 	return ops
 }
 
-func TestRedeliveriesDetectsViolations(t *testing.T) {
+func TestRedeliveriesCheckerDetectsViolations(t *testing.T) {
 	type ops = []history.Operation
 	short, long := declared(1, 20, 10), declared(1, 500, 500)
 	lookedNew, wrong := []string{check.TreatedAsNew}, []string{check.WrongResponse}
@@ -88,7 +88,7 @@ func TestRedeliveriesDetectsViolations(t *testing.T) {
 	})
 }
 
-func TestRedeliveriesUndecidedWithoutArchivedRecords(t *testing.T) {
+func TestRedeliveriesCheckerIsUndecidedWithoutArchivedRecords(t *testing.T) {
 	require.Equal(t, history.Undecided, check.Redeliveries(conclusive(), nil).Result)
 	late := []history.Event{{Type: history.Archived, At: 2000e9}}
 	require.Equal(t, history.Undecided, check.Redeliveries(conclusive(), late).Result)

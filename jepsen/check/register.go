@@ -18,10 +18,10 @@ var registerKinds = []history.Kind{history.Put, history.Get, history.Delete, his
 // Register uses Porcupine to check that each register is linearizable: some order of its operations
 // must be consistent with real time and explain every response.
 //
-// The search can take very long if many writes have unknown outcomes. The timeout covers all keys
-// together, and keys that are not finished by then are undecided. So is a key that was written but
-// has no final read. Keys under a scanned prefix are checked by Set instead. Use VisualizeRegister
-// to inspect a key that failed.
+// The search can take a very long time if many writes have unknown outcomes. The timeout covers all
+// keys together. The verdict is undecided if the search for a key does not finish in time, or if a
+// key was written but has no final read. Keys under a scanned prefix are left to the Set checker.
+// Use VisualizeRegister to inspect a key that failed the check.
 func Register(ops []history.Operation, timeout time.Duration) history.Verdict {
 	f := &findings{checker: "register"}
 	deadline := time.Now().Add(timeout)
@@ -35,7 +35,8 @@ func Register(ops []history.Operation, timeout time.Duration) history.Verdict {
 	return f.verdict("%d operations on %d registers", checked, len(keys))
 }
 
-// unscanned returns the operations in all whose keys are not under a prefix scanned in ops.
+// unscanned filters the second list of operations. It keeps the operations whose keys are not under
+// any prefix that is scanned in ops.
 func unscanned(ops []history.Operation, all []*history.Operation) []*history.Operation {
 	prefixes := map[string]bool{}
 	for i := range ops {
@@ -65,7 +66,7 @@ func VisualizeRegister(ops []history.Operation, key string, timeout time.Duratio
 	return porcupine.Visualize(model(), info, w)
 }
 
-// register holds the operations on one key checked by Register.
+// register holds the operations on one key for the Register checker.
 type register struct {
 	*findings
 	key      string
@@ -107,8 +108,8 @@ func (r *register) check() {
 	}
 }
 
-// checkSources checks that every value read was written by a request that did not fail. It reports
-// whether it found a violation, in which case the search is unnecessary.
+// checkSources checks that every value that was read came from a write that did not fail. It
+// reports whether it found a violation, in which case the search is unnecessary.
 func (r *register) checkSources() (found bool) {
 	writers := map[string]*history.Operation{}
 	for _, op := range r.ops {
@@ -152,7 +153,9 @@ func (r *register) culprit() *history.Operation {
 	ends := slices.Clone(r.calls)
 	ends = slices.DeleteFunc(ends, func(c call) bool { return c.open })
 	slices.SortStableFunc(ends, func(a, b call) int { return int(min(max(a.op.End-b.op.End, -1), 1)) })
-	low, high := 0, len(ends) // the first low responses are linearizable; the first high are not
+	// Invariant: the responses in ends[:low] are linearizable, and the responses in ends[:high] are
+	// not.
+	low, high := 0, len(ends)
 	for high-low > 1 {
 		middle := (low + high) / 2
 		switch r.search(r.until(ends[middle-1].op.End)) {
@@ -186,7 +189,7 @@ func (r *register) until(t int64) (calls []call) {
 	return calls
 }
 
-// search runs Porcupine on calls. It gives up at r.deadline.
+// search runs Porcupine on the given calls. It stops at r.deadline.
 func (r *register) search(calls []call) porcupine.CheckResult {
 	remaining := time.Until(r.deadline)
 	if remaining <= 0 {

@@ -13,7 +13,9 @@ import (
 func Replicas(events []history.Event) history.Verdict {
 	f := &findings{checker: "replicas"}
 	type position struct {
-		cluster string // a restored cluster reuses the indexes that follow its backup
+		// A restored cluster reuses the log indexes that follow its backup, so indexes are compared
+		// per cluster.
+		cluster string
 		index   uint64
 	}
 	first := map[position]history.Event{}

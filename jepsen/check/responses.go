@@ -6,14 +6,14 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Answers checks that the response to a request never changes. All attempts that got a response,
-// whether in one operation or in several with the same client and sequence number, must have the
-// same value, number, index, term and revision. No request may be reported both as applied and as
-// never to be applied.
+// Answers checks that the response to a request never changes. All attempts that got a response
+// must have the same value, number, index, term and revision. The attempts may be in one operation,
+// or in several operations with the same client and sequence number. No request may be reported
+// both as applied and as permanently not applied.
 //
-// Reads have no request identity and are ignored. An attempt that was only refused does not
-// determine the outcome, so it must not be recorded as not_applied. An applied attempt with an
-// error code has lost its stored response, so there is nothing to compare.
+// Reads have no request identity and are ignored. A refused attempt does not determine the
+// request's outcome, so it must not be recorded as not_applied. If an applied attempt has an error
+// code, its stored response is gone, so there is nothing to compare.
 func Answers(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "answers"}
 	first := map[request]*requestState{}
@@ -82,7 +82,8 @@ func (a *requestState) observe(op *history.Operation, c history.Attempt) {
 	}
 }
 
-// ids returns the operation IDs a and b, or only one if they are equal.
+// ids returns a list of the operation IDs a and b. If the IDs are equal, the list has only one
+// element.
 func ids(a, b uint64) []uint64 {
 	if a == b {
 		return []uint64{a}

@@ -14,8 +14,8 @@ const (
 	clockDriftPercent = 2
 )
 
-// declaration is an operation that set a consumer's retention periods, and the latest time at which
-// they may still have been in effect.
+// declaration holds an operation that set a consumer's retention periods, and the latest time at
+// which those periods may still have been in effect.
 type declaration struct {
 	*history.Operation
 	until int64
@@ -42,8 +42,9 @@ func declarations(ops []history.Operation) map[string][]declaration {
 	return all
 }
 
-// mayExpire reports whether a record or result stored after time from may have expired by time to.
-// The default retention outlasts any run, so that is possible only if a declaration shortened it.
+// mayExpire reports whether a record or result that was stored after the "from" time may have
+// expired by the "to" time. The default retention is longer than any run, so expiry is possible
+// only if a declaration shortened the retention.
 func mayExpire(list []declaration, period func(declaration) time.Duration, from, to int64) bool {
 	for _, d := range list {
 		age := time.Duration(min(to, d.until) - from)

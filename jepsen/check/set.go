@@ -11,9 +11,10 @@ import (
 // Set checks grow-only sets. Each put adds a unique key, and each scan returns all keys under a
 // prefix in sorted order.
 //
-// Every scan must return a state that existed, so of any two scans one must be a subset of the
-// other. A linearizable scan must include every key acknowledged before it began, and no key that
-// was sent after it ended. A prefix without a final scan is undecided.
+// Every scan must return a state that existed, so for any two scans, one must be a subset of the
+// other. A linearizable scan must include every key that was acknowledged before the scan began,
+// and no key that was sent after the scan ended. If a prefix has no final scan, the verdict is
+// undecided.
 func Set(ops []history.Operation) history.Verdict {
 	f := &findings{checker: "set"}
 	all := merged(ops, history.Put, history.Scan)
@@ -31,7 +32,7 @@ func Set(ops []history.Operation) history.Verdict {
 	return f.verdict("%d puts and %d scans of %d sets", puts, len(scans), len(prefixes))
 }
 
-// set holds the operations on one prefix checked by Set.
+// set holds the operations on one prefix for the Set checker.
 type set struct {
 	*findings
 	prefix string
@@ -105,8 +106,8 @@ func (s *set) checkOrder(n scanResult) {
 	}
 }
 
-// checkSources checks that each key of a scan comes from a put that did not fail and began before
-// the scan ended.
+// checkSources checks that each key in a scan comes from a put that began before the scan ended and
+// did not fail.
 func (s *set) checkSources(n scanResult) {
 	for _, key := range n.keys {
 		switch put := s.puts[key]; {
@@ -120,8 +121,8 @@ func (s *set) checkSources(n scanResult) {
 	}
 }
 
-// checkAcknowledged checks that a linearizable scan includes every key acknowledged before it
-// began.
+// checkAcknowledged checks that a linearizable scan includes every key that was acknowledged before
+// the scan began.
 func (s *set) checkAcknowledged(n scanResult) {
 	if !linearizable(n.op) {
 		return
@@ -140,8 +141,9 @@ func (s *set) checkAcknowledged(n scanResult) {
 	}
 }
 
-// checkStates sorts the scans by size and checks that each is a subset of the next. If not, one of
-// the two returned a state that never existed. It then calls checkMonotonic.
+// checkStates sorts the scans by size and checks that each scan is a subset of the next. If it is
+// not, one of the two scans returned a state that never existed. Finally, checkStates calls
+// checkMonotonic.
 func (s *set) checkStates() {
 	bySize := slices.Clone(s.scans)
 	slices.SortStableFunc(bySize, func(a, b scanResult) int { return cmp.Compare(len(a.has), len(b.has)) })
@@ -157,8 +159,8 @@ func (s *set) checkStates() {
 	s.checkMonotonic(bySize)
 }
 
-// checkMonotonic checks that a linearizable scan is not smaller than any scan that ended before it
-// began.
+// checkMonotonic checks that a linearizable scan returns at least as many keys as any scan that
+// ended before the linearizable scan began.
 func (s *set) checkMonotonic(bySize []scanResult) {
 	for i, small := range bySize {
 		if !linearizable(small.op) {

@@ -10,20 +10,22 @@ import (
 )
 
 const (
-	// The warm-up takes the first 30% of a run. The 25% after it are compared with the last 25%, so
-	// anything that grows linearly from 0 doubles between the two.
+	// The first 30% of a run is the warm-up. The next 25% is compared with the last 25%, so any
+	// usage that grows linearly from 0 doubles between these two windows.
 	warmUpPercent, windowPercent = 30, 25
-	// growthPercent is the tolerated growth, in addition to a resource's slack.
+	// growthPercent is the tolerated growth in percent, in addition to the resource's fixed
+	// allowance in the slack map.
 	growthPercent = 15
 	minSamples    = 10
 )
 
-// slack is the tolerated growth in bytes. It covers the timing of garbage collection, snapshots and
-// compaction, which matters most when little is stored.
+// slack is the tolerated growth of each resource, in bytes. It allows for variation in the timing
+// of garbage collection, snapshots and compaction. That variation matters most when little data is
+// stored.
 var slack = map[string]int64{history.Memory: 8 << 20, history.DataDisk: 8 << 20, history.ArchiveDisk: 2 << 20}
 
 // Steady checks that each node's memory and disk use are flat after a warm-up. It compares medians,
-// which ignore restarts and compactions.
+// because they are not affected by restarts and compactions.
 func Steady(events []history.Event) history.Verdict {
 	f := &findings{checker: "steady usage"}
 	byNode, end := map[string][]history.Event{}, int64(0)

@@ -9,7 +9,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// usage returns 100 samples of each resource. All are constant, except for the given one.
+// usage returns 100 samples of each resource. The samples are constant for every resource except
+// the given one.
 func usage(resource string, mebibytes func(second int64) int64) (events []history.Event) {
 	for second := range int64(100) {
 		for _, name := range []string{history.Memory, history.DataDisk, history.ArchiveDisk} {
@@ -23,7 +24,7 @@ func usage(resource string, mebibytes func(second int64) int64) (events []histor
 	return events
 }
 
-func TestSteadyDetectsLeaks(t *testing.T) {
+func TestSteadyUsageCheckerDetectsLeaks(t *testing.T) {
 	for name, c := range map[string]struct {
 		mebibytes func(int64) int64
 		want      history.Result
@@ -39,7 +40,7 @@ func TestSteadyDetectsLeaks(t *testing.T) {
 	}
 }
 
-func TestSteadyUndecidedWithTooFewSamples(t *testing.T) {
+func TestSteadyUsageCheckerIsUndecidedWithTooFewSamples(t *testing.T) {
 	require.Equal(t, history.Undecided, check.Steady(nil).Result)
 	require.Equal(t, history.Undecided, check.Steady(usage("", nil)[:30]).Result)
 }

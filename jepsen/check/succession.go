@@ -12,9 +12,9 @@ import (
 // meaningful.
 const minSuccessions = 4
 
-// Succession checks leader changes in a run in which only a process exit should cause one. No
-// leader may be replaced while its process is running, and the median time to a new leader must be
-// at most half the heartbeat timeout.
+// Succession checks the leader changes of a run in which the leader should change only when its
+// process exits. No leader may be replaced while its process is running, and the median time to
+// elect a new leader must be at most half the heartbeat timeout.
 func Succession(events []history.Event, heartbeat time.Duration) history.Verdict {
 	f := &findings{checker: "succession"}
 	var took []time.Duration
@@ -44,9 +44,9 @@ func leadersByTerm(events []history.Event) []history.Event {
 	return slices.CompactFunc(all, func(a, b history.Event) bool { return a.Term == b.Term })
 }
 
-// findFatalFault returns the time of the fault that killed leader before next was seen, and reports
-// whether there was such a fault. The exit may be recorded after next was seen, but must precede
-// the following fault.
+// findFatalFault looks for a fault that killed the given leader before the next leader was seen. It
+// returns the time of that fault, and reports whether it found one. The process exit may be
+// recorded after the next leader was seen, but must precede the following fault.
 func findFatalFault(events []history.Event, leader, next history.Event) (faultAt int64, ok bool) {
 	until, exited := int64(forever), int64(forever)
 	for _, e := range events {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// kills returns the events of a run in which n leaders are killed 10 s apart. Each successor is
-// seen failover nanoseconds after the kill.
+// kills returns the events of a run in which n leaders are killed 10 s apart. The failover argument
+// is the time in nanoseconds from each kill until the next leader is seen.
 func kills(n int, failover int64) []history.Event {
 	nodes := []string{"n1", "n2"}
 	events := []history.Event{{Type: history.Leader, Node: "n1", Term: 1, At: second}}
@@ -27,7 +27,7 @@ func kills(n int, failover int64) []history.Event {
 	return events
 }
 
-func TestSuccessionDetectsSlowFailoverAndDeposedLeaders(t *testing.T) {
+func TestSuccessionCheckerDetectsSlowFailoverAndDeposedLeaders(t *testing.T) {
 	const heartbeat = 4 * time.Second
 	deposed := append(kills(4, second/10), history.Event{Type: history.FaultInjected, Fault: "refuse", At: 50 * second},
 		history.Event{Type: history.Leader, Node: "n2", Term: 6, At: 51 * second})

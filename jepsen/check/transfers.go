@@ -8,15 +8,15 @@ import (
 )
 
 // Transfers checks the bank workload. Each transfer moves money between two accounts in one
-// transaction, which runs only if neither account has changed since the client read them. Transfers
-// are replayed in revision order, and every read must match the replayed balances. This includes
-// serializable reads; staleness is checked by Indices.
+// transaction, which runs only if neither account has changed since the client read them. The
+// checker replays the transfers in revision order, and every read must match the replayed balances.
+// This includes serializable reads; the Indices checker checks for stale reads.
 //
 // No account changes twice between consecutive reads, because the second transfer would have to be
-// conditional on a read made after the first. So the accounts that changed are exactly those whose
-// balances differ, and each was changed by one transfer. This determines which accounts were
-// changed by transfers with unknown outcomes, even if it does not determine which of those
-// transfers ran.
+// conditional on a read made after the first transfer. So the accounts that changed are exactly
+// those whose balances differ, and each of them was changed by one transfer. The checker can
+// therefore determine which accounts were changed by transfers with unknown outcomes, even if it
+// cannot determine which of those transfers ran.
 //
 // A comparison may fail only if one of its accounts has changed. The verdict is undecided if there
 // is no final read, or if no transfer ran.
@@ -56,24 +56,24 @@ func Transfers(ops []history.Operation) history.Verdict {
 	return b.verdict("%d transfers and %d reads, total balance %d", ran, b.reads, b.balances.sum())
 }
 
-// bank holds the state of the replay of transfers.
+// bank holds the checker's state while it replays the transfers.
 type bank struct {
 	*findings
 	balances   balances
-	changed    map[string]uint64 // revision of each account's last change, or of the read that revealed it
+	changed    map[string]uint64 // revision of each account's last change, or of the read that revealed the change
 	done       []*transfer       // replayed transfers, in order
 	unresolved []*transfer       // transfers that may have run or may still run
 	failed     []*transfer
 	denied     []*transfer // transfers whose comparison failed since the last read
 	tried      int
 	reads      int
-	early      int    // transfers before the first read
-	first      uint64 // revisions of the first and the latest read
+	early      int    // number of transfers that ran before the first read
+	first      uint64 // revision of the first read; the next field holds the revision of the latest read
 	last       uint64
 }
 
-// classify returns the transfers whose revision is known. It adds transfers that may have run to
-// b.unresolved, and those that certainly did not to b.failed.
+// classify returns the transfers whose revision is known. Of the other transfers, those that may
+// have run are added to b.unresolved, and those that definitely did not run are added to b.failed.
 func (b *bank) classify(ops []*history.Operation) map[*history.Operation]*transfer {
 	placed := map[*history.Operation]*transfer{}
 	for _, op := range ops {
@@ -114,8 +114,8 @@ func (b *bank) replayTransfer(t *transfer) {
 	b.move(t, t.op.Revision)
 }
 
-// unchanged reports whether both accounts of t are unchanged since t's revision, so that t may
-// still run.
+// unchanged reports whether both accounts of t are unchanged since the read that t is conditional
+// on. If they are, t may still run.
 func (b *bank) unchanged(t *transfer) bool {
 	return b.changed[t.from] <= t.since && b.changed[t.to] <= t.since
 }
@@ -150,7 +150,7 @@ func (b *bank) checkRead(op *history.Operation) {
 		b.report(op, seen, wrong)
 	}
 	for account := range wrong {
-		b.changed[account] = op.Revision // changed by an unknown cause
+		b.changed[account] = op.Revision // The account changed, but the cause is unknown.
 	}
 	b.checkDenied()
 	b.balances, b.last = seen, op.Revision
@@ -168,9 +168,10 @@ func (b *bank) checkDenied() {
 	b.denied = nil
 }
 
-// replayUnresolved replays transfers with unknown outcomes that explain a read, and returns the
-// differences that remain. Several sets of transfers may explain the read equally well. The choice
-// does not matter: the others can no longer run, because their accounts have changed.
+// replayUnresolved replays the unresolved transfers that explain a read, and returns the balance
+// differences that remain. Several sets of transfers may explain the read equally well. It does not
+// matter which set is chosen: the other transfers can no longer run, because their accounts have
+// changed.
 func (b *bank) replayUnresolved(op *history.Operation, seen, wrong balances) balances {
 	b.unresolved = slices.DeleteFunc(b.unresolved, func(t *transfer) bool { return !b.unchanged(t) })
 	candidates := matching{byPayer: map[string][]*transfer{}, byPayee: map[string]*transfer{}}

@@ -14,14 +14,15 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// balances returns a read of all balances at a revision. The revision is also its time.
+// balances returns a read of all balances at the given revision. The revision is also used as the
+// time of the read.
 func balances(revision uint64, text string) history.Operation {
 	return history.Operation{ID: revision, Kind: history.Balances, Key: "bank", Answer: text, Absent: text == "", Outcome: history.Applied,
 		Revision: revision, Start: int64(revision), End: int64(revision)}
 }
 
-// moved returns a transfer that ran at revision, which is also its time. The transfer is
-// conditional on a read at revision since.
+// moved returns a transfer that ran at the given revision, which is also used as the time of the
+// transfer. The since argument is the revision of the read that the transfer is conditional on.
 func moved(revision, since uint64, argument string) history.Operation {
 	return history.Operation{ID: revision, Client: 1, Sequence: revision, Kind: history.Transfer, Key: "bank", Argument: argument, Expect: strconv.FormatUint(since, 10),
 		Outcome: history.Applied, Revision: revision, Start: int64(revision), End: int64(revision)}
@@ -31,9 +32,9 @@ func moved(revision, since uint64, argument string) history.Operation {
 // unknown.
 func unknownRevision(op *history.Operation) { op.Outcome, op.End, op.Revision = history.Unknown, 0, 0 }
 
-// Transfers detects money that is lost, moved twice or created, and reports each violation under
-// the right name.
-func TestTransfersDetectsViolations(t *testing.T) {
+// The Transfers checker detects money that is lost, moved twice or created, and reports each
+// violation under the right name.
+func TestTransfersCheckerDetectsViolations(t *testing.T) {
 	opened, seven := balances(1, "a=50,b=50,c=0"), moved(2, 1, "a>b:7")
 	runCases(t, []historyCase{
 		{name: "correct", ops: []history.Operation{balances(0, ""), opened, seven, balances(3, "a=43,b=57,c=0"), moved(4, 3, "b>c:57"), balances(5, "a=43,b=0,c=57")}},
@@ -68,7 +69,7 @@ func denied(id, revision, since uint64, argument string) history.Operation {
 }
 
 // A failed comparison is valid only if one of its accounts may have changed.
-func TestTransfersDetectsWronglyFailedComparison(t *testing.T) {
+func TestTransfersCheckerDetectsComparisonThatShouldNotHaveFailed(t *testing.T) {
 	opened, seven := balances(1, "a=50,b=50,c=0,d=9"), moved(2, 1, "a>b:7")
 	after := balances(3, "a=43,b=57,c=0,d=9")
 	var all []history.Operation
@@ -88,9 +89,9 @@ func TestTransfersDetectsWronglyFailedComparison(t *testing.T) {
 	}, check.Transfers)
 }
 
-// If any set of transfers with unknown outcomes explains a read, the checker finds one. Which set
-// it picks does not affect later reads.
-func TestTransfersMatchesUnknownOutcomesToReads(t *testing.T) {
+// If a read can be explained by some set of transfers with unknown outcomes, the checker finds such
+// a set. The choice of set does not affect later reads.
+func TestTransfersCheckerMatchesUnknownOutcomesToReads(t *testing.T) {
 	unresolved := func(id, since uint64, argument string) history.Operation {
 		return with(moved(id, since, argument), unknownRevision)
 	}
@@ -110,9 +111,9 @@ func TestTransfersMatchesUnknownOutcomesToReads(t *testing.T) {
 	}, check.Transfers)
 }
 
-// The checker does not try all subsets of transfers. Here each of hundreds of transfers explains
-// part of the read, but no set of them explains all of it.
-func TestTransfersAvoidsExponentialSearch(t *testing.T) {
+// The checker does not try all subsets of transfers. In this test, hundreds of transfers each
+// explain part of the read, but no set of them explains the whole read.
+func TestTransfersCheckerAvoidsExponentialSearch(t *testing.T) {
 	var before, after []string
 	for i := range 40 {
 		before = append(before, fmt.Sprintf("%02d=9", i))
@@ -137,7 +138,9 @@ type bankModel struct {
 	revision         uint64
 	read             [3]uint64 // the revision that each client last read
 	late             []history.Operation
-	times            func() int // how often a valid transfer is applied; if negative, its comparison fails
+	// Returns how many times a valid transfer is applied. A negative result makes the transfer's
+	// comparison fail.
+	times func() int
 }
 
 func (b *bankModel) readBalances(client int) {
@@ -147,11 +150,12 @@ func (b *bankModel) readBalances(client int) {
 	b.record(op)
 }
 
-// move sends a random transfer. A transfer that gets no response may run soon, late or never.
+// move sends a random transfer. A transfer that gets no response may run immediately, later or
+// never.
 func (b *bankModel) move(client int) {
 	op := b.begin(history.Transfer, "bank")
 	from := b.IntN(4)
-	// Small range, so that equal transfers are common.
+	// Use a small range of amounts, so that identical transfers are common.
 	op.Argument = fmt.Sprintf("%d>%d:%d", from, (from+1+b.IntN(3))%4, 1+b.IntN(3))
 	op.Expect = strconv.FormatUint(b.read[client], 10)
 	if b.chance(b.unknown) {
@@ -187,7 +191,8 @@ func (b *bankModel) run(op history.Operation) bool {
 	return true
 }
 
-// bankRun generates a bank history. The function times returns how often each transfer is applied.
+// bankRun generates a bank history. The given function returns how many times each transfer is
+// applied.
 func bankRun(w *simulator, steps int, times func() int) []history.Operation {
 	b := &bankModel{simulator: w, revision: 1, balance: [4]int64{100, 100, 100, 100}, times: times}
 	for client := range b.read {
@@ -207,9 +212,9 @@ func bankRun(w *simulator, steps int, times func() int) []history.Operation {
 	return w.ops
 }
 
-// A correct bank passes, however many outcomes are unknown. A bank that loses, repeats or wrongly
-// rejects a single transfer always fails.
-func TestTransfersDetectsOneWrongTransferInRandomHistories(t *testing.T) {
+// A correct bank passes, no matter how many outcomes are unknown. A bank that loses, repeats or
+// wrongly rejects a single transfer always fails.
+func TestTransfersCheckerDetectsOneWrongTransferInRandomHistories(t *testing.T) {
 	for seed := range uint64(slow.Cases(t, 1000)) {
 		w := newSimulator(seed)
 		w.unknown = 0.3
@@ -217,8 +222,8 @@ func TestTransfersDetectsOneWrongTransferInRandomHistories(t *testing.T) {
 		require.Equal(t, history.Pass, v.Result, "seed %d: %+v", seed, v)
 		for _, wrong := range []int{-1, 0, 2} {
 			w, count := newSimulator(seed), 0
-			// Otherwise a lost or repeated transfer could pass for an unknown one that never ran or
-			// ran late.
+			// Disable unknown outcomes. Otherwise a lost or repeated transfer could be mistaken for
+			// a transfer with an unknown outcome that never ran or ran late.
 			w.unknown = 0
 			v := check.Transfers(bankRun(w, 60, func() int {
 				if count++; count == 10 {
@@ -231,8 +236,8 @@ func TestTransfersDetectsOneWrongTransferInRandomHistories(t *testing.T) {
 	}
 }
 
-// Checking a history as long as that of a soak run takes little CPU time.
-func TestTransfersChecksLongHistoryQuickly(t *testing.T) {
+// Checking a history of the length that a soak run produces takes little CPU time.
+func TestTransfersCheckerHandlesLongHistoryQuickly(t *testing.T) {
 	slow.Test(t)
 	w := newSimulator(1)
 	ops := bankRun(w, 50_000, func() int { return 1 })

@@ -19,20 +19,24 @@ type Expect struct {
 	Replayed      int `json:"replayed,omitempty"`
 	Restores      int `json:"restores,omitempty"`
 	Kills         int `json:"kills,omitempty"`
-	// Archived is how many nodes were seen with archived records.
+	// Archived is the minimum number of nodes that must be seen with archived records.
 	Archived int `json:"archived,omitempty"`
-	// WatchResets is how many watches were reset or told that their history is gone.
+	// WatchResets is the minimum number of watches that must be reset or be notified that their
+	// history is gone.
 	WatchResets int `json:"watch_resets,omitempty"`
-	// LateWrites is how many writes through a lost lock the cluster rejected.
+	// LateWrites is the minimum number of writes that the cluster must reject because the writer
+	// had lost its lock.
 	LateWrites int `json:"late_writes,omitempty"`
 	// Notes lists texts that must each appear in a Note event.
 	Notes []string `json:"notes,omitempty"`
 	// FaultWindows requires that every fault was confirmed, and that the cluster made progress
-	// during the faults that left a quorum:
+	// during the faults that left a quorum available:
 	//
 	//   - Each such fault overlaps an operation that was eventually applied.
-	//   - Each one longer than 2 s contains an applied operation from start to end.
-	//   - If the shorter ones total more than 4 s, at least one of them contains such an operation.
+	//   - During each such fault that is longer than 2 s, an applied operation both starts and
+	//     ends.
+	//   - If the shorter faults total more than 4 s, an applied operation starts and ends during
+	//     one of them.
 	FaultWindows bool `json:"fault_windows,omitempty"`
 }
 
@@ -44,8 +48,8 @@ const (
 	shortFaultsTotal = int64(4 * time.Second)
 )
 
-// Vacuous checks that the run contains the activity that expect requires. Its verdict is pass or
-// undecided, never fail.
+// Vacuous checks that the run contains the minimum activity that the expect argument specifies. The
+// verdict is either pass or undecided; this checker never fails a run.
 func Vacuous(ops []history.Operation, events []history.Event, expect Expect) history.Verdict {
 	f := &findings{checker: "not vacuous"}
 	kinds, replays := countApplied(ops)
@@ -126,7 +130,9 @@ func (f *findings) checkFaultWindows(ops []history.Operation, events []history.E
 	if len(all) == 0 {
 		f.undecided("no fault was injected")
 	}
-	short, worked := int64(0), false // total length of short faults, and whether any saw progress
+	// These variables hold the total length of the short faults, and whether the cluster made
+	// progress during any of them.
+	short, worked := int64(0), false
 	for _, w := range all {
 		if w.from == 0 {
 			f.undecided("fault %s was not confirmed", w.name)
@@ -167,8 +173,8 @@ func (w *fault) progress(ops []history.Operation) (overlaps, inside bool) {
 	return overlaps, false
 }
 
-// injections builds a fault from each injection event and its confirmation and healing events. It
-// returns the faults in time order.
+// injections builds a fault value from each injection event and the matching confirmation and
+// healing events. It returns the faults in time order.
 func injections(events []history.Event) (all []*fault) {
 	events = slices.Clone(events)
 	slices.SortStableFunc(events, func(a, b history.Event) int { return cmp.Compare(a.At, b.At) })

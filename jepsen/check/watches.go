@@ -16,11 +16,12 @@ const (
 	TransactionSplit = "transaction split"
 	WrongListing     = "wrong listing"
 	WatchersDisagree = "watchers disagree"
-	// WrongReset means a listing without a reset, a reset without a listing, or a reset that the
-	// watcher had opted out of.
+	// WrongReset means that a watcher received a listing without a reset, a reset without a
+	// listing, or a reset that it had opted out of.
 	WrongReset = "wrong reset"
-	// WatchRevisionDecreased means that a watcher received a revision lower than it had already
-	// reached, or lower than a write acknowledged before the watch started.
+	// WatchRevisionDecreased means that a watcher received a revision that is too low: either lower
+	// than a revision that it had already reached, or lower than the revision of a write that was
+	// acknowledged before the watch started.
 	WatchRevisionDecreased = "watch revision decreased"
 	// WatchStuck means that a watcher did not catch up once the cluster was healthy.
 	WatchStuck = "watcher stuck"
@@ -28,8 +29,9 @@ const (
 	WatchFailed = "watch failed"
 )
 
-// watchEndings lists the error codes with which a watch may end: none, or the code that a client
-// gets if it can reach only nodes of a released version or only another cluster.
+// watchEndings lists the error codes with which a watch may end. The empty string means no error. A
+// client gets the other codes if it can reach only nodes from an earlier release, or only nodes of
+// another cluster.
 var watchEndings = []string{"", "UNKNOWN_COMMAND", "WRONG_CLUSTER"}
 
 // Watches checks every batch of every watcher against the history of writes.
@@ -87,7 +89,8 @@ type revisionRange struct {
 type watcher struct {
 	*watchCheck
 	op *history.Operation
-	// covered ends at the watcher's current revision. It is valid once started is set.
+	// covered is the range of revisions that ends at the watcher's current revision. It is valid
+	// once the started field is set.
 	covered revisionRange
 	started bool
 	// partial is a listing that continues in the next batch.
@@ -163,7 +166,7 @@ func (w *watcher) changeBatch(b history.Batch) {
 		w.report(TransactionSplit, "", "the changes up to revision %d continue in another batch", b.Revision)
 	}
 	if !w.started {
-		w.startAt(b.Revision) // the first batch only reports the start
+		w.startAt(b.Revision) // The first batch reports only the starting revision.
 	}
 	if b.Revision < w.covered.upTo {
 		w.report(WatchRevisionDecreased, "", "revision %d follows revision %d", b.Revision, w.covered.upTo)
@@ -179,8 +182,8 @@ func (w *watcher) changeBatch(b history.Batch) {
 	w.covered.upTo = max(w.covered.upTo, b.Revision)
 }
 
-// normalized sorts transient keys that were removed in one revision. Writes do not determine their
-// order.
+// normalized returns a copy of the events in which removals of transient keys within the same
+// revision are sorted by key. The writes do not determine the order of those removals.
 func (w *watcher) normalized(events []history.KeyEvent) []history.KeyEvent {
 	events = slices.Clone(events)
 	removal := func(e history.KeyEvent) bool { return e.Type != history.KeyPut && w.log.transient[e.Key] != nil }
@@ -193,7 +196,7 @@ func (w *watcher) normalized(events []history.KeyEvent) []history.KeyEvent {
 	return events
 }
 
-// explain reports how a batch differs from the events that it should have.
+// explain records violations that describe how a batch differs from the expected events.
 func (w *watcher) explain(b history.Batch, want []history.KeyEvent) {
 	before := w.total
 	report := func(kind string, e history.KeyEvent) {

@@ -14,7 +14,8 @@ import (
 type watchRun struct {
 	writes []history.Operation
 	ledger map[string]uint64
-	// first and second watch all changes after revision 1. lister gets a listing at revision 8.
+	// The first and second watchers receive all changes after revision 1. The lister watcher
+	// receives a listing at revision 8.
 	first, second, lister *history.WatchRecord
 	code                  string
 }
@@ -78,7 +79,7 @@ func requireViolation(t *testing.T, v history.Verdict, kind string) {
 	require.True(t, slices.ContainsFunc(v.Violations, func(x history.Violation) bool { return x.Kind == kind }), "%v", v.Violations)
 }
 
-func TestWatchesAcceptCorrectHistories(t *testing.T) {
+func TestWatchesCheckerAcceptsCorrectHistories(t *testing.T) {
 	r := newWatchRun()
 	require.Equal(t, history.Pass, r.verdict(check.Expect{}).Result, r.verdict(check.Expect{}))
 	require.Equal(t, history.Undecided, r.verdict(check.Expect{WatchResets: 1}).Result)
@@ -86,7 +87,7 @@ func TestWatchesAcceptCorrectHistories(t *testing.T) {
 	require.Equal(t, history.Pass, r.verdict(check.Expect{WatchResets: 1}).Result)
 }
 
-func TestWatchesUndecidedUnlessEveryEventTypeIsSeen(t *testing.T) {
+func TestWatchesCheckerIsUndecidedUnlessEveryEventTypeIsSeen(t *testing.T) {
 	r := newWatchRun()
 	r.first.Batches = append(r.first.Batches[:3], resetBatch())
 	r.second.Batches = r.first.Batches
@@ -96,7 +97,7 @@ func TestWatchesUndecidedUnlessEveryEventTypeIsSeen(t *testing.T) {
 	require.Equal(t, history.Undecided, check.Watches(r.writes, check.Expect{}).Result)
 }
 
-func TestWatchesFindViolations(t *testing.T) {
+func TestWatchesCheckerDetectsViolations(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind    string
 		corrupt func(r *watchRun, b []history.Batch)

@@ -23,12 +23,12 @@ type simulator struct {
 	counters map[string]int64
 
 	unknown    float64 // fraction of writes with an unknown outcome
-	dropped    float64 // fraction of those that have no effect
+	dropped    float64 // fraction of the writes with an unknown outcome that have no effect
 	failed     float64
 	serial     float64 // fraction of reads that are serializable
 	applyTwice func(op *history.Operation) bool
 	loseWrite  func(op *history.Operation) bool
-	spread     int64 // maximum time from the effect to the start or end
+	spread     int64 // maximum time between an operation's effect and its start or end
 	attempts   bool
 }
 
@@ -47,8 +47,8 @@ func (w *simulator) begin(kind history.Kind, key string) history.Operation {
 		Outcome: history.Applied, Start: w.now - w.Int64N(w.spread), End: w.now + w.Int64N(w.spread)}
 }
 
-// write picks a random outcome for op and records it. If op takes effect, write calls apply, which
-// returns the result.
+// write picks a random outcome for op and records op. If op takes effect, the apply function is
+// called to compute its result.
 func (w *simulator) write(op history.Operation, apply func() int64) {
 	op.Client, op.Sequence = 1, op.ID
 	executed := true

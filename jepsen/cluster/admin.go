@@ -28,7 +28,7 @@ func (n *Node) Details(ctx context.Context) (s *kvoncev1.StateResponse, err erro
 	return s, err
 }
 
-// Snapshot makes the node take a snapshot, and blocks until it is on disk.
+// Snapshot makes the node take a snapshot, and blocks until the snapshot is on disk.
 func (n *Node) Snapshot(ctx context.Context) error {
 	return n.admin(ctx, snapshotTimeout, func(ctx context.Context, c kvoncev1.AdminClient) error {
 		_, err := c.Snapshot(ctx, &kvoncev1.SnapshotRequest{})

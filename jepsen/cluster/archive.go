@@ -17,8 +17,8 @@ const (
 	ArchiveSerial = "raft/archive.serial"
 )
 
-// archiveThreshold returns the environment variable that sets the node's archiving threshold. It is
-// not passed as a flag, because released versions would reject the flag.
+// archiveThreshold returns the environment variable that sets the node's archiving threshold. The
+// threshold is not passed as a flag, because earlier releases would reject the flag.
 func (n *Node) archiveThreshold() string {
 	all := n.cluster.config.ArchiveRecords
 	return fmt.Sprint("KVNODE_ARCHIVE_RECORDS=", all[(n.number-1)%len(all)])
@@ -37,10 +37,12 @@ func (n *Node) HasArchived(ctx context.Context) bool {
 	return err == nil && records > 0
 }
 
-// openTables counts the descriptors of archive tables. A deleted table's link has another suffix,
-// so a descriptor that outlives its table still counts as a leak.
+// openTables counts the node's open file descriptors for archive tables. It excludes deleted
+// tables, whose links in /proc have a different suffix, so a descriptor that outlives its table is
+// still detected as a leak.
 func (n *Node) openTables() (tables int) {
-	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", n.State().PID)) // the pattern is valid
+	// Glob cannot fail, because the pattern is valid.
+	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", n.State().PID))
 	for _, link := range links {
 		if target, err := os.Readlink(link); err == nil && strings.HasSuffix(target, ".sst") {
 			tables++
@@ -55,7 +57,8 @@ func (n *Node) DataBytes() int64 { return treeBytes(n.DataDir()) }
 // ArchiveBytes returns the size of the archive's files.
 func (n *Node) ArchiveBytes() int64 { return treeBytes(filepath.Join(n.DataDir(), ArchiveDir)) }
 
-// treeBytes ignores errors, because a running node removes files at any time.
+// treeBytes returns the total size of the files under dir. It ignores errors, because a running
+// node may remove files at any time.
 func treeBytes(dir string) (total int64) {
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {

@@ -80,7 +80,7 @@ func TestCloseReleasesAllResources(t *testing.T) {
 	})
 }
 
-// A failed Start leaves no namespace, interface, state file or process behind.
+// If Start fails, it leaves no namespace, interface, state file or process behind.
 func TestFailedStartReleasesAllResources(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, err := cluster.New(config)
@@ -103,7 +103,7 @@ func startChild(t *testing.T, config cluster.Config, clusters int) (*exec.Cmd, c
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Process.Kill() }) // it has already exited unless the test failed
+	t.Cleanup(func() { _ = cmd.Process.Kill() }) // The child has already exited, unless the test failed.
 	var report childReport
 	require.NoError(t, json.NewDecoder(out).Decode(&report))
 	require.Len(t, report.PIDs, 3*clusters)
@@ -120,8 +120,8 @@ func waitForExit(t *testing.T, pids []int) {
 	}
 }
 
-// Nodes die with their parent process, even if it is killed. The next cluster to start cleans up
-// after the dead run, but does not touch active runs.
+// Nodes exit with their parent process, even if the parent is killed. The next cluster to start
+// cleans up after the dead run, but does not touch active runs.
 func TestStartCleansUpAfterKilledRun(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		cmd, report := startChild(t, config, 1)
@@ -167,7 +167,7 @@ func TestConcurrentRunsAreIsolated(t *testing.T) {
 	})
 }
 
-func TestNewRejectsInvalidConfig(t *testing.T) {
+func TestCreatingClusterRejectsInvalidConfig(t *testing.T) {
 	for text, c := range map[string]cluster.Config{
 		"nodes":     {Nodes: 10, Dir: t.TempDir(), Binary: "b"},
 		"directory": {Binary: "b"},
@@ -179,7 +179,8 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-// Loopback rejects a kvnode built without the faults tag, because it would bypass the proxies.
+// The Loopback backend rejects a kvnode that was built without the "faults" tag, because that
+// binary would bypass the proxies.
 func TestLoopbackRequiresFaultsBuildTag(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)

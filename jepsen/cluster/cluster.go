@@ -147,7 +147,7 @@ func (c *Cluster) build(ctx context.Context) (err error) {
 	return nil
 }
 
-// recordFailure saves an error from a background goroutine, for Close to return.
+// recordFailure saves an error from a background goroutine, so that Close can return it.
 func (c *Cluster) recordFailure(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,7 +242,7 @@ func (c *Cluster) WaitReady(ctx context.Context) (*Node, error) {
 }
 
 // ClientOptions returns options for a client that knows all nodes and connects through their
-// proxies, even when a node redirects it.
+// proxies, even when a node redirects the client.
 func (c *Cluster) ClientOptions() []client.Option {
 	return []client.Option{
 		client.WithEndpoints(c.Endpoints()...),

@@ -67,7 +67,7 @@ func start(t *testing.T, config cluster.Config) (c *cluster.Cluster, leader *clu
 	return c, leader
 }
 
-// setLinks sets every selected link to l.
+// setLinks applies the faults in l to every selected link.
 func setLinks(t *testing.T, c *cluster.Cluster, l cluster.Link, selected func(from, to string) bool) {
 	t.Helper()
 	require.NoError(t, c.Change(within(t, waitTimeout), func(from, to string, now cluster.Link) cluster.Link {
@@ -78,7 +78,7 @@ func setLinks(t *testing.T, c *cluster.Cluster, l cluster.Link, selected func(fr
 	}))
 }
 
-// only selects the link from a to b.
+// only returns a selector that matches only the link from endpoint a to endpoint b.
 func only(a, b string) func(from, to string) bool {
 	return func(from, to string) bool { return from == a && to == b }
 }
@@ -87,7 +87,7 @@ func from(id string) func(from, to string) bool {
 	return func(from, to string) bool { return from == id && to != cluster.Clients }
 }
 
-// waitLeader waits until a node other than except is the leader, and returns it.
+// waitLeader waits until a node other than the given one is the leader, and returns that leader.
 func waitLeader(t *testing.T, c *cluster.Cluster, except *cluster.Node) (leader *cluster.Node) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -107,7 +107,8 @@ func open(t *testing.T, options ...client.Option) *client.Client {
 	t.Helper()
 	k, err := client.Open(within(t, waitTimeout), options...)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = k.Close(within(t, time.Second)) }) // the cluster may be gone
+	// Ignore the error, because the cluster may already be closed.
+	t.Cleanup(func() { _ = k.Close(within(t, time.Second)) })
 	return k
 }
 

@@ -23,7 +23,7 @@ const (
 	Loopback Backend = "loopback"
 )
 
-// resolve returns Netns or Loopback.
+// resolve returns the backend to use, which is either Netns or Loopback.
 func (b Backend) resolve() Backend {
 	if b != Auto && b != "" {
 		return b
@@ -34,15 +34,15 @@ func (b Backend) resolve() Backend {
 	return Loopback
 }
 
-// NetnsMissing returns the reason why Netns cannot be used on this machine, or "" if it can. It
-// runs the required commands in temporary namespaces, because root in a container may have the
-// programs but lack the permission to use them.
+// NetnsMissing returns the reason why the Netns backend cannot be used on this machine, or "" if it
+// can be used. It tries the required commands in temporary namespaces, because the root user in a
+// container may have the programs but lack the permission to use them.
 var NetnsMissing = sync.OnceValue(func() string {
 	if os.Geteuid() != 0 {
 		return "network namespaces require root"
 	}
 	for _, probe := range []string{
-		"mount --bind /run /run", // ip does this to name a namespace
+		"mount --bind /run /run", // The ip command uses a bind mount to name a namespace.
 		"ip link add type bridge",
 		"nft add table inet trial",
 		"tc qdisc add dev lo root tbf rate 1mbit burst 32kb latency 1s",
@@ -61,8 +61,8 @@ var NetnsMissing = sync.OnceValue(func() string {
 type Config struct {
 	// Nodes is the number of nodes, from 1 to 9. The default is 3. Their IDs are n1, n2 and so on.
 	Nodes int
-	// Joining is the number of nodes, counted from the last, that are not initial members. When
-	// started, they wait to be added to the cluster.
+	// Joining is the number of nodes that are not initial members. These are the nodes with the
+	// highest numbers. When started, they wait to be added to the cluster.
 	Joining int
 	// Dir holds each node's data and log. Closing the cluster keeps the directory, but unmounts
 	// everything mounted inside it.
@@ -71,14 +71,15 @@ type Config struct {
 	Binary string
 	// Backend is the network backend. The default is Auto.
 	Backend Backend
-	// Flags are passed to every node after DefaultFlags, so they take precedence.
+	// Flags are passed to every node after DefaultFlags, so they override the defaults.
 	Flags []string
 	// NodeFlags holds additional flags by node ID. They are passed after Flags.
 	NodeFlags map[string][]string
 	// Env holds additional environment variables for every node.
 	Env []string
-	// ArchiveRecords are the archiving thresholds of the nodes, in rotation. The default is tiny
-	// and uneven, so that a short run archives and no two members archive the same records.
+	// ArchiveRecords lists archiving thresholds, which are assigned to the nodes round-robin. The
+	// default thresholds are tiny and differ between nodes, so that even a short run archives
+	// records and no two members archive the same set of records.
 	ArchiveRecords []int
 }
 

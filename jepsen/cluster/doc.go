@@ -4,6 +4,7 @@
 // requires root and the ip command, and works with a production binary. Loopback uses a proxy for
 // each ordered pair of nodes, and requires a kvnode built with -tags faults.
 //
-// Close, SIGINT and SIGTERM release all resources, and nodes exit with their parent process.
-// Starting a cluster cleans up after earlier runs that crashed.
+// All resources are released when Close is called or when the process receives SIGINT or SIGTERM.
+// Nodes exit with their parent process. Starting a cluster cleans up after earlier runs that
+// crashed.
 package cluster

@@ -18,9 +18,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// A cut can affect a single direction. Writes still succeed when a follower cannot respond to the
-// leader, and a leader that cannot send is replaced.
-func TestClusterSurvivesOneWayCut(t *testing.T) {
+// A link can be cut in a single direction. Writes still succeed when a follower cannot respond to
+// the leader, and a leader that cannot send is replaced.
+func TestClusterSurvivesOneWayPartition(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		c, leader := start(t, config)
 		k := open(t, c.ClientOptions()...)
@@ -51,7 +51,7 @@ func TestClusterSurvivesOneWayCut(t *testing.T) {
 // A leader that is cut off only from clients keeps its leadership, but client requests to it fail.
 func TestLeaderCutOffFromClientsStaysLeader(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
-		config.Flags = clustertest.Steady() // avoid elections that the cut did not cause
+		config.Flags = clustertest.Steady() // Avoid elections that are unrelated to the cut link.
 		c, leader := start(t, config)
 		k := open(t, client.WithPinnedEndpoints(leader.ProxyAddress()))
 		put(t, k, "a", "1")
@@ -93,7 +93,8 @@ func TestRequestsWithDroppedResponsesApplyOnce(t *testing.T) {
 			return sum
 		}
 		sent := 0
-		// In about 1% of runs, none of the first 20 responses is dropped.
+		// Continue until a response has been dropped. In about 1% of runs, none of the first 20
+		// responses is dropped.
 		for ; sent < requests || dropped() == 0; sent++ {
 			_, err := k.Increment(within(t, waitTimeout), "n", 1)
 			require.NoError(t, err)
@@ -118,8 +119,8 @@ func putOverHTTP(t *testing.T, n *cluster.Node, key, value string) {
 	}, waitTimeout, 20*time.Millisecond)
 }
 
-// Loopback routes traffic between nodes through its proxies. It can delay and reset connections,
-// but cannot drop packets.
+// The Loopback backend routes traffic between nodes through its proxies. It can delay and reset
+// connections, but cannot drop packets.
 func TestLoopbackSupportsDelayAndResetButNotLoss(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)

@@ -22,16 +22,16 @@ type Link struct {
 	// Loss is the probability that a packet is dropped, from 0 to 1 in steps of 0.001. It requires
 	// Netns and the nft command.
 	Loss float64
-	// Reset resets new connections, and existing ones as soon as they carry data. With Netns it
-	// requires the nft command.
+	// Reset resets new connections, and resets existing connections as soon as they carry data.
+	// With the Netns backend, it requires the nft command.
 	Reset bool
 	// Refuse resets only new connections. It requires Netns and the nft command.
 	Refuse bool
-	// Delay adds a fixed latency and Jitter a random one. They require Loopback. To delay client
-	// traffic, use (*Node).ClientProxy.
+	// Delay adds a fixed latency, and Jitter adds a random latency. Both require the Loopback
+	// backend. To delay client traffic, use (*Node).ClientProxy.
 	Delay, Jitter time.Duration
-	// Hold stalls the first connection that carries this text, until the link is changed; see
-	// proxy.Flow. It requires Loopback.
+	// Hold is a text to look for in the traffic. The first connection that carries this text is
+	// stalled until the link is changed; see proxy.Flow. Hold requires the Loopback backend.
 	Hold string
 }
 
@@ -47,7 +47,8 @@ type pair struct{ from, to int }
 
 // network is a backend that connects the nodes and injects faults between them.
 type network interface {
-	// start sets up the network, and close stops its background goroutines.
+	// The start method sets up the network, and the close method stops the network's background
+	// goroutines.
 	start(ctx context.Context) error
 	close() error
 	// namespace returns the name of node i's network namespace, or "" if the node shares this
@@ -55,10 +56,10 @@ type network interface {
 	namespace(i int) string
 	// environment returns additional environment variables for node i.
 	environment(i int) []string
-	// supports returns an error wrapping errors.ErrUnsupported if the backend cannot inject a fault
-	// in l.
+	// supports returns an error wrapping errors.ErrUnsupported if the backend cannot inject one of
+	// the faults that l describes.
 	supports(l Link) error
-	// apply updates each link in changed to its state in all.
+	// apply updates each of the changed links to the state that the map specifies for it.
 	apply(ctx context.Context, all map[pair]Link, changed []pair) error
 	// limit limits the bandwidth to and from node i. Zero removes the limit.
 	limit(ctx context.Context, i, bytesPerSecond int) error
@@ -82,9 +83,9 @@ func (c *Cluster) linkStates() map[pair]Link {
 	return maps.Clone(c.links.all)
 }
 
-// Change calls change for every ordered pair of endpoints and sets the link between them to the
-// result. An endpoint is a node ID or Clients. If Change fails partway, the state of the links is
-// undefined until Heal is called.
+// Change calls the given function for every ordered pair of endpoints, and sets the link between
+// them to the function's result. An endpoint is a node ID or the constant Clients. If Change fails
+// partway, the state of the links is undefined until Heal is called.
 func (c *Cluster) Change(ctx context.Context, change func(from, to string, current Link) Link) error {
 	c.links.mu.Lock()
 	defer c.links.mu.Unlock()
@@ -140,9 +141,9 @@ func (c *Cluster) Heal(ctx context.Context) error {
 	return err
 }
 
-// Confirm probes all links and returns an error for each that does not behave as configured: a cut
-// link that passes traffic, a healed link that passes none, or a node that exceeds its bandwidth
-// limit. Limits are probed last, because that saturates the links.
+// Confirm probes all links and returns an error for each link that does not behave as configured: a
+// cut link that passes traffic, a healed link that passes no traffic, or a node that exceeds its
+// bandwidth limit. Bandwidth limits are probed last, because probing them saturates the links.
 func (c *Cluster) Confirm(ctx context.Context) error {
 	err := forEachParallel(c.linkStates(), func(p pair, l Link) error {
 		if err := c.network.confirm(ctx, p, l); err != nil {

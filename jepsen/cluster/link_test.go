@@ -32,8 +32,9 @@ func ip(t *testing.T, args ...string) {
 	require.NoError(t, err, "%s", out)
 }
 
-// Confirm detects both a cut link that passes traffic and a healthy link that passes none.
-func TestConfirmDetectsMisconfiguredLinks(t *testing.T) {
+// Cluster.Confirm detects both a cut link that passes traffic and a healthy link that passes no
+// traffic.
+func TestLinkProbesDetectMisconfiguredLinks(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	c := prepare(t, config(t, cluster.Netns))
@@ -51,8 +52,8 @@ func TestConfirmDetectsMisconfiguredLinks(t *testing.T) {
 	require.ErrorContains(t, c.Confirm(within(t, waitTimeout)), "from n1 to n3: the link is blocked")
 }
 
-// Packet loss, resets and bandwidth limits take effect, and Confirm can distinguish them from a
-// healthy link.
+// Packet loss, resets and bandwidth limits take effect, and Cluster.Confirm can distinguish a link
+// with these faults from a healthy link.
 func TestNetnsInjectsLossResetsAndBandwidthLimits(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)

@@ -36,8 +36,8 @@ func (n *loopback) namespace(int) string { return "" }
 
 func (n *loopback) environment(i int) []string { return []string{"KVNODE_DIAL_MAP=" + n.dialMaps[i]} }
 
-// start starts the proxies. It rejects a kvnode binary built without the faults tag, which would
-// bypass them.
+// start starts the proxies. It rejects a kvnode binary that was built without the "faults" tag,
+// because that binary would bypass the proxies.
 func (n *loopback) start(context.Context) error {
 	if err := checkFaultsTag(n.cluster.config.Binary); err != nil {
 		return err
@@ -61,7 +61,7 @@ func (n *loopback) start(context.Context) error {
 	return nil
 }
 
-// checkFaultsTag returns an error unless binary was built with the faults tag.
+// checkFaultsTag returns an error unless the binary was built with the "faults" tag.
 func checkFaultsTag(binary string) error {
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {
@@ -83,8 +83,8 @@ func (n *loopback) close() error {
 	return nil
 }
 
-// between returns the proxies for connections from p.from to p.to. There are none to the clients,
-// which never accept connections.
+// between returns the proxies for connections from p.from to p.to. There are no proxies for
+// connections to the clients, because clients never accept connections.
 func (n *loopback) between(p pair) []*proxy.Proxy {
 	switch {
 	case p.to == 0:
@@ -105,8 +105,9 @@ func (n *loopback) supports(l Link) error {
 	return nil
 }
 
-// apply injects the faults of each changed link into connections opened by either endpoint. They
-// affect the requests on the sender's connections, and the responses on the receiver's connections.
+// apply injects the faults of each changed link into connections opened by either endpoint. The
+// faults affect the requests on connections that the sender opened, and the responses on
+// connections that the receiver opened.
 func (n *loopback) apply(_ context.Context, all map[pair]Link, changed []pair) (err error) {
 	for _, p := range changed {
 		back := pair{p.to, p.from}
@@ -149,9 +150,9 @@ func (n *loopback) limit(_ context.Context, i, bytesPerSecond int) (err error) {
 	return err
 }
 
-// confirm probes the connections that use the link, whichever endpoint opens them. If either
-// direction is cut, no connection may be established. It skips connections to a node that is not
-// running.
+// confirm probes the connections that use the link, regardless of which endpoint opens them. If
+// either direction is cut, connection attempts must fail. Connections to a node that is not running
+// are skipped.
 func (n *loopback) confirm(ctx context.Context, p pair, l Link) error {
 	holds := func(x *proxy.Proxy) bool { return x.Holding(proxy.ToTarget) }
 	if l.Hold != "" && !slices.ContainsFunc(n.between(p), holds) {
@@ -161,8 +162,8 @@ func (n *loopback) confirm(ctx context.Context, p pair, l Link) error {
 	return errors.Join(err, n.confirmDirection(ctx, pair{p.to, p.from}, proxy.ToClient, l))
 }
 
-// confirmDirection probes the connections from p.from to p.to. Their direction d must behave as l
-// specifies.
+// confirmDirection probes the connections from p.from to p.to. Traffic in direction d on those
+// connections must behave as l specifies.
 func (n *loopback) confirmDirection(ctx context.Context, p pair, d proxy.Direction, l Link) error {
 	if p.to == 0 || !n.cluster.nodes[p.to-1].Running() {
 		return nil
@@ -190,8 +191,8 @@ func (n *loopback) confirmDirection(ctx context.Context, p pair, d proxy.Directi
 	return nil
 }
 
-// probeClose connects to address, closes its sending side, and reports whether the peer closes the
-// connection within the timeout.
+// probeClose connects to the address, closes the sending side of the connection, and reports
+// whether the peer closes the connection within the timeout.
 func probeClose(ctx context.Context, address string, timeout time.Duration) (bool, error) {
 	var d net.Dialer
 	raw, err := d.DialContext(ctx, "tcp", address)

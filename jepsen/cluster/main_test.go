@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// childEnv names the environment variable that holds a childConfig as JSON. If it is set, the test
-// binary runs clusters until it is killed, instead of running tests.
+// childEnv names the environment variable that holds a childConfig as JSON. If the variable is set,
+// the test binary does not run tests. Instead, it runs clusters until it is killed.
 const childEnv = "CLUSTER_TEST_CHILD"
 
 // childConfig is the configuration of the child process.

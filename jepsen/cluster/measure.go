@@ -16,14 +16,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// The measurements in this file check only lower bounds on durations while a fault is active. Upper
-// bounds are unreliable on a busy machine.
+// The measurements in this file check only that operations take at least a minimum time while a
+// fault is active. Checking a maximum time would be unreliable on a busy machine.
 
 const (
 	// measureTimeout is the timeout of one measurement.
 	measureTimeout = 10 * time.Second
-	// rateRequests is the number of requests in a rate measurement. It is enough to distinguish a
-	// connection limited to a few KB/s from a busy machine.
+	// rateRequests is the number of requests in a rate measurement. It is large enough to
+	// distinguish a connection that is limited to a few KB/s from a connection that is slow because
+	// the machine is busy.
 	rateRequests = 8
 	// limitBurst is the burst size of a bandwidth limit, in bytes.
 	limitBurst = 32 << 10
@@ -51,8 +52,8 @@ func (n *Node) ConfirmRate(ctx context.Context, bytesPerSecond int) error {
 	return err
 }
 
-// rate measures the throughput from the node through its client proxy, on a single connection that
-// it keeps busy.
+// rate measures the throughput from the node through its client proxy, by keeping a single
+// connection busy.
 func (n *Node) rate(ctx context.Context) (bytesPerSecond float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
@@ -107,8 +108,8 @@ func (n *netns) confirmLimit(ctx context.Context, i, bytesPerSecond int) error {
 	return nil
 }
 
-// saturate sends one burst plus 125 ms worth of data at the limit, and checks that the data does
-// not arrive faster than the limit allows.
+// saturate sends one burst, plus the amount of data that the limit allows in 125 ms. It checks that
+// the data does not arrive faster than the limit allows.
 func (n *netns) saturate(ctx context.Context, p pair, bytesPerSecond int) error {
 	in, out, err := n.sockets(p)
 	if err != nil {

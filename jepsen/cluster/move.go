@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// portStep is how much a node's port numbers increase with each move.
+// portStep is how much a node's port numbers increase with each call to Node.Move.
 const portStep = 1000
 
 // Move describes a change of a node's addresses. The Raft port always changes, and the host stays
 // the same.
 type Move struct {
-	// Clients also changes the client port.
+	// Clients specifies that the client port changes too.
 	Clients bool
-	// WithoutPeers starts the node without the current addresses of its peers, so it knows only
-	// those that it last stored.
+	// WithoutPeers starts the node without the current addresses of its peers, so the node knows
+	// only the addresses that it last stored.
 	WithoutPeers bool
 	// WrongAddress makes the node advertise a Raft address on which nothing listens.
 	WrongAddress bool
@@ -28,8 +28,9 @@ type placement struct {
 	raft, client uint16
 }
 
-// Move changes the node's addresses as of its next start. The node must not be running. With
-// Loopback, connections from other nodes to the new addresses bypass all network faults.
+// Move changes the addresses that the node uses from its next start onward. The node must not be
+// running. With the Loopback backend, connections from other nodes to the new addresses bypass all
+// network faults.
 func (n *Node) Move(m Move) {
 	to := placement{Move: m, raft: n.placement.Load().raft + portStep, client: n.placement.Load().client}
 	if m.Clients {
@@ -52,8 +53,8 @@ func shiftPort(address string, by uint16) string {
 	return netip.AddrPortFrom(a.Addr(), a.Port()+by).String()
 }
 
-// withAddresses returns args with the flags for the node's own and its peers' addresses brought up
-// to date.
+// withAddresses updates the address flags in args to the current addresses of the node and its
+// peers, and returns the updated list.
 func (n *Node) withAddresses(args []string) (list []string) {
 	current := n.placement.Load()
 	for _, arg := range args {
@@ -72,7 +73,7 @@ func (n *Node) withAddresses(args []string) (list []string) {
 	switch {
 	case current.WrongAddress:
 		list = append(list, "--advertise-raft="+shiftPort(n.RaftAddress(), 1))
-	case current.raft > 0: // otherwise the node would advertise its previous address
+	case current.raft > 0: // Without this flag, the node would advertise its previous address.
 		list = append(list, "--advertise-raft="+n.RaftAddress())
 	}
 	return list

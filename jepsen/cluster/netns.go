@@ -78,7 +78,7 @@ func (n *netns) start(ctx context.Context) error {
 	return nil
 }
 
-// removeNamespaces removes those of a run's namespaces and interfaces that exist.
+// removeNamespaces removes any of the run's namespaces and interfaces that still exist.
 func removeNamespaces(ctx context.Context, r *run) (err error) {
 	remove := func(path string, args ...string) {
 		if _, e := os.Lstat(path); !errors.Is(e, fs.ErrNotExist) {
@@ -123,13 +123,13 @@ func (n *netns) supports(l Link) error {
 // apply cuts a link by adding a bogus entry to the sender's neighbor (ARP) table. It injects all
 // other faults with nft.
 func (n *netns) apply(ctx context.Context, all map[pair]Link, changed []pair) error {
-	lines := map[int][]string{} // ip commands by sender
+	lines := map[int][]string{} // ip commands, keyed by the number of the sending node
 	needsRules := false
 	for _, p := range changed {
 		needsRules = needsRules || all[p].Loss > 0 || all[p].Reset || all[p].Refuse
 		if all[p].Cut != n.cut[p] {
 			lines[p.from] = append(lines[p.from], n.neighborCommand(p, all[p].Cut))
-			n.cut[p] = true // assume that it is cut until the command succeeds
+			n.cut[p] = true // Treat the link as cut until the ip command has succeeded.
 		}
 	}
 	for from, l := range lines {

@@ -16,9 +16,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Node is one node of a cluster. Its methods are safe for concurrent use between the cluster's
-// Start and Close. With Loopback, clients that dial its ClientAddress bypass all faults; see
-// ProxyAddress and (*Cluster).ClientOptions.
+// Node is one node of a cluster. Its methods are safe for concurrent use after Cluster.Start and
+// until Cluster.Close. With the Loopback backend, clients that dial the node's ClientAddress bypass
+// all faults; see ProxyAddress and (*Cluster).ClientOptions.
 type Node struct {
 	*localcluster.Node
 	cluster    *Cluster
@@ -39,7 +39,7 @@ func (n *Node) ClientProxy() *proxy.Proxy { return n.proxy }
 func (n *Node) ProxyAddress() string { return n.proxy.Addr() }
 
 // PinnedOptions returns options that make a client use only this node, through its proxy, even
-// after the node has moved.
+// after the node's addresses have changed.
 func (n *Node) PinnedOptions() []client.Option {
 	return []client.Option{client.WithPinnedEndpoints(n.ProxyAddress())}
 }
@@ -48,12 +48,12 @@ func (n *Node) PinnedOptions() []client.Option {
 // separate from DataDir, where a file system may be mounted while the node is stopped.
 func (n *Node) Dir() string { return filepath.Join(n.cluster.config.Dir, n.ID()) }
 
-// ClockFile returns the path of the file that sets the node's clock offset. It has an effect only
-// if kvnode was built with the faults tag.
+// ClockFile returns the path of the file that sets the node's clock offset. The file has an effect
+// only if kvnode was built with the "faults" tag.
 func (n *Node) ClockFile() string { return filepath.Join(n.Dir(), "clock-offset") }
 
-// PointFile returns the path of the file that selects the fault point at which the node crashes. It
-// has an effect only if kvnode was built with the faults tag.
+// PointFile returns the path of the file that selects the fault point at which the node crashes.
+// The file has an effect only if kvnode was built with the "faults" tag.
 func (n *Node) PointFile() string { return filepath.Join(n.Dir(), "fault-point") }
 
 // Binary returns the path of the kvnode binary that Start runs.
@@ -95,8 +95,8 @@ func (n *Node) Start() error { return n.Node.Start(context.Background()) }
 // Running reports whether the node has a process that is not paused.
 func (n *Node) Running() bool { return n.State().PID != 0 && !n.State().Paused }
 
-// Exit returns the exit status of the node's last process. The result ok is false if the node is
-// running or was never started.
+// Exit returns the exit status of the node's last process. The boolean result is false if the node
+// is running or was never started.
 func (n *Node) Exit() (exit localcluster.Exit, ok bool) {
 	state := n.State()
 	return state.Last, state.PID == 0 && state.Starts > 0
@@ -114,7 +114,7 @@ func (n *Node) Dial(ctx context.Context, address string) (c net.Conn, err error)
 }
 
 // TransferLeader transfers leadership from this node, which must be the leader, to the node with
-// the given ID. If to is empty, the leader chooses.
+// the given ID. If the ID is empty, the leader chooses its successor.
 func (n *Node) TransferLeader(ctx context.Context, to string) error {
 	return n.Ask(func(c kvoncev1.ClusterClient) error {
 		_, err := c.TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: to})
@@ -122,8 +122,8 @@ func (n *Node) TransferLeader(ctx context.Context, to string) error {
 	})
 }
 
-// UpdateMember sends m's current Raft address to this node, which must be the leader. It is
-// equivalent to "kvclient member update".
+// UpdateMember sends the current Raft address of member m to this node, which must be the leader.
+// The call is equivalent to "kvclient member update".
 func (n *Node) UpdateMember(ctx context.Context, m *Node) error {
 	return n.Ask(func(c kvoncev1.ClusterClient) error {
 		_, err := c.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: m.ID(), RaftAddress: m.RaftAddress(), Moves: true})

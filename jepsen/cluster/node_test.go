@@ -84,7 +84,7 @@ func TestSetBinaryAppliesAtNextStart(t *testing.T) {
 
 // A joining node waits to be added. After SetStandalone, a node bootstraps a single-node cluster
 // instead.
-func TestLateNodeJoinsOrBootstrapsOwnCluster(t *testing.T) {
+func TestNodeStartedLaterJoinsClusterOrBootstrapsItsOwn(t *testing.T) {
 	eachBackend(t, func(t *testing.T, config cluster.Config) {
 		config.Nodes, config.Joining = 3, 2
 		c, leader := start(t, config)

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// probeInterval is the time between probe datagrams. cutProbes is how many are sent to confirm
-	// that a link is cut.
+	// probeInterval is the time between probe datagrams. cutProbes is the number of datagrams that
+	// are sent to confirm that a link is cut.
 	probeInterval = 5 * time.Millisecond
 	cutProbes     = 30
 	// healthyProbes is the maximum number of probes on a link that should work. It is high because
@@ -33,8 +33,8 @@ var (
 	errBlocked    = errors.New("the link is blocked")
 )
 
-// confirm probes one direction of a link. It uses datagrams, so the result depends on neither the
-// reverse direction nor the node.
+// confirm probes one direction of a link. It uses datagrams, so the result does not depend on the
+// reverse direction or on the node's process.
 func (n *netns) confirm(ctx context.Context, p pair, l Link) error {
 	in, out, err := n.sockets(p)
 	if err != nil {
@@ -62,7 +62,8 @@ func (n *netns) confirm(ctx context.Context, p pair, l Link) error {
 	return nil
 }
 
-// sockets opens a UDP socket at each endpoint of a link. Datagrams written to out arrive at in.
+// sockets opens a UDP socket at each endpoint of a link. Datagrams that are written to the "out"
+// socket arrive at the "in" socket.
 func (n *netns) sockets(p pair) (in, out *net.UDPConn, err error) {
 	err = n.threadAt(p.to).do(func() (err error) {
 		in, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(n.run.address(p.to))})
@@ -81,7 +82,8 @@ func (n *netns) sockets(p pair) (in, out *net.UDPConn, err error) {
 	return in, out, nil
 }
 
-// threadAt returns the thread in the namespace of node i, or in that of the clients if i is 0.
+// threadAt returns the thread in the namespace of node i, or the thread in the clients' namespace
+// if i is 0.
 func (n *netns) threadAt(i int) *thread {
 	if i == 0 {
 		return n.cluster.thread
@@ -95,7 +97,7 @@ func anyArrives(ctx context.Context, in, out *net.UDPConn, maxProbes int) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		_, _ = out.Write([]byte{1}) // a write that a rule rejects counts as a lost datagram
+		_, _ = out.Write([]byte{1}) // If a firewall rule rejects the write, the datagram counts as lost.
 		if arrives(in, probeInterval) {
 			return true
 		}

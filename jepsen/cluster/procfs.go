@@ -18,7 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stat returns the fields of /proc/PID/stat, starting with the third one, the process state.
+// stat returns the fields of /proc/PID/stat, starting with the third field, which is the process
+// state.
 func stat(pid int) ([]string, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -42,8 +43,8 @@ func startTime(pid int) (uint64, error) {
 	return strconv.ParseUint(fields[19], 10, 64)
 }
 
-// processesWithEnv returns the processes whose initial environment contains variable, in the form
-// NAME=value. Zombie processes are not included.
+// processesWithEnv returns the processes whose initial environment contains the given variable,
+// which has the form NAME=value. Zombie processes are not included.
 func processesWithEnv(variable string) (pids []int) {
 	names, err := filepath.Glob("/proc/[0-9]*/environ")
 	if err != nil {
@@ -61,7 +62,8 @@ func processesWithEnv(variable string) (pids []int) {
 	return pids
 }
 
-// killAll kills every process whose environment contains variable, and waits until none remains.
+// killAll kills every process whose environment contains the given variable, and waits until no
+// such process remains.
 func killAll(ctx context.Context, variable string) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()

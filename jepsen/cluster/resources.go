@@ -36,7 +36,7 @@ func (n *Node) pid() (int, error) {
 }
 
 // Throttle lets the node run for only the given fraction of the time, until the returned function
-// is called. The share must be between 0 and 1, exclusive.
+// is called. The fraction must be greater than 0 and less than 1.
 func (n *Node) Throttle(share float64) (stop func(), err error) {
 	pid, err := n.pid()
 	if err != nil {
@@ -53,8 +53,8 @@ func (n *Node) Throttle(share float64) (stop func(), err error) {
 	return sync.OnceFunc(func() { close(done); wg.Wait() }), nil
 }
 
-// signalAndWait sends signal s to a process and waits for d. It returns false if the process has
-// exited or done is closed.
+// signalAndWait sends signal s to a process and waits for the duration d. It returns false if the
+// process has exited or the done channel is closed.
 func signalAndWait(done <-chan struct{}, pid int, s syscall.Signal, d time.Duration) bool {
 	if syscall.Kill(pid, s) != nil {
 		return false
@@ -93,8 +93,8 @@ func (n *Node) Files() (int, error) {
 	return len(files), err
 }
 
-// Usage is a node's resource usage. Files omits the archive's current tables, which its cache keeps
-// open.
+// Usage is a node's resource usage. The Files count excludes the archive's current tables, because
+// the archive's cache keeps them open.
 type Usage struct{ Files, Goroutines int }
 
 // Usage returns the node's current numbers of open files and goroutines.
@@ -159,6 +159,6 @@ func (n *Node) memory(field *regexp.Regexp) int64 {
 	if err != nil || found == nil {
 		return 0
 	}
-	kib, _ := strconv.ParseInt(string(found[1]), 10, 64) // the pattern admits only digits
+	kib, _ := strconv.ParseInt(string(found[1]), 10, 64) // the regular expression matches only digits
 	return kib << 10
 }

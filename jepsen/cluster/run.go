@@ -24,12 +24,12 @@ const (
 	runVariable = "KVONCE_JEPSEN_RUN="
 )
 
-// run describes the resources to clean up when a run ends. It is saved in a state file until the
-// cleanup is complete.
+// run describes the resources to clean up when a run ends. The description is kept in a state file
+// until the cleanup is complete.
 type run struct {
 	ID      string
 	Backend Backend
-	// PID and Started identify the process that owns the run.
+	// The PID and Started fields identify the process that owns the run.
 	PID     int
 	Started uint64
 	Nodes   int
@@ -44,7 +44,8 @@ func stateDir() string {
 
 func (r *run) file() string { return filepath.Join(stateDir(), r.ID+".json") }
 
-// envMarker returns the environment variable, as NAME=value, that every process of the run has.
+// envMarker returns the environment variable that marks every process of the run, in the form
+// NAME=value.
 func (r *run) envMarker() string {
 	return fmt.Sprintf("%s%s-%d-%d", runVariable, r.ID, r.PID, r.Started)
 }
@@ -110,7 +111,8 @@ func readRun(name string) (*run, error) {
 }
 
 // CloseAll releases the resources of all clusters in this process. Call it just before exiting on a
-// signal. It keeps the run lock, so no new cluster can start until the process exits.
+// signal. It does not release the lock from lockRuns, so no new cluster can start until the process
+// exits.
 func CloseAll() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
@@ -143,7 +145,7 @@ func newRun(ctx context.Context, c *Config) (r *run, err error) {
 	return r, r.write()
 }
 
-// pickSubnet picks a subnet that no active run uses, and derives the run's ID from it.
+// pickSubnet picks a subnet that no active run uses, and derives the run's ID from that subnet.
 func (r *run) pickSubnet(active []*run) error {
 	taken := map[int]bool{}
 	for _, other := range active {

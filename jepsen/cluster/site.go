@@ -14,15 +14,16 @@ import (
 // dialTimeout is the timeout for connecting to a node from its own namespace.
 const dialTimeout = time.Second
 
-// site makes a localcluster run its nodes in this cluster's network.
+// site is the adapter that makes package localcluster run its nodes in this cluster's network.
 type site struct{ cluster *Cluster }
 
 func (s site) Host(id string) string { return s.cluster.run.address(s.cluster.Node(id).number) }
 
 func (s site) LogPath(id string) string { return filepath.Join(s.cluster.Node(id).Dir(), "log") }
 
-// Start starts a node from its own thread, so that it inherits the thread's namespace. The node is
-// killed when that thread exits, in case this process dies without stopping it.
+// Start starts a node's process from the node's own thread, so that the process inherits the
+// thread's namespace. The node is killed when that thread exits, so it does not keep running if the
+// harness dies without stopping it.
 func (s site) Start(id string, cmd *exec.Cmd) error {
 	n := s.cluster.Node(id)
 	cmd.Path = n.Binary()

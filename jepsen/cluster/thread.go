@@ -14,8 +14,8 @@ import (
 )
 
 // thread is an OS thread in a network namespace. The processes that it starts and the sockets that
-// it creates belong to that namespace. Its child processes can use Pdeathsig to be signaled when it
-// exits.
+// it creates belong to that namespace. Its child processes can use Pdeathsig to receive a signal
+// when the thread exits.
 type thread struct {
 	work    chan func()
 	once    sync.Once
@@ -23,7 +23,7 @@ type thread struct {
 }
 
 // startThread starts a thread in the named namespace, or in this process's namespace if the name is
-// empty. The caller must stop it.
+// empty. The caller must stop the thread.
 func startThread(namespace string) (*thread, error) {
 	t := &thread{work: make(chan func()), stopped: make(chan struct{})}
 	ready := make(chan error)
@@ -31,13 +31,13 @@ func startThread(namespace string) (*thread, error) {
 	return t, <-ready
 }
 
-// run executes the functions sent to t.work. It never unlocks its OS thread, so the thread exits
-// when run returns.
+// run executes the functions that are sent to t.work. It never unlocks its OS thread, so the thread
+// exits when this method returns.
 func (t *thread) run(namespace string, ready chan<- error) {
 	runtime.LockOSThread()
 	if unix.Gettid() == os.Getpid() {
-		// The main thread cannot exit, and it represents the process in /proc. Keep it occupied and
-		// use another thread.
+		// This goroutine is on the main thread, which cannot exit and which represents the process
+		// in /proc. Keep the main thread occupied and use another thread.
 		done := make(chan struct{})
 		go func() { defer close(done); t.run(namespace, ready) }()
 		<-done

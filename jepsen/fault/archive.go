@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// The fault points of the archive, as internal/faultpoint names them.
+// The archive's fault points. The names match those in internal/faultpoint.
 const (
 	beforeArchive  = "archive.before"
 	afterArchive   = "archive.after"
@@ -23,7 +23,7 @@ const (
 	duringCleanup  = "archive.cleanup"
 )
 
-// ArchivePoints are the points that only a node with archived messages reaches.
+// ArchivePoints returns the fault points that a node reaches only if it has archived messages.
 func ArchivePoints() []string {
 	return []string{beforeArchive, afterArchive, duringTransfer, duringCleanup}
 }
@@ -49,7 +49,7 @@ func thenPowerCut(f Fault) Fault {
 	return f
 }
 
-// awaitArchive waits until a node has archived records.
+// awaitArchive waits until the node's archive contains records.
 func awaitArchive(ctx context.Context, _ *Env, n *cluster.Node) error {
 	err := Until(ctx, healTimeout, func(ctx context.Context) error {
 		if !n.HasArchived(ctx) {
@@ -63,13 +63,13 @@ func awaitArchive(ctx context.Context, _ *Env, n *cluster.Node) error {
 	return err
 }
 
-// awaitNewBatches waits until the node is ready and then for several more archived records, so that
-// its next snapshot needs rows that it did not have at its start.
+// awaitNewBatches waits until the node is ready and has archived several more batches. The node's
+// next snapshot then depends on rows that did not exist when the node started.
 func awaitNewBatches(ctx context.Context, e *Env, n *cluster.Node) error {
 	if err := waitReady(ctx, e); err != nil {
 		return err
 	}
-	const enough = 3 // the first two may have been written, or even applied, before the restart
+	const enough = 3 // The first two batches may have been written, or even applied, before the restart.
 	increases, last := -1, -1.0
 	return Eventually(ctx, "archive more records on "+n.ID(), func(ctx context.Context) error {
 		records, err := n.ArchivedRecords(ctx)
@@ -91,20 +91,20 @@ func FullArchive(who chooser) Fault {
 	return archiveDisk("archive-full", who, func(d *lossfs.FS) { d.FailWrites(syscall.ENOSPC) })
 }
 
-// BadArchiveSync fails one fsync of the archive with EIO.
+// BadArchiveSync makes one fsync of the archive fail with EIO.
 func BadArchiveSync(who chooser) Fault {
 	return archiveDisk("archive-eio", who, func(d *lossfs.FS) { d.FailSync(syscall.EIO) })
 }
 
-// archiveDisk returns a disk fault that affects only the archive. It cuts the power after the node
-// has exited, which drops the data that the node failed to sync.
+// archiveDisk returns a disk fault that affects only the archive. After the node has exited, a
+// power cut discards the data that the node failed to sync.
 func archiveDisk(name string, who chooser, fail func(*lossfs.FS)) Fault {
 	return thenPowerCut(diskFault(name, who, func(d *lossfs.FS) { d.Confine(cluster.ArchiveDir); fail(d) }, healDisk))
 }
 
 // UnreadableArchive makes reads of a node's archive tables fail. The node is restarted first, so
-// that its cache is cold. It is also made leader, so that clients notice if it mistakes a failed
-// read for a missing record.
+// that its cache is cold. It is also made the leader, so that clients will notice if the node
+// mistakes a failed read for a missing record.
 func UnreadableArchive(who chooser) Fault {
 	f := diskFault("archive-unreadable", who, nil, healDisk)
 	var since time.Time
@@ -119,7 +119,9 @@ func UnreadableArchive(who chooser) Fault {
 		return e.WithoutRequests(func() error { return inTurn(ctx, e, n, snapshot, kill, start, takeLead, failTables) })
 	})
 	f.Confirm = each(func(ctx context.Context, e *Env, n *cluster.Node) (err error) {
-		if time.Since(since) > 2*time.Second { // a compaction has replaced the tables, or they were cached
+		// The node may not have read the failing tables, because they were cached or a compaction
+		// replaced them.
+		if time.Since(since) > 2*time.Second {
 			err = failTables(ctx, e, n)
 		}
 		return errors.Join(err, confirmExited(ctx, e, n))
@@ -127,7 +129,7 @@ func UnreadableArchive(who chooser) Fault {
 	return f
 }
 
-// WithoutRequests stalls all client requests while do runs.
+// WithoutRequests stalls all client requests while the given function runs.
 func (e *Env) WithoutRequests(do func() error) error {
 	for _, n := range e.Cluster.Nodes() {
 		defer n.ClientProxy().Heal()

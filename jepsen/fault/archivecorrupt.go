@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// FlipArchiveBits inverts bits in the archive's files that match a pattern. The node must exit
-// or stay correct, because not every byte is read.
+// FlipArchiveBits inverts bits in the archive files that match a pattern. The node must either exit
+// or keep behaving correctly. It does not have to exit, because it does not read every byte.
 func FlipArchiveBits(who chooser, pattern string) Fault {
 	corrupt := editFiles(pattern, func(e *Env, b []byte) []byte { return flip(e, b, []Part{{0, len(b)}}) })
 	return archiveDamage{corrupt, mayServe, restoreFiles(pattern)}.fault("archive-bit-flips "+pattern, who)
@@ -25,8 +25,8 @@ func TruncateArchive(who chooser, pattern string) Fault {
 	return archiveDamage{corrupt, mayServe, restoreFiles(pattern)}.fault("archive-truncated "+pattern, who)
 }
 
-// CorruptArchiveBlocks corrupts the first block of every table. The node must exit when it reads
-// one.
+// CorruptArchiveBlocks corrupts the first block of every table. The node must exit when it reads a
+// corrupt block.
 func CorruptArchiveBlocks(who chooser) Fault {
 	corrupt := editFiles(Tables, func(_ *Env, b []byte) []byte { b[0] ^= 1; return b })
 	return archiveDamage{corrupt, mustExit, restoreFiles(Tables)}.fault("archive-blocks", who)
@@ -70,8 +70,8 @@ func Abandoned(f Fault) Fault {
 	return f
 }
 
-// archiveDamage corrupts the archive of a stopped node. repair restores it from the copy in
-// intactDir.
+// archiveDamage is a fault that corrupts the archive of a stopped node. Its repair action restores
+// the archive from the copy in intactDir.
 type archiveDamage struct{ corrupt, confirm, repair nodeAction }
 
 func (d archiveDamage) fault(name string, who chooser) Fault {

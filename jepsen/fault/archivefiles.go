@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Patterns of the files in an archive.
+// Glob patterns that match the files in an archive.
 const (
 	Tables    = "*.sst"
 	Manifests = "MANIFEST-*"
@@ -34,14 +34,15 @@ func saveArchive(dir func(*cluster.Node) string) nodeAction {
 	}
 }
 
-// restoreArchive restores the whole archive from the intact copy. That is valid only if the node
-// has not run since the copy was saved.
+// restoreArchive restores the whole archive from the intact copy. Use it only if the node has not
+// run since the copy was saved.
 func restoreArchive(_ context.Context, _ *Env, n *cluster.Node) error {
 	return copyArchive(intactDir(n), n.DataDir(), wholeArchive)
 }
 
-// restoreFiles puts back those matching files that the archive still has. That is valid even if the
-// node has run since: Pebble never changes a table, and begins a new manifest at each start.
+// restoreFiles restores the files that match pattern and still exist in the archive. This is safe
+// even if the node has run since the copy was saved, because Pebble never changes a table and
+// begins a new manifest at each start.
 func restoreFiles(pattern string) nodeAction {
 	return func(_ context.Context, _ *Env, n *cluster.Node) error {
 		names, err := archiveFiles(n, pattern)
@@ -55,7 +56,7 @@ func restoreFiles(pattern string) nodeAction {
 	}
 }
 
-// editFiles changes all matching files, because any one of them may be obsolete.
+// editFiles changes all files that match pattern, because any single file may be obsolete.
 func editFiles(pattern string, change func(*Env, []byte) []byte) nodeAction {
 	return func(_ context.Context, e *Env, n *cluster.Node) error {
 		names, err := archiveFiles(n, pattern)
@@ -64,7 +65,8 @@ func editFiles(pattern string, change func(*Env, []byte) []byte) nodeAction {
 		}
 		for _, name := range names {
 			contents, readErr := os.ReadFile(name)
-			if err = errors.Join(err, readErr); len(contents) > 0 { // the node may just have created it
+			// A file can be empty if the node has just created it.
+			if err = errors.Join(err, readErr); len(contents) > 0 {
 				err = errors.Join(err, write(name, change(e, contents)))
 			}
 		}
@@ -72,7 +74,8 @@ func editFiles(pattern string, change func(*Env, []byte) []byte) nodeAction {
 	}
 }
 
-// copyArchive replaces parts of the archive below one directory with those below another.
+// copyArchive copies the given parts of the archive from one directory to another, replacing the
+// existing ones.
 func copyArchive(from, to string, parts []string) error {
 	for _, part := range parts {
 		if err := os.RemoveAll(filepath.Join(to, part)); err != nil {

@@ -16,8 +16,8 @@ type Shift struct{ Offset, Gain time.Duration }
 
 func (s Shift) String() string { return s.Offset.String() + " " + s.Gain.String() }
 
-// Explains reports whether s is consistent with a clock offset measured to be between least and
-// most, where elapsed is the time since s was applied.
+// Explains reports whether s is consistent with a measured clock offset in the range [least, most].
+// The elapsed argument is the time since s was applied.
 func (s Shift) Explains(least, most, elapsed time.Duration) bool {
 	accurate := least <= 0 && most >= 0
 	if s == (Shift{}) {
@@ -62,8 +62,8 @@ func writeShifts(nodes []*cluster.Node, shifts []Shift) error {
 	return nil
 }
 
-// clockOffset measures how far a node's clock is ahead of the local one. Because of the request
-// latency, it returns a lower and an upper bound.
+// clockOffset measures how far a node's clock is ahead of the local clock. Request latency makes
+// the measurement inexact, so the result is a lower and an upper bound.
 func clockOffset(ctx context.Context, n *cluster.Node) (least, most time.Duration, err error) {
 	sent := time.Now()
 	s, err := n.Details(ctx)
@@ -80,8 +80,8 @@ func Clock(who chooser, offsets ...time.Duration) Fault {
 	return clockFault("clock", who, shifts)
 }
 
-// Drift makes the clocks of the chosen nodes gain the given time per second. The gains are assigned
-// round-robin, and a negative gain slows a clock down.
+// Drift makes the clocks of the chosen nodes run fast. Each gain is the extra time that a clock
+// advances per second, so a negative gain slows the clock down. The gains are assigned round-robin.
 func Drift(who chooser, gains ...time.Duration) Fault {
 	var shifts []Shift
 	for _, d := range gains {

@@ -47,10 +47,10 @@ func TruncateTail(who chooser) Fault {
 
 func anyFile(e *Env, files []File) File { return files[e.Random.IntN(len(files))] }
 
-// damage returns a fault that stops nodes, corrupts a file that each reads at startup (its log or
-// newest snapshot), and restarts them. A node must either refuse to start (exit code 10) or behave
-// correctly, since not every byte is significant. A node that refused has not participated in the
-// cluster, so healing can safely restore its original file.
+// damage returns a fault that stops nodes, corrupts a file that each node reads at startup (its log
+// or newest snapshot), and restarts them. A node must either refuse to start (exit code 10) or,
+// since not every byte is significant, behave correctly. A node that refused to start has not
+// participated in the cluster, so healing can safely restore its original file.
 func damage(name string, who chooser, pick func(*Env, []File) File, corrupt func(e *Env, contents []byte, parts []Part) []byte) Fault {
 	originals := map[*cluster.Node]savedFile{}
 	return Fault{
@@ -92,7 +92,7 @@ func damage(name string, who chooser, pick func(*Env, []File) File, corrupt func
 	}
 }
 
-// savedFile is a copy of a file from before it was corrupted.
+// savedFile is a copy of a file, taken before the file was corrupted.
 type savedFile struct {
 	name     string
 	contents []byte

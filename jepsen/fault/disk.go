@@ -69,8 +69,8 @@ func restartIfExited(ctx context.Context, e *Env, n *cluster.Node) error {
 	return start(ctx, e, n)
 }
 
-// checkNoFalseCorruption returns an error if the node has exited reporting corrupt data. Call it
-// only for nodes whose data is intact.
+// checkNoFalseCorruption returns an error if the node has exited with the code for corrupt data.
+// Call it only for nodes whose data is intact.
 func checkNoFalseCorruption(n *cluster.Node) error {
 	if exit, ended := n.Exit(); ended && exit.Code == 10 {
 		return misbehaviour("%s exited with 10 although its data is intact", n.ID())

@@ -24,7 +24,7 @@ const (
 	// healing may take.
 	confirmTimeout = 15 * time.Second
 	healTimeout    = 30 * time.Second
-	// readyTimeout is how long it may take until all nodes are ready again.
+	// readyTimeout is how long to wait for all nodes to become ready again.
 	readyTimeout = 20 * time.Second
 )
 
@@ -51,8 +51,8 @@ type Env struct {
 	Retired map[string]bool
 	// Schedule, if not nil, is called with each step before its fault is injected.
 	Schedule func(Step) error
-	// Again holds the steps of an earlier run to replay. Faults that are not in it are skipped. If
-	// it is nil, all faults run with fresh seeds.
+	// Again holds the steps to replay from an earlier run. Faults that are not listed are skipped.
+	// If Again is nil, all faults run with fresh seeds.
 	Again []Step
 
 	steps int // number of steps so far, including skipped ones
@@ -65,7 +65,8 @@ type Fault struct {
 	// Stops is true if the affected nodes cannot serve while the fault is active. If it is false, a
 	// quorum stays available whichever nodes are affected.
 	Stops bool
-	// Least is the minimum duration of the fault, regardless of the duration passed to For.
+	// Least is the minimum duration of the fault. It overrides a shorter duration passed to
+	// Fault.For.
 	Least time.Duration
 	// Choose selects the affected nodes when the fault begins.
 	Choose func(context.Context, *Env) ([]*cluster.Node, error)
@@ -80,9 +81,9 @@ type Fault struct {
 type Action = func(context.Context, *Env, []*cluster.Node) error
 
 // For waits until all nodes are ready, injects the fault, confirms it, keeps it active for d and
-// heals it. The fault is healed even if ctx is cancelled. A fault that cannot be confirmed is not
-// an error, but no confirmation is recorded, so the run proves less. When a schedule is replayed,
-// For does nothing if the schedule omits this step.
+// heals it. The fault is healed even if ctx is cancelled. If the fault cannot be confirmed, no
+// error is returned, but no confirmation is recorded either, so the run is weaker evidence. During
+// a replay, the fault is skipped if the schedule omits this step.
 func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 	step, wanted, err := e.next(f.Name)
 	if err != nil || !wanted {
@@ -120,7 +121,7 @@ func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 	return nil
 }
 
-// hasQuorumWithout reports whether the running members, excluding broken, form a quorum.
+// hasQuorumWithout reports whether the running members form a quorum without the given nodes.
 func (e *Env) hasQuorumWithout(broken []*cluster.Node) bool {
 	available := 0
 	for _, n := range e.Members() {
@@ -140,7 +141,7 @@ func (e *Env) Members() []*cluster.Node {
 // was paused during a write exits because its disk appears to have stalled.
 func Supervise(ctx context.Context, e *Env) error { return each(restartIfExited)(ctx, e, e.Members()) }
 
-// waitReady waits until all nodes are ready, which must happen soon after every fault.
+// waitReady waits until all nodes are ready. The nodes must become ready soon after every fault.
 func waitReady(ctx context.Context, e *Env) error {
 	ready, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -175,8 +176,8 @@ func ids(nodes []*cluster.Node) (all []string) {
 	return all
 }
 
-// Until calls try repeatedly until it returns nil or a Misbehaviour. After d, it gives up and
-// returns the last error.
+// Until calls the try function repeatedly until it returns nil or a Misbehaviour. After d has
+// elapsed, Until returns the last error.
 func Until(ctx context.Context, d time.Duration, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -190,8 +191,8 @@ func Until(ctx context.Context, d time.Duration, try func(context.Context) error
 	}
 }
 
-// HealAll restores all links, proxies, disks and processes. It is safe to call whichever faults are
-// active.
+// HealAll restores all links, proxies, disks and processes. It is safe to call regardless of which
+// faults are active.
 func HealAll(ctx context.Context, e *Env) error {
 	err := e.Cluster.Heal(ctx)
 	for _, d := range e.Disks {
@@ -200,7 +201,7 @@ func HealAll(ctx context.Context, e *Env) error {
 	return errors.Join(err, each(resume)(ctx, e, e.Members()), each(start)(ctx, e, e.Members()))
 }
 
-// Leader chooses the current leader. There must be one, because faults begin only when all nodes
+// Leader chooses the current leader. A leader must exist, because faults begin only when all nodes
 // are ready.
 func Leader(ctx context.Context, e *Env) (nodes []*cluster.Node, err error) {
 	err = Until(ctx, confirmTimeout, func(ctx context.Context) error {
@@ -244,7 +245,7 @@ func Anyone(_ context.Context, e *Env) ([]*cluster.Node, error) {
 // Everyone chooses all nodes.
 func Everyone(_ context.Context, e *Env) ([]*cluster.Node, error) { return e.Cluster.Nodes(), nil }
 
-// Minority chooses a minority of the nodes that includes the leader.
+// Minority chooses a minority of the nodes, always including the leader.
 func Minority(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	chosen, err := Leader(ctx, e)
 	if err != nil {

@@ -49,7 +49,7 @@ func TestFaultIsConfirmedOnlyWhileActive(t *testing.T) {
 	} {
 		t.Run(f.Name, func(t *testing.T) {
 			confirm := func(ctx context.Context) error { return f.Confirm(ctx, e, nodes) }
-			// Polled, as a busy machine can look like a fault.
+			// Poll, because a busy machine can briefly show the symptoms of a fault.
 			idle := func() bool { return confirm(t.Context()) != nil }
 			require.Eventually(t, idle, testTimeout, 10*time.Millisecond)
 			require.NoError(t, f.Inject(t.Context(), e, nodes))

@@ -55,8 +55,8 @@ func Crash(point string) Fault {
 	}
 }
 
-// A trigger drives a node to a fault point that normal traffic does not reach. It calls arm to
-// enable the crash.
+// A trigger drives a node to a fault point that normal traffic does not reach. It calls the arm
+// function to enable the crash.
 type trigger func(ctx context.Context, e *Env, n *cluster.Node, arm func() error) error
 
 var triggers = map[string]trigger{
@@ -64,7 +64,7 @@ var triggers = map[string]trigger{
 	"restore.before": restart, "restore.after": restart,
 	"leader.gained": gainLead, "leader.lost": loseLead,
 	"install.before": sendSnapshot,
-	// Rows are deleted once no retained snapshot needs them.
+	// Archived rows are deleted once no retained snapshot needs them.
 	duringTransfer: needTransfer, duringCleanup: takeSnapshot,
 }
 
@@ -73,7 +73,7 @@ func takeSnapshot(ctx context.Context, e *Env, n *cluster.Node, arm func() error
 		return err
 	}
 	return Until(ctx, confirmTimeout, func(ctx context.Context) error {
-		_ = n.Snapshot(ctx) // fails because the node crashes
+		_ = n.Snapshot(ctx) // The call fails because the node crashes.
 		return confirmExited(ctx, e, n)
 	})
 }
@@ -104,12 +104,12 @@ func loseLead(ctx context.Context, _ *Env, n *cluster.Node, arm func() error) er
 	if err := arm(); err != nil {
 		return err
 	}
-	_ = n.TransferLeader(ctx, "") // fails because the node crashes
+	_ = n.TransferLeader(ctx, "") // The call fails because the node crashes.
 	return nil
 }
 
-// sendSnapshot makes n send a snapshot, by keeping another node down until the entries that it
-// lacks are compacted.
+// sendSnapshot makes n send a snapshot. To do so, it keeps another node down until the log entries
+// that the stopped node lacks have been compacted.
 func sendSnapshot(ctx context.Context, e *Env, n *cluster.Node, arm func() error) error {
 	for _, other := range e.Cluster.Nodes() {
 		if other == n || !other.Running() {

@@ -23,9 +23,9 @@ type File struct {
 	Parts []Part
 }
 
-// ReadOnStart returns the files that a stopped node will read at startup: its log, its vote and, if
-// it has a snapshot, the state and metadata of the newest one. It omits older snapshots and deleted
-// log entries, because corruption there has no effect.
+// ReadOnStart returns the files that a stopped node will read at startup: its log, its vote, and
+// the state and metadata of its newest snapshot, if any. Older snapshots and deleted log entries
+// are omitted, because corrupting them has no effect.
 func ReadOnStart(dataDir string) ([]File, error) {
 	bolt := filepath.Join(dataDir, "raft", "raft.db")
 	kept, err := boltRanges(bolt)
@@ -64,12 +64,12 @@ func snapshotSortKey(state string) []uint64 {
 	return key
 }
 
-// boltRanges returns the byte range of each key-value pair in a bbolt file. The space between them
-// holds deleted data. For a small bucket that is stored inline, bbolt may return a copy whose
-// address is meaningless, so such pairs are skipped.
+// boltRanges returns the byte range of each key-value pair in a bbolt file. The space between the
+// ranges holds deleted data. Pairs in a small, inline bucket may be skipped, because bbolt can
+// return a copy of such a pair, whose address is meaningless.
 //
-// It reads a copy of the file, because bbolt memory-maps the file and this process itself serves
-// the file system that holds it; see lossfs.
+// boltRanges reads a copy of the file. The original is on a file system that this process serves
+// (see lossfs), so this process must not let bbolt memory-map it.
 func boltRanges(name string) (parts []Part, err error) {
 	copied, err := copyOf(name)
 	if err != nil {
@@ -83,7 +83,7 @@ func boltRanges(name string) (parts []Part, err error) {
 	err = db.View(func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error {
 			return b.ForEach(func(key, value []byte) error {
-				// Offset within the memory-mapped file.
+				// Compute the key's offset within the memory-mapped file.
 				from := int(uintptr(unsafe.Pointer(unsafe.SliceData(key))) - db.Info().Data)
 				if to := from + len(key) + len(value); from >= 0 && to <= int(tx.Size()) {
 					parts = append(parts, Part{from, to})

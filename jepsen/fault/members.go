@@ -17,7 +17,8 @@ func Forever(f Fault) Fault {
 	return f
 }
 
-// Lost chooses a node that has exited and is not retired, or a follower if there is none.
+// Lost chooses a node that has exited and is not retired. If there is no such node, it chooses a
+// follower.
 func Lost(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 	for _, n := range e.Cluster.Nodes() {
 		if _, ended := n.Exit(); ended && !e.Retired[n.ID()] {
@@ -28,7 +29,7 @@ func Lost(ctx context.Context, e *Env) ([]*cluster.Node, error) {
 }
 
 // Empty restarts a node with an empty data directory, as after a disk replacement. The node has
-// lost its record of whom it voted for, so it must refuse to rejoin. It is then retired.
+// lost the record of its vote, so it must refuse to rejoin. The node is then retired.
 func Empty(who chooser) Fault {
 	return Fault{
 		Name: "empty", Stops: true, Choose: who,

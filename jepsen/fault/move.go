@@ -11,9 +11,9 @@ import (
 )
 
 // Move stops nodes simultaneously and restarts them at new addresses, following the procedure in
-// the manual. how returns the move for the i-th chosen node. The membership must pick up the new
-// addresses automatically. Only for a move that is marked WrongAddress is the address updated
-// manually, as an operator would do.
+// the manual. The how function returns the move for the i-th chosen node. The cluster must update
+// its membership with the new addresses automatically. The exception is a move with WrongAddress
+// set, for which the harness updates the address as an operator would.
 func Move(who chooser, how func(i int) cluster.Move) Fault {
 	return Forever(Fault{
 		Name: "move", Stops: true, Choose: who,
@@ -58,7 +58,7 @@ func updateAddress(ctx context.Context, e *Env, n *cluster.Node) error {
 	return nil
 }
 
-// waitAddresses waits until the membership has the current addresses of all nodes.
+// waitAddresses waits until the cluster membership lists the current addresses of all nodes.
 func waitAddresses(ctx context.Context, e *Env) error {
 	err := Until(ctx, readyTimeout, func(ctx context.Context) error { return checkAddresses(ctx, e) })
 	if err != nil {

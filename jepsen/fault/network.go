@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// linkFault returns a fault that applies l to the links for which selects returns true. selects
-// receives the IDs of the chosen nodes and both ends of a link.
+// linkFault returns a fault that applies l to each link for which the selects function returns
+// true. That function receives the IDs of the chosen nodes and of both ends of the link.
 func linkFault(name string, who chooser, l cluster.Link, selects func(hit []string, from, to string) bool) Fault {
 	return Fault{
 		Name: name, Choose: who,
@@ -37,8 +37,8 @@ var cut = cluster.Link{Cut: true}
 // betweenNodes reports whether a link connects two nodes, rather than a node and the clients.
 func betweenNodes(from, to string) bool { return from != cluster.Clients && to != cluster.Clients }
 
-// into selects the links from the other nodes to the chosen ones. outOf selects the reverse
-// direction.
+// into is a link selector that matches the links from the other nodes to the chosen nodes. The
+// outOf selector matches the reverse direction.
 func into(hit []string, from, to string) bool {
 	return betweenNodes(from, to) && slices.Contains(hit, to) && !slices.Contains(hit, from)
 }
@@ -52,13 +52,14 @@ func acrossPartition(hit []string, from, to string) bool {
 // Isolate partitions a node from all other nodes. Clients can still reach it.
 func Isolate(who chooser) Fault { return linkFault("isolate", who, cut, acrossPartition) }
 
-// Halves partitions a minority that includes the leader from the other nodes.
+// Halves splits the cluster into a minority, which includes the leader, and a majority.
 func Halves() Fault { return linkFault("halves", Minority, cut, acrossPartition) }
 
-// Deaf drops all traffic from other nodes to a node, which can still send.
+// Deaf drops all traffic that other nodes send to the chosen node. The chosen node can still send.
 func Deaf(who chooser) Fault { return linkFault("deaf", who, cut, into) }
 
-// Mute drops all traffic from a node to other nodes. It can still receive.
+// Mute drops all traffic that the chosen node sends to other nodes. The chosen node can still
+// receive.
 func Mute(who chooser) Fault { return linkFault("mute", who, cut, outOf) }
 
 // ResetLinks resets the existing and new connections from other nodes to a node. The opposite
@@ -74,8 +75,8 @@ func CutClients(who chooser) Fault {
 	})
 }
 
-// Ring arranges the nodes in a ring in which each reaches only its neighbors. Every node sees a
-// majority, but no two see the same one. With three nodes, no link is cut.
+// Ring arranges the nodes in a ring, so that each node can reach only its neighbors. Every node
+// sees a majority, but no two nodes see the same majority. With three nodes, no link is cut.
 func Ring() Fault {
 	return linkFault("ring", Everyone, cut, func(hit []string, from, to string) bool {
 		n := len(hit)
@@ -115,8 +116,8 @@ func Bandwidth(bytesPerSecond int) Fault {
 	return f
 }
 
-// proxyFault returns a fault in the proxies between clients and nodes. It must be confirmed for
-// every node.
+// proxyFault returns a fault in the proxies between clients and nodes. The fault counts as
+// confirmed only when the confirm function succeeds for every node.
 func proxyFault(name string, change func(*proxy.Proxy) error, confirm func(context.Context, *cluster.Node) error) Fault {
 	return Fault{
 		Name: name, Choose: Everyone,
@@ -126,8 +127,8 @@ func proxyFault(name string, change func(*proxy.Proxy) error, confirm func(conte
 	}
 }
 
-// connectionFault returns a proxy fault that affects arbitrary client connections. It is confirmed
-// once it has affected at least one.
+// connectionFault returns a proxy fault that affects arbitrary client connections. The fault is
+// confirmed once it has affected at least one connection.
 func connectionFault(name string, change func(*proxy.Proxy) error, affected func(proxy.Stats) int64) Fault {
 	f := proxyFault(name, change, nil)
 	count := func(nodes []*cluster.Node) (sum int64) {

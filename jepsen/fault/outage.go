@@ -22,17 +22,18 @@ const (
 	longestPause = 3 * time.Second
 	// diskErrorTimeout is how long to wait for a node to hit an injected disk error.
 	diskErrorTimeout = time.Second
-	// healthyTimeout is how long members may take to become ready, with a long log on a busy
-	// machine.
+	// healthyTimeout is how long members may take to become ready. It allows for a long log on a
+	// busy machine.
 	healthyTimeout = 4 * time.Minute
 )
 
 // Outage is a random sequence of overlapping failures. Members fail one after another, each in its
 // own way, some lose their disks, and all are started again.
 type Outage struct {
-	// Spares limits how many disks are lost. It is never more than a minority.
+	// Spares limits how many nodes lose their disks. Regardless of its value, at most a minority
+	// do.
 	Spares int
-	// Reinstall is the operator's attempt to prepare a wiped node for a start under its old id.
+	// Reinstall simulates an operator who tries to prepare a wiped node to start under its old ID.
 	Reinstall func(context.Context, *Env, *cluster.Node) error
 }
 
@@ -91,7 +92,7 @@ func (e *Env) startOrder(failed, wiped []*cluster.Node) []*cluster.Node {
 	return slices.Concat(wiped, intact)
 }
 
-// fail takes a node down in a random way.
+// fail takes a node down with a randomly chosen fault.
 func fail(ctx context.Context, e *Env, n *cluster.Node) error {
 	ways := []Fault{Kill(nil), PowerCut(nil), Isolate(nil), FullDisk(nil), BadSync(nil), BadSync(nil)}
 	way := ways[e.Random.IntN(len(ways))]
@@ -99,10 +100,11 @@ func fail(ctx context.Context, e *Env, n *cluster.Node) error {
 	if err := way.Inject(ctx, e, []*cluster.Node{n}); err != nil {
 		return err
 	}
-	// An isolated node keeps running, and one without a quorum may never touch its disk.
+	// The node may not exit: an isolated node keeps running, and a node without a quorum may never
+	// write to its disk.
 	_ = Until(ctx, diskErrorTimeout, func(ctx context.Context) error { return confirmExited(ctx, e, n) })
 	exit, err := n.Kill(ctx)
-	if way.Name != "kill" && way.Name != "power-cut" { // these record the exit themselves
+	if way.Name != "kill" && way.Name != "power-cut" { // These two faults record the exit themselves.
 		e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
 	}
 	e.Disks[n.ID()].FailSync(0)
@@ -110,7 +112,7 @@ func fail(ctx context.Context, e *Env, n *cluster.Node) error {
 	return errors.Join(err, checkNoFalseCorruption(n))
 }
 
-// stopWiped stops a wiped node, which must have exited or never become ready.
+// stopWiped stops a wiped node, and checks that the node has either exited or never become ready.
 func stopWiped(ctx context.Context, e *Env, n *cluster.Node) error {
 	if e.Cluster.Survey(ctx)[n.ID()].GetReady() {
 		return errors.Join(misbehaviour("%s lost its disk and is ready under its old id", n.ID()), kill(ctx, e, n))
@@ -128,12 +130,12 @@ func Wipe(e *Env, n *cluster.Node) error {
 	return errors.Join(err, syncDir(n.DataDir()))
 }
 
-// Note records what was done to a node.
+// Note records in the history what the harness did to a node.
 func (e *Env) Note(n *cluster.Node, text string) {
 	e.Recorder.Event(history.Event{Type: history.Note, Node: n.ID(), Text: text})
 }
 
-// Start starts those of the nodes that are not running.
+// Start starts each of the given nodes that is not already running.
 func (e *Env) Start(ctx context.Context, nodes ...*cluster.Node) error {
 	return each(start)(ctx, e, nodes)
 }
@@ -143,8 +145,8 @@ func (e *Env) Kill(ctx context.Context, nodes ...*cluster.Node) error {
 	return each(kill)(ctx, e, nodes)
 }
 
-// AwaitHealthy waits until all members are ready, and restarts those that exit as a supervisor
-// would.
+// AwaitHealthy waits until all members are ready. Like a supervisor, it restarts any member that
+// exits.
 func (e *Env) AwaitHealthy(ctx context.Context) error {
 	return Eventually(ctx, "become healthy", func(ctx context.Context) error {
 		if err := Supervise(ctx, e); err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// The exit codes of a node that must not be restarted with its data, and of one whose disk failed.
+// exitCorrupt is the exit code of a node that must not be restarted with its current data. exitDisk
+// is the exit code of a node whose disk failed.
 const exitCorrupt, exitDisk = 10, 11
 
 type chooser = func(context.Context, *Env) ([]*cluster.Node, error)
@@ -37,7 +38,7 @@ func each(f func(context.Context, *Env, *cluster.Node) error) Action {
 
 type nodeAction = func(context.Context, *Env, *cluster.Node) error
 
-// inTurn applies actions to a node until one fails.
+// inTurn applies the actions to a node in order, and stops at the first error.
 func inTurn(ctx context.Context, e *Env, n *cluster.Node, actions ...nodeAction) error {
 	for _, action := range actions {
 		if err := action(ctx, e, n); err != nil {

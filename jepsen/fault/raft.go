@@ -26,14 +26,14 @@ func Snapshots(who chooser) Fault {
 	}
 }
 
-// snapshot makes a node take a snapshot. If that fails because the node has just exited, it also
-// checks that the node did not report corrupt data.
+// snapshot makes a node take a snapshot. If the request fails because the node has just exited, the
+// function also checks that the node did not report corrupt data.
 func snapshot(ctx context.Context, _ *Env, n *cluster.Node) error {
 	err := n.Snapshot(ctx)
 	if err == nil {
 		return nil
 	}
-	_ = Until(ctx, time.Second, func(context.Context) error { // give it time to exit, in case it is about to
+	_ = Until(ctx, time.Second, func(context.Context) error { // The node may be about to exit, so give it time.
 		if _, ended := n.Exit(); !ended {
 			return err
 		}
@@ -42,8 +42,8 @@ func snapshot(ctx context.Context, _ *Env, n *cluster.Node) error {
 	return errors.Join(err, checkNoFalseCorruption(n))
 }
 
-// BlackHole isolates a node until the others have compacted the entries that it lacks, so that it
-// needs a snapshot to catch up.
+// BlackHole isolates a node until the other nodes have compacted the log entries that it lacks. The
+// isolated node then needs a snapshot to catch up.
 func BlackHole(who chooser) Fault {
 	f := Isolate(who)
 	f.Name = "black-hole"
@@ -54,8 +54,8 @@ func BlackHole(who chooser) Fault {
 	return f
 }
 
-// compactPast makes all nodes except behind compact their logs. It returns nil once none of them
-// still has the entry after index last.
+// compactPast makes all nodes except the lagging one compact their logs. It returns nil once none
+// of them still has the entry at index last+1.
 func compactPast(ctx context.Context, e *Env, behind *cluster.Node, last uint64) error {
 	return each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 		if n == behind {
@@ -72,9 +72,9 @@ func compactPast(ctx context.Context, e *Env, behind *cluster.Node, last uint64)
 	})(ctx, e, e.Members())
 }
 
-// LateSnapshot delays the snapshot that a follower needs after a partition until the leader has
-// sent it a newer one. The older snapshot arrives when the fault is healed. It requires the
-// loopback backend.
+// LateSnapshot partitions a follower so that it needs a snapshot, and delays that snapshot until
+// the leader has sent a newer one. The older snapshot arrives when the fault is healed. This fault
+// requires the loopback backend.
 func LateSnapshot() Fault {
 	f := BlackHole(Follower)
 	f.Name = "late-snapshot"
@@ -115,7 +115,7 @@ func healButHoldSnapshot(ctx context.Context, e *Env, cut *cluster.Node) error {
 	if err != nil {
 		return err
 	}
-	const field = "SnapshotVersion" // appears only in Raft's InstallSnapshot request
+	const field = "SnapshotVersion" // This field name appears only in Raft's InstallSnapshot request.
 	err = e.Cluster.Change(ctx, func(from, to string, now cluster.Link) cluster.Link {
 		if from == leader[0].ID() && to == cut.ID() {
 			now.Hold = field
@@ -125,7 +125,7 @@ func healButHoldSnapshot(ctx context.Context, e *Env, cut *cluster.Node) error {
 	return errors.Join(err, healPartitions(ctx, e))
 }
 
-// TransferToDead kills nodes and then tries twice to transfer leadership to the first of them.
+// TransferToDead kills nodes and then tries twice to transfer leadership to the first killed node.
 func TransferToDead(who chooser) Fault {
 	f := Kill(who)
 	f.Name = "transfer-to-dead"

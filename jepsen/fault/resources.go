@@ -45,8 +45,8 @@ func LowCPU(who chooser, share float64) Fault {
 	}
 }
 
-// spareFiles is how many file descriptors FewFiles leaves free. idleConnections is how many
-// connections it then opens.
+// spareFiles is the number of file descriptors that FewFiles leaves free. idleConnections is the
+// number of connections that FewFiles then opens.
 const (
 	spareFiles      = 3
 	idleConnections = 40
@@ -77,7 +77,7 @@ func FewFiles(who chooser) Fault {
 		},
 		Confirm: func(_ context.Context, _ *Env, nodes []*cluster.Node) error {
 			if exit, ended := nodes[0].Exit(); ended && exit.Code == exitDisk {
-				return nil // it could not open a file of its archive
+				return nil // The node exited because it could not open an archive file.
 			}
 			if open, err := nodes[0].Files(); err != nil || uint64(open) < limit {
 				return fmt.Errorf("%s has %d of %d files open: %w", nodes[0].ID(), open, limit, err)
@@ -86,7 +86,7 @@ func FewFiles(who chooser) Fault {
 		},
 		Heal: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			for _, c := range idle {
-				_ = c.Close() // nothing was written to it
+				_ = c.Close() // Nothing was written to the connection, so the error is irrelevant.
 			}
 			if _, err := nodes[0].LimitFiles(oldLimit); err != nil && !exits(ctx, e, nodes[0], time.Second) {
 				return err

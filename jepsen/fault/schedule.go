@@ -14,18 +14,19 @@ type Step struct {
 	// Number is the fault's position in the scenario, starting at 1.
 	Number int    `json:"number"`
 	Fault  string `json:"fault"`
-	// Seed determines the fault's random choices, such as the nodes and the parts of a file or disk
-	// that it affects.
+	// Seed determines the fault's random choices, such as which nodes it affects and which parts of
+	// a file or disk.
 	Seed uint64 `json:"seed,string"`
 	// Nodes lists the affected nodes.
 	Nodes []string `json:"nodes,omitempty"`
-	// At is the start time on the run's clock, and For is the planned duration, both in
+	// At is the start time on the run's clock. The For field is the planned duration. Both are in
 	// nanoseconds.
 	At  int64 `json:"at"`
 	For int64 `json:"for,omitempty"`
 }
 
-// next returns the step for the next fault. wanted is false if the fault must be skipped.
+// next returns the step for the next fault. The wanted result is false if the fault must be
+// skipped.
 func (e *Env) next(name string) (step Step, wanted bool, err error) {
 	e.steps++
 	// Every fault draws exactly one seed, even if it is skipped, so that later faults get the same
@@ -46,7 +47,7 @@ func (e *Env) next(name string) (step Step, wanted bool, err error) {
 }
 
 // ShouldContinue reports whether a time-limited scenario should inject more faults. A replay
-// ignores until and continues to its last step, however long that takes.
+// ignores the deadline and continues to its last step, however long that takes.
 func (e *Env) ShouldContinue(until time.Time) bool {
 	if e.Again == nil {
 		return time.Now().Before(until)

@@ -43,8 +43,8 @@ func TestScheduleReplayIsDeterministic(t *testing.T) {
 	require.ErrorContains(t, randomDrawFault("b", 1, first).For(t.Context(), &own, 0), `step 1 of the schedule is "a"`)
 }
 
-// randomDrawFault returns a fault that records one random number in drawn and then draws extraDraws
-// more.
+// randomDrawFault returns a fault that stores one random number in the drawn map, and then draws
+// extraDraws more numbers.
 func randomDrawFault(name string, extraDraws int, drawn map[string]uint64) fault.Fault {
 	nothing := func(context.Context, *fault.Env, []*cluster.Node) error { return nil }
 	return fault.Fault{Name: name, Choose: fault.Everyone, Confirm: nothing, Heal: nothing,

@@ -44,9 +44,9 @@ func segments(dir string) ([]File, error) {
 	return files, nil
 }
 
-// frames returns the byte ranges of the entries in a segment file. In the format of raft-wal
-// v0.4.2, a 32-byte file header is followed by frames, each with an 8-byte header and padded to a
-// multiple of 8 bytes.
+// frames returns the byte ranges of the entries in a segment file. In raft-wal v0.4.2, the file
+// consists of a 32-byte header followed by frames. Each frame has an 8-byte header and is padded to
+// a multiple of 8 bytes.
 func frames(b []byte, s types.SegmentInfo) (entries []Part) {
 	const head = 8
 	index := s.BaseIndex

@@ -14,7 +14,7 @@ import (
 // burstTimeout is the timeout for the requests of a burst.
 const burstTimeout = 15 * time.Second
 
-// GrowLog appends mib MiB to the log, while the state grows by at most 1 MiB.
+// GrowLog appends the given number of MiB to the log, but grows the state by at most 1 MiB.
 func GrowLog(ctx context.Context, e *Env, mib int) error {
 	return Eventually(ctx, "write large values", func(ctx context.Context) error {
 		_, err := putValues(ctx, e, mib, 1<<20)
@@ -22,8 +22,8 @@ func GrowLog(ctx context.Context, e *Env, mib int) error {
 	})
 }
 
-// Burst sends concurrent small transactions whose responses have 1 MB each, and returns how many
-// succeeded. The cluster may reject the others, but must survive.
+// Burst concurrently sends small transactions that each produce a 1 MB response, and returns how
+// many succeeded. The cluster may reject some of the transactions, but it must survive.
 func Burst(ctx context.Context, e *Env, requests int) (succeeded int64, err error) {
 	var c *client.Client
 	err = Eventually(ctx, "write a large value", func(ctx context.Context) (err error) {
@@ -37,7 +37,7 @@ func Burst(ctx context.Context, e *Env, requests int) (succeeded int64, err erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, burstTimeout)
 	defer cancel()
-	defer func() { _ = c.Close(ctx) }() // the registration expires otherwise
+	defer func() { _ = c.Close(ctx) }() // If Close fails, the client's registration expires on its own.
 	var wg sync.WaitGroup
 	var count atomic.Int64
 	for range requests {

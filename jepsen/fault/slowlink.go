@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// largeValues is how many maximum-size values a follower misses before its link is throttled.
-	// Sending them in one message would exceed Raft's timeout.
+	// largeValues is the number of maximum-size values that a follower misses before its link is
+	// throttled. Sending them in one message would exceed Raft's timeout.
 	largeValues = 24
 	// catchUpTimeout is how long the follower may take to catch up. It is several times the
 	// transfer time.

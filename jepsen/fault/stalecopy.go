@@ -16,8 +16,8 @@ import (
 )
 
 // OlderCopy replaces a node's data with a slightly older copy, as when an operator restores a
-// machine from an image. The node has acknowledged entries since then, so it must refuse to rejoin
-// (exit code 10). Healing restores its current data.
+// machine from an image. The node has acknowledged entries that the copy lacks, so it must refuse
+// to rejoin (exit code 10). Healing restores the node's current data.
 func OlderCopy(who chooser) Fault {
 	return Fault{
 		Name: "older-copy", Stops: true, Choose: who,
@@ -29,7 +29,7 @@ func OlderCopy(who chooser) Fault {
 			if err := errors.Join(os.CopyFS(copied, os.DirFS(raft)), start(ctx, e, n), waitReady(ctx, e)); err != nil {
 				return err
 			}
-			workload.Sleep(ctx, time.Second) // let it acknowledge more entries
+			workload.Sleep(ctx, time.Second) // Let the node acknowledge more entries.
 			if err := errors.Join(kill(ctx, e, n), os.Rename(raft, savedDataDir(n)), os.CopyFS(raft, os.DirFS(copied))); err != nil {
 				return err
 			}
@@ -45,7 +45,7 @@ func OlderCopy(who chooser) Fault {
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			if _, err := os.Stat(savedDataDir(n)); err != nil {
-				return start(ctx, e, n) // its data was not replaced
+				return start(ctx, e, n) // the node's data was not replaced
 			}
 			var violation error
 			if !refusesToStart(ctx, n) {
@@ -58,8 +58,8 @@ func OlderCopy(who chooser) Fault {
 	}
 }
 
-// refusesToStart waits for a node to exit, and reports whether it did so without becoming ready. On
-// a busy machine, reading the log can take a while.
+// refusesToStart waits for a node to exit, and reports whether the node exited without becoming
+// ready. On a busy machine, the node can take a while to read its log.
 func refusesToStart(ctx context.Context, n *cluster.Node) bool {
 	return Until(ctx, healTimeout, func(ctx context.Context) error {
 		if _, ended := n.Exit(); ended {
@@ -72,8 +72,8 @@ func refusesToStart(ctx context.Context, n *cluster.Node) bool {
 	}) == nil
 }
 
-// savedDataDir returns the directory that holds a node's current data while an older copy replaces
-// it.
+// savedDataDir returns the directory in which a node's current data is kept while the node uses an
+// older copy.
 func savedDataDir(n *cluster.Node) string { return filepath.Join(n.DataDir(), "newest") }
 
 // syncDir fsyncs a directory, so that renames in it survive a power cut.

@@ -13,8 +13,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// RejectFollowers makes a running leader refuse new connections from some followers. The first lost
-// of these followers also lose their existing connections, and the next others keep them.
+// RejectFollowers makes a running leader refuse new connections from some followers. The lost
+// argument is the number of such followers whose existing connections are also reset. The others
+// argument is the number that keep their existing connections.
 func RejectFollowers(lost, others int) Fault {
 	f := linkFault(fmt.Sprintf("estrange %d+%d", lost, others), followers, cluster.Link{}, nil)
 	f.Inject = func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
@@ -65,8 +66,8 @@ const (
 	successorTimeout = 30 * time.Second
 )
 
-// KillUnequal kills the leader while one follower lacks acknowledged writes, beyond those in flight
-// to it. The other follower must win the election.
+// KillUnequal kills the leader while one follower is missing acknowledged writes, including writes
+// that are not yet in flight to it. The other follower must win the election.
 func KillUnequal() Fault {
 	f := Kill(Leader)
 	f.Name = "kill-unequal"
@@ -97,7 +98,7 @@ func KillUnequal() Fault {
 	return f
 }
 
-// awaitSuccessor waits for the next leader, and checks that it is not the lagging node.
+// awaitSuccessor waits for a new leader, and checks that the lagging node did not win the election.
 func awaitSuccessor(ctx context.Context, e *Env, behind *cluster.Node) error {
 	return Until(ctx, successorTimeout, func(ctx context.Context) error {
 		switch next := e.Cluster.Leader(ctx); next {

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// transferHold is how long a held transfer waits after each chunk of rows.
+	// transferHold is how long HoldTransfer pauses a transfer after each chunk of rows.
 	transferHold = 3 * time.Second
 	// chunkStored is how long a follower usually needs to store the first chunk.
 	chunkStored = 500 * time.Millisecond
 )
 
-// HoldTransfer restarts a stopped follower once it needs a snapshot, and runs interrupt while it is
-// receiving the archived rows for that snapshot.
+// HoldTransfer waits until a stopped follower needs a snapshot, and then restarts it. It calls the
+// interrupt function while the follower is receiving the archived rows for that snapshot.
 func (e *Env) HoldTransfer(ctx context.Context, n *cluster.Node, interrupt func() error) error {
 	before := e.transfers(n)
 	hold := func(context.Context, *Env, *cluster.Node) error {
@@ -44,7 +44,8 @@ func (e *Env) HoldTransfer(ctx context.Context, n *cluster.Node, interrupt func(
 	return errors.Join(err, os.Remove(n.PointFile()))
 }
 
-// transfers counts the log lines in which any leader reports a transfer to a node.
+// transfers counts the lines, across all members' logs, that report a transfer of archived rows to
+// the given node.
 func (e *Env) transfers(to *cluster.Node) (lines int) {
 	sending := regexp.MustCompile(`sending archived messages.* follower=` + to.ID() + `\b`)
 	for _, n := range e.Members() {
@@ -54,8 +55,8 @@ func (e *Env) transfers(to *cluster.Node) (lines int) {
 	return lines
 }
 
-// compactPastWithNewRows waits until a stopped node needs a snapshot that comes with archived rows
-// that it lacks.
+// compactPastWithNewRows waits until a stopped node needs a snapshot to catch up, and also lacks
+// some of the archived rows for that snapshot.
 func compactPastWithNewRows(ctx context.Context, e *Env, stopped *cluster.Node) error {
 	leader, err := Leader(ctx, e)
 	if err != nil {
@@ -67,14 +68,14 @@ func compactPastWithNewRows(ctx context.Context, e *Env, stopped *cluster.Node) 
 	return compactPastStopped(ctx, e, stopped)
 }
 
-// needTransfer is the trigger for duringTransfer.
+// needTransfer is the trigger for the duringTransfer fault point.
 func needTransfer(ctx context.Context, e *Env, n *cluster.Node, armed func() error) error {
 	arm := func(context.Context, *Env, *cluster.Node) error { return armed() }
 	return inTurn(ctx, e, n, kill, compactPastWithNewRows, arm, start)
 }
 
-// KillSender kills the leader while it transfers archived rows. The next leader must finish the
-// job.
+// KillSender kills the leader while it transfers archived rows. The next leader must complete the
+// transfer.
 func KillSender() Fault {
 	return Fault{
 		Name: "kill-sender", Stops: true, Confirm: noop,
@@ -90,7 +91,7 @@ func KillSender() Fault {
 			return e.HoldTransfer(ctx, follower[0], func() error { return killLeader(ctx, e) })
 		},
 		Heal: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
-			_, err := Leader(ctx, e) // another node, since the sender is still down
+			_, err := Leader(ctx, e) // The sender is still down, so this waits for a different leader.
 			return errors.Join(err, each(start)(ctx, e, nodes))
 		},
 	}

@@ -10,14 +10,15 @@ import (
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 
-// Exchange stops a node and restarts it on the same data directory with another binary, which it
-// then keeps. The new binary starts from a snapshot taken by the old one, plus the log after it.
+// Exchange stops a node and restarts it on the same data directory with a different binary. The
+// node keeps using the new binary afterwards. The new binary starts from a snapshot that the old
+// binary took, plus the log entries that follow the snapshot.
 func Exchange(name, binary string, who chooser) Fault {
 	return exchange(name, binary, who, func(context.Context, *Env, *cluster.Node) error { return nil })
 }
 
-// ExchangeLate is like Exchange, but keeps the node down until the others have compacted the
-// entries that it lacks, so that it must catch up from their snapshot.
+// ExchangeLate is like Exchange, but keeps the node down until the other nodes have compacted the
+// log entries that it lacks. The node must then catch up from a snapshot.
 func ExchangeLate(name, binary string, who chooser) Fault {
 	f := exchange(name, binary, who, compactPastStopped)
 	f.Confirm = each(func(ctx context.Context, _ *Env, n *cluster.Node) error {
@@ -71,8 +72,8 @@ func TooOld(binary string, who chooser) Fault {
 	})
 }
 
-// compactPastStopped waits until the other nodes have compacted the entry that follows a stopped
-// node's last one. The stopped node lacks every entry that is appended after this call begins.
+// compactPastStopped waits until the other nodes have compacted a log entry that the stopped node
+// lacks. It relies on the stopped node lacking every entry that is appended after this call begins.
 func compactPastStopped(ctx context.Context, e *Env, stopped *cluster.Node) error {
 	last := uint64(0)
 	for _, n := range e.Cluster.Nodes() {

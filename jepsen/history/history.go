@@ -13,8 +13,7 @@ import (
 // Kind is the type of an operation.
 type Kind string
 
-// The kinds of operations. The first group holds writes, the second operations on payments, and the
-// third reads.
+// The kinds of operations, in three groups: writes, operations on payments, and reads.
 const (
 	Append, Increment, Put, Delete, CompareAndSet, PutIfAbsent, Transfer Kind = "append", "increment", "put", "delete", "cas", "put-if-absent", "transfer"
 
@@ -23,15 +22,18 @@ const (
 	List, Count, Get, Balances, Scan, Settled Kind = "list", "count", "get", "balances", "scan", "settled"
 )
 
-// Grant begins a new message. The Number of the operation is its fencing token.
+// Grant is an operation that begins a new message. The operation's Number field holds the fencing
+// token.
 const Grant Kind = "grant"
 
-// Deliver processes the message Key of Consumer. Argument identifies the result that this delivery
-// offers, and Answer the one it receives. Number is the value of the counter that the message
-// incremented, and Absent means that the result has expired.
+// Deliver is an operation that processes a message, identified by the Consumer and Key fields. The
+// Argument field identifies the result that this delivery offers, and the Answer field identifies
+// the result that it receives. Number is the value of the counter that the message incremented.
+// Absent means that the result has expired.
 const Deliver Kind = "deliver"
 
-// Declare sets the Retention and ResultRetention of Consumer.
+// Declare is an operation that sets a consumer's retention periods. It uses the Consumer, Retention
+// and ResultRetention fields.
 const Declare Kind = "declare"
 
 // Writes reports whether operations of this kind modify state.
@@ -49,8 +51,8 @@ func (k Kind) Compares() bool { return k == CompareAndSet || k == PutIfAbsent ||
 // Outcome states whether an operation took effect.
 type Outcome string
 
-// The outcomes. Failed means that the operation certainly had no effect. Unknown means that it may
-// have taken effect, or may still.
+// The outcomes. Failed means that the operation certainly had no effect. Unknown means that the
+// operation may have taken effect, or may do so later.
 const (
 	Applied Outcome = "applied"
 	Failed  Outcome = "not_applied"
@@ -71,17 +73,22 @@ type Operation struct {
 	Key      string `json:"key"`
 	// Argument is the appended element, the written value, or "from>to:amount" for a transfer.
 	Argument string `json:"argument,omitempty"`
-	// Expect is the expected value of a compare-and-set. For a transfer, it is the revision since
-	// which both accounts must be unchanged.
+	// Expect is the expected value of a compare-and-set. For a transfer, it is a revision, and
+	// neither account may have changed since that revision.
 	Expect string `json:"expect,omitempty"`
 	// Consistency is the consistency level of a read: "serializable", or empty for linearizable.
 	Consistency string `json:"consistency,omitempty"`
-	// Consumer and the retention periods are described at Deliver and Declare.
+	// Consumer and the retention periods are used by Deliver and Declare operations; see those
+	// constants.
 	Consumer        string        `json:"consumer,omitempty"`
 	Retention       time.Duration `json:"retention,omitempty"`
 	ResultRetention time.Duration `json:"result_retention,omitempty"`
-	// Edits are the operations of a Change, Watch is what a Watch requested and received, Lock
-	// describes a Hold or LockedWrite, and Revisions is the result of a Ledger read.
+	// These fields are specific to some kinds of operations:
+	//
+	//   - Edits lists the edits of a Change operation.
+	//   - Watch records what a Watch operation requested and received.
+	//   - Lock describes a Hold or LockedWrite operation.
+	//   - Revisions is the result of a Ledger read.
 	Edits     []Edit            `json:"edits,omitempty"`
 	Watch     *WatchRecord      `json:"watch,omitempty"`
 	Lock      *LockRecord       `json:"lock,omitempty"`
@@ -90,8 +97,8 @@ type Operation struct {
 	Outcome Outcome `json:"outcome"`
 	// Code is the error code that explains why the operation failed or its outcome is unknown.
 	Code string `json:"code,omitempty"`
-	// Answer is the value that a read returned. Number is the number that a write or a Count
-	// returned. Absent means that a read found nothing.
+	// Answer is the value that a read returned. Number is the numeric result of a write or a Count
+	// operation. Absent means that a read found nothing.
 	Answer string `json:"answer,omitempty"`
 	Number int64  `json:"number,omitempty"`
 	Absent bool   `json:"absent,omitempty"`
@@ -102,7 +109,7 @@ type Operation struct {
 	Revision uint64 `json:"revision,omitempty"`
 	Node     string `json:"node,omitempty"`
 	Replayed bool   `json:"replayed,omitempty"`
-	// Duplicate means that the inbox recognized a delivered message.
+	// Duplicate means that the inbox recognized the delivered message as a duplicate.
 	Duplicate bool `json:"duplicate,omitempty"`
 	// Start and End are nanoseconds on the run's clock. End is 0 if the operation is not known to
 	// have ended.
@@ -139,16 +146,17 @@ const (
 	Started        EventType = "started" // Node's process started
 	Exited         EventType = "exited"  // Node's process exited; Text is the exit code
 	Digest         EventType = "digest"  // Node's state has Digest after log entry Index
-	Ready          EventType = "ready"   // Node, started after Since, first reported ready at Index
-	Restored       EventType = "restored"
-	Archived       EventType = "archived" // Node was first seen with archived records
-	Usage          EventType = "usage"    // Node uses Bytes of the resource that Text names
-	Charged        EventType = "charged"  // the payment named by Text was charged outside the cluster
-	Rebuilt        EventType = "rebuilt"  // the cluster is down, and is about to be restored or recovered
-	Note           EventType = "note"
+	// Node, whose process started after Event.Since, first reported ready at Index.
+	Ready    EventType = "ready"
+	Restored EventType = "restored"
+	Archived EventType = "archived" // Node's archive was seen to contain records for the first time.
+	Usage    EventType = "usage"    // Node uses Event.Bytes bytes of the resource named in Event.Text.
+	Charged  EventType = "charged"  // the payment named by Text was charged outside the cluster
+	Rebuilt  EventType = "rebuilt"  // the cluster is down, and is about to be restored or recovered
+	Note     EventType = "note"
 )
 
-// The resources of Usage events.
+// The resources that Usage events report on.
 const (
 	Memory      = "memory"
 	DataDisk    = "data directory"
@@ -170,7 +178,7 @@ type Event struct {
 	Bytes  int64  `json:"bytes,omitempty"`
 	// Cluster is the id of the cluster that a digest belongs to.
 	Cluster string `json:"cluster,omitempty"`
-	// Since is a time at which the process that became ready had not started yet.
+	// Since is set on a Ready event. The node's process is known to have started after this time.
 	Since int64 `json:"since,omitempty"`
 	// Quorum is set on a FaultInjected event if the fault leaves a working quorum.
 	Quorum bool `json:"quorum,omitempty"`
@@ -188,8 +196,8 @@ func Write[T any](w io.Writer, records []T) error {
 	return out.Flush()
 }
 
-// maxLineBytes limits the length of a line. It is large enough for an operation that holds a full
-// list.
+// maxLineBytes limits the length of a line. The limit is large enough for an operation that
+// contains an entire list.
 const maxLineBytes = 64 << 20
 
 // Read reads all records written by Write. A parse error includes the line number.

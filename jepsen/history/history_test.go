@@ -50,8 +50,9 @@ func TestReadErrorIncludesLineNumber(t *testing.T) {
 	require.Empty(t, ops)
 }
 
-// Fail takes precedence over all other results, and Undecided over Pass.
-func TestWorstReturnsMostSevereResult(t *testing.T) {
+// A Fail result takes precedence over all others, and an Undecided result takes precedence over
+// Pass.
+func TestMostSevereVerdictDeterminesResult(t *testing.T) {
 	v := func(results ...history.Result) (all []history.Verdict) {
 		for _, r := range results {
 			all = append(all, history.Verdict{Result: r})

@@ -2,23 +2,24 @@ package history
 
 // The operations of the lock workload.
 const (
-	// Hold is an attempt to acquire the lock. It is applied if the lock was granted.
+	// Hold is an attempt to acquire the lock. Its outcome is Applied if the lock was granted.
 	Hold Kind = "hold"
-	// LockedWrite sets the counter to Number through the lock, and creates the ledger entry Key.
+	// LockedWrite is a write that is guarded by the lock. It sets the counter to the operation's
+	// Number, and creates the ledger entry named by Key.
 	LockedWrite Kind = "locked-write"
 )
 
-// LockLedger is the prefix of the ledger entries of LockedWrite operations. The Number of its
-// Ledger read is the final value of the counter.
+// LockLedger is the key prefix of the ledger entries that LockedWrite operations create. A Ledger
+// read of this prefix records the final value of the counter in its Number field.
 const LockLedger = "ledger/lock/"
 
-// LockRecord describes a Hold or a LockedWrite. Times are on the clock of the run.
+// LockRecord describes a Hold or LockedWrite operation. Times are on the run's clock.
 type LockRecord struct {
 	Token uint64 `json:"token,omitempty"`
-	// LiveUntil is the last time at which a Hold's context was seen to be live, or 0. The End of
-	// the operation is the time of the grant.
+	// LiveUntil is the last time at which the lock's context was seen to be live during a Hold
+	// operation, or 0. The operation's End field is the time at which the lock was granted.
 	LiveUntil int64 `json:"live_until,omitempty"`
-	// DelayedUntil is the time before which the harness let no byte of a LockedWrite leave its
-	// client.
+	// DelayedUntil is the time until which the harness blocked the client from sending any part of
+	// a LockedWrite.
 	DelayedUntil int64 `json:"delayed_until,omitempty"`
 }

@@ -49,7 +49,7 @@ func Worst(verdicts []Verdict) Result {
 }
 
 // WorstOf returns the worst of the results. From worst to best, the order is Fail, Undecided, Pass,
-// Skipped. An unrecognized result counts as Undecided, and so does an empty list.
+// Skipped. An unrecognized result counts as Undecided. An empty list also yields Undecided.
 func WorstOf(results ...Result) Result {
 	order := []Result{Skipped, Pass, Undecided, Fail}
 	worst := -1

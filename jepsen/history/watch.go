@@ -2,23 +2,25 @@ package history
 
 // The operations of the watch workload.
 const (
-	// Change is a transaction of Edits. It also creates the ledger entry Key.
+	// Change is a transaction that applies the operation's Edits. It also creates the ledger entry
+	// named by Key.
 	Change Kind = "change"
-	// Watch is one call of Client.Watch, from its start to its last batch. Code is the error that
-	// ended it, if any.
+	// Watch is one call of Client.Watch, from its start to its last batch. The Code field holds the
+	// error that ended the watch, if any.
 	Watch Kind = "watch"
-	// Ledger reads the entries under the prefix Key after all other operations. An entry's revision
-	// shows whether and when its write was applied, even if the writer never got a response.
+	// Ledger is a read of all ledger entries under the prefix in Key. It runs after all other
+	// operations. An entry's revision shows whether and when the corresponding write was applied,
+	// even if the writer never got a response.
 	Ledger Kind = "ledger"
 )
 
-// ChangeLedger is the prefix of the ledger entries of Change operations.
+// ChangeLedger is the key prefix of the ledger entries that Change operations create.
 const ChangeLedger = "ledger/change/"
 
 // EditType is what an Edit does.
 type EditType string
 
-// The types of edits. The key of an EditTTL or EditEphemeral is never edited again.
+// The types of edits. A key that is written by EditTTL or EditEphemeral is never edited again.
 const (
 	EditPut         EditType = "put"
 	EditTTL         EditType = "put-ttl"
@@ -39,10 +41,12 @@ type Edit struct {
 type WatchRecord struct {
 	Start string `json:"start"`
 	End   string `json:"end"`
-	// A watch starts with a listing, after a revision, or otherwise at the current revision.
+	// A watch starts with a listing if Listing is set, or after the revision in the After field. If
+	// neither is set, it starts at the current revision.
 	Listing bool   `json:"listing,omitempty"`
 	After   uint64 `json:"after,omitempty"`
-	// NoReset means that the watcher prefers an error to a reset, and Gone that it got that error.
+	// NoReset means that the watcher asked for an error instead of a reset. Gone means that the
+	// watcher received that error.
 	NoReset bool `json:"no_reset,omitempty"`
 	Gone    bool `json:"gone,omitempty"`
 	// Target is the revision that the watcher had to reach at the end of the run.
@@ -53,7 +57,7 @@ type WatchRecord struct {
 // Contains reports whether a key is watched.
 func (w *WatchRecord) Contains(key string) bool { return key >= w.Start && key < w.End }
 
-// Batch is a client.WatchBatch.
+// Batch is the recorded form of a client.WatchBatch.
 type Batch struct {
 	At       int64      `json:"at"`
 	Revision uint64     `json:"revision"`
@@ -73,7 +77,8 @@ const (
 	KeyExpired KeyEventType = "expire"
 )
 
-// KeyEvent is a client.Event. Only a put has a value, a creation revision and a version.
+// KeyEvent is the recorded form of a client.Event. Only put events have a value, a creation
+// revision and a version.
 type KeyEvent struct {
 	Type     KeyEventType `json:"type"`
 	Key      string       `json:"key"`

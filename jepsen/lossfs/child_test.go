@@ -28,8 +28,9 @@ type child struct {
 	out *bufio.Reader
 }
 
-// The modes of a child. It opens its path as a bbolt database with or without syncs, maps it into
-// memory, mounts a file system on it, or opens it as Raft's stable store.
+// The modes of a child process. Depending on the mode, the child opens its path as a bbolt database
+// (with or without syncs), maps it into memory, mounts a file system on it, or opens it as Raft's
+// stable store.
 const (
 	database       = "database"
 	databaseNoSync = "database without syncs"
@@ -38,7 +39,7 @@ const (
 	raftStore      = "raft store"
 )
 
-// open starts a child that opens path in the given mode.
+// open starts a child process that opens path in the given mode.
 func open(t *testing.T, path, mode string) *child {
 	t.Helper()
 	d := &child{t: t, cmd: exec.Command(os.Args[0], mode)}
@@ -80,7 +81,7 @@ func (d *child) do(words ...string) string {
 // isOpen is the line that a child prints once it has opened its file.
 const isOpen = "open"
 
-// serve is the main function of a child. It returns the exit code.
+// serve is the main function of a child process. It returns the exit code.
 func serve(path, mode string) int {
 	openers := map[string]func(path, mode string) (func([]string) string, error){
 		database: openDatabase, databaseNoSync: openDatabase, mapping: openMapping, server: openServer,
@@ -147,8 +148,8 @@ func openMapping(path, _ string) (func([]string) string, error) {
 }
 
 // openServer mounts and serves a file system at path, backed by a sibling directory. The command
-// "run" starts a subprocess while a file on the mount is open, and returns its output. The command
-// "unmount" returns the error from Unmount.
+// "run" starts a subprocess while a file on the mount is open, and returns the subprocess's output.
+// The command "unmount" returns the error from Unmount.
 func openServer(path, _ string) (func([]string) string, error) {
 	v, err := lossfs.Mount(path+".backing", path)
 	return func(words []string) string {

@@ -84,8 +84,8 @@ func TestDatabaseRecoversFromFullDisk(t *testing.T) {
 	require.Equal(t, "2", d.do("get", "b"))
 }
 
-// A memory mapping shows every successful write. The data of a failed write disappears from it
-// shortly afterward.
+// A memory mapping shows every successful write. The data of a failed write disappears from the
+// mapping shortly after the write fails.
 func TestMemoryMappingShowsOnlySuccessfulWrites(t *testing.T) {
 	v, _, dir := mount(t)
 	path := filepath.Join(dir, "a")

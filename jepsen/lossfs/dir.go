@@ -33,8 +33,8 @@ var _ interface {
 	fs.NodeStatfser
 } = (*dir)(nil)
 
-// load recursively adds the entries of the backing directory. The map files holds the files loaded
-// so far, by their inode number in the backing directory.
+// load recursively adds the entries of the backing directory. The files argument holds the files
+// loaded so far, keyed by their inode number in the backing directory.
 func (d *dir) load(ctx context.Context, files map[uint64]*file) error {
 	entries, err := os.ReadDir(d.location.path())
 	if err != nil {
@@ -184,8 +184,8 @@ func (d *dir) Rename(_ context.Context, name string, parent fs.InodeEmbedder, ne
 	return errno
 }
 
-// renameChange returns the change that moves child from one location to another. If old is not nil,
-// it is the entry that gets replaced.
+// renameChange returns the change that moves child from one location to another. The old argument
+// is the entry that gets replaced, or nil.
 func renameChange(child *fs.Inode, from location, old *fs.Inode, to location) change {
 	c := change{dirs: []*dir{from.dir, to.dir}}
 	c.moved, _ = child.Operations().(*file)

@@ -17,7 +17,7 @@ type Counters struct {
 	// unsynced page counts in full, except that a file's last page counts only up to the end of the
 	// file.
 	LostBytes uint64
-	// FailedReads counts the reads that FailReads has failed.
+	// FailedReads counts the reads that failed because of FailReads.
 	FailedReads uint64
 }
 
@@ -67,8 +67,8 @@ func (v *FS) FailWrites(err syscall.Errno) {
 }
 
 // Confine limits FailSync and FailWrites to paths that begin with prefix, relative to the
-// mountpoint. Without it, nearly every fault hits the busiest file. An empty prefix removes the
-// limit.
+// mountpoint. Without this limit, nearly every fault hits the busiest file. An empty prefix removes
+// the limit.
 func (v *FS) Confine(prefix string) {
 	v.faults.mu.Lock()
 	defer v.faults.mu.Unlock()
@@ -105,7 +105,7 @@ func (x *faults) nextSyncError(path string) syscall.Errno {
 	return err
 }
 
-// wait blocks for the sync delay, or until the power is cut and died is closed.
+// wait blocks until the sync delay has elapsed, or until a power cut closes the died channel.
 func (x *faults) wait(died <-chan struct{}) {
 	start := time.Now()
 	for {

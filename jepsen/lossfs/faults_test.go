@@ -10,13 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestFailReadsAffectsOnlyNamedFiles(t *testing.T) {
+func TestInjectedReadErrorsAffectOnlyNamedFiles(t *testing.T) {
 	v, _, dir := mount(t)
 	twoDirectories(t, dir)
 	create(t, dir+"/d/bad", "1", true)
 	create(t, dir+"/d/good", "2", true)
 	require.NoError(t, os.Link(dir+"/d/bad", dir+"/e/link"))
-	want := tree(t, dir) // which also fills the page cache
+	want := tree(t, dir) // reading the files also fills the page cache
 	open, err := os.Open(dir + "/d/bad")
 	require.NoError(t, err)
 
@@ -39,7 +39,7 @@ func TestFailReadsAffectsOnlyNamedFiles(t *testing.T) {
 	require.Equal(t, want, tree(t, dir))
 }
 
-func TestConfineLimitsFaultsToPrefix(t *testing.T) {
+func TestConfinedFaultsAffectOnlyPathsWithPrefix(t *testing.T) {
 	v, _, dir := mount(t)
 	twoDirectories(t, dir)
 	inside, err := os.Create(dir + "/d/a")

@@ -11,14 +11,14 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// file is a regular file. Its contents are those in the backing directory, overlaid with the pages
-// that are not durable yet.
+// file is a regular file. Its contents consist of the backing file, overlaid with the pages that
+// are not durable yet.
 type file struct {
 	base
 	nlink       uint32          // the link count that processes see
 	links       []location      // durable names in addition to the primary location
 	size        int64           // the size that processes see
-	backingSize int64           // length of the prefix of the backing file that has not been truncated
+	backingSize int64           // number of leading bytes of the backing file that are still valid after truncations
 	pages       map[int64]*page // pages that are not durable yet, by page number
 }
 

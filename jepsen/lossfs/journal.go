@@ -10,22 +10,23 @@ import (
 
 // A change is one creation, link, rename or removal that isn't durable yet.
 type change struct {
-	dirs    []*dir       // the directories that it modifies, creates or removes
-	created *file        // the file that it creates, if any
+	dirs    []*dir       // the directories that the change modifies, creates or removes
+	created *file        // the file that the change creates, if any
 	moved   *file        // the file that gains a name by a link or a rename, if any
-	grows   string       // the path for which it needs disk space, if any
+	grows   string       // the path for which the change needs disk space, if any
 	removed *file        // the file that loses a name, if any
-	link    bool         // whether moved keeps its other names
+	link    bool         // whether the moved file keeps its other names
 	apply   func() error // applies the change to the backing directory
 }
 
 // A journal holds changes in the order in which they happened.
 type journal []change
 
-// take removes and returns the pending changes to directory d, or the creation of the file created.
-// It includes everything that must become durable first: earlier changes to the same directories
-// and files. As a result, each backing directory is always in a state that the mountpoint once
-// showed, and the target of a link always exists there.
+// take removes and returns the pending changes to directory d, or the change that created the given
+// file. The result also includes everything that must become durable first, namely earlier changes
+// to the same directories and files. As a result, each backing directory is always in a state that
+// was once visible at the mountpoint, and the target of a link always exists in the backing
+// directory.
 func (j *journal) take(d *dir, created *file) (taken []change) {
 	needed := map[node]bool{}
 	if d != nil {

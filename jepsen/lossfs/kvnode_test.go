@@ -38,8 +38,8 @@ func startNode(t *testing.T, dir string) (*localcluster.Cluster, *client.Client)
 	return c, k
 }
 
-// Writes that a node acknowledged survive three power cuts (G2). The second and third also tear
-// unsynced writes.
+// Writes that a node acknowledged survive three power cuts (G2). The second and third power cuts
+// also tear unsynced writes.
 func TestAcknowledgedWritesSurvivePowerCuts(t *testing.T) {
 	slow.Test(t)
 	v, _, dir := mount(t)

@@ -12,7 +12,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Link adds a name to a file. Once durable, it is a hard link in the backing directory too.
+// Link adds a name to a file. Once the link is durable, it also exists as a hard link in the
+// backing directory.
 func (d *dir) Link(_ context.Context, to fs.InodeEmbedder, name string, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
 	f, ok := to.(*file)
 	if !ok {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// twoDirectories durably creates d and e.
+// twoDirectories durably creates the subdirectories "d" and "e".
 func twoDirectories(t *testing.T, dir string) {
 	t.Helper()
 	require.NoError(t, os.Mkdir(dir+"/d", 0o700))

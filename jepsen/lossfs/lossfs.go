@@ -53,7 +53,7 @@ type FS struct {
 	session *session   // nil when unmounted
 }
 
-// Mount mounts the contents of the directory backing at mountpoint. Both directories must exist,
+// Mount mounts the contents of the backing directory at mountpoint. Both directories must exist,
 // and neither may contain the other. The error wraps ErrNoFUSE if FUSE is unavailable.
 //
 // The caller must call Unmount. If this process dies first, access to the mountpoint fails with
@@ -93,15 +93,15 @@ func (v *FS) Unmount() error {
 	return errors.Join(s.syncAll(), s.stop(false))
 }
 
-// PowerCut discards everything that is not durable and remounts the file system, so that it shows
+// PowerCut discards everything that is not durable and remounts the file system, which then shows
 // what a machine would find after a power cut. Operations on files that were open fail with EIO or
 // ENOTCONN, so the caller should first kill the processes that use them. Injected faults stay
 // enabled.
 //
-// A real disk may write pages before it is told to sync. If torn is not nil, PowerCut simulates
-// that: each unsynced 4 KiB page of a file whose creation is durable survives with probability 1/2,
-// drawn from torn. A file is extended to the end of its last surviving page. If torn is nil, no
-// unsynced page survives.
+// A real disk may write pages before they are synced. PowerCut simulates this behavior if the
+// random source torn is not nil: in each file whose creation is durable, each unsynced 4 KiB page
+// survives with probability 1/2. A file is extended to the end of its last surviving page. If torn
+// is nil, no unsynced page survives.
 func (v *FS) PowerCut(torn *rand.Rand) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()

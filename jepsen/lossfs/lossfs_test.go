@@ -40,7 +40,7 @@ func syncDir(t *testing.T, name string) {
 	require.NoError(t, d.Close())
 }
 
-// tree returns the files under dir, mapped to their contents. Directories appear as names that end
+// tree returns a map from each file under dir to its contents. Directories appear as names that end
 // in a slash.
 func tree(t *testing.T, dir string) map[string]string {
 	t.Helper()
@@ -152,8 +152,8 @@ func TestTornWritesKeepOrLoseWholePages(t *testing.T) {
 	require.NotEqual(t, run(1), run(2))
 }
 
-// FailSync fails only the next sync. A power cut loses that sync's data, even though a later sync
-// succeeded.
+// FailSync makes only the next sync fail. A power cut loses the data of the failed sync, even
+// though a later sync succeeded.
 func TestPowerCutLosesDataOfFailedSync(t *testing.T) {
 	v, _, dir := mount(t)
 	create(t, dir+"/a", "old", true)
@@ -199,7 +199,7 @@ func TestRewriteAfterFailedSyncIsDurable(t *testing.T) {
 	require.Equal(t, map[string]string{"a": "2"}, tree(t, dir))
 }
 
-func TestDelaySyncBlocksUntilHealedOrPowerCut(t *testing.T) {
+func TestDelayedSyncEndsOnHealOrPowerCut(t *testing.T) {
 	const delay = 200 * time.Millisecond
 	v, _, dir := mount(t)
 	f, err := os.Create(dir + "/a")
@@ -226,7 +226,7 @@ func TestDelaySyncBlocksUntilHealedOrPowerCut(t *testing.T) {
 	require.Error(t, f.Close())
 }
 
-func TestFailWritesRejectsOperationsThatNeedSpace(t *testing.T) {
+func TestInjectedWriteErrorAffectsOperationsThatNeedSpace(t *testing.T) {
 	v, _, dir := mount(t)
 	f, err := os.Create(dir + "/a")
 	require.NoError(t, err)
@@ -255,7 +255,7 @@ func TestMountRejectsMissingDirectories(t *testing.T) {
 }
 
 // A process with GOMAXPROCS=1 can use the file system that it serves, and can fork while files on
-// it are open.
+// that file system are open.
 func TestProcessCanUseItsOwnMount(t *testing.T) {
 	mount(t) // skips the test if FUSE is unavailable
 	dir := filepath.Join(t.TempDir(), "m")

@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/lossfs"
 )
 
-// childEnv names the environment variable that holds the path for a child to open. If it is set,
-// the test binary acts as a child instead of running tests.
+// childEnv names the environment variable that holds the path for a child process to open. If the
+// variable is set, the test binary acts as a child instead of running tests.
 const childEnv = "LOSSFS_TEST_CHILD"
 
 func TestMain(m *testing.M) {

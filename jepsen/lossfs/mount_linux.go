@@ -29,9 +29,9 @@ func attach(mountpoint string) (fd int, err error) {
 	return -1, os.NewSyscallError("mount", err)
 }
 
-// detach unmounts the file system. With force, it first aborts the FUSE connection, so that blocked
-// operations fail immediately. Without force, it falls back to a forced unmount if the file system
-// is busy, and returns ErrBusy.
+// detach unmounts the file system. If force is true, it first aborts the FUSE connection, so that
+// blocked operations fail immediately. If force is false and the file system is busy, it falls back
+// to a forced unmount and returns ErrBusy.
 func detach(mountpoint string, force bool) error {
 	if !force {
 		err := unix.Unmount(mountpoint, 0)
@@ -52,8 +52,9 @@ func detach(mountpoint string, force bool) error {
 const pollName = ".go-fuse-epoll-hack"
 
 // disablePolling triggers one poll request. go-fuse does not support polling, so the kernel never
-// sends another. Otherwise os.OpenFile would trigger the request while its goroutine blocks a Go
-// processor (P). That could deadlock, because the FUSE server may need the same P to respond.
+// sends another one. Without this call, os.OpenFile would trigger the first request while its
+// goroutine occupies a Go processor (P). The process could then deadlock, because the FUSE server
+// may need the same P to respond.
 func disablePolling(mountpoint string) error {
 	name := filepath.Join(mountpoint, pollName)
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)

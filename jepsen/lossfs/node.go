@@ -47,7 +47,7 @@ func (p location) path() string {
 	return filepath.Join(parent, p.name)
 }
 
-// path returns a path under which processes see the node, relative to the mountpoint.
+// path returns one of the node's paths as processes see it, relative to the mountpoint.
 func (b *base) path() string { return b.Path(b.Root()) }
 
 func (b *base) durable() bool { return b.location.name != "" }

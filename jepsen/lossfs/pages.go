@@ -73,7 +73,8 @@ func (f *file) write(data []byte, off int64) error {
 }
 
 // page returns the in-memory page with the given number, creating it if necessary. A new page is
-// loaded from the backing file, unless whole indicates that the caller will overwrite all of it.
+// loaded from the backing file, unless the whole argument indicates that the caller will overwrite
+// the entire page.
 func (f *file) page(number int64, whole bool) (*page, error) {
 	if p := f.pages[number]; p != nil {
 		return p, nil
@@ -149,8 +150,8 @@ func (f *file) pageData(number int64) []byte {
 	return f.pages[number].data[:max(0, min(pageSize, f.size-number*pageSize))]
 }
 
-// tear makes a random subset of the pages durable, or none if torn is nil. It returns the number of
-// bytes in the pages that are lost.
+// tear makes a random subset of the pages durable, or no pages if the random source torn is nil. It
+// returns the number of bytes in the pages that are lost.
 func (f *file) tear(torn *rand.Rand) (lost int64, err error) {
 	var b *os.File
 	if torn != nil && f.durable() && len(f.pages) > 0 {

@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/raftguard"
 )
 
-// The pages of a failed sync stay readable, so a restarted node appends after them.
+// Pages remain readable after their sync has failed, so a restarted node appends to the WAL after
+// those pages.
 func TestWALSurvivesFailedSyncRestartAndPowerCut(t *testing.T) {
 	for name, failed := range map[string]uint64{"first append": 1, "later append": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -53,7 +54,8 @@ func TestWALSurvivesFailedSyncRestartAndPowerCut(t *testing.T) {
 	}
 }
 
-// openRaftStore is the child mode that only opens Raft's stable store of terms and votes.
+// openRaftStore implements the child mode that only opens Raft's stable store, which holds terms
+// and votes.
 func openRaftStore(path, _ string) (func([]string) string, error) {
 	_, err := raftguard.OpenBolt(path)
 	return nil, err
@@ -67,7 +69,7 @@ func TestBoltMetaPagesAreDurableAfterReopening(t *testing.T) {
 	require.NoError(t, err)
 	meta := content[:2*os.Getpagesize()]
 
-	// Leave the meta pages in the cache only.
+	// Arrange for the meta pages to exist in the page cache but not on disk.
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	require.NoError(t, err)
 	_, err = f.WriteAt(make([]byte, len(meta)), 0)

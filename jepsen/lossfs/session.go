@@ -92,7 +92,7 @@ func (s *session) stop(force bool) error {
 	return err
 }
 
-// do runs f with s.mu held. After a power cut it returns EIO instead.
+// do runs f with s.mu held. After a power cut, it returns EIO without running f.
 func (s *session) do(f func() error) syscall.Errno {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +119,8 @@ func (s *session) record(c change) syscall.Errno {
 	})
 }
 
-// forget releases a node that has lost a name, unless it has another.
+// forget releases a node after one of its names was removed, unless the node still has another
+// name.
 func (s *session) forget(n *fs.Inode) {
 	s.mu.Lock()
 	f, ok := n.Operations().(*file)
@@ -130,17 +131,17 @@ func (s *session) forget(n *fs.Inode) {
 	}
 }
 
-// uncache makes the kernel drop the cached data of a failed write, since the kernel caches data
-// before it sends the write. The kernel drops it only after it has received the response to the
-// write, so uncache must not block.
+// uncache makes the kernel drop the cached data of a failed write. This is needed because the
+// kernel caches data before it sends the write request. The kernel drops the data only after it has
+// received the response to that request, so uncache must not block.
 func (s *session) uncache(f *file, off, n int64) {
 	s.uncaching.Go(func() {
 		f.NotifyContent(off, n) // fails only if the kernel has already forgotten the file
 	})
 }
 
-// sync waits for the sync delay and then calls f. If a sync failure is injected, it calls failed
-// instead and returns the injected error.
+// sync waits for the sync delay and then calls f. If a sync failure is injected, it calls the
+// failed callback instead and returns the injected error.
 func (s *session) sync(path string, f func() error, failed func()) syscall.Errno {
 	fault := s.faults.nextSyncError(path)
 	s.faults.wait(s.died)
@@ -153,8 +154,8 @@ func (s *session) sync(path string, f func() error, failed func()) syscall.Errno
 	})
 }
 
-// cutPower makes all further operations fail and counts the lost bytes. If torn is not nil, it
-// first makes a random subset of the unsynced pages durable.
+// cutPower makes all further operations fail and counts the lost bytes. If the random source torn
+// is not nil, it first makes a random subset of the unsynced pages durable.
 func (s *session) cutPower(torn *rand.Rand) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -179,7 +180,8 @@ func (s *session) syncAll() error {
 	return s.root.walk((*file).flush)
 }
 
-// walk calls f once for each file that has a name, in the order of their first paths.
+// walk calls f once for each file that has a name. Files are visited in path order, and a file with
+// several names is visited at the first one.
 func (d *dir) walk(f func(*file) error) error { return d.walkUnseen(map[*file]bool{}, f) }
 
 func (d *dir) walkUnseen(seen map[*file]bool, f func(*file) error) error {

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// FailReads makes all reads of the named files fail with an error such as syscall.EIO, like bad
-// sectors. Paths are relative to the mountpoint. Each call replaces the previous one. Passing 0
-// clears the fault.
+// FailReads makes all reads of the named files fail with an error such as syscall.EIO, as bad
+// sectors would. Paths are relative to the mountpoint. Each call replaces the previous one. Passing
+// 0 clears the fault.
 func (v *FS) FailReads(err syscall.Errno, paths ...string) {
 	v.faults.mu.Lock()
 	v.faults.readErr, v.faults.unreadable = err, slices.Clone(paths)
@@ -23,7 +23,9 @@ func (v *FS) FailReads(err syscall.Errno, paths ...string) {
 	}
 	for _, path := range paths {
 		if f := v.session.lookup(path); f != nil {
-			f.NotifyContent(0, 0) // drop the page cache, which would hide the fault; fails only if nothing is cached
+			// Drop the page cache, which would hide the fault. The call fails only if nothing is
+			// cached.
+			f.NotifyContent(0, 0)
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// bank simulates an external payment provider. It charges once per idempotency key, until the key
-// expires.
+// bank simulates an external payment provider. It deduplicates charges by idempotency key until the
+// key expires.
 type bank struct {
 	recorder *workload.Recorder
 
@@ -28,7 +28,7 @@ func (b *bank) charge(payment, key string) {
 	b.recorder.Event(history.Event{Type: history.Charged, Text: payment})
 }
 
-// wasCharged reports whether a payment was charged, as a bank statement would.
+// wasCharged reports whether a payment was charged. It simulates checking a bank statement.
 func (b *bank) wasCharged(payment string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

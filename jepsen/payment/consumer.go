@@ -1,5 +1,6 @@
-// Package payment simulates charging customers from a queue. Consumers run as separate processes
-// and are killed at every step of a payment, while the message is redelivered to others.
+// Package payment simulates consumers that read payments from a queue and charge customers. The
+// consumers run as separate processes and are killed at every step of a payment. The queue then
+// redelivers the message to other consumers.
 package payment
 
 import (
@@ -19,8 +20,8 @@ import (
 const (
 	// lease is the duration of a consumer's lease on a payment.
 	lease = 700 * time.Millisecond
-	// idempotencyWindow is how long the bank retains an idempotency key. It must be at least twice
-	// the cluster's allowed clock skew, which must therefore be set to 1 s.
+	// idempotencyWindow is how long the bank retains an idempotency key. The window must be at
+	// least twice the cluster's allowed clock skew, so the allowed skew must be set to 1 s.
 	idempotencyWindow = 4 * time.Second
 )
 
@@ -40,7 +41,7 @@ const (
 
 // message is a payment message that the queue delivers to a consumer.
 type message struct {
-	// Way is the payment method, one of ways.
+	// Way is the payment method. The ways variable lists the possible values.
 	Way, Key string
 	// Closed makes the consumer act as if the bank were unavailable, and abandon the payment.
 	Closed bool
@@ -60,8 +61,8 @@ const (
 
 var ways = []string{atOnce, leased, atBank}
 
-// report is a message from a consumer to the queue, with one of Step, Charge, Call and Answer set.
-// The consumer continues once the queue replies with a line.
+// report is a message from a consumer to the queue. Exactly one of the fields Step, Charge, Call
+// and Answer is set. The consumer continues once the queue replies with a line.
 type report struct {
 	// Step is the step that the consumer is about to perform.
 	Step string `json:",omitempty"`
@@ -90,7 +91,7 @@ type consumer struct {
 	fence uint64 // fencing token of the most recent grant
 }
 
-// Main runs this process as a consumer if a Queue started it as one, and in that case never
+// Main runs this process as a consumer if it was started by a Queue. In that case Main never
 // returns. A program that uses a Queue must call Main first.
 func Main() {
 	endpoints := os.Getenv(endpointsEnv)
@@ -135,7 +136,7 @@ func (c *consumer) run(ctx context.Context, endpoints []string) error {
 			return err
 		}
 		c.send(report{Step: begin})
-		// The result is reported to the queue through Delivery.
+		// The result reaches the queue through the message's Delivery field.
 		_, _ = consumers[m.Way].Handle(ctx, client.Message{Key: m.Key, Body: []byte("USD 100"), Delivery: c}, c.pay(m))
 	}
 	return nil
@@ -162,8 +163,8 @@ func (c *consumer) pay(m message) client.Handler {
 	}
 }
 
-// observe reports a call to the queue. The operation's Number is the fencing token under which the
-// call was made, regardless of the response.
+// observe reports a cluster call to the queue. The recorded operation's Number field is the fencing
+// token that the call used, regardless of the response.
 func (c *consumer) observe(d client.Decision) {
 	if d.Status == "granted" {
 		c.fence = d.Fence

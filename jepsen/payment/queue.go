@@ -19,7 +19,7 @@ import (
 const (
 	// settleTimeout is how long a payment may take, including all redeliveries.
 	settleTimeout = 40 * time.Second
-	// maxDelay caps the redelivery delay that a consumer requests.
+	// maxDelay caps the redelivery delay that a consumer can request.
 	maxDelay = 200 * time.Millisecond
 	// maxKillDelay is the longest delay before a consumer is killed in the middle of a step.
 	maxKillDelay = 8 * time.Millisecond
@@ -89,10 +89,12 @@ func (q *Queue) resolve(ctx context.Context, m *message) {
 	q.recorder.Operation(op)
 }
 
-// Close waits for all payments, delivers each once more, and records its final state.
+// Close waits for all payments to finish. It then delivers each payment once more and records its
+// final state.
 func (q *Queue) Close(ctx context.Context) error {
 	err := q.racing.Wait()
-	group, ctx := errgroup.WithContext(ctx) // if the cluster is lost, one timeout is enough
+	// If the cluster is unavailable, the first timeout cancels the remaining work.
+	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(8)
 	for _, m := range q.messages {
 		group.Go(func() error {

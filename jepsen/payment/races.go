@@ -10,7 +10,7 @@ import (
 )
 
 // startRaces starts payments in which consumers race with each other, with lease expiry, and with
-// the expiry of the bank's idempotency keys. Close waits for them.
+// the expiry of the bank's idempotency keys. Close waits for these payments to finish.
 func (q *Queue) startRaces(ctx context.Context) {
 	for _, way := range []string{leased, atBank} {
 		q.racing.Go(func() error { return q.raceExpiredLease(ctx, q.newPayment(way), complete) })
@@ -22,8 +22,8 @@ func (q *Queue) startRaces(ctx context.Context) {
 	q.racing.Go(func() error { return q.raceKeyExpiry(ctx, q.newPayment(atBank)) })
 }
 
-// raceExpiredLease holds a consumer at a step until its lease has expired and a second consumer has
-// taken over the payment. It then lets the first consumer continue before the second.
+// raceExpiredLease pauses a consumer at a step until its lease has expired and a second consumer
+// has taken over the payment. The first consumer is then resumed ahead of the second.
 func (q *Queue) raceExpiredLease(ctx context.Context, m message, holdAt string) error {
 	slow := m
 	slow.Closed = holdAt == abandon

@@ -11,7 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Round is the number of payments that one Strike interrupts: one for each payment method and step.
+// Round is the number of payments that one call to Strike interrupts: one for each combination of
+// payment method and step.
 var Round = len(ways) * len(steps)
 
 var steps = []string{begin, effect, complete, abandon, ack}
@@ -29,7 +30,7 @@ const (
 // AllVictims lists all values of Victims.
 var AllVictims = []Victims{Consumers, Leader, Both}
 
-// at returns the history note for killing v at the given step.
+// at returns the history note that records that v was killed at the given step.
 func (v Victims) at(step string) string { return string(v) + " killed at " + step }
 
 // Strikes returns the history notes for all combinations of victims and steps.
@@ -42,24 +43,25 @@ func Strikes() (all []string) {
 	return all
 }
 
-// strike is a barrier that holds payments at their steps, so that all of them are interrupted at
-// once.
+// strike is a barrier that pauses each payment at its assigned step, so that all payments are
+// interrupted at once.
 type strike struct {
 	victims Victims
 	ready   sync.WaitGroup // done once all payments have reached their steps
 	now     chan struct{}
 }
 
-// Strike starts one payment for each method and step, and calls hit once every consumer is waiting
-// at its step. hit must call release, which lets the consumers continue and kills them if they are
-// victims. It must also kill the leader if that is a victim. Strike returns once all payments are
-// acknowledged.
+// Strike starts one payment for each combination of method and step. Once every consumer is waiting
+// at its step, Strike calls the hit callback. The callback must call the release function, which
+// resumes the consumers and kills them if they are victims. If the leader is a victim, the callback
+// must also kill the leader. Strike returns once all payments are acknowledged.
 func (q *Queue) Strike(ctx context.Context, v Victims, hit func(release func()) error) error {
 	x := &strike{victims: v, now: make(chan struct{})}
 	var group errgroup.Group
 	first := rand.IntN(2)
 	for i, way := range ways {
-		killDelay := time.Duration((first+i)%2) * rand.N(maxKillDelay) // some die before the step, some during it
+		// Some consumers are killed before the step, and others during it.
+		killDelay := time.Duration((first+i)%2) * rand.N(maxKillDelay)
 		for _, step := range steps {
 			x.ready.Add(1)
 			m := q.newPayment(way)
@@ -78,8 +80,9 @@ func (q *Queue) Strike(ctx context.Context, v Victims, hit func(release func()) 
 	return err
 }
 
-// settleWithStrike settles a payment that waits for the strike the first time it reaches step
-// strikeAt. If the consumer is a victim, it is killed killDelay after that.
+// settleWithStrike delivers a payment until it is acknowledged. The first time that the payment
+// reaches step strikeAt, it waits for the strike. If the consumer is a victim, it is killed once
+// killDelay has elapsed after the strike.
 func (q *Queue) settleWithStrike(ctx context.Context, m message, x *strike, strikeAt string, killDelay time.Duration) error {
 	ready := sync.OnceFunc(x.ready.Done)
 	defer ready()
@@ -91,7 +94,7 @@ func (q *Queue) settleWithStrike(ctx context.Context, m message, x *strike, stri
 		first = false
 		ready()
 		<-x.now
-		if x.victims == Leader { // the fault itself confirms the leader's death
+		if x.victims == Leader { // The fault confirms that the leader was killed, so only a note is needed here.
 			q.recorder.Event(history.Event{Type: history.Note, Text: x.victims.at(step)})
 			return
 		}

@@ -60,8 +60,8 @@ func (q *Queue) start() (*worker, error) {
 	return w, w.cmd.Start()
 }
 
-// release lets a consumer that has reported its decision continue, and returns it to the idle pool.
-// The consumer may have been killed in the meantime.
+// release resumes a consumer that has reported its decision, and returns it to the idle pool. The
+// consumer may have been killed in the meantime.
 func (q *Queue) release(w *worker) {
 	if w.killTimer != nil {
 		w.killTimer.Stop()
@@ -93,10 +93,11 @@ func (w *worker) killAfter(delay time.Duration, note string) {
 // stop makes an idle consumer exit, and waits for it.
 func (w *worker) stop() {
 	_ = w.stdin.Close()
-	_ = w.cmd.Wait() // it has no work left, so the exit status is irrelevant
+	_ = w.cmd.Wait() // The consumer has no work left, so its exit status is irrelevant.
 }
 
-// stepHook is called before each step of a consumer, which waits until the hook returns.
+// stepHook is called before each step that a consumer performs. The consumer waits until the hook
+// returns.
 type stepHook func(w *worker, step string)
 
 // deliver sends a payment to a consumer and returns its decision, or an empty report if the

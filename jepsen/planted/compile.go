@@ -15,7 +15,7 @@ import (
 )
 
 // Compile type-checks the packages that the faults modify, together with their tests and the loaded
-// packages that depend on them. All other packages are loaded only once, for all faults.
+// packages that depend on them. All other packages are loaded once and shared between the faults.
 func Compile(ctx context.Context, faults ...*Fault) error {
 	root, err := moduleRoot()
 	if err != nil {
@@ -68,8 +68,7 @@ type compiler struct {
 	checked map[*packages.Package]*types.Package
 }
 
-// check type-checks p if the fault modifies it or a package that it imports, and skips it
-// otherwise.
+// check type-checks p if the fault modifies p or one of its imports. Other packages are skipped.
 func (c *compiler) check(p *packages.Package) error {
 	if !strings.HasPrefix(p.PkgPath, module) || strings.HasSuffix(p.PkgPath, ".test") || len(p.CompiledGoFiles) == 0 {
 		return nil
@@ -97,7 +96,8 @@ func (c *compiler) parse(fset *token.FileSet, p *packages.Package, dir string) (
 	for _, path := range p.CompiledGoFiles {
 		texts[path] = nil // nil makes the parser read the file from disk
 	}
-	if !strings.HasSuffix(p.Name, "_test") { // an external test package shares the directory, but not these files
+	// An external test package shares the directory, but does not include the modified files.
+	if !strings.HasSuffix(p.Name, "_test") {
 		for name, text := range c.texts[dir] {
 			texts[dir+name] = text
 		}

@@ -32,8 +32,8 @@ func parseEdit(file, text string) (edit, error) {
 	return e, nil
 }
 
-// apply applies the edit to text, the contents of its file. The text is empty if the file does not
-// exist.
+// apply applies the edit to the given file contents. The text argument is empty if the file does
+// not exist.
 func (e edit) apply(text string) (string, error) {
 	if e.old == "" {
 		if text != "" {
@@ -41,7 +41,7 @@ func (e edit) apply(text string) (string, error) {
 		}
 		return e.new, nil
 	}
-	text = "\n" + text // so that only whole lines match
+	text = "\n" + text // The leading newline ensures that only whole lines match.
 	if n := strings.Count(text, "\n"+e.old); n != 1 {
 		return "", fmt.Errorf("%s has these lines %d times, not once; adapt the fault to the source:\n%s", e.file, n, e.old)
 	}

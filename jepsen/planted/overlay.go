@@ -29,9 +29,9 @@ func Overlay(name, dir string) (flag string, err error) {
 	return faults[0].Overlay(dir)
 }
 
-// Overlay writes the files that the fault modifies to a subdirectory of dir named after the fault.
-// It returns the -overlay flag that makes go build, go vet and go test use them. The source tree is
-// not modified.
+// Overlay writes the fault's modified files to a subdirectory of dir that is named after the fault.
+// It returns the -overlay flag that makes go build, go vet and go test use those files. The source
+// tree is not modified.
 func (f *Fault) Overlay(dir string) (flag string, err error) {
 	root, err := moduleRoot()
 	if err != nil {

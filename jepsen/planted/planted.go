@@ -1,8 +1,9 @@
 // Package planted provides mutation tests: bugs that are added to a build and must be caught.
 //
-// Each fault is a file, NAME.txtar. Its header states what the fault breaks and which scenario
-// catches it. A fault that needs rare timing names a package test that forces that timing instead.
-// Each following section patches one source file, in diff format without line numbers:
+// Each fault is stored in a file, NAME.txtar. The file's header states what the fault breaks and
+// which scenario catches it. If a fault shows only under rare timing, the header instead names a
+// package test that forces that timing. Each section after the header patches one source file, in
+// diff format without line numbers:
 //
 //	breaks: Raft blocks while a leadership change is delivered
 //	caught by: TestNotifyCoalescesLeadershipChanges in internal/raftguard
@@ -12,8 +13,8 @@
 //	-			latest.put(leader)
 //	+			changed(leader)
 //
-// The context and removed lines must match exactly once. A section with only added lines creates a
-// file.
+// The context lines and removed lines must match the source file exactly once. A section with only
+// added lines creates a file.
 package planted
 
 import (
@@ -32,8 +33,8 @@ import (
 type Fault struct {
 	Name   string
 	Breaks string
-	// Scenario names the scenario that catches the fault. If a Go test catches it instead, Package
-	// and Test name that test.
+	// Scenario names the scenario that catches the fault. If a Go test catches the fault instead,
+	// the Package and Test fields identify that test.
 	Scenario, Package, Test string
 
 	edits []edit
@@ -111,7 +112,8 @@ func (f *Fault) Packages() []string {
 	return slices.Compact(dirs)
 }
 
-// parseFields parses lines of the form "name: value". Every name in into is required.
+// parseFields parses lines of the form "name: value". Every key of the destination map is a
+// required field.
 func parseFields(text string, into map[string]*string) error {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")

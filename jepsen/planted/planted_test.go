@@ -37,7 +37,7 @@ func TestFaultsAreLookedUpByName(t *testing.T) {
 	require.Equal(t, []string{"internal/raftguard"}, faults[0].Packages())
 	require.Equal(t, "deadline", faults[1].Name)
 	require.Equal(t, "transport", faults[1].Package)
-	require.Equal(t, "TestReadDeadlineIsForTheMiddleOfAnRPC", faults[1].Test)
+	require.Equal(t, "TestReadDeadlineAppliesOnlyDuringRPC", faults[1].Test)
 	_, err = Faults("no-such-fault")
 	require.EqualError(t, err, `unknown planted fault "no-such-fault"; see jepsen/planted for the names`)
 }
@@ -60,7 +60,7 @@ func TestParseRejectsIncompleteFaults(t *testing.T) {
 	}
 }
 
-func TestEditReplacesUniqueLines(t *testing.T) {
+func TestEditReplacesLinesThatMatchExactlyOnce(t *testing.T) {
 	const source = "a\n\tb\n\nc\nbc\na\n"
 	for _, c := range []struct{ name, edit, text, want, err string }{
 		{name: "lines are replaced", edit: "-\tb\n+d\n+e\n", text: source, want: "a\nd\ne\n\nc\nbc\na\n"},

@@ -80,8 +80,8 @@ func (c *conn) run() {
 	wg.Wait()
 }
 
-// waitOutCut blocks a new connection while either direction is cut. It reports whether there was a
-// cut.
+// waitOutCut blocks a new connection while either direction is cut. It reports whether the
+// connection had to wait.
 func (c *conn) waitOutCut() bool {
 	wasCut := false
 	for again := true; again; {
@@ -125,8 +125,8 @@ type chunk struct {
 	err   error
 }
 
-// pump forwards one direction of a connection. The read goroutine owns src, and the write goroutine
-// owns the remaining state.
+// pump forwards one direction of a connection. The reading goroutine owns src, and the writing
+// goroutine owns the remaining state.
 type pump struct {
 	conn      *conn
 	direction Direction
@@ -137,7 +137,7 @@ type pump struct {
 	lostData bool      // Flow.Cut discarded data
 	held     bool      // Flow.Hold matched this connection
 	dropping bool      // Flow.Drop selected this connection
-	resetAt  time.Time // when to reset the connection, if dropping
+	resetAt  time.Time // when to reset the connection, if it is being dropped
 }
 
 func newPump(c *conn, direction Direction, src, dst *net.TCPConn) *pump {

@@ -20,15 +20,15 @@ func (d Direction) String() string { return [...]string{"to target", "to client"
 // Flow describes the faults on one direction of traffic. The zero value forwards all data
 // unchanged.
 type Flow struct {
-	// Delay is the latency added to all data. Jitter is the maximum random latency added on top of
-	// it, per chunk read. Data is never reordered.
+	// Delay is the latency added to all data. Jitter is the maximum additional latency, chosen at
+	// random for each chunk. Data is never reordered.
 	Delay, Jitter time.Duration
 	// Stall buffers all data and delivers it when the stall ends. This is how a network partition
 	// appears to an application, because TCP retransmits.
 	Stall bool
-	// Cut silently discards all data and connection closes. A new connection appears to open, but
-	// never reaches the target. A TCP stream cannot have gaps, so a connection that lost data is
-	// reset when the cut ends.
+	// Cut silently discards all data, and does not forward the closing of a connection. A new
+	// connection appears to open, but never reaches the target. A TCP stream cannot have gaps, so a
+	// connection that lost data is reset when the cut ends.
 	Cut bool
 	// Hold stalls the first connection that carries this text, starting at the matching chunk. The
 	// buffered data is delivered when the flow is next changed, even if the sender has closed the
@@ -37,9 +37,9 @@ type Flow struct {
 	// BytesPerSecond limits the rate of each connection. Zero means no limit.
 	BytesPerSecond int
 	// Drop is the probability, from 0 to 1, that a chunk causes its connection to be dropped. The
-	// proxy discards that chunk and any that follow for a short time, and then resets the
-	// connection. In the ToClient direction, this makes requests take effect while their responses
-	// are lost.
+	// proxy discards that chunk, keeps discarding data for a short time, and then resets the
+	// connection. In the ToClient direction, the result is that requests take effect but their
+	// responses are lost.
 	Drop float64
 }
 
@@ -55,7 +55,7 @@ func (f Flow) Validate() error {
 type setting struct {
 	Flow
 	replaced chan struct{} // closed when another setting replaces this one
-	holding  atomic.Bool   // whether Hold has matched a connection
+	holding  atomic.Bool   // whether Flow.Hold has matched a connection
 }
 
 // flowControl holds the current setting of one direction.
@@ -71,7 +71,8 @@ func (d *flowControl) set(f Flow) {
 type Stats struct {
 	// Reset counts the open connections that were reset.
 	Reset int64
-	// Passed and Discarded count the forwarded and the discarded bytes, indexed by Direction.
+	// Passed and Discarded count the bytes that were forwarded and discarded. Both are indexed by
+	// Direction.
 	Passed, Discarded [2]int64
 	// Dropped counts the connections dropped by Flow.Drop.
 	Dropped int64

@@ -13,8 +13,8 @@ import (
 // dialTimeout is the timeout for connecting to the target.
 const dialTimeout = 5 * time.Second
 
-// Proxy forwards TCP connections to a target. Its methods are safe for concurrent use before,
-// during and after Run.
+// Proxy forwards TCP connections to a target. Its methods are safe for concurrent use, whether or
+// not the proxy is running.
 type Proxy struct {
 	listener net.Listener
 	target   atomic.Value // holds a string
@@ -27,9 +27,9 @@ type Proxy struct {
 	stats Stats
 }
 
-// New creates a proxy that listens on the host:port listen and forwards to target. Port 0 selects a
-// free port. The listener opens immediately, but connections are not served until Run is called. If
-// Run is never called, the caller must call Close.
+// New creates a proxy that accepts connections on the listen address (host:port) and forwards them
+// to target. Port 0 selects a free port. The listener opens immediately, but connections are not
+// served until Run is called. If Run is never called, the caller must call Close.
 func New(listen, target string) (*Proxy, error) {
 	l, err := net.Listen("tcp", listen)
 	if err != nil {
@@ -80,7 +80,8 @@ func (p *Proxy) Close() {
 // Lead sets the target for new connections.
 func (p *Proxy) Lead(target string) { p.target.Store(target) }
 
-// Set sets the flow for one direction. It also applies to open connections.
+// Set sets the flow for one direction. The new flow also applies to connections that are already
+// open.
 func (p *Proxy) Set(d Direction, f Flow) error {
 	if err := f.Validate(); err != nil {
 		return err

@@ -122,7 +122,7 @@ func (c peer) expectEcho() {
 	c.expect("hello")
 }
 
-func TestProxyForwardsDataAndClose(t *testing.T) {
+func TestProxyForwardsDataAndPropagatesClose(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
 	c.expectEcho()
@@ -183,8 +183,8 @@ func TestStallBuffersDataUntilHealed(t *testing.T) {
 	}
 }
 
-// Held data is delivered after Heal, even though its sender has closed the connection. Other
-// connections overtake it in the meantime.
+// The data that Flow.Hold buffered is delivered after Heal, even though its sender has closed the
+// connection. Data on other connections is delivered in the meantime.
 func TestHoldStallsOnlyFirstMatchingConnection(t *testing.T) {
 	var arrived bytes.Buffer
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -240,7 +240,7 @@ func TestCutDiscardsDataAndResetsAffectedConnections(t *testing.T) {
 	}
 }
 
-func TestResetAllResetsOpenConnections(t *testing.T) {
+func TestProxyCanResetAllOpenConnections(t *testing.T) {
 	p := start(t, echo(t))
 	a, b := connect(t, p), connect(t, p)
 	a.expectEcho()
@@ -252,7 +252,7 @@ func TestResetAllResetsOpenConnections(t *testing.T) {
 	connect(t, p).expectEcho()
 }
 
-func TestRefuseResetsOnlyNewConnections(t *testing.T) {
+func TestRefusingProxyResetsOnlyNewConnections(t *testing.T) {
 	p := start(t, echo(t))
 	c := connect(t, p)
 	c.expectEcho()
@@ -311,7 +311,7 @@ func TestUnreachableTargetResetsConnection(t *testing.T) {
 	expectRejected(t, p)
 }
 
-func TestSetRejectsInvalidFlows(t *testing.T) {
+func TestProxyRejectsInvalidFlows(t *testing.T) {
 	p := start(t, echo(t))
 	for _, f := range []proxy.Flow{
 		{Delay: -1}, {Jitter: -1}, {BytesPerSecond: -1}, {Drop: 2}, {Drop: -1},

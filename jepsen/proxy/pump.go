@@ -39,8 +39,8 @@ func (f *pump) write() error {
 	}
 }
 
-// refreshSetting loads the current setting. It returns errReset if a cut that discarded data has
-// ended.
+// refreshSetting loads the current setting. It returns errReset if a cut has ended and the
+// connection lost data during that cut.
 func (f *pump) refreshSetting() error {
 	if s := f.conn.proxy.flows[f.direction].current.Load(); s != f.setting {
 		f.setting, f.held = s, false
@@ -88,8 +88,8 @@ func (f *pump) holds(p chunk) bool {
 	return f.held
 }
 
-// discard drops a chunk. If the chunk is the end of the stream, the peer finds out when the cut
-// ends.
+// discard drops a chunk. If the chunk marks the end of the stream, the peer does not see the
+// connection close until the cut ends.
 func (f *pump) discard(p chunk) {
 	f.conn.proxy.count(func(s *Stats) { s.Discarded[f.direction] += int64(len(p.bytes)) })
 }
@@ -132,7 +132,7 @@ func (f *pump) send(b []byte) error {
 			return err
 		}
 	}
-	// Count before the peer can receive them.
+	// Count the bytes before the peer can receive them.
 	f.conn.proxy.count(func(s *Stats) { s.Passed[f.direction] += int64(len(b)) })
 	_, err := f.dst.Write(b)
 	return err

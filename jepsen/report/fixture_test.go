@@ -11,7 +11,8 @@ import (
 
 const second = int64(time.Second)
 
-// sample returns a 25 s run in which one leader is killed, one is paused and one is partitioned.
+// sample returns a 25 s run with three faults: a leader is killed, a leader is paused, and a leader
+// is partitioned.
 func sample() *report.Run {
 	r := &report.Run{
 		Name: "2026-03-04T05-06-07-seed18446744073709551615", Scenario: "kill the leader, pause it, cut it off", Seed: 1<<64 - 1,

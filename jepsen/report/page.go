@@ -101,8 +101,8 @@ func near(ops []history.Operation) func(history.Event) bool {
 	}
 }
 
-// records merges ops and the wanted events in time order. It omits digest and usage events, which
-// are of no use to a reader.
+// records merges ops with the events that the wanted function selects, in time order. It omits
+// digest and usage events, which are of no use to a reader.
 func records(ops []history.Operation, events []history.Event, wanted func(history.Event) bool) (all []record) {
 	for _, op := range ops {
 		op.Answer = shorten(op.Answer)

@@ -27,8 +27,8 @@ type Run struct {
 	Scenario string `json:"scenario"`
 	// About is a one-sentence description of what the scenario tests.
 	About string `json:"about,omitempty"`
-	// Picture is the name of an HTML file in the results directory that visualizes a register that
-	// failed the check.
+	// Picture is the name of an HTML file in the results directory. The file visualizes the history
+	// of a register that failed the check.
 	Picture string `json:"picture,omitempty"`
 	// Seed reproduces the fault schedule. It is encoded as a string because JSON numbers are exact
 	// only up to 2^53.
@@ -47,7 +47,7 @@ type Run struct {
 	Commit   string            `json:"commit"`
 	Machine  string            `json:"machine"`
 	Verdicts []history.Verdict `json:"verdicts"`
-	// Basis holds the checkers' inputs other than the history.
+	// Basis holds the inputs that the checkers need in addition to the history.
 	Basis      check.Basis         `json:"basis"`
 	Operations []history.Operation `json:"-"`
 	Events     []history.Event     `json:"-"`
@@ -57,7 +57,7 @@ type Run struct {
 type verdictDocument struct {
 	Result history.Result `json:"result"`
 	Reason string         `json:"reason"`
-	// Counts lets Read detect a truncated history or events file.
+	// Counts allows the Read function to detect a truncated history or events file.
 	Counts struct {
 		Operations int `json:"operations"`
 		Events     int `json:"events"`
@@ -123,7 +123,7 @@ func writeLines[T any](path string, records []T) (err error) {
 }
 
 // Read loads a run saved by Write. It fails if the number of operations or events differs from the
-// counts in verdict.json, because a truncated history could wrongly pass.
+// counts in verdict.json, because a truncated history could wrongly pass the checks.
 func Read(dir string) (*Run, error) {
 	text, err := os.ReadFile(filepath.Join(dir, verdictFile))
 	if err != nil {

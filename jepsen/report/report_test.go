@@ -45,7 +45,7 @@ func heading(t *testing.T, page string) string {
 	return visible(found)
 }
 
-func TestRunRoundTripsThroughWriteAndRead(t *testing.T) {
+func TestSavedRunIsReadBackUnchanged(t *testing.T) {
 	for name, r := range map[string]*report.Run{"sample": sample(), "broken": broken(), "empty": {}} {
 		dir, _ := write(t, r)
 		got, err := report.Read(dir)
@@ -135,8 +135,8 @@ func bars(page, class string) (all []string) {
 	return all
 }
 
-// A leader's bar ends when another node leads a higher term or its process exits. A fault is shown
-// as confirmed from its confirmation until it is healed.
+// A leader's bar ends when another node becomes leader in a higher term, or when the leader's
+// process exits. A fault is shown as confirmed from its confirmation until it is healed.
 func TestTimelineShowsLeadersOutagesAndFaults(t *testing.T) {
 	at := func(seconds int64) int64 { return seconds * second }
 	_, page := write(t, &report.Run{Nodes: []string{"n1", "n2", "n3"}, Events: []history.Event{
@@ -205,7 +205,7 @@ func TestOverviewListsAndLinksRuns(t *testing.T) {
 	require.Equal(t, 2, strings.Count(page, "href="), "a skipped scenario has no directory")
 }
 
-func TestOverviewPassesOnlyWithConclusiveRuns(t *testing.T) {
+func TestOverviewReportsPassOnlyIfRunsAreConclusive(t *testing.T) {
 	skipped := report.Summary{Scenario: "s", Result: history.Skipped, Reason: "no root"}
 	undecided := report.Summary{Scenario: "u", Result: history.Undecided}
 	pass := report.Summary{Scenario: "p", Result: history.Pass}

@@ -17,8 +17,8 @@ type Summary struct {
 	// scenario cannot run.
 	Reason  string
 	Seconds float64
-	// Dir is the run's directory, relative to the overview page. It is empty if there is none,
-	// as for a skipped scenario.
+	// Dir is the run's directory, relative to the overview page. It is empty if the run has no
+	// directory, for example because the scenario was skipped.
 	Dir string
 	// Repeated marks an undecided run that was retried. The run is listed, but does not affect the
 	// overall result.

@@ -35,8 +35,8 @@ func abuse() *Scenario {
 	}
 }
 
-// openJunkConnections opens connections to every port until ctx is done. Some stay idle, and the
-// others send random bytes.
+// openJunkConnections opens connections to every port until ctx is done. Some connections stay
+// idle, and the others send random bytes.
 func openJunkConnections(ctx context.Context, c *cluster.Cluster) {
 	var open []net.Conn
 	defer func() {

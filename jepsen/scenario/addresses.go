@@ -17,7 +17,7 @@ func newAddresses() *Scenario {
 		About: "nodes move to new addresses one by one (the last with an operator's help), then all at once; peers and " +
 			"clients reconnect",
 		Workloads: mixed,
-		Workers:   1, // every second worker would be pinned to an old address
+		Workers:   1, // With more workers, every second worker would be pinned to an old address.
 		Steps:     moveAll,
 		Expect:    check.Expect{Applied: common, Kills: 6, FaultWindows: true},
 		Gap:       10 * time.Second,
@@ -33,6 +33,8 @@ func moveAll(ctx context.Context, r *Run) error {
 	return During(500*time.Millisecond, 0,
 		move(nodes[0], cluster.Move{Clients: true}),
 		move(nodes[1], cluster.Move{Clients: true}),
-		move(nodes[2], cluster.Move{WrongAddress: true}), // clients need at least one of their initial addresses
+		// Keep this node's client address, because clients need one of their initial addresses to
+		// stay valid.
+		move(nodes[2], cluster.Move{WrongAddress: true}),
 		fault.Move(fault.Everyone, func(i int) cluster.Move { return cluster.Move{WithoutPeers: i > 0} }))(ctx, r)
 }

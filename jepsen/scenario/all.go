@@ -21,7 +21,8 @@ func mixed(*Run) []workload.Workload {
 	return []workload.Workload{workload.Appends(), workload.Counters(), workload.Registers()}
 }
 
-// allWorkloads returns mixed plus the other general-purpose workloads.
+// allWorkloads returns the workloads of the mixed function plus the other general-purpose
+// workloads.
 func allWorkloads(r *Run) []workload.Workload {
 	return append(mixed(r), workload.OrderedAppends(), workload.UnregisteredAppends(), workload.Sets(),
 		workload.Transfers(), workload.Churn(r.Open), workload.Redeliveries{}.Workload())
@@ -143,7 +144,7 @@ func snapshotInstall() *Scenario {
 		About: "an isolated leader with uncommitted entries returns after log compaction; it catches up with one " +
 			"snapshot",
 		Flags: []string{"--snapshot-entries=64", "--trailing-entries=0"},
-		// Keys that are deleted while a node is isolated must be gone from that node after it
+		// If keys are deleted while a node is isolated, the node must no longer have them after it
 		// installs the snapshot.
 		Workloads: func(r *Run) []workload.Workload { return append(mixed(r), workload.Passing()) }, Copiers: 1, Rate: 200,
 		Steps: During(2*time.Second, 1500*time.Millisecond,
@@ -166,9 +167,10 @@ func lateSnapshot() *Scenario {
 
 func slowLink() *Scenario {
 	return &Scenario{
-		Name:      "slow-link",
-		About:     "a follower that missed many large values catches up over a slow link",
-		Flags:     []string{"--snapshot-entries=100000"}, // otherwise it would catch up from a snapshot
+		Name:  "slow-link",
+		About: "a follower that missed many large values catches up over a slow link",
+		// Without this flag, the follower would catch up from a snapshot.
+		Flags:     []string{"--snapshot-entries=100000"},
 		Workloads: mixed, Rate: 40,
 		Steps:  During(time.Second, 500*time.Millisecond, fault.SlowLink(slowLinkBandwidth)),
 		Expect: check.Expect{Applied: common, FaultWindows: true},
@@ -211,8 +213,8 @@ func restartAll() *Scenario {
 // requests to retry.
 func withLostResponses(f fault.Fault) fault.Fault { return withDroppedTraffic(proxy.ToClient, f) }
 
-// withLostRequests drops all requests for a moment before f is injected, so that no log entries
-// follow the snapshots that f takes.
+// withLostRequests drops all requests for a moment before f is injected, so that no log entries are
+// appended after the snapshots that f takes.
 func withLostRequests(f fault.Fault) fault.Fault { return withDroppedTraffic(proxy.ToTarget, f) }
 
 func withDroppedTraffic(direction proxy.Direction, f fault.Fault) fault.Fault {
@@ -265,7 +267,7 @@ func clocks() *Scenario {
 }
 
 // withLeaderTransfers transfers leadership the given number of times before f is healed, so that
-// each skewed clock gets to be the leader's.
+// each node with a skewed clock serves as leader.
 func withLeaderTransfers(f fault.Fault, times int) fault.Fault {
 	heal := f.Heal
 	f.Heal = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {
@@ -274,7 +276,8 @@ func withLeaderTransfers(f fault.Fault, times int) fault.Fault {
 			if err != nil {
 				return errors.Join(err, heal(ctx, e, nodes))
 			}
-			_ = leader[0].TransferLeader(ctx, "") // the scenario checks the number of leader changes
+			// The error can be ignored, because the scenario checks the number of leader changes.
+			_ = leader[0].TransferLeader(ctx, "")
 			workload.Sleep(ctx, 800*time.Millisecond)
 		}
 		return heal(ctx, e, nodes)

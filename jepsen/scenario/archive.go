@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// archived returns the workloads of the archive scenarios. These share the CPUs with other
-// scenarios, so there is little traffic other than inbox messages.
+// archived returns the workloads of the archive scenarios. Those scenarios share the CPUs with
+// other scenarios, so the workloads send little traffic other than inbox messages.
 func archived(*Run) []workload.Workload {
 	return []workload.Workload{workload.Counters(), workload.Redeliveries{LargeEvery: 150}.Workload()}
 }

@@ -17,8 +17,8 @@ import (
 // authDuration is how long the load continues with authentication enabled.
 const authDuration = 3 * time.Second
 
-// toggleAuth enables authentication under load and then disables it again. All nodes must replay
-// their responses to requests that were made before there were any users.
+// toggleAuth enables authentication under load and then disables it again. All nodes must still
+// replay the stored responses to requests that were sent before any user existed.
 func (r *Run) toggleAuth(ctx context.Context) error {
 	c, err := r.Open(ctx)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// shortTTLs lets lock holders and the owners of ephemeral keys expire several times in a run.
+// shortTTLs is a flag that lowers the minimum client TTL, so that lock holders and the owners of
+// ephemeral keys can expire several times in a run.
 const shortTTLs = "--setting=client_ttl_min_ms=1000"
 
 // background holds the watch and lock workloads, which run alongside a scenario's own workloads. A
@@ -22,8 +23,8 @@ type background struct {
 	locks   *workload.Locks
 }
 
-// startBackground starts the watch and lock workloads. The result must be closed once traffic is
-// done, even after an error.
+// startBackground starts the watch and lock workloads. Even after an error, the caller must close
+// the result once the traffic context is done.
 func (m *harness) startBackground(traffic context.Context) (*background, error) {
 	if m.scenario.NoBackground {
 		return nil, nil
@@ -43,9 +44,9 @@ func (m *harness) startBackground(traffic context.Context) (*background, error) 
 	return b, errors.Join(b.watches.Start(traffic), b.locks.Start(traffic))
 }
 
-// finish runs the final checks of the watch and lock workloads. It skips them if a member still
-// runs a released version, as can happen with a shrunk schedule. The checkers then report an
-// undecided result.
+// finish runs the final checks of the watch and lock workloads. It skips the checks if a member
+// still runs an earlier release, which can happen when a schedule has been shrunk. The checkers
+// then report an undecided result.
 func (b *background) finish(ctx context.Context, m *harness) error {
 	released := func(n *cluster.Node) bool { return n.Binary() == m.old }
 	if b == nil || slices.ContainsFunc(m.environment.Members(), released) {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// countersOnly returns only the counter workload, which leaves the CPUs to the watch and lock
-// workloads.
+// countersOnly returns only the counter workload, so that most CPU time is left for the watch and
+// lock workloads.
 func countersOnly(*Run) []workload.Workload { return []workload.Workload{workload.Counters()} }
 
 func watchResets() *Scenario {
@@ -21,7 +21,7 @@ func watchResets() *Scenario {
 		About: "large values overflow a small watch history while nodes install snapshots and restart; watchers get " +
 			"every event or an explicit reset",
 		Flags:        []string{"--watch-history-bytes=262144", "--snapshot-entries=64", "--trailing-entries=0"},
-		PaddingBytes: 30_000, // two such values do not fit into one frame
+		PaddingBytes: 30_000, // Two values of this size do not fit into one watch frame.
 		Workloads:    countersOnly, Workers: 1, Rate: 20,
 		Steps: During(500*time.Millisecond, time.Second,
 			fault.BlackHole(fault.Follower),
@@ -31,8 +31,8 @@ func watchResets() *Scenario {
 	}
 }
 
-// lateWrites is how many writes under an expired lock pausedHolders waits for, both before and
-// after its fault.
+// lateWrites is the number of writes under an expired lock that the pausedHolders scenario waits
+// for, both before and after its fault.
 const lateWrites = 2
 
 func pausedHolders() *Scenario {
@@ -53,7 +53,8 @@ func pausedHolders() *Scenario {
 	}
 }
 
-// awaitLateWrites waits for further late writes. If they do not happen, the run is undecided.
+// awaitLateWrites waits for more writes under an expired lock. If none happen, the result of the
+// run is undecided.
 func (r *Run) awaitLateWrites(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()

@@ -48,8 +48,8 @@ func (r upgrading) checkLevelHeld(ctx context.Context) error {
 	return nil
 }
 
-// checkOldMembersReported checks that the upgraded nodes correctly report which members hold back
-// the feature level.
+// checkOldMembersReported checks that the upgraded nodes correctly report which members prevent the
+// feature level from rising.
 func (r upgrading) checkOldMembersReported(ctx context.Context) error {
 	if !r.raisesLevel() {
 		return nil
@@ -149,8 +149,8 @@ func (r upgrading) awaitLevelIncrease(ctx context.Context) error {
 	return nil
 }
 
-// joinAfterUpgrade checks that the cluster rejects n while it runs the released version, and
-// accepts it once it runs the current one. That shows that the version was the only reason for the
+// joinAfterUpgrade checks that the cluster rejects n while n runs the earlier release, and accepts
+// n once it runs the current version. This shows that the version was the only reason for the
 // rejection.
 func (r *Run) joinAfterUpgrade(ctx context.Context, n *cluster.Node) error {
 	c, err := r.Open(ctx)
@@ -176,8 +176,8 @@ func (r *Run) joinAfterUpgrade(ctx context.Context, n *cluster.Node) error {
 	return nil
 }
 
-// awaitRejection waits until n is running and the cluster has rejected it because of its feature
-// level.
+// awaitRejection waits until n is running and the cluster has rejected n for not supporting the
+// cluster's feature level.
 func awaitRejection(ctx context.Context, n *cluster.Node, add func(context.Context) error) error {
 	err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error {
 		if _, err := n.Status(ctx); err != nil {

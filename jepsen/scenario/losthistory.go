@@ -17,16 +17,17 @@ import (
 )
 
 const (
-	// lostConsumer is shared with the workload, so archived messages surround the lost ones.
+	// lostConsumer is a consumer that the workload also uses, so that the lost messages are
+	// surrounded by archived messages.
 	lostConsumer = "lasting"
-	// lostChecked is how many of the lost messages are looked up.
+	// lostChecked is the number of lost messages that the scenario looks up.
 	lostChecked = 50
 )
 
-// recoverDuringTransfer recovers a follower that has received rows, but not the snapshot they
-// belong to. Their messages are part of the lost history and must not appear. The workloads'
-// clients are cut off meanwhile, so the follower has every write that the checkers know to be
-// acknowledged.
+// recoverDuringTransfer recovers the cluster from a follower that has received archived rows, but
+// not the snapshot that they belong to. The messages in those rows are part of the lost history and
+// must not appear after the recovery. The workloads' clients are cut off in the meantime, so the
+// follower has every write that the checkers know to be acknowledged.
 func recoverDuringTransfer(ctx context.Context, r *Run) error {
 	if err := r.AwaitHealthy(ctx); err != nil {
 		return err
@@ -50,8 +51,8 @@ func recoverDuringTransfer(ctx context.Context, r *Run) error {
 	return nil
 }
 
-// loseHistory kills survivor, writes messages that it misses, and kills all nodes while it is
-// receiving their archived rows.
+// loseHistory kills the survivor node and writes messages while it is down. It then kills all nodes
+// while the survivor is receiving the archived rows of those messages.
 func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node) error {
 	settling, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -68,7 +69,7 @@ func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node) error {
 	err = r.HoldTransfer(ctx, survivor, func() error { return r.Kill(ctx, r.Members()...) })
 	stop()
 	sender.Wait()
-	_ = c.Close(sending) // no node is left to notify
+	_ = c.Close(sending) // All nodes are down, so Close cannot notify the cluster.
 	return err
 }
 
@@ -76,7 +77,8 @@ func lostKey(i int) string { return "lost/" + strconv.Itoa(i) }
 
 func sendLostMessages(ctx context.Context, c *client.Client) {
 	for i := 0; ctx.Err() == nil; i++ {
-		_, _ = c.Consumer(lostConsumer).Process(ctx, client.Message{Key: lostKey(i)}, nil) // lost either way
+		// The message will be lost whether or not this call succeeds.
+		_, _ = c.Consumer(lostConsumer).Process(ctx, client.Message{Key: lostKey(i)}, nil)
 		workload.Sleep(ctx, 10*time.Millisecond)
 	}
 }
@@ -87,7 +89,7 @@ func checkLostMessagesAbsent(ctx context.Context, n *cluster.Node) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close(ctx) }() // it only reads
+	defer func() { _ = c.Close(ctx) }() // The client only reads, so an error from Close is irrelevant.
 	for i := range lostChecked {
 		err := fault.Eventually(ctx, "look up a message on "+n.ID(), func(ctx context.Context) error {
 			_, err := c.Inbox().Message(ctx, lostConsumer, lostKey(i), client.Serializable())

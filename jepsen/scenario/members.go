@@ -29,8 +29,8 @@ func membership() *Scenario {
 }
 
 func replaceEmptied(ctx context.Context, r *Run) error {
-	// A leader whose leadership transfer failed, and which is then deposed, must accept writes when
-	// it is elected again. With one node dead and one isolated, there is no quorum.
+	// A leader fails to transfer its leadership and is then deposed. It must accept writes when it
+	// is elected again. The cluster has no quorum while one node is dead and another is isolated.
 	deposed := fault.Isolate(fault.Leader)
 	deposed.Stops = true
 	for _, f := range []fault.Fault{fault.Forever(fault.TransferToDead(fault.Follower)), deposed, fault.Empty(fault.Lost)} {
@@ -52,7 +52,7 @@ func rollingReplacement() *Scenario {
 		About: "all nodes are replaced one by one; Go clients see no errors, and HTTP retries are applied once",
 		Nodes: 6, Joining: 3, Flags: []string{"--trailing-entries=0"},
 		Workloads: mixedAndPosts,
-		Workers:   1, // every second worker would be pinned to a node that is removed
+		Workers:   1, // With more workers, every second worker would be pinned to a node that is later removed.
 		Steps:     replaceAll,
 		Expect:    check.Expect{Applied: common, Restores: 3, Kills: 3, Archived: 3},
 		Gap:       5 * time.Second,
@@ -96,7 +96,7 @@ func checkExitedPermanently(n *cluster.Node) error {
 	return nil
 }
 
-// replace adds and promotes replacement, and then removes old.
+// replace adds and promotes the replacement node, and then removes the old node.
 func (r *Run) replace(ctx context.Context, old, replacement *cluster.Node) error {
 	c, err := r.Open(ctx)
 	if err != nil {
@@ -105,7 +105,9 @@ func (r *Run) replace(ctx context.Context, old, replacement *cluster.Node) error
 	defer func() { _ = c.Close(ctx) }()
 	for _, n := range r.Cluster.Nodes() {
 		if n.Running() {
-			err = errors.Join(err, n.Snapshot(ctx)) // so that any leader sends the new node a snapshot
+			// Every node takes a snapshot, so that the new node receives one no matter which node
+			// is the leader.
+			err = errors.Join(err, n.Snapshot(ctx))
 		}
 	}
 	if err := errors.Join(err, replacement.Start()); err != nil {
@@ -123,8 +125,8 @@ func (r *Run) replace(ctx context.Context, old, replacement *cluster.Node) error
 	return err
 }
 
-// changeMembers applies membership changes in order, retrying each. A healthy cluster must
-// eventually accept them all.
+// changeMembers applies membership changes in order, and retries each one that fails. A healthy
+// cluster must eventually accept them all.
 func changeMembers(ctx context.Context, changes ...func(context.Context) error) error {
 	for _, change := range changes {
 		if err := fault.Until(ctx, 20*time.Second, change); err != nil {

@@ -24,9 +24,9 @@ const (
 	// surveyInterval is how often the nodes are polled for the current leader.
 	surveyInterval   = 250 * time.Millisecond
 	surveysPerDigest = 4 // digests are recorded on every 4th survey
-	// moreFiles and moreGoroutines are how many more open files and goroutines a node may have at
-	// the end than at the start. They allow for the members and clients that it knows by then, but
-	// not for a leak per request or connection.
+	// moreFiles and moreGoroutines limit how much a node's open files and goroutines may increase
+	// during a run. The limits allow for the members and clients that the node knows by the end,
+	// but not for a leak per request or connection.
 	moreFiles, moreGoroutines = 40, 80
 )
 
@@ -50,7 +50,7 @@ func (m *harness) monitor(ctx context.Context) {
 		all := m.cluster.Survey(ctx)
 		for id, s := range all {
 			if len(s.GetIncarnation()) == 0 || m.cluster.Node(id).Standalone() {
-				delete(all, id) // not a member of this cluster
+				delete(all, id) // the node is not a member of this cluster
 				continue
 			}
 			if s.GetRole() == "leader" && leaders[id] != s.GetTerm() {
@@ -81,7 +81,8 @@ func (m *harness) countRestores(ctx context.Context, restores map[string]uint64)
 		if !n.Running() {
 			continue
 		}
-		brief, cancel := context.WithTimeout(ctx, time.Second) // short, because leader polling waits for this
+		// The timeout is short because this call delays polling for the leader.
+		brief, cancel := context.WithTimeout(ctx, time.Second)
 		s, err := n.Details(brief)
 		cancel()
 		if err != nil {
@@ -135,7 +136,7 @@ func (m *harness) usage(ctx context.Context) (map[string]cluster.Usage, error) {
 }
 
 // checkLeaks waits until every node uses about as many resources as the first node did before the
-// traffic began. It records a violation if that times out.
+// traffic began. It records a violation if the wait times out.
 func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usage) {
 	base := before[m.cluster.Nodes()[0].ID()]
 	err := fault.Until(ctx, leakTimeout, func(ctx context.Context) error {
@@ -155,7 +156,7 @@ func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usag
 var forbiddenLogLine = regexp.MustCompile(`^panic:|DATA RACE|^fatal error:|level=ERROR.*(?:ALARM|digest)|level=ERROR.*; every node skips`)
 
 // clockAlarm matches the clock skew alarm, which is expected only if a fault has skewed the clocks.
-// The second form is from released versions.
+// The second alternative is the wording of earlier releases.
 var clockAlarm = regexp.MustCompile(`clock skew exceeds|the wall clock of this node is off`)
 
 // clocksWereSkewed reports whether the run injected a clock fault.
@@ -171,7 +172,7 @@ func (m *harness) forbiddenLogLines(n *cluster.Node) (lines []string) {
 	if err != nil {
 		return nil // the node never started
 	}
-	defer func() { _ = f.Close() }() // read-only
+	defer func() { _ = f.Close() }() // the file was only read
 	scanner := bufio.NewScanner(f)
 	scanner.Buffer(nil, 1<<20)
 	for scanner.Scan() {

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The monitor recognizes alarms by their wording, and a healthy run logs none. Without this test,
-// rewording one would disable its check unnoticed.
+// The monitor recognizes alarms by their wording, and a healthy run logs no alarms. Without this
+// test, rewording an alarm would silently disable the check for it.
 func TestMonitorMatchesCurrentLogMessages(t *testing.T) {
 	for _, c := range []struct {
 		file, call string
@@ -31,8 +31,9 @@ func TestMonitorMatchesCurrentLogMessages(t *testing.T) {
 	}
 }
 
-// Upgrade scenarios also run 0.1.0 and 0.2.0.
-func TestMonitorMatchesReleasedLogMessages(t *testing.T) {
+// The upgrade scenarios also run releases 0.1.0 and 0.2.0, so the monitor must recognize their log
+// messages too.
+func TestMonitorMatchesLogMessagesOfEarlierReleases(t *testing.T) {
 	requireReported(t, "ALARM: the wall clock of this node is off", true)
 	requireReported(t, "ALARM: the voters have different states and no majority agrees", false)
 	requireReported(t, "log entry can't be read; every node skips it", false)

@@ -16,7 +16,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// operator runs the documented procedures on the cluster of a Sequences round.
+// operator performs the documented operating procedures on the cluster during one round of the
+// Sequences scenario.
 type operator struct {
 	*Run
 	profile profile
@@ -51,7 +52,7 @@ func (o *operator) call(ctx context.Context, goal string, request func(context.C
 		if err != nil {
 			return err
 		}
-		defer func() { _ = c.Close(ctx) }() // the registration expires otherwise
+		defer func() { _ = c.Close(ctx) }() // If Close fails, the client's registration expires on its own.
 		return request(ctx, c)
 	})
 }
@@ -75,7 +76,8 @@ func (o *operator) addMember(ctx context.Context, n *cluster.Node) error {
 	})
 }
 
-// replaceMembers replaces members, running or not, with spares.
+// replaceMembers replaces the given members with spare nodes, whether or not the members are
+// running.
 func (o *operator) replaceMembers(ctx context.Context, members ...*cluster.Node) error {
 	for _, old := range members {
 		spare := o.spares[0]

@@ -26,7 +26,7 @@ func (o *operator) makeHistory(ctx context.Context) error {
 	return inOrder(ctx, o.applySizes, change, o.serve, o.snapshotMembers)
 }
 
-// inOrder runs steps until one fails.
+// inOrder runs the steps in order, and stops at the first error.
 func inOrder(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -55,7 +55,8 @@ func (o *operator) snapshotMembers(ctx context.Context) (err error) {
 	return err
 }
 
-// replaceFounders replaces one or two founders, which leaves spares for the outages.
+// replaceFounders replaces one or two of the founding members. The limit leaves spare nodes for
+// later outages.
 func (o *operator) replaceFounders(ctx context.Context) error {
 	founders := o.Members()
 	first := o.Random.IntN(len(founders) - 1)
@@ -76,9 +77,9 @@ func (o *operator) upgradeMembers(ctx context.Context) error {
 	return nil
 }
 
-// restoreCluster restores one backup once or twice. Clients are cut off meanwhile, so that the
-// backup has all their writes. New fencing tokens must still exceed those that were issued after
-// the backup.
+// restoreCluster takes a backup and restores it once or twice. Clients are cut off in the meantime,
+// so that the backup contains all their writes. After a restore, new fencing tokens must still
+// exceed the tokens that were issued after the backup was taken.
 func (o *operator) restoreCluster(ctx context.Context) error {
 	steps := []func(context.Context) error{o.takeBackup}
 	for range pick(o.Random, 1, 2) {
@@ -87,7 +88,7 @@ func (o *operator) restoreCluster(ctx context.Context) error {
 	return o.withoutClients(func() error { return inOrder(ctx, steps...) })
 }
 
-// withoutClients cuts the workloads' clients off from all members during do.
+// withoutClients disconnects the workloads' clients from all members while the given function runs.
 func (r *Run) withoutClients(do func() error) error {
 	for _, n := range r.Members() {
 		p, cut := n.ClientProxy(), proxy.Flow{Cut: true}
@@ -120,8 +121,8 @@ func (o *operator) restoreMembers(ctx context.Context) error {
 	return o.Start(ctx, members...)
 }
 
-// recoverCluster recovers the member with the newest log. The others join it with empty disks,
-// in half of the rounds after the operator has restarted them by mistake.
+// recoverCluster recovers the cluster from the member with the newest log. The other members then
+// join with empty disks. In half of the rounds, the operator first restarts them by mistake.
 func (o *operator) recoverCluster(ctx context.Context) error {
 	if err := o.Kill(ctx, o.Members()...); err != nil {
 		return err
@@ -147,8 +148,8 @@ func (o *operator) recoverCluster(ctx context.Context) error {
 	return err
 }
 
-// restartSuperseded starts each old node while its successor is running, and then all of them while
-// it is down.
+// restartSuperseded starts each old node in turn while the successor node is running. It then
+// starts all old nodes together while the successor is down.
 func (o *operator) restartSuperseded(ctx context.Context, successor *cluster.Node, old []*cluster.Node) error {
 	for _, n := range old {
 		if err := o.startSuperseded(ctx, n); err != nil {

@@ -35,7 +35,8 @@ func strikePayments(ctx context.Context, r *Run) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close(context.WithoutCancel(ctx)) }() // all its calls have returned
+	// All of the client's calls have returned, so an error from Close is irrelevant.
+	defer func() { _ = c.Close(context.WithoutCancel(ctx)) }()
 	queue := payment.NewQueue(r.Recorder, c, r.Cluster.Endpoints())
 	rounds := max(len(payment.AllVictims), (r.Payments+payment.Round-1)/payment.Round)
 	for i := 0; i < rounds && err == nil; i++ {
@@ -50,7 +51,8 @@ func strikePayments(ctx context.Context, r *Run) error {
 	return errors.Join(err, queue.Close(ctx))
 }
 
-// killLeaderAfter returns a fault that runs call and then immediately kills the leader.
+// killLeaderAfter returns a fault that calls the given function and then immediately kills the
+// leader.
 func killLeaderAfter(call func()) fault.Fault {
 	f := fault.Kill(fault.Leader)
 	kill := f.Inject

@@ -22,7 +22,7 @@ func changeInDoubt() *Scenario {
 		About: "adding a member times out while no follower responds; the pending change is not reported as not " +
 			"applied",
 		Nodes: 4, Joining: 1, Workloads: mixed,
-		// The leader must outlast the longest caller timeout.
+		// The leader must keep its leadership for longer than the longest caller timeout.
 		Flags:  raftTimeoutFlags(2 * maxAddAttempts * addTimeoutStep),
 		Steps:  addInDoubt,
 		Expect: check.Expect{Applied: atLeast(10, history.Append, history.List, history.Increment, history.Count), FaultWindows: true},
@@ -31,7 +31,7 @@ func changeInDoubt() *Scenario {
 
 // maxAddAttempts limits how often addInDoubt tries to produce a membership change that commits
 // after its caller has timed out. The caller's timeout grows by addTimeoutStep with each attempt,
-// because its request must have reached the leader.
+// because the request must reach the leader before the timeout expires.
 const (
 	maxAddAttempts = 20
 	addTimeoutStep = 50 * time.Millisecond
@@ -55,14 +55,18 @@ func addInDoubt(ctx context.Context, r *Run) error {
 		if err := pauseFollowers(joiner, add).For(ctx, r.Env, 0); err != nil {
 			return err
 		}
-		if i == 0 && outcome == client.Applied { // later on, an earlier attempt may have applied it
+		// Check only the first attempt. A later attempt may find the change already applied by an
+		// earlier one.
+		if i == 0 && outcome == client.Applied {
 			return &fault.Misbehaviour{Text: "a membership change was reported as applied while no follower responded"}
 		}
 		committedLate = fault.Until(ctx, 3*time.Second, func(ctx context.Context) error { return isMember(ctx, r.Cluster, joiner) }) == nil
 		if committedLate && outcome == client.NotApplied {
 			return &fault.Misbehaviour{Text: "a membership change was reported as not applied, but " + joiner.ID() + " is a member"}
 		}
-		if !committedLate { // a node waiting to join is not ready, which would block the next fault
+		// Stop the joining node. It is not ready while it waits to join, so it would block the next
+		// fault.
+		if !committedLate {
 			if _, err := joiner.Kill(ctx); err != nil {
 				return err
 			}
@@ -75,8 +79,8 @@ func addInDoubt(ctx context.Context, r *Run) error {
 	return nil
 }
 
-// pauseFollowers returns a fault that starts joiner, pauses all followers, and then calls
-// meanwhile.
+// pauseFollowers returns a fault that starts the joining node, pauses all followers, and then calls
+// the given function.
 func pauseFollowers(joiner *cluster.Node, meanwhile func(ctx context.Context, leader *cluster.Node) error) fault.Fault {
 	var leader []*cluster.Node
 	f := fault.Pause(func(ctx context.Context, e *fault.Env) (_ []*cluster.Node, err error) {

@@ -26,16 +26,17 @@ var origins = []origin{bootstrapped, replaced, upgraded, restored, recovered}
 type profile struct {
 	origin  origin
 	release string // the version that an upgraded cluster starts with
-	// snapshot makes all members take a snapshot before the faults. compacts makes them take
-	// frequent snapshots.
+	// The snapshot field makes all members take a snapshot before the faults. The compacts field
+	// makes them take frequent snapshots.
 	snapshot, compacts bool
 	valueBytes         int // size of the largest value
-	logMiB             int // written before anything else
+	logMiB             int // MiB to append to the log before anything else
 	slowLinks          bool
 	memoryMiB          int // 0 for no cap
 }
 
-// drawProfile covers every origin, with and without a snapshot, in any 10 consecutive seeds.
+// drawProfile derives a profile from a seed. Any 10 consecutive seeds cover every origin, both with
+// and without a snapshot.
 func drawProfile(seed uint64) profile {
 	random := rand.New(rand.NewPCG(seed, 13))
 	snapshot := seed%2 == 0
@@ -59,7 +60,8 @@ func (p profile) String() string {
 }
 
 func (p profile) flags() []string {
-	flags := []string{"--disk-stall-timeout=1m"} // no stalls are injected, and a busy machine is slow
+	// Use a long timeout, because no stalls are injected and a busy machine can be slow.
+	flags := []string{"--disk-stall-timeout=1m"}
 	if p.compacts {
 		return append(flags, "--trailing-entries=50")
 	}

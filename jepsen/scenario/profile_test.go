@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConsecutiveSeedsCoverAllHistories(t *testing.T) {
+func TestConsecutiveSeedsCoverAllClusterHistories(t *testing.T) {
 	for first := range uint64(20) {
 		seen := map[profile]bool{}
 		for seed := first; seed < first+10; seed++ {

@@ -51,7 +51,7 @@ func loseMajority(ctx context.Context, r *Run) error {
 			return err
 		}
 	}
-	workload.Sleep(ctx, time.Second) // so that some writes are only in the log
+	workload.Sleep(ctx, time.Second) // Wait so that some writes are in the log but not in a snapshot.
 	for _, n := range r.Cluster.Nodes() {
 		exit, err := n.Kill(ctx)
 		if err != nil {
@@ -101,7 +101,7 @@ func (r *Run) rebuildFrom(ctx context.Context, survivor *cluster.Node) error {
 }
 
 // loseAll takes a backup and restores it into empty data directories. Clients are cut off during
-// the backup, so that it has all acknowledged writes.
+// the backup, so that the backup contains all acknowledged writes.
 func loseAll(ctx context.Context, r *Run) error {
 	leader, err := fault.Leader(ctx, r.Env)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// released builds the released kvnode with the "faults" tag, if the scenario needs it. It returns
-// ErrMissing if the clone lacks the Git history.
+// released builds kvnode from an earlier release with the "faults" tag, if the scenario needs that
+// binary. It returns ErrMissing if the clone lacks the Git history.
 func (s *Scenario) released(ctx context.Context, dir string) (string, error) {
 	if !s.Released {
 		return "", nil

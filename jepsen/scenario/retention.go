@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// RetentionName is the name of the scenarios that Retention returns.
+	// RetentionName is the name of the scenarios that the Retention function returns.
 	RetentionName = "retention"
 	// periods is how many retention periods a run spans.
 	periods = 10
-	// leastRetention is the minimum retention. It is longer than the Messages workload keeps
-	// retrying.
+	// leastRetention is the minimum retention. It exceeds the time that the Messages workload
+	// spends retrying a message.
 	leastRetention = 10 * time.Second
 )
 
@@ -38,10 +38,11 @@ func Retention(d time.Duration, nodes int) *Scenario {
 			return []workload.Workload{workload.Messages(), old.Workload()}
 		},
 		Rate:         150,
-		NoBackground: true, // its ledgers grow
+		NoBackground: true, // The background workloads' ledgers would keep growing.
 		Steps: func(ctx context.Context, r *Run) error {
 			for until := time.Now().Add(d); r.ShouldContinue(until) && ctx.Err() == nil; {
-				// Transfer leadership first, or it would stay with the node that is never killed.
+				// Transfer leadership first. Otherwise the node that is never killed would remain
+				// the leader.
 				if err := During(2*time.Second, 0, fault.Lead(anyButFirst), fault.Kill(anyButFirst))(ctx, r); err != nil {
 					return err
 				}

@@ -31,8 +31,8 @@ const (
 	// healed.
 	startTimeout  = 40 * time.Second
 	settleTimeout = 60 * time.Second
-	// recoveryTimeout is how soon after the last fault a write, a read and one operation of each
-	// attempted kind must succeed.
+	// recoveryTimeout is how long the cluster has to recover after the last fault. Within this
+	// time, a write, a read and one operation of each attempted kind must succeed.
 	recoveryTimeout = 15 * time.Second
 	// cooldown is how long the traffic continues after all faults are healed.
 	cooldown = 1500 * time.Millisecond
@@ -47,10 +47,10 @@ type Options struct {
 	Dir  string
 	Seed uint64
 	// Payments is the minimum number of payments that the "payments" scenario interrupts. Zero
-	// means one of each kind.
+	// means one payment of each kind.
 	Payments int
 	// Again lists the steps to replay from an earlier run with the same seed. All other steps are
-	// skipped. It is nil for a new run.
+	// skipped. The field is nil for a new run.
 	Again []fault.Step
 }
 
@@ -102,10 +102,10 @@ type harness struct {
 	cluster      *cluster.Cluster
 	disks        map[string]*lossfs.FS
 	schedule     *os.File
-	old          string // path of the released kvnode, if the scenario needs it
+	old          string // path of the earlier release's kvnode, if the scenario needs it
 	conns        []*grpc.ClientConn
 	environment  *fault.Env
-	violations   []string // incorrect behavior that no operation shows
+	violations   []string // incorrect behavior that is not visible in the recorded operations
 	memoryErr    error    // the result of watchMemory
 	healedAt     int64    // when the last fault was healed
 	trafficStart int64
@@ -190,8 +190,8 @@ func (m *harness) runFaults(ctx, traffic context.Context, halt func(), side *bac
 	return pool, err
 }
 
-// recordViolation saves err for the verdict and returns nil if it is a Misbehaviour. It returns any
-// other error unchanged.
+// recordViolation saves err for the verdict and returns nil if err is a Misbehaviour. Any other
+// error is returned unchanged.
 func (m *harness) recordViolation(err error) error {
 	var violation *fault.Misbehaviour
 	if !errors.As(err, &violation) {
@@ -286,8 +286,8 @@ func (m *harness) mount() error {
 	return nil
 }
 
-// open opens a client that is pinned to the node with index pinned, or uses all nodes if pinned is
-// negative.
+// open opens a client. The pinned argument is the index of the only node that the client may use.
+// If it is negative, the client uses all nodes.
 func (m *harness) open(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error) {
 	all := append(m.cluster.ClientOptions(), client.WithLogger(quiet))
 	if pinned >= 0 && !m.scenario.Unpinned {
@@ -296,8 +296,8 @@ func (m *harness) open(ctx context.Context, pinned int, options ...client.Option
 	return client.Open(ctx, append(all, options...)...)
 }
 
-// startCopiers starts the clients that use the raw protocol, and adds those that the steps control
-// to run.Askers.
+// startCopiers starts the clients that use the raw protocol. Clients that are controlled by the
+// scenario's steps are added to run.Askers.
 func (m *harness) startCopiers(ctx context.Context, run *Run) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for i := range m.scenario.Copiers + m.scenario.Idlers + m.scenario.Askers {
@@ -349,7 +349,7 @@ func (m *harness) settle(ctx context.Context) error {
 }
 
 // close stops everything and checks the logs. It unmounts the disks first, because tearing down the
-// network removes whatever is mounted.
+// network also removes anything that is still mounted.
 func (m *harness) close() (err error) {
 	err = m.closeConns()
 	if m.memoryErr != nil {

@@ -21,9 +21,10 @@ type Scenario struct {
 	About string
 	// Nodes is the number of nodes; 0 means 3.
 	Nodes int
-	// Joining is how many of the last nodes are not initial members. Steps must start them.
+	// Joining is the number of nodes, counted from the end, that are not initial members. The Steps
+	// function must start them.
 	Joining int
-	// Backend is the kind of network; Auto when empty.
+	// Backend is the kind of network. The default is Auto.
 	Backend cluster.Backend
 	// Disks mounts a fault-injecting file system under each data directory.
 	Disks bool
@@ -35,40 +36,45 @@ type Scenario struct {
 	ArchiveRecords []int
 	// Steady requires that memory and disk use are flat after a warm-up.
 	Steady bool
-	// Unpinned lets all workers use all nodes, for runs in which any node may leave.
+	// Unpinned lets every worker use all nodes. Set it for runs in which any node may leave the
+	// cluster.
 	Unpinned bool
 	// Race requires a binary built with the race detector.
 	Race bool
-	// Released starts the nodes with a released version.
+	// Released starts the nodes with an earlier release.
 	Released bool
-	// From selects that version among released.Versions; the oldest when empty.
+	// From selects the earlier release from released.Versions. The default is the oldest release.
 	From string
-	// Workloads returns the workloads that generate the traffic. The three counts add raw-protocol
-	// clients: Copiers send every request to all nodes at once, Idlers retry a request around the
-	// time that they expire, and Askers send requests only when Steps tells them to.
+	// Workloads returns the workloads that generate the traffic. The next three fields are the
+	// numbers of additional raw-protocol clients:
+	//
+	//   - Copiers send every request to all nodes at once.
+	//   - Idlers retry a request at about the time that their registration expires.
+	//   - Askers send requests only on demand from the Steps function.
 	Workloads               func(*Run) []workload.Workload
 	Copiers, Idlers, Askers int
-	// NoBackground omits the watch and lock workloads, which otherwise run next to Workloads.
+	// NoBackground omits the watch and lock workloads, which otherwise run alongside the scenario's
+	// own workloads.
 	NoBackground bool
 	// PaddingBytes makes some of the watched values large.
 	PaddingBytes int
 	// Workers and Rate apply to each workload. They default to 4 workers and 100 operations per
 	// second.
 	Workers, Rate int
-	// Steps injects the faults while the traffic runs. All faults are healed afterwards, even if it
-	// fails.
+	// Steps injects the faults while the traffic runs. All faults are healed afterwards, even if
+	// the function returns an error.
 	Steps func(context.Context, *Run) error
 	// Expect is the minimum activity that a run must show for its result to be meaningful.
 	Expect check.Expect
 	// Gap is the longest allowed time without an acknowledged write while the traffic runs; 0 means
 	// no limit.
 	Gap time.Duration
-	// NoErrors requires that no write fails or has an unknown outcome when callers wait for up to
-	// Gap, which must be set.
+	// NoErrors requires that no write fails or has an unknown outcome, given that callers wait for
+	// as long as the Gap field allows. Gap must be set.
 	NoErrors bool
 	// Heartbeat, if not zero, sets the nodes' heartbeat and election timeouts. The run then checks
-	// that a leader whose process has exited is replaced without waiting for that timeout, and that
-	// no other elections occur.
+	// that the cluster replaces an exited leader without waiting for these timeouts, and that no
+	// other elections occur.
 	Heartbeat time.Duration
 }
 
@@ -79,10 +85,10 @@ type Run struct {
 	Seed     uint64
 	// Payments is copied from Options.
 	Payments int
-	// Today is the path of the current kvnode. Old is the path of the released one, if the scenario
-	// needs it.
+	// Today is the path of the current kvnode binary. Old is the path of the earlier release's
+	// binary, if the scenario needs it.
 	Today, Old string
-	// Askers are the clients through which Steps sends requests.
+	// Askers are the clients through which Scenario.Steps sends requests.
 	Askers     []*workload.Copier
 	background *background
 	open       func(context.Context, int, ...client.Option) (*client.Client, error)
@@ -93,8 +99,8 @@ func (r *Run) Open(ctx context.Context, options ...client.Option) (*client.Clien
 	return r.open(ctx, -1, options...)
 }
 
-// During returns steps that run the faults in order, each for the given duration and followed by a
-// pause without faults.
+// During returns a Steps function that runs the faults in order. Each fault lasts for the given
+// duration and is followed by a pause without faults.
 func During(duration, pause time.Duration, faults ...fault.Fault) func(context.Context, *Run) error {
 	return func(ctx context.Context, r *Run) error {
 		for _, f := range faults {

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// SequencesName is the name of the scenarios that Sequences returns.
+	// SequencesName is the name of the scenarios that the Sequences function returns.
 	SequencesName = "sequences"
-	// spares is how many nodes can replace members. Together with mostMembers, it adds up to the
-	// maximum number of nodes.
+	// spares is the number of nodes that are available to replace members. The maximum number of
+	// nodes is spares + mostMembers.
 	spares, mostMembers = 4, 5
 	// slowLinkRate is 100 Mbit/s in bytes per second.
 	slowLinkRate = 12_500_000
@@ -61,7 +61,8 @@ func (o *operator) run(ctx context.Context, d time.Duration) error {
 	return blackout.Inject(ctx, o.Env, o.Members())
 }
 
-// episode wraps do as one step of the schedule. It begins and ends with a healthy cluster.
+// episode wraps the given function as one step of the schedule. The step begins and ends with a
+// healthy cluster.
 func (o *operator) episode(name string, do func(context.Context, *fault.Env) error) fault.Fault {
 	return fault.Forever(fault.Fault{
 		Name: name, Stops: true,
@@ -72,11 +73,12 @@ func (o *operator) episode(name string, do func(context.Context, *fault.Env) err
 			}
 			return o.serve(ctx)
 		},
-		Confirm: func(context.Context, *fault.Env, []*cluster.Node) error { return nil }, // do confirms its own faults
+		// The wrapped function confirms its own faults.
+		Confirm: func(context.Context, *fault.Env, []*cluster.Node) error { return nil },
 	})
 }
 
-// outage runs a random outage and replaces the members that lost their disks in it.
+// outage runs a random outage and then replaces the members that lost their disks.
 func (o *operator) outage(ctx context.Context, e *fault.Env) error {
 	if o.backup == "" {
 		if err := o.takeBackup(ctx); err != nil {
@@ -91,7 +93,7 @@ func (o *operator) outage(ctx context.Context, e *fault.Env) error {
 		case 1:
 			n.SetJoins()
 		}
-		return nil // it starts with the flags that it had
+		return nil // Unless SetJoins was called, the node starts with its previous flags.
 	}
 	wiped, err := fault.Outage{Spares: len(o.spares), Reinstall: reinstall}.Run(ctx, e)
 	if err != nil {

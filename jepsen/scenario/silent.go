@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// isolationTime is how long the follower is cut off. The kernel retransmits in-flight TCP data
-	// with exponential backoff. After the last retransmission during the partition, the next one
-	// comes 9 s after the partition ends, unless one side drops the connection.
+	// isolationTime is how long the follower is partitioned. The kernel retransmits in-flight TCP
+	// data with exponential backoff. With this duration, the first retransmission after the
+	// partition comes 9 s after the partition ends, unless one side drops the connection.
 	isolationTime = 15500 * time.Millisecond
-	// forwardTimeout is how soon after that the follower must forward writes again. A node drops a
-	// connection after 5 s without traffic.
+	// forwardTimeout is how soon after the partition ends the follower must forward writes again. A
+	// node drops a connection after 5 s without traffic.
 	forwardTimeout = 8 * time.Second
 )
 

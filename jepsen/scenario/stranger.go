@@ -17,7 +17,9 @@ func stranger() *Scenario {
 		About: "for a while, clients can reach only a node of another cluster; all acknowledged writes are in their " +
 			"own cluster",
 		Nodes: 4, Joining: 1, Workloads: mixed,
-		NoBackground: true, // its short-lived clients would legitimately use the other cluster
+		// The background workloads' short-lived clients would legitimately connect to the other
+		// cluster.
+		NoBackground: true,
 		Steps: func(ctx context.Context, r *Run) error {
 			for range 2 {
 				if err := fault.Stranger(r.Cluster.Node("n4")).For(ctx, r.Env, 3*time.Second); err != nil {

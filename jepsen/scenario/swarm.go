@@ -47,9 +47,9 @@ func Swarm(d time.Duration, nodes int, network cluster.Backend) *Scenario {
 // perRound is how many kinds of backend-independent faults a round uses.
 const perRound = 3
 
-// chooseFaults returns the indexes of a round's faults: one that is specific to the network
-// backend, and perRound others. Rounds with consecutive seeds cover all of the others before any is
-// repeated.
+// chooseFaults returns the indexes of a round's faults: one fault that is specific to the network
+// backend, and perRound general faults. Rounds with consecutive seeds cover all general faults
+// before any is repeated.
 func chooseFaults(r *Run) (chosen []int) {
 	all, backendSpecific := kindsOfFaults(r)
 	rounds := uint64(len(all)+perRound-1) / perRound

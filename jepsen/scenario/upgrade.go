@@ -24,7 +24,8 @@ func upgrades() (all []*Scenario) {
 	return all
 }
 
-// upgrading is a run whose nodes began with a release that supports feature levels up to oldLevel.
+// upgrading is a run whose nodes started on an earlier release. That release supports feature
+// levels up to oldLevel.
 type upgrading struct {
 	*Run
 	oldLevel uint32
@@ -59,14 +60,15 @@ func upgradeFrom(version string) *Scenario {
 // mixedVersionTime is how long the mixed-version cluster serves traffic after each step.
 const mixedVersionTime = time.Second
 
-// rollingUpgrade upgrades all nodes from the released version to the current one. Along the way,
-// each version leads followers of the other version and sends them its snapshots.
+// rollingUpgrade upgrades all nodes from the earlier release to the current version. During the
+// upgrade, a node of each version acts as leader for followers of the other version, and sends them
+// its snapshots.
 func rollingUpgrade(ctx context.Context, r upgrading) error {
 	nodes := r.Cluster.Nodes()[:3]
 	r.Random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	first, second, last := fault.Only(nodes[0]), fault.Only(nodes[1]), fault.Only(nodes[2])
 	err := r.acrossVersions(ctx,
-		fault.ExchangeLate("late-upgrade", r.Today, first), // all other nodes run the released version
+		fault.ExchangeLate("late-upgrade", r.Today, first), // all other nodes run the earlier release
 		fault.Lead(first),
 		fault.Exchange("downgrade", r.Old, first),
 		fault.Exchange("upgrade", r.Today, first),
@@ -96,8 +98,8 @@ func rollingUpgrade(ctx context.Context, r upgrading) error {
 }
 
 // acrossVersions runs faults while responses are being dropped. Each fault is confirmed once all
-// nodes replay the earlier responses, and healed once their digests have been recorded at the same
-// index.
+// nodes replay the earlier responses. Healing completes once the digests of all nodes have been
+// recorded at the same index.
 func (r upgrading) acrossVersions(ctx context.Context, faults ...fault.Fault) error {
 	for _, f := range faults {
 		inject, confirm := f.Inject, f.Confirm
@@ -122,7 +124,8 @@ func (r upgrading) acrossVersions(ctx context.Context, faults ...fault.Fault) er
 	return nil
 }
 
-// checkReplayed checks that every member replays the responses that the first asker has received.
+// checkReplayed checks that every member replays the responses that the first client in r.Askers
+// has received.
 func (r *Run) checkReplayed(ctx context.Context) error {
 	for _, n := range r.Cluster.Nodes() {
 		if r.Retired[n.ID()] {

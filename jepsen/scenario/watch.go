@@ -12,12 +12,13 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// pollInterval is short because a node that reports ready too early soon catches up, which would
-// hide the bug.
+// pollInterval is short because a node that reports ready too early catches up soon afterwards.
+// Slower polling would miss that bug.
 const pollInterval = 50 * time.Millisecond
 
-// watchReadiness records the applied index with which each process of a node first reports ready.
-// It ignores released versions, which report ready too early, and nodes of unrelated clusters.
+// watchReadiness records a node's applied index when the node first reports ready after each start.
+// It ignores nodes of unrelated clusters, and nodes from earlier releases, which report ready too
+// early.
 func (m *harness) watchReadiness(ctx context.Context, n *cluster.Node) {
 	var polled, since int64
 	starts, pending := n.State().Starts, false
@@ -40,7 +41,7 @@ func (m *harness) watchReadiness(ctx context.Context, n *cluster.Node) {
 	}
 }
 
-// watchArchive records when a node first has archived records.
+// watchArchive records the time at which a node's archive first contains records.
 func (m *harness) watchArchive(ctx context.Context, n *cluster.Node) {
 	for ; ctx.Err() == nil; workload.Sleep(ctx, time.Second) {
 		if n.Running() && n.HasArchived(ctx) {
@@ -50,7 +51,8 @@ func (m *harness) watchArchive(ctx context.Context, n *cluster.Node) {
 	}
 }
 
-// watchUsage samples the memory and disk use of the running nodes, if the scenario checks them.
+// watchUsage samples the memory and disk use of the running nodes, if the scenario checks resource
+// use.
 func (m *harness) watchUsage(ctx context.Context) {
 	for ; m.scenario.Steady && ctx.Err() == nil; workload.Sleep(ctx, time.Second) {
 		for _, n := range m.cluster.Nodes() {
@@ -66,7 +68,8 @@ func (m *harness) watchUsage(ctx context.Context) {
 }
 
 // watchMemory returns an error as soon as a node exceeds the memory cap, at which point a container
-// runtime would have killed it. Unlike a cgroup, this needs no privileges.
+// runtime would have killed the node. Polling needs no privileges, whereas setting up a cgroup
+// would.
 func (m *harness) watchMemory(ctx context.Context) error {
 	for limit := m.scenario.MemoryMiB; limit > 0 && ctx.Err() == nil; workload.Sleep(ctx, surveyInterval) {
 		for _, n := range m.cluster.Nodes() {
@@ -78,8 +81,8 @@ func (m *harness) watchMemory(ctx context.Context) error {
 	return nil
 }
 
-// memoryLimit returns the environment variables that pass the memory cap to the nodes. It leaves
-// 20% for memory that the Go runtime does not manage, such as mapped files.
+// memoryLimit returns the environment variables that pass the memory cap to the nodes. It reserves
+// 20% of the cap for memory that the Go runtime does not manage, such as mapped files.
 func (s *Scenario) memoryLimit() []string {
 	if s.MemoryMiB == 0 {
 		return nil

@@ -14,13 +14,13 @@ import (
 
 const (
 	blobKeys = 4
-	// blobRate limits the bytes per second that one worker writes, so that a small machine keeps
-	// up.
+	// blobRate limits the bytes per second that one worker writes, so that a small machine can
+	// handle the load.
 	blobRate = 256 << 10
 )
 
-// Blobs writes and reads registers whose values have up to limit bytes. The history holds their
-// checksums.
+// Blobs writes and reads registers with values of up to limit bytes. The history records the
+// checksums of the values.
 func Blobs(limit int) Workload {
 	return Workload{
 		Name: "blob",

@@ -25,13 +25,14 @@ const (
 type changer struct {
 	Worker
 	open Opener
-	// paddingBytes is added to the values of every fourth transaction.
+	// paddingBytes is the size of the padding that is added to the values of every fourth
+	// transaction.
 	paddingBytes int
-	// owner owns the current ephemeral keys. It may be nil.
+	// owner is the client that owns the current ephemeral keys. It may be nil.
 	owner *client.Client
 }
 
-// step performs one random action, and returns the write if there was one.
+// step performs one random action. If the action is a write, step returns the recorded operation.
 func (c *changer) step(ctx context.Context) history.Operation {
 	switch n := c.Random.IntN(20); {
 	case n < 2:
@@ -70,7 +71,8 @@ func (c *changer) edit() history.Edit {
 	return c.put(c.key())
 }
 
-// transient returns a put of a new key, which sorts after all deleted ranges of its directory.
+// transient returns an edit that puts a new key. Within its directory, the key sorts after all
+// ranges that the workload deletes.
 func (c *changer) transient(t history.EditType) history.Edit {
 	value := c.unique()
 	return history.Edit{Type: t, Key: c.directory() + string(t) + "/" + value, Value: value}
@@ -87,8 +89,8 @@ func (c *changer) putEphemeral(ctx context.Context) history.Operation {
 	return c.commit(ctx, c.owner, c.transient(history.EditEphemeral))
 }
 
-// endOwner closes the owner with the given timeout. With a timeout of 0, the owner is left to
-// expire.
+// endOwner closes the client that owns the ephemeral keys, using the given timeout. With a timeout
+// of 0, the client is left to expire.
 func (c *changer) endOwner(within time.Duration) {
 	if c.owner != nil {
 		closeWithin(c.owner, within)

@@ -18,7 +18,7 @@ import (
 const (
 	// copyTimeout is the timeout for one attempt of a request.
 	copyTimeout = time.Second
-	// requestPause is the delay between requests, and between rounds of attempts of one request.
+	// requestPause is the delay between requests. It is also the delay before a request is retried.
 	requestPause = 20 * time.Millisecond
 	// ackLag is how far the first outstanding sequence number trails the next one. The cluster
 	// retains that many responses for late duplicates.
@@ -26,8 +26,8 @@ const (
 )
 
 // Copier is a client that uses the raw protocol. It sends each request to every node
-// simultaneously, and again long after it has received the response. However many duplicates race,
-// the request must have one effect and one response.
+// simultaneously, and resends the request long after the response has arrived. No matter how many
+// duplicates race, the request must take effect once and always get the same response.
 type Copier struct {
 	Process  string
 	Key      string
@@ -37,7 +37,7 @@ type Copier struct {
 
 	id     uint64
 	secret []byte
-	sent   []*kvoncev1.Request // all but the last have a known outcome
+	sent   []*kvoncev1.Request // Every request except the last has a known outcome.
 }
 
 // CopyKey returns the key of the counter that copier i increments.
@@ -106,9 +106,9 @@ func (c *Copier) operation(sequence uint64) history.Operation {
 }
 
 // step retries a new request until its outcome is known. It then resends two old requests: one
-// whose response is still retained, and one whose response has been discarded. If the outcome is
-// still unknown after the timeout, step abandons the client, because no later request may
-// acknowledge that one.
+// whose response is still retained, and one whose response has been discarded. If the outcome of
+// the new request is still unknown after the timeout, step abandons the client, because later
+// requests must not acknowledge an unresolved request.
 func (c *Copier) step(ctx context.Context) {
 	r, op := c.next()
 	for deadline := time.Now().Add(resolveTimeout); op.Outcome == history.Unknown && time.Now().Before(deadline); {
@@ -125,7 +125,8 @@ func (c *Copier) step(ctx context.Context) {
 	for _, ago := range []int{ackLag / 2, 2 * ackLag} {
 		if i := len(c.sent) - 1 - ago; i >= 0 {
 			late := c.operation(uint64(i) + 1)
-			// Otherwise the cluster no longer knows this old request.
+			// Skip an unknown outcome, which means that the cluster no longer has a record of this
+			// old request.
 			if c.sendToAll(ctx, c.sent[i], &late); late.Outcome != history.Unknown {
 				c.record(late)
 			}
@@ -165,8 +166,8 @@ func (c *Copier) sendTo(ctx context.Context, r *kvoncev1.Request, node string) h
 	return a
 }
 
-// fillAttempt copies a response into a. If the client has expired or the stored response was
-// discarded, the response carries only the outcome and an error code.
+// fillAttempt copies a response into the given attempt. If the client has expired or the stored
+// response was discarded, the response carries only the outcome and an error code.
 func fillAttempt(a *history.Attempt, out *kvoncev1.Response) {
 	a.Index, a.Term, a.Replayed = out.GetIndex(), out.GetTerm(), out.GetReplayed()
 	if out.GetCode() != kvoncev1.Code_OK {
@@ -183,8 +184,8 @@ func fillAttempt(a *history.Attempt, out *kvoncev1.Response) {
 	}
 }
 
-// mergeOutcome copies an attempt's result into op if it is the first with a known outcome, or if it
-// has a full response where op has only an error code.
+// mergeOutcome copies an attempt's result into op in two cases: the attempt is the first with a
+// known outcome, or the attempt has a full response while op has only an error code.
 func mergeOutcome(op *history.Operation, a *history.Attempt) {
 	if a.Outcome == history.Unknown || op.Outcome != history.Unknown && (op.Code == "" || a.Code != "") {
 		return

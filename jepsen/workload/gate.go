@@ -9,15 +9,15 @@ import (
 // Dialer connects a client to a node.
 type Dialer func(ctx context.Context, address string) (net.Conn, error)
 
-// gate delays everything that one client sends. To the cluster, the client looks like a paused
-// process. The zero value is open.
+// gate can delay everything that one client sends. To the cluster, the client then looks like a
+// paused process. The zero value is an open gate.
 type gate struct {
 	mu sync.Mutex
-	// opened is nil while the gate is open.
+	// The opened channel is nil while the gate is open.
 	opened chan struct{}
 }
 
-// shut delays all later writes until open is called.
+// shut delays all later writes until the returned function is called.
 func (g *gate) shut() (open func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Grants begins and completes messages, and records their fencing tokens.
+// Grants returns a workload that begins and completes messages, and records their fencing tokens.
 func Grants() Workload {
 	return Workload{
 		Name: "grant",

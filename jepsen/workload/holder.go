@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	// lockTimeout limits the wait for the lock, and longestPause limits the wait for the next
-	// holder.
+	// lockTimeout limits the wait for the lock. longestPause limits how long a paused holder waits
+	// for another holder to acquire the lock.
 	lockTimeout, longestPause = 3 * lockTTL, 5 * lockTTL
-	// longestWork bounds the time between the read and the write of a holder that is not paused.
+	// longestWork is the maximum time between a holder's read and its write, unless the holder is
+	// paused.
 	longestWork = 60 * time.Millisecond
 	// livePoll is how often a paused holder's context is sampled.
 	livePoll = 5 * time.Millisecond
@@ -32,7 +33,7 @@ type holder struct {
 type tenure struct {
 	*client.Lock
 	record *history.LockRecord
-	// next is one more than the value of the counter that the holder has read.
+	// next is the counter value that the holder read, plus 1.
 	next int64
 }
 
@@ -50,7 +51,7 @@ func (h *holder) run(ctx context.Context) {
 		if h.Random.IntN(pauseOneIn) == 0 {
 			write = h.writeLate
 		}
-		_ = h.turn(ctx, acquire, write) // failures are in the history
+		_ = h.turn(ctx, acquire, write) // failures are recorded in the history
 	}
 }
 
@@ -114,9 +115,9 @@ func (h *holder) commit(ctx context.Context, t *tenure, record *history.LockReco
 	return w.commitWithLedger(ctx, history.LockLedger, op, t.Txn().Then(client.OpPut(lockedCounter, strconv.AppendInt(nil, t.next, 10))))
 }
 
-// writeLate stops the holder's renewals until another holder has the lock. The write is issued
-// either before that, while the lock is still held, and then delayed; or afterwards, as by a
-// resumed process.
+// writeLate blocks the holder's lock renewals until another holder has the lock, and makes a write
+// arrive after that. It does so in one of two ways. Either the write is issued while the lock is
+// still held and is then delayed, or it is issued afterwards, as a resumed process would do.
 func (h *holder) writeLate(ctx context.Context, t *tenure) (op history.Operation) {
 	record := &history.LockRecord{Token: t.Token()}
 	write := sync.OnceFunc(func() { op = h.commit(ctx, t, record, longestPause) })
@@ -134,7 +135,8 @@ func (h *holder) writeLate(ctx context.Context, t *tenure) (op history.Operation
 	return op
 }
 
-// awaitSuccessor reports whether a higher token was granted before the pause had to end.
+// awaitSuccessor waits up to longestPause for the lock to be granted with a higher fencing token,
+// and reports whether that happened.
 func (h *holder) awaitSuccessor(ctx context.Context, t *tenure) bool {
 	ctx, cancel := context.WithTimeout(ctx, longestPause)
 	defer cancel()

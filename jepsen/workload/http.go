@@ -51,7 +51,7 @@ func (w *Worker) post(ctx context.Context, key string, nodes []HTTPNode) {
 	w.Recorder.Operation(op)
 }
 
-// increment makes one attempt of an increment request.
+// increment sends an increment request once, without retrying.
 func (n HTTPNode) increment(ctx context.Context, key, idempotencyKey string) (number int64, replayed bool, err error) {
 	response, body, err := n.send(ctx, http.MethodPost, "/v1/incr/"+key, http.Header{"Idempotency-Key": {idempotencyKey}})
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 // idleTTL is the TTL of an idle client, which is its minimum lifetime.
 const idleTTL = 5 * time.Second
 
-// Idle repeatedly registers a new client and sends one request to one node. It then stays idle for
-// about the client's TTL, and resends the request to all nodes. Some clients expire before the
-// duplicates arrive, and some while they are in flight. Either way, every response must report the
-// request's outcome, and that outcome must never change.
+// Idle repeatedly registers a new client and sends one request to one node. The client then stays
+// idle for about its TTL, and resends the request to all nodes. Some clients expire before the
+// duplicates arrive, and some expire while the duplicates are in flight. Either way, every response
+// must report the request's outcome, and that outcome must never change.
 func (c *Copier) Idle(ctx context.Context) {
 	for ctx.Err() == nil {
 		if !c.register(ctx, idleTTL) {

@@ -2,8 +2,8 @@ package workload
 
 import "sync"
 
-// keys hands out key numbers in groups of size group. After uses picks, it moves on to the next
-// group.
+// keys hands out key numbers in groups. The group field is the size of a group, and the uses field
+// is the number of picks after which the next group begins.
 type keys struct {
 	group, uses int
 

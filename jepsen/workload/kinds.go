@@ -23,14 +23,14 @@ type Workload struct {
 	Final func(ctx context.Context, w *Worker) error
 }
 
-// Appends uses a group of lists at a time. It switches to a new group every opsPerListGroup
-// operations, so that the lists stay short.
+// The Appends workload uses one group of lists at a time. It switches to a new group every
+// opsPerListGroup operations, so that the lists stay short.
 const (
 	lists           = 6
 	opsPerListGroup = 1200
 )
 
-// Appends appends unique elements to lists, and reads them.
+// Appends returns a workload that appends unique elements to lists and reads the lists.
 func Appends() Workload {
 	return appends("append", func(w *Worker) client.Commands { return w.Client.Commands })
 }
@@ -43,8 +43,8 @@ func OrderedAppends() Workload {
 	return w
 }
 
-// UnregisteredAppends is like Appends, but uses unregistered writes. They apply at most once, and
-// their outcome stays unknown after a timeout.
+// UnregisteredAppends is like Appends, but uses unregistered writes. Such a write is applied at
+// most once, and its outcome stays unknown after a timeout.
 func UnregisteredAppends() Workload {
 	return appends("unregistered-append", func(w *Worker) client.Commands { return w.Client.Unregistered().Commands })
 }
@@ -122,8 +122,8 @@ func Counters() Workload {
 	}
 }
 
-// CopyCounters reads the counters of the given number of copiers at the end of a run. It generates
-// no other traffic.
+// CopyCounters returns a workload that reads each Copier's counter at the end of a run, and
+// generates no other traffic. The argument is the number of copiers.
 func CopyCounters(copiers int) Workload {
 	return Workload{
 		Name: "copies",
@@ -139,8 +139,8 @@ func CopyCounters(copiers int) Workload {
 	}
 }
 
-// perRegister is the number of operations per register. It is small because checking takes time
-// exponential in the number of concurrent operations.
+// perRegister is the number of operations per register. It is small because the checking time grows
+// exponentially with the number of concurrent operations.
 const perRegister = 120
 
 // Registers performs puts, gets, deletes and compare-and-swaps on a few keys.
@@ -186,11 +186,11 @@ func (w *Worker) remove(ctx context.Context, key string) {
 	}, func(r client.Result) int64 { return int64(r.Ops[0].Deleted) })
 }
 
-// passingKeyLifetime is how long a key written by Passing exists.
+// passingKeyLifetime is the lifetime of the keys that the Passing workload writes.
 const passingKeyLifetime = 300 * time.Millisecond
 
-// Passing writes keys and deletes each shortly afterwards, so that some keys are always about to be
-// deleted.
+// Passing returns a workload that writes keys and deletes each one shortly afterwards, so that some
+// keys are always about to be deleted.
 func Passing() Workload {
 	used := &keys{group: 1, uses: 1}
 	key := func(i int) string { return "passing/" + strconv.Itoa(i) }
@@ -230,10 +230,10 @@ func (w *Worker) compareAndSet(ctx context.Context, key string) {
 	}, noNumber)
 }
 
-// setSize is the maximum number of keys in a set. It is small enough for one page of a scan.
+// setSize is the maximum number of keys in a set. A set of this size fits in one page of a scan.
 const setSize = 600
 
-// Sets puts unique keys and reads them by prefix.
+// Sets returns a workload that writes unique keys and reads them by prefix.
 func Sets() Workload {
 	return sets("set", func(ctx context.Context, w *Worker, key string) {
 		w.write(ctx, history.Operation{Kind: history.Put, Key: key}, func(ctx context.Context) (client.Meta, int64, error) {
@@ -243,7 +243,7 @@ func Sets() Workload {
 	})
 }
 
-// sets returns a workload like Sets that writes each key with put.
+// sets returns a workload like Sets that uses the put function to write each key.
 func sets(name string, put func(ctx context.Context, w *Worker, key string)) Workload {
 	used := &keys{group: 1, uses: setSize}
 	prefix := func(i int) string { return name + "/" + strconv.Itoa(i) + "/" }
@@ -359,8 +359,8 @@ func (w *Worker) balances(ctx context.Context) (held []client.KeyValue, revision
 	return nil, 0, err
 }
 
-// Churn increments counters through clients that live for one or two operations. Some are closed,
-// and the others are left to expire.
+// Churn increments counters through clients that live for one or two operations. Some clients are
+// closed, and the others are left to expire.
 func Churn(open func(context.Context, ...client.Option) (*client.Client, error)) Workload {
 	counters := Counters()
 	return Workload{

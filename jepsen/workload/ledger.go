@@ -16,7 +16,8 @@ type Opener func(context.Context, ...client.Option) (*client.Client, error)
 // retryPause is the delay between attempts in the watch and lock workloads.
 const retryPause = 100 * time.Millisecond
 
-// commitWithLedger commits a transaction together with its ledger entry, and records it.
+// commitWithLedger commits a transaction together with its ledger entry, and records the operation
+// in the history.
 func (w *Worker) commitWithLedger(ctx context.Context, prefix string, op history.Operation, txn *client.Txn) history.Operation {
 	op.Key = fmt.Sprint(prefix, w.Recorder.NextID())
 	return w.write(ctx, op, func(ctx context.Context) (client.Meta, int64, error) {
@@ -37,7 +38,8 @@ func readLedger(ctx context.Context, c *client.Client, prefix string) (map[strin
 	return revisions, nil
 }
 
-// recordLedger records the result of a final read, which it retries until ctx is done.
+// recordLedger performs the final read of a ledger and records the result. It retries the read
+// until it succeeds or ctx is done.
 func (r *Recorder) recordLedger(ctx context.Context, prefix string, read func(*history.Operation) error) error {
 	op := history.Operation{ID: r.NextID(), Process: "ledger", Kind: history.Ledger, Key: prefix, Start: r.Now()}
 	for err := read(&op); err != nil; err = read(&op) {
@@ -50,15 +52,15 @@ func (r *Recorder) recordLedger(ctx context.Context, prefix string, read func(*h
 	return nil
 }
 
-// closeWithin closes a client with timeout d. If that is too short to notify the cluster, the
-// client expires.
+// closeWithin closes a client with timeout d. If d is too short to notify the cluster, the client's
+// registration expires instead.
 func closeWithin(c *client.Client, d time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	_ = c.Close(ctx) // unresolved writes are recorded as unknown
 }
 
-// codeOf returns the code of a client error, or the text of any other.
+// codeOf returns the error code if err is a client error, and the error text otherwise.
 func codeOf(err error) string {
 	if failed, ok := errors.AsType[*client.Error](err); ok {
 		return string(failed.Code)

@@ -27,24 +27,24 @@ const (
 	pauseOneIn = 10
 )
 
-// Locks increments a counter under a lock, by reading it and then writing through the lock. Some
-// holders are paused in between, until the lock has passed to another. Call Start, then Finish,
-// then Close.
+// Locks is a workload that increments a counter under a lock. Each holder reads the counter and
+// then makes a write that is guarded by the lock. Some holders are paused between the read and the
+// write, until another holder has the lock. Call Start, then Finish, then Close.
 type Locks struct {
 	Recorder *Recorder
 	Seed     uint64
 	Open     Opener
-	// Dial is the dialer that Open uses.
+	// Dial is the dialer that the Open function uses.
 	Dial Dialer
 
 	running sync.WaitGroup
 	holders []*holder
-	// granted is the highest token so far.
+	// granted is the highest fencing token granted so far.
 	granted    atomic.Uint64
 	lateWrites atomic.Int64
 }
 
-// Start starts the holders, which stop when traffic is done.
+// Start starts the lock holders, which stop when the traffic context is done.
 func (l *Locks) Start(traffic context.Context) error {
 	for i := range lockHolders {
 		h := &holder{locks: l, Worker: Worker{Process: fmt.Sprint("holder", i), Recorder: l.Recorder,
@@ -60,12 +60,12 @@ func (l *Locks) Start(traffic context.Context) error {
 	return nil
 }
 
-// LateWrites returns the number of writes that the cluster has processed although they were sent
-// after the lock had passed to another holder.
+// LateWrites returns the number of late writes that the cluster has processed. A write is late if
+// it was sent after the lock had passed to another holder.
 func (l *Locks) LateWrites() int { return int(l.lateWrites.Load()) }
 
-// Finish requires that the lock still works, or is suspended after a restore. It then reads the
-// counter. The traffic must be done, and the cluster healthy.
+// Finish checks that the lock still works, unless locks are suspended after a restore. It then
+// reads the counter. The traffic must have stopped, and the cluster must be healthy.
 func (l *Locks) Finish(ctx context.Context) error {
 	l.running.Wait()
 	h := l.holders[0]
@@ -79,7 +79,7 @@ func (l *Locks) Finish(ctx context.Context) error {
 		}
 	}
 	return l.Recorder.recordLedger(ctx, history.LockLedger, func(op *history.Operation) (err error) {
-		// No write can apply any more, because each earlier holder has lost the lock.
+		// No more writes can take effect, because every earlier holder has lost the lock.
 		if op.Revisions, err = readLedger(ctx, h.Client, history.LockLedger); err == nil {
 			op.Number, err = readCounter(ctx, h.Client)
 		}
@@ -87,7 +87,7 @@ func (l *Locks) Finish(ctx context.Context) error {
 	})
 }
 
-// Close closes the clients. The traffic must be done.
+// Close closes the clients. The traffic must have stopped.
 func (l *Locks) Close() {
 	l.running.Wait()
 	for _, h := range l.holders {

@@ -33,7 +33,8 @@ func (w *Worker) message(ctx context.Context, key string) {
 	retryCtx, cancel := lingering(ctx)
 	defer cancel()
 	r, err := w.deliver(ctx, m, key)
-	unknown := client.OutcomeOf(err) == client.Unknown // a later rejection does not settle it
+	// Once the outcome is unknown, a rejection of a later delivery does not resolve it.
+	unknown := client.OutcomeOf(err) == client.Unknown
 	for unknown && err != nil && retryCtx.Err() == nil {
 		Sleep(retryCtx, requestPause)
 		r, err = w.deliver(retryCtx, m, key)

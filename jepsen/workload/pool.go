@@ -24,8 +24,8 @@ type Pool struct {
 	// WriteTimeout is how long a caller waits for a write before it treats the outcome as unknown.
 	// The default is 500 ms.
 	WriteTimeout time.Duration
-	// Open opens a client. pinned is the index of the only node that the client may use, or -1 for
-	// all nodes.
+	// Open opens a client. The pinned argument is the index of the only node that the client may
+	// use, or -1 for all nodes.
 	Open func(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error)
 	// Nodes is the number of nodes.
 	Nodes int

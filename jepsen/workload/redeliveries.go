@@ -13,20 +13,24 @@ import (
 )
 
 const (
-	// largeResult leaves space for the transaction's response within the limit of 1 MiB.
+	// largeResult is the size of a large message result. It leaves space for the transaction's
+	// response within the limit of 1 MiB.
 	largeResult = 1<<20 - 256
-	// finalRedeliveries is about how many messages are delivered once more at the end.
+	// finalRedeliveries is the approximate number of messages that are delivered once more at the
+	// end of a run.
 	finalRedeliveries = 100
 )
 
-// Redeliveries delivers new messages, and redelivers old ones that the nodes have archived by then.
-// It uses three consumers: a lasting one, a brief one whose keys are reused after they expire, and
-// one whose retention periods keep changing.
+// Redeliveries is a workload that delivers new messages, and redelivers old messages that the nodes
+// have already archived. It uses three consumers: the "lasting" consumer, a consumer with a short
+// retention whose keys are reused after they expire, and a consumer whose retention periods keep
+// changing.
 type Redeliveries struct {
-	// Retention is the retention of the lasting consumer. With 0, that consumer stays undeclared
-	// and nothing expires.
+	// Retention is the retention of the "lasting" consumer. If it is 0, that consumer is not
+	// declared and none of its messages expire.
 	Retention time.Duration
-	// LargeEvery gives one in every LargeEvery messages a result of 1 MiB; 0 gives none.
+	// LargeEvery controls how often a message has a 1 MiB result: one in every LargeEvery messages,
+	// or never if it is 0.
 	LargeEvery int
 }
 

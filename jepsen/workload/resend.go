@@ -13,7 +13,7 @@ import (
 var ErrForgotten = errors.New("a stored response was discarded")
 
 // Ask sends a new request to all nodes until its outcome is known. The cluster retains the last few
-// responses, for Again.
+// responses, so that the Again method can request them later.
 func (c *Copier) Ask(ctx context.Context) error {
 	if c.id == 0 && !c.register(ctx, 0) {
 		return fmt.Errorf("%s is not registered", c.Process)
@@ -25,8 +25,9 @@ func (c *Copier) Ask(ctx context.Context) error {
 	return nil
 }
 
-// Again resends to one node every request whose response is still retained, and returns nil if the
-// node replayed all of them. A checker later verifies that they match the original responses.
+// Again sends one node a duplicate of every request whose response is still retained. It returns
+// nil if the node replayed all the responses. A checker later verifies that the replayed responses
+// match the originals.
 func (c *Copier) Again(ctx context.Context, node string) error {
 	if len(c.sent) == 0 {
 		return fmt.Errorf("%s has sent no request", c.Process)

@@ -10,20 +10,20 @@ import (
 
 const (
 	// oldAfter is the age at which a message becomes eligible for redelivery. With the tiny
-	// archiving thresholds used in tests, it has been archived by then.
+	// archiving thresholds used in tests, a message of this age has already been archived.
 	oldAfter = 500 * time.Millisecond
 	// declareEvery is how long each of a stream's retention settings lasts.
 	declareEvery = 1500 * time.Millisecond
 )
 
-// stream tracks the numbered messages of one consumer for all workers.
+// stream tracks the numbered messages of one consumer. It is shared by all workers.
 type stream struct {
 	consumer   string
-	horizon    time.Duration  // the greatest age at which a message is redelivered; 0 for any
-	retentions []client.Spans // declared in rotation
+	horizon    time.Duration  // maximum age at which a message is redelivered; 0 means no limit
+	retentions []client.Spans // retention settings, declared in rotation
 
 	mu        sync.Mutex
-	sent      []time.Time // by message number
+	sent      []time.Time // send times, indexed by message number
 	declared  int
 	declaring bool
 	changed   time.Time
@@ -52,8 +52,8 @@ func (s *stream) olderThan(age time.Duration) int {
 	return n
 }
 
-// beginDeclaration returns the next retention periods if they are due. It does so for one caller at
-// a time, which must call endDeclaration.
+// beginDeclaration returns the next retention periods if it is time to declare them. Only one
+// caller at a time receives them, and that caller must call endDeclaration.
 func (s *stream) beginDeclaration() (retention client.Spans, due bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,7 +16,8 @@ const (
 	watchHeartbeat = 500 * time.Millisecond
 	// rewatchPause is the delay before a failed watch is restarted.
 	rewatchPause = 300 * time.Millisecond
-	// A slow watcher stalls for slowStall after every slowBatches batches.
+	// A slow watcher stalls periodically. slowStall is the duration of a stall, and slowBatches is
+	// the number of batches between stalls.
 	slowStall, slowBatches = 2 * time.Second, 30
 )
 
@@ -25,17 +26,18 @@ type watcher struct {
 	watches *Watches
 	name    string
 	client  *client.Client
-	// request describes the next watch. cluster is the ID of the cluster that its revision belongs
-	// to.
+	// request describes the next watch. The cluster field is the ID of the cluster that the
+	// request's revision belongs to.
 	request history.WatchRecord
 	cluster string
-	// quiet watchers get no batches without events.
+	// A quiet watcher receives only batches that contain events.
 	quiet, slow bool
-	// reached is the revision of the last complete batch. The run sets target at its end.
+	// reached is the revision of the last complete batch. The target field is the revision that the
+	// watcher must reach, and is set at the end of the run.
 	reached, target atomic.Uint64
 }
 
-// follow watches until ctx is done. After an error it continues as an application would.
+// follow watches until ctx is done. After an error, it restarts the watch as an application would.
 func (w *watcher) follow(ctx context.Context) {
 	for {
 		op := w.watch(ctx)
@@ -66,7 +68,7 @@ func endedInListing(op history.Operation) bool {
 	return len(batches) > 0 && batches[len(batches)-1].More
 }
 
-// watch runs one watch until ctx is done or it fails.
+// watch runs one watch until ctx is done or the watch fails.
 func (w *watcher) watch(ctx context.Context) history.Operation {
 	recorder, record := w.watches.Recorder, w.request
 	op := history.Operation{ID: recorder.NextID(), Process: w.name, Kind: history.Watch, Key: record.Start,

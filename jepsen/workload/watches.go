@@ -17,7 +17,8 @@ const (
 	changePause = 50 * time.Millisecond
 	// visitLength is how long a short-lived watcher runs.
 	visitLength = 700 * time.Millisecond
-	// catchUpTimeout leaves time to read the ledger, so that the checker can name a stuck watcher.
+	// catchUpTimeout limits the wait for watchers to catch up. It leaves time to read the ledger
+	// afterwards, so that the checker can identify a stuck watcher.
 	catchUpTimeout = 40 * time.Second
 )
 
@@ -32,20 +33,21 @@ type Watches struct {
 	// PaddingBytes makes some values large.
 	PaddingBytes int
 
-	// traffic is done when the faults are over, and watchers when Finish or Close stops them.
+	// The traffic context is done when the faults are over. The watchers context is done when
+	// Finish or Close stops the watchers.
 	traffic, watchers context.Context
 	stopWatchers      context.CancelFunc
-	// active holds the goroutines that end with the traffic.
+	// active tracks the goroutines that exit when the traffic stops.
 	active, watching sync.WaitGroup
 	clients          []*client.Client
 	changer          *changer
 	standing         []*watcher
-	// oldRevision is the revision of an acknowledged write, some time ago.
+	// oldRevision is the revision of a write that was acknowledged some time ago.
 	oldRevision atomic.Uint64
 	seen        [client.EventExpire + 1]atomic.Bool
 }
 
-// Start starts the writer and the watchers. The writer stops when traffic is done.
+// Start starts the writer and the watchers. The writer stops when the traffic context is done.
 func (w *Watches) Start(traffic context.Context) error {
 	w.traffic = traffic
 	w.watchers, w.stopWatchers = context.WithCancel(context.WithoutCancel(traffic))
@@ -96,8 +98,8 @@ func (w *Watches) write(ctx context.Context) {
 	}
 }
 
-// visit runs short watches on all clients in turn. They start with a listing, after an old
-// revision, or at the current one.
+// visit runs short watches on each client in turn. A watch starts with a listing, after an old
+// revision, or at the current revision.
 func (w *Watches) visit(ctx context.Context) {
 	random := rand.New(rand.NewPCG(w.Seed, 28))
 	for i := 0; ctx.Err() == nil; i++ {
@@ -110,7 +112,9 @@ func (w *Watches) visit(ctx context.Context) {
 		default:
 			v.request.After = w.oldRevision.Load()
 		}
-		visiting, cancel := context.WithCancel(ctx) // a deadline would also reach the node, and could fire there first
+		// Do not use a deadline, because it would propagate to the node and could expire there
+		// first.
+		visiting, cancel := context.WithCancel(ctx)
 		leave := time.AfterFunc(visitLength, cancel)
 		w.Recorder.Operation(v.watch(visiting))
 		<-visiting.Done()
@@ -126,13 +130,14 @@ func (w *Watches) observe(b client.WatchBatch) {
 	}
 }
 
-// Finish requires all watchers to catch up, except those pinned to absent nodes. The traffic must
-// be done, and the cluster healthy.
+// Finish requires all watchers to catch up, except those that are pinned to absent nodes. The
+// traffic must have stopped, and the cluster must be healthy.
 func (w *Watches) Finish(ctx context.Context, absent map[string]bool) error {
 	w.active.Wait()
 	waiting, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	for waiting.Err() == nil && !w.sawEveryType() { // on a slow machine, the traffic may not have been enough
+	// On a slow machine, the traffic may not have produced every type of event.
+	for waiting.Err() == nil && !w.sawEveryType() {
 		w.changer.step(waiting)
 		Sleep(waiting, changePause)
 	}
@@ -149,8 +154,9 @@ func (w *Watches) sawEveryType() bool {
 	return w.seen[client.EventPut].Load() && w.seen[client.EventDelete].Load() && w.seen[client.EventExpire].Load()
 }
 
-// catchUp writes a key and waits until watchers have reached that revision. A new watcher lists the
-// keys before that write, which reveals a removal that all others have missed.
+// catchUp writes a key and waits until the watchers have reached the revision of that write. Before
+// the write, it starts a new watcher that lists the keys. The listing reveals any removal that all
+// other watchers have missed.
 func (w *Watches) catchUp(ctx context.Context, watchers []*watcher) {
 	var marker history.Operation
 	last := &watcher{watches: w, name: "last", client: w.changer.Client,
@@ -166,7 +172,7 @@ func (w *Watches) catchUp(ctx context.Context, watchers []*watcher) {
 	}
 }
 
-// Close stops the watchers and closes all clients. The traffic must be done.
+// Close stops the watchers and closes all clients. The traffic must have stopped.
 func (w *Watches) Close() {
 	w.stopWatchers()
 	w.active.Wait()

@@ -14,7 +14,8 @@ const (
 	// callTimeout is how long a caller waits before it treats an outcome as unknown, unless
 	// Pool.WriteTimeout is set.
 	callTimeout = 500 * time.Millisecond
-	// resolveTimeout is how long the caller then keeps waiting for the outcome of that request.
+	// resolveTimeout is how long a caller keeps waiting for the outcome of a request after the call
+	// has timed out.
 	resolveTimeout = 6 * time.Second
 	// lingerTimeout is how much longer the caller waits once the traffic has stopped.
 	lingerTimeout = 1500 * time.Millisecond
@@ -30,7 +31,7 @@ type Worker struct {
 	Client       *client.Client
 	Recorder     *Recorder
 	writeTimeout time.Duration
-	uniqueCount  uint64 // number of calls to unique
+	uniqueCount  uint64 // number of calls to Worker.unique
 	final        bool   // all other workers have stopped; reads must see the latest state
 }
 
@@ -38,8 +39,8 @@ type Worker struct {
 // one.
 type call func(context.Context) (client.Meta, int64, error)
 
-// unitLength is the length of the strings that unique returns. It is fixed, so that the number of
-// elements in a list follows from its length.
+// unitLength is the length of the strings that Worker.unique returns. It is fixed, so that the
+// number of elements in a list can be computed from the list's length in bytes.
 const unitLength = 12
 
 // unique returns a string that is unique within the run.
@@ -54,9 +55,9 @@ func (w *Worker) unique() string {
 	return string(b)
 }
 
-// write performs a write and records it with its outcome. If the call times out, write keeps
-// waiting for the same request, under the same sequence number, so the recorded operation spans all
-// of its attempts.
+// write performs a write and records it with its outcome. If the call times out, the worker keeps
+// waiting for the same request, with the same sequence number. The recorded operation therefore
+// spans all attempts of the request.
 func (w *Worker) write(ctx context.Context, op history.Operation, c call, number func(client.Result) int64) history.Operation {
 	op.ID, op.Process, op.Client = w.Recorder.NextID(), w.Process, w.Client.ClientID()
 	op.Start = w.Recorder.Now()
@@ -69,7 +70,7 @@ func (w *Worker) write(ctx context.Context, op history.Operation, c call, number
 		callCtx, cancel = lingering(ctx)
 		if result, err = unknown.Wait(callCtx); err == nil {
 			meta, n = result.Meta, number(result)
-			if op.Kind != history.Declare { // it has no comparisons, and its Result leaves Succeeded unset
+			if op.Kind != history.Declare { // A declaration has no comparisons, so its result leaves Succeeded unset.
 				err = compareError(result)
 			}
 		}
@@ -81,8 +82,8 @@ func (w *Worker) write(ctx context.Context, op history.Operation, c call, number
 	return op
 }
 
-// compareError returns an error if a transaction's comparisons failed, as CompareAndSwap does,
-// because the transaction then had no effect.
+// compareError returns an error if a transaction's comparisons failed, because the transaction then
+// had no effect. CompareAndSwap reports a failed comparison in the same way.
 func compareError(r client.Result) error {
 	if r.Succeeded {
 		return nil
@@ -90,8 +91,8 @@ func compareError(r client.Result) error {
 	return &client.Error{Op: "txn", Code: client.CodeCompareFailed, Outcome: client.NotApplied, Meta: r.Meta}
 }
 
-// lingering returns a context for resolving an outcome. It is done after resolveTimeout, or
-// lingerTimeout after ctx is done, whichever comes first.
+// lingering returns a context for resolving an outcome. The context is done when resolveTimeout has
+// elapsed, or when ctx has been done for lingerTimeout, whichever comes first.
 func lingering(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), resolveTimeout)
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(lingerTimeout, cancel) })
@@ -108,7 +109,8 @@ func fillOutcome(op *history.Operation, meta client.Meta, err error) {
 	switch client.OutcomeOf(err) {
 	case client.Applied:
 		op.Outcome = history.Applied
-		// Executed, but only the discarded response showed whether it had an effect.
+		// The request was executed, but its response was discarded, so we cannot tell whether the
+		// comparison succeeded.
 		if err != nil && op.Kind.Compares() {
 			op.Outcome, op.End = history.Unknown, 0
 		}
@@ -135,7 +137,7 @@ func (w *Worker) read(ctx context.Context, op history.Operation, c func(context.
 	return op, err
 }
 
-// get reads a key and records its value as the operation's Answer.
+// get reads a key and records its value in the operation's Answer field.
 func (w *Worker) get(ctx context.Context, kind history.Kind, key string, options ...client.ReadOption) (history.Operation, error) {
 	op := history.Operation{Kind: kind, Key: key}
 	return w.read(ctx, op, func(ctx context.Context, op *history.Operation) (client.Meta, error) {

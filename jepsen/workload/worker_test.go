@@ -11,7 +11,7 @@ import (
 
 // A write whose response was discarded is still known to be applied. For a conditional write, the
 // outcome is unknown, because only the response showed whether the condition held.
-func TestOutcomeAfterResponseIsDiscarded(t *testing.T) {
+func TestDiscardedResponseMakesOnlyConditionalWritesUnknown(t *testing.T) {
 	gone := &client.Error{Code: "ANSWER_GONE", Outcome: client.Applied, Meta: client.Meta{Index: 7}}
 	for kind, want := range map[history.Kind]history.Outcome{
 		history.Append: history.Applied, history.Increment: history.Applied, history.Put: history.Applied, history.Delete: history.Applied,

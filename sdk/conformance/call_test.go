@@ -47,7 +47,9 @@ func (c *call) wait() (line, error) {
 		return c.response, nil
 	case <-c.driver.exited:
 		return line{}, fmt.Errorf("%v: the driver exited:\n%s", c, c.driver.stderr.String())
-	case <-time.After(2 * waitTimeout): // longer than the client's timeout, whose error is more useful
+	// This wait exceeds the client's own timeout, because the client's timeout error is more
+	// useful.
+	case <-time.After(2 * waitTimeout):
 		return line{}, fmt.Errorf("%v: no response", c)
 	}
 }
@@ -93,7 +95,8 @@ func (c *call) fails() failure {
 	return *response.Error
 }
 
-// failsWith compares the fields that are set in want. The default kind is "kvonce".
+// failsWith checks that the call fails, and compares the failure with the fields that are set in
+// want. The expected kind defaults to "kvonce".
 func (c *call) failsWith(want failure) failure {
 	c.t.Helper()
 	got := c.fails()
@@ -123,7 +126,7 @@ func (c *call) eventsNamed(name string) []line {
 	return slices.DeleteFunc(slices.Clone(c.events), func(l line) bool { return l.Event != name })
 }
 
-// await waits for an event, and fails if the call finishes without it.
+// await waits for an event, and fails the test if the call finishes without reporting that event.
 func (c *call) await(event string) line {
 	c.t.Helper()
 	eventually(c.t, fmt.Sprintf("%v reports %s", c, event), func() bool {

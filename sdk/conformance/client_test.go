@@ -18,7 +18,8 @@ type client struct {
 
 var clients atomic.Int64
 
-// connect creates a client of the user app. The options override the fields of the request.
+// connect creates a client that authenticates as the user "app". The options override the fields of
+// the connect request.
 func connect(t *testing.T, d *driver, c *cluster, options ...object) *client {
 	t.Helper()
 	name := fmt.Sprint("client-", clients.Add(1))
@@ -52,7 +53,8 @@ func (c *client) compareAndSwap(key, expected, value any) *call {
 	return c.send("compare_and_swap", object{"key": key, "expected": expected, "value": value})
 }
 
-// once delivers a message. By default its function has one side effect and returns null.
+// once delivers a message through the SDK's once method. By default, the handler function has one
+// side effect and returns null.
 func (c *client) once(consumer, key any, options ...object) *call {
 	return c.send("once", object{"consumer": consumer, "key": key}.with(steps("effect")).with(options...))
 }
@@ -65,10 +67,11 @@ var (
 	shortLived = object{"lease_ms": shortLease.Milliseconds()}
 )
 
-// mode is a way to declare the side effect of a once call.
+// mode is one of the ways in which a call to the SDK's once method can declare its side effect.
 type mode struct {
 	options object
-	// reruns is whether the function runs again after an attempt failed or its worker was lost.
+	// reruns reports whether the handler function runs again after an attempt fails or its worker
+	// is lost.
 	reruns bool
 }
 

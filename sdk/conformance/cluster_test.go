@@ -27,13 +27,14 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// Small limits, so that the cases reach them cheaply.
+// These limits are small, so that the test cases can reach them cheaply.
 const (
 	pageKeys    = 10
 	resultBytes = 64 << 10
 )
 
-// cluster is three kvnode processes with TLS and authentication, and a spare node that can join.
+// cluster consists of three kvnode processes with TLS and authentication, and a spare node that can
+// join.
 type cluster struct {
 	*localcluster.Cluster
 	programs released.Programs
@@ -42,10 +43,10 @@ type cluster struct {
 	roots    *x509.CertPool
 	members  []*localcluster.Node
 	http     *http.Client
-	// tokens holds the token of each user: root, app (all keys and messages) and reader
-	// (read-only).
+	// tokens holds the token of each user: "root", "app" (access to all keys and messages) and
+	// "reader" (read-only access).
 	tokens map[string]string
-	// unprefixedKeys must be held by a case that uses keys without its unique prefix.
+	// unprefixedKeys must be held by any test case that uses keys outside its unique prefix.
 	unprefixedKeys sync.Mutex
 }
 
@@ -161,7 +162,7 @@ func (c *cluster) urls() (urls []string) {
 	return urls
 }
 
-// spare returns the node that is not a member at first.
+// spare returns the node that is not an initial member.
 func (c *cluster) spare() *localcluster.Node { return c.Node("n4") }
 
 // initialCluster returns the flag with which the members form a new cluster.
@@ -179,7 +180,7 @@ type site struct{ *cluster }
 func (site) Host(string) string         { return "127.0.0.1" }
 func (s site) LogPath(id string) string { return filepath.Join(s.dir, id+".log") }
 
-// Dial adds TLS, which localcluster leaves to a site.
+// Dial opens a TLS connection. Package localcluster leaves TLS to the site implementation.
 func (s site) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: s.roots, NextProtos: []string{"h2"}}}
 	return dialer.DialContext(ctx, "tcp", address)

@@ -16,9 +16,9 @@ import (
 type testCase struct {
 	name string
 	run  func(*env)
-	// released is whether the case also runs against release 0.2.0.
+	// released reports whether the case also runs against release 0.2.0.
 	released bool
-	// cancels is whether the case needs an SDK whose calls can be cancelled.
+	// cancels reports whether the case needs an SDK whose calls can be cancelled.
 	cancels bool
 }
 
@@ -85,8 +85,8 @@ type env struct {
 	cluster *cluster
 	// unique is the case's own key prefix and consumer name.
 	unique string
-	// released is whether the cluster runs release 0.2.0, which has neither actions nor failure
-	// counts.
+	// released reports whether the cluster runs release 0.2.0, whose responses include neither
+	// actions nor failure counts.
 	released bool
 }
 
@@ -94,7 +94,7 @@ func newEnv(t *testing.T, c *cluster, d *driver, released bool) *env {
 	return &env{T: t, client: connect(t, d, c), cluster: c, unique: rand.Text(), released: released}
 }
 
-// each runs a subtest with its own env for each variant, concurrently.
+// each concurrently runs one subtest per variant, and gives every subtest its own env.
 func each[T any](e *env, variants map[string]T, test func(*env, T)) {
 	runConcurrently(e.T, variants, func(t *testing.T, variant T) { test(newEnv(t, e.cluster, e.driver, e.released), variant) })
 }
@@ -102,7 +102,7 @@ func each[T any](e *env, variants map[string]T, test func(*env, T)) {
 func (e *env) key(name string) string  { return e.unique + "/" + name }
 func (e *env) value(key string) string { return e.cluster.value(e.T, key) }
 
-// messageKey is the key of a case's only message.
+// messageKey is the key of the single message that a test case uses.
 const messageKey = "message"
 
 // deliver delivers the case's message through a client.
@@ -112,8 +112,8 @@ func (e *env) deliver(c *client, options ...object) *call {
 
 func (e *env) message() message { return e.cluster.message(e.T, e.unique, messageKey) }
 
-// action returns the action that the SDK is expected to report: the given one, or "retry" against
-// release 0.2.0, whose responses have no actions.
+// action returns the action that the SDK is expected to report. This is normally the given action.
+// Against release 0.2.0 it is "retry", because that release's responses include no action.
 func (e *env) action(action string) string {
 	if e.released {
 		return "retry"
@@ -131,9 +131,10 @@ func (e *env) proxied(options ...object) (*client, *proxy) {
 	return e.connect(append(options, object{"endpoints": []string{p.url}})...), p
 }
 
-// timeOutAfter returns a call that failed after its proxy had received n requests for a route, with
-// its env and proxy. On a loaded machine the timeout can expire before the requests are sent. The
-// call is then repeated with a new env, a new proxy and twice the timeout.
+// timeOutAfter runs a call that must fail after its proxy has received n requests for a route. It
+// returns the env, the proxy and the failed call. On a loaded machine, the timeout can expire
+// before the requests are sent. In that case the call is repeated with a new env, a new proxy and
+// twice the timeout.
 func timeOutAfter(e *env, n int, route string, start func(e *env, c *client, p *proxy) *call) (*env, *proxy, *call) {
 	e.Helper()
 	for timeout := shortTimeout; ; timeout *= 2 {

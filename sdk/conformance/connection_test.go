@@ -31,9 +31,9 @@ func testEndpoints(e *env) {
 	require.LessOrEqual(e, len(broken.received(anyRoute)), failed+2, "the client must keep using the endpoint that worked")
 }
 
-// withoutSlowAttempt returns a call that has failed. On a loaded machine one attempt can time out,
-// which makes the outcome unknown. A call with an unknown outcome is therefore repeated if it
-// lasted longer than attemptLimit.
+// withoutSlowAttempt runs a call that must fail, and returns it. On a loaded machine, a single
+// attempt can time out, which makes the outcome unknown. The call is therefore repeated if its
+// outcome is unknown and it lasted longer than attemptLimit.
 func withoutSlowAttempt(e *env, start func() *call) (c *call) {
 	e.Helper()
 	eventually(e.T, "a call fails with a known outcome", func() bool {
@@ -44,7 +44,7 @@ func withoutSlowAttempt(e *env, start func() *call) (c *call) {
 	return c
 }
 
-// unsent returns the error of a call that cannot connect.
+// unsent runs a call that cannot connect, and returns its failure.
 func unsent(e *env, start func() *call) failure {
 	e.Helper()
 	if e.driver.tracksSending {
@@ -87,7 +87,8 @@ func testAuthentication(e *env) {
 
 func testUntrustedCA(e *env) {
 	p := startProxy(e.T, e.cluster, newCA(e.T, "n1"))
-	// With this timeout, a client that retried the certificate error would make the test time out.
+	// The timeout is so long that the test would time out if the client retried after the
+	// certificate error.
 	c := e.connect(object{"endpoints": p.url, "timeout_ms": time.Hour.Milliseconds()})
 	got := unsent(e, func() *call { return c.put(e.key("key"), "value") })
 	require.Contains(e, strings.ToLower(got.Message), "certificate")

@@ -32,8 +32,8 @@ type sdk struct {
 	dir         string
 	env         []string
 	cancellable bool
-	// tracksSending is whether the SDK can tell that a timed-out attempt was still connecting, and
-	// so was never sent. JavaScript's fetch does not expose that.
+	// tracksSending reports whether the SDK can detect that a timed-out attempt was still
+	// connecting, and so was never sent. JavaScript's fetch does not expose this information.
 	tracksSending bool
 }
 
@@ -79,13 +79,13 @@ type driver struct {
 	sdk
 	process *os.Process
 	stderr  lockedbuffer.Buffer
-	exited  chan struct{} // closed when all its output has been dispatched
+	exited  chan struct{} // closed when all of the driver's output has been dispatched
 
 	inputMu sync.Mutex
 	input   *json.Encoder
 
 	callsMu sync.Mutex
-	calls   []*call // by request id
+	calls   []*call // indexed by request ID
 }
 
 func startDriver(t *testing.T, s sdk, caFile string) *driver {
@@ -103,9 +103,9 @@ func startDriver(t *testing.T, s sdk, caFile string) *driver {
 		defer close(d.exited)
 		if err := d.dispatch(stdout); err != io.EOF {
 			t.Errorf("%s driver: %v", s.name, err)
-			_ = d.process.Kill() // it may have exited
+			_ = d.process.Kill() // the driver may already have exited
 		}
-		_ = cmd.Wait() // drivers are killed, so the status means nothing
+		_ = cmd.Wait() // Drivers are always killed, so the exit status is irrelevant.
 	}()
 	t.Cleanup(func() {
 		d.kill()
@@ -116,7 +116,7 @@ func startDriver(t *testing.T, s sdk, caFile string) *driver {
 	return d
 }
 
-// dispatch passes each line of output to its call.
+// dispatch passes each line of the driver's output to the call that it belongs to.
 func (d *driver) dispatch(output io.Reader) error {
 	for decoder := json.NewDecoder(output); ; {
 		var l line
@@ -143,13 +143,14 @@ func (d *driver) send(t *testing.T, request object) *call {
 
 	d.inputMu.Lock()
 	defer d.inputMu.Unlock()
-	_ = d.input.Encode(request.with(object{"id": c.id})) // the call reports a driver that has exited
+	// If the driver has exited, waiting for the call reports the error.
+	_ = d.input.Encode(request.with(object{"id": c.id}))
 	return c
 }
 
 // kill kills the driver and waits until all of its output has been dispatched.
 func (d *driver) kill() {
-	_ = d.process.Kill() // it may have exited
+	_ = d.process.Kill() // the driver may already have exited
 	<-d.exited
 }
 

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requireRerun delivers the case's message, and checks that it runs again as the next attempt after
-// previous.
+// requireRerun delivers the case's message, and checks that the handler function runs again as the
+// attempt that follows the given one.
 func requireRerun(e *env, previous attempt, options ...object) {
 	e.Helper()
 	rerun := e.deliver(e.client, append(options, returning("rerun"))...)
@@ -22,7 +22,8 @@ func requireRerun(e *env, previous attempt, options ...object) {
 	require.Greater(e, got.Fence, previous.Fence)
 }
 
-// requireRecovery checks the delivery that follows an attempt that may have had its side effect.
+// requireRecovery checks how a message is redelivered after an attempt that may have caused its
+// side effect.
 func requireRecovery(e *env, m mode, previous attempt) {
 	e.Helper()
 	if m.reruns {
@@ -42,8 +43,8 @@ func testException(e *env) {
 	each(e, modes, func(e *env, m mode) {
 		options := m.options
 		if e.released && options["idempotency_window_ms"] != nil {
-			// Release 0.2.0 cannot end a grant that has an idempotency window, so its lease must
-			// expire.
+			// Release 0.2.0 cannot end a grant that has an idempotency window, so the test must
+			// wait for the lease to expire.
 			options = options.with(shortLived)
 		}
 		first := e.deliver(e.client, options, raising("raise", "the bank timed out"))
@@ -59,7 +60,8 @@ func testException(e *env) {
 }
 
 func testLongException(e *env) {
-	// With at least three of these paddings, a character straddles the limit of 1,024 bytes.
+	// For at least three of these paddings, the 1,024-byte limit falls in the middle of a
+	// character.
 	each(e, map[string]string{"0": "", "1": "a", "2": "ab", "3": "abc"}, func(e *env, padding string) {
 		text := padding + strings.Repeat("🔑", 1000)
 		e.deliver(e.client, raising("raise", text)).failsWith(failure{Kind: "handler", Message: text})
@@ -71,13 +73,14 @@ func testLongException(e *env) {
 
 func testUnreportedException(e *env) {
 	c, p := e.proxied()
-	p.always(beginRoute, pass) // a slow begin is retried
+	p.always(beginRoute, pass) // Let all begin requests through, because the client retries a slow one.
 	p.always(anyRoute, withToken("revoked"))
 	e.deliver(c, raising("raise", "the bank timed out")).failsWith(failure{Kind: "handler", Message: "the bank timed out"})
 	require.Greater(e, len(p.received(anyRoute)), len(p.received(beginRoute)))
 }
 
-// An error about another message must not make a receiver acknowledge or dead-letter this one.
+// If a handler raises an error that concerns a different message, the receiver must not acknowledge
+// or dead-letter the message that is being handled.
 func testNestedError(e *env) {
 	e.once(e.unique, "inner", object{"body": "original"}, steps("unstorable")).failsWith(failure{Action: "ack"})
 	for action, body := range map[string]string{"ack": "original", "dead_letter": "conflicting"} {

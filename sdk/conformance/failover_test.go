@@ -34,7 +34,8 @@ func TestFailover(t *testing.T) {
 		l.verify()
 	})
 
-	// Every node is frozen once, which covers the leader and each client's current endpoint.
+	// Freeze every node once, so that the test covers both the leader and each client's current
+	// endpoint.
 	t.Run("frozen nodes", func(t *testing.T) {
 		l := startLoad(t, c, drivers, drivers...)
 		for _, n := range c.members {
@@ -52,18 +53,19 @@ func TestFailover(t *testing.T) {
 type load struct {
 	t       *testing.T
 	cluster *cluster
-	name    string // of the counter and the consumer
+	name    string // name of both the counter and the consumer
 	rounds  []*atomic.Int64
 	stop    func()
 	failed  atomic.Bool
-	watches []*call // of the counter
+	watches []*call // watches on the counter
 
 	mu         sync.Mutex
-	increments []int           // the values that increments returned
-	deliveries map[int][]*call // by message
+	increments []int           // the values returned by the increments
+	deliveries map[int][]*call // keyed by message number
 }
 
-// startLoad starts workers on the drivers, and has each of the watchers follow the counter.
+// startLoad starts workers on the drivers, and starts a watch on the counter in each of the
+// watchers.
 func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver) *load {
 	const workersPerDriver = 6
 	l := &load{t: t, cluster: c, name: rand.Text(), deliveries: map[int][]*call{}}
@@ -79,7 +81,8 @@ func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver)
 	t.Cleanup(l.stop)
 	for _, d := range drivers {
 		for range workersPerDriver {
-			// With a client each, some workers are likely to be connected to whichever node fails.
+			// Each worker has its own client, so that some workers are likely to be connected to
+			// whichever node fails.
 			client, rounds := connect(t, d, c), new(atomic.Int64)
 			l.rounds = append(l.rounds, rounds)
 			workers.Go(func() {
@@ -96,7 +99,8 @@ func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver)
 	return l
 }
 
-// round increments the counter, and delivers a message that about two other rounds deliver too.
+// round increments the counter and delivers a message. About two other rounds deliver the same
+// message.
 func (l *load) round(c *client) error {
 	var text string
 	if err := c.increment(l.name).decode(&text); err != nil {

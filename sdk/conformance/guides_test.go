@@ -67,13 +67,13 @@ func testPythonInstall(t *testing.T, python string) {
 	bin := filepath.Join(p.dir, "env", "bin")
 	p.env = []string{
 		"PATH=" + bin + ":" + os.Getenv("PATH"), "PYTHONPATH=", "PIP_REQUIRE_VIRTUALENV=1", "PIP_NO_INDEX=1", "PIP_NO_CACHE_DIR=1",
-		"PIP_NO_BUILD_ISOLATION=0", // pip inverts this variable: 0 disables isolation
+		"PIP_NO_BUILD_ISOLATION=0", // pip inverts the meaning of this variable, so 0 disables build isolation.
 	}
 	p.install(pythonGuide)
 	require.Contains(t, p.run(filepath.Join(bin, "python"), "-c", "import kvonce; print(kvonce.__file__)"), p.dir)
 }
 
-// The build tools come from npm's cache, which any earlier 'npm ci' of the SDK has filled.
+// The build tools come from npm's cache, which an earlier run of 'npm ci' for the SDK has filled.
 func testTypeScriptInstall(t *testing.T) {
 	p := project{t: t, dir: t.TempDir(), env: []string{"npm_config_offline=true", "npm_config_audit=false"}}
 	p.write("package.json", `{"private": true}`)
@@ -81,7 +81,7 @@ func testTypeScriptInstall(t *testing.T) {
 	p.run("node", "--input-type=module", "--eval", `import { Client } from "kvonce"`)
 }
 
-// guide is the code of a page, rewritten to use a cluster of its own.
+// guide holds the code from a documentation page, rewritten to use a dedicated test cluster.
 type guide struct {
 	runnable, compileOnly string
 	prints                []string
@@ -118,7 +118,7 @@ func (g guide) checkOutput(t *testing.T, output string) {
 	require.Regexp(t, pattern, output)
 }
 
-// project is a user's directory.
+// project is a directory that simulates a user's project.
 type project struct {
 	t   *testing.T
 	dir string
@@ -131,7 +131,7 @@ func (p project) write(name, text string) {
 	require.NoError(p.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
-// run returns the standard output of a command that must succeed.
+// run runs a command that must succeed, and returns its standard output.
 func (p project) run(name string, args ...string) string {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), 5*waitTimeout) // compilers are slow on a loaded machine
@@ -144,7 +144,8 @@ func (p project) run(name string, args ...string) string {
 	return string(output)
 }
 
-// install runs a page's install commands against a copy of the SDKs without build products.
+// install runs the install commands from a documentation page. It uses a copy of the SDKs that
+// contains no build output.
 func (p project) install(page string) {
 	repository, clone := project{t: p.t, dir: doctest.Path(p.t, ".")}, project{t: p.t, dir: p.t.TempDir()}
 	for name := range strings.FieldsSeq(repository.run("git", "ls-files", "--cached", "--others", "--exclude-standard", "sdk")) {

@@ -30,7 +30,7 @@ type httpResponse struct {
 	body   []byte
 }
 
-// exchange repeats a request until a node gives a definite response.
+// exchange repeats a request until a node returns a definitive response.
 func (c *cluster) exchange(r httpRequest) (response httpResponse, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
@@ -74,7 +74,7 @@ func (c *cluster) getJSON(t *testing.T, uri string, result any) {
 	require.NoError(t, json.Unmarshal(response.body, result))
 }
 
-// missing is what value returns for a key that does not exist.
+// missing is the placeholder that the value method returns for a key that does not exist.
 const missing = "(missing)"
 
 func (c *cluster) value(t *testing.T, key string) string {

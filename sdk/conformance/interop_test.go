@@ -38,7 +38,8 @@ func testConcurrentDuplicates(t *testing.T, c *cluster, drivers []*driver) {
 	}
 }
 
-// testSharedMessages checks that each SDK understands what each other one has recorded.
+// testSharedMessages checks that each SDK understands the messages that every other SDK has
+// recorded.
 func testSharedMessages(t *testing.T, c *cluster, drivers []*driver) {
 	for _, first := range drivers {
 		for _, second := range drivers {
@@ -69,18 +70,20 @@ func shareFingerprint(e *env, writer *client) {
 	e.once(e.unique, "fingerprint", object{"body": content}).returns("done")
 }
 
-// shareDownstreamKey checks that the downstream key depends on neither the SDK nor the mode.
+// shareDownstreamKey checks that the downstream idempotency key is the same for every SDK and every
+// mode.
 func shareDownstreamKey(e *env, writer *client) {
 	first := e.deliver(writer, modes["rerunnable"].options, raising("not_sent", "connection refused"))
 	first.fails()
 	requireRerun(e, first.started())
 }
 
-// shareIdempotencyKeys repeats every kind of write from another SDK, with and without its defaults.
+// shareIdempotencyKeys makes every kind of write in one SDK and repeats it in another, both with
+// and without explicit default values.
 func shareIdempotencyKeys(e *env, writer *client) {
 	key, counter := e.key("é /~*"), e.key("counter")
 	var puts []object
-	for n := range 12 { // the lengths around which an SDK switches between text and base64
+	for n := range 12 { // Cover the lengths at which an SDK switches between text and base64 encoding.
 		puts = append(puts, object{"put": object{"key": key, "value": strings.Repeat("\"", n) + "é\x7f\u2028"}},
 			object{"put": object{"key": key, "value": strings.Repeat("\x01", n)}})
 	}

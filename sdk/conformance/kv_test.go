@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// awkwardKeys are keys that URL and text handling tends to change.
+// awkwardKeys lists keys that are easily altered by URL or text processing.
 var awkwardKeys = []string{
 	"a/b", "/", "//", "/leading", "trailing/", "a//b", "a/../b", "a/./b", "../up", "./here", "down/..", "...",
 	"%", "%2e", "%2E%2E", "%2F", "%25", "100%", "a?b=c&d", "a#b", "a+b", "a b", " padded ", `back\slash`, `"quoted"`, "a;b",
@@ -94,7 +94,7 @@ func testIntegers(e *env) {
 	e.increment(e.key("9223372036854775807")).
 		failsWith(failure{Code: "OVERFLOW", Outcome: "not_applied", Status: http.StatusConflict})
 
-	// As floating-point numbers, the result and both bounds would be equal.
+	// If they were converted to floating-point numbers, the result and both bounds would be equal.
 	large := e.key("9007199254740993")
 	e.increment(large, object{"by": "-1", "min": "9007199254740993"}).failsWith(failure{Code: "BELOW_MIN", Outcome: "not_applied"})
 	e.increment(large, object{"by": "-1", "min": "9007199254740992"}).returns("9007199254740992")
@@ -136,7 +136,7 @@ func testList(e *env) {
 	for _, suffix := range awkwardKeys {
 		keys = append(keys, prefix+suffix)
 	}
-	for i := range pageKeys { // so that a page starts at a key that is not valid UTF-8
+	for i := range pageKeys { // Add enough keys that a page starts at a key that is not valid UTF-8.
 		keys = append(keys, fmt.Sprintf("%s\xff+%d", prefix, i))
 	}
 	for _, key := range append([]string{e.key("a"), e.key("b")}, keys...) {

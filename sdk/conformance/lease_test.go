@@ -10,7 +10,9 @@ import (
 )
 
 func testLeaseRenewal(e *env) {
-	const leaseMs = 15_000 // longer than shortLease, because a renewal takes up to three attempts here
+	// The lease is longer than shortLease, because a renewal takes up to three attempts in this
+	// test.
+	const leaseMs = 15_000
 	each(e, map[string][]fault{"reliable": nil, "lost responses": {dropResponse, leadershipLost}}, func(e *env, faults []fault) {
 		c, p := e.proxied()
 		p.next(extendRoute, faults...)
@@ -31,7 +33,7 @@ func testLeaseLost(e *env) {
 	c, p := e.proxied()
 	p.coalesceBegins()
 	delivery := e.deliver(c, shortLived, steps("wait_lost", "check", "effect"))
-	delivery.started() // a grant that arrives late must be renewed before the function can start
+	delivery.started() // Wait for the function to start. If the grant arrives late, the client has to renew it first.
 	p.always(extendRoute, hang)
 	delivery.await("lease_lost")
 	require.NotEqual(e, "ack", delivery.fails().Action)
@@ -41,7 +43,8 @@ func testLeaseLost(e *env) {
 
 var leaseField = regexp.MustCompile(`"lease_ms":\d+`)
 
-// expireLease makes the lease in a response run out before the client receives it.
+// expireLease is a fault that makes the lease in a response expire before the client receives the
+// response.
 func expireLease(x *transit) {
 	response := x.forward()
 	response.body = leaseField.ReplaceAll(response.body, []byte(`"lease_ms":1`))
@@ -84,15 +87,16 @@ func (w *worker) await(event string) {
 	}
 }
 
-// takeOver delivers the worker's messages to another process, which waits for their leases.
+// takeOver delivers the worker's messages to another process, which waits for the worker's leases
+// to expire.
 func (w *worker) takeOver() {
 	for name, m := range modes {
 		requireRecovery(w.envs[name], m, w.deliveries[name].started())
 	}
 }
 
-// resumeFunctions resumes a paused worker, so that its functions proceed before it can renew their
-// leases.
+// resumeFunctions resumes a paused worker in such a way that its handler functions proceed before
+// the worker can renew their leases.
 func (w *worker) resumeFunctions(e *env) {
 	for _, delivery := range w.deliveries {
 		delivery.proceed()
@@ -124,8 +128,8 @@ func testPausedWorker(e *env) {
 	}
 }
 
-// A function that succeeds after its lease has expired completes the message, unless another
-// worker has taken it over.
+// If a handler function succeeds after its lease has expired, the message is still completed,
+// unless another worker has taken over the message.
 func testLateCompletion(e *env) {
 	w := startWorker(e, steps("effect", "wait"))
 	w.await("effect")

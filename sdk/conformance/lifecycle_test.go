@@ -22,7 +22,7 @@ import (
 type history struct {
 	cluster *cluster
 	clients []*client
-	records []string // each is a consumer, a counter and an idempotency key
+	records []string // Each string is used as a consumer name, a counter key and an idempotency key.
 }
 
 // newHistory creates clients that know all nodes, including the spare one, and never reconnect.
@@ -35,7 +35,8 @@ func newHistory(t *testing.T, c *cluster, drivers []*driver) *history {
 	return h
 }
 
-// extend has each client complete a message, leave one uncertain and increment a counter.
+// extend makes each client complete one message, leave another message uncertain, and increment a
+// counter.
 func (h *history) extend(t *testing.T) {
 	for _, c := range h.clients {
 		name := rand.Text()
@@ -49,13 +50,14 @@ func (h *history) extend(t *testing.T) {
 	}
 }
 
-// incrementOnce specifies the amount, because the cluster does not equate a request that omits a
-// default with one that includes it, and the SDKs differ in which they send.
+// incrementOnce increments a counter with an idempotency key. It specifies the amount explicitly,
+// because only some SDKs send the default amount, and the cluster treats requests with and without
+// the amount as different.
 func incrementOnce(c *client, name string) {
 	c.increment(name, object{"by": "1", "idempotency_key": name}).returns("1")
 }
 
-// verify has each client repeat everything that any client has done.
+// verify makes each client repeat all the operations of every client.
 func (h *history) verify(t *testing.T) {
 	for _, c := range h.clients {
 		for _, name := range h.records {
@@ -72,7 +74,8 @@ func (h *history) verify(t *testing.T) {
 func TestDurability(t *testing.T) {
 	sdks := enabledSDKs(t)
 	t.Parallel()
-	c := startCluster(t, currentVersion(t), "--archive-records=4") // so that some results are read from disk
+	// The low threshold ensures that some results are read from disk.
+	c := startCluster(t, currentVersion(t), "--archive-records=4")
 	h := newHistory(t, c, startDrivers(t, sdks, c))
 	for _, step := range []struct {
 		name string
@@ -123,8 +126,8 @@ func (c *cluster) backUpAndRestore(t *testing.T) {
 	c.start(t, c.members...)
 }
 
-// TestReleasedVersion, like TestConformance, is not parallel: compilers and other clusters would
-// use so much CPU that its short leases would expire.
+// TestReleasedVersion, like TestConformance, does not run in parallel with other tests. Their
+// compilers and clusters would use so much CPU that this test's short leases would expire.
 func TestReleasedVersion(t *testing.T) {
 	sdks := enabledSDKs(t)
 	programs, err := released.Build(t.Context(), released.V020, clustertest.TempDir(t))

@@ -18,21 +18,22 @@ import (
 )
 
 const (
-	// waitTimeout limits every wait for something that must happen.
+	// waitTimeout limits how long a test waits for any expected event.
 	waitTimeout = time.Minute
 	// attemptLimit is how long the SDKs wait for a response before they retry.
 	attemptLimit = 3 * time.Second
 	// shortTimeout is the timeout of calls that are meant to time out. If the request must be sent
 	// before then, use timeOutAfter.
 	shortTimeout = 4 * time.Second
-	// shortLease is the lease for cases that wait until it expires. It leaves a loaded machine
-	// enough time to start the function.
+	// shortLease is the lease duration for cases that wait for a lease to expire. It is long enough
+	// for a loaded machine to start the handler function.
 	shortLease = 6 * time.Second
 	pollEvery  = 100 * time.Millisecond
 )
 
 func TestMain(m *testing.M) {
-	// The cases mostly wait for leases and timeouts, so the default of one per CPU is too few.
+	// The cases mostly wait for leases and timeouts, so the default of one parallel test per CPU is
+	// too low.
 	if err := flag.Set("test.parallel", "18"); err != nil {
 		log.Fatal(err)
 	}
@@ -49,7 +50,8 @@ func newCA(t *testing.T, nodes ...string) string {
 	return dir
 }
 
-// eventually polls in the test's goroutine, so that the condition may use require.
+// eventually polls a condition in the test's goroutine, so that the condition can use package
+// require.
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); !condition(); time.Sleep(pollEvery) {
@@ -57,8 +59,8 @@ func eventually(t *testing.T, what string, condition func() bool) {
 	}
 }
 
-// runConcurrently runs named subtests concurrently and waits for them. Unlike t.Parallel, it takes
-// no further slots of the -parallel limit.
+// runConcurrently runs named subtests concurrently and waits for them. Unlike subtests that call
+// t.Parallel, they do not count against the -parallel limit.
 func runConcurrently[T any](t *testing.T, variants map[string]T, test func(*testing.T, T)) {
 	var wg sync.WaitGroup
 	for name, variant := range variants {

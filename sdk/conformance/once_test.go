@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requireDuplicate delivers the case's message again and checks that it only returns the result.
+// requireDuplicate delivers the case's message again, and checks that the stored result is returned
+// without running the handler function.
 func requireDuplicate(e *env, result any, options ...object) {
 	e.Helper()
 	duplicate := e.deliver(e.client, append(options, returning("a duplicate ran"))...)
@@ -18,7 +19,8 @@ func requireDuplicate(e *env, result any, options ...object) {
 	require.Zero(e, count("started", duplicate))
 }
 
-// requireRejected delivers the case's message and checks that it fails without running.
+// requireRejected delivers the case's message, and checks that the delivery fails without running
+// the handler function.
 func requireRejected(e *env, want failure, options ...object) {
 	e.Helper()
 	delivery := e.deliver(e.client, options...)
@@ -101,7 +103,7 @@ func testUnstorableResult(e *env) {
 		"over the result limit":  returning(strings.Repeat("x", resultBytes+1)),
 		"over the request limit": returning(strings.Repeat("x", 2<<20)),
 	}, func(e *env, function object) {
-		rerunnable := modes["rerunnable"].options // the mode in which an incomplete message would run again
+		rerunnable := modes["rerunnable"].options // In this mode, an incomplete message would run again.
 		first := e.deliver(e.client, rerunnable, function)
 		first.failsWith(failure{Outcome: "applied", Action: "ack"})
 		require.Equal(e, 1, count("effect", first))
@@ -168,7 +170,8 @@ func testCancelledBeforeStart(e *env) {
 	delivery := e.deliver(c, object{"lease_ms": 3_600_000})
 	awaitClosed(e.T, "the message is granted", granted)
 	delivery.cancel()
-	e.get(e.key("sync")).succeeds() // the driver reads its input in order
+	// The driver reads its input in order, so this call ensures that it has read the cancellation.
+	e.get(e.key("sync")).succeeds()
 	close(cancelled)
 	delivery.failsWith(failure{Kind: "cancelled"})
 	require.Zero(e, count("started", delivery))
@@ -181,9 +184,10 @@ func testCancelledAfterSuccess(e *env) {
 	delivery := e.deliver(c, returning("done"))
 	eventually(e.T, "the client tries to complete", func() bool { return len(p.received(completeRoute)) > 0 })
 	delivery.cancel()
-	e.get(e.key("sync")).succeeds() // the driver reads its input in order
+	// The driver reads its input in order, so this call ensures that it has read the cancellation.
+	e.get(e.key("sync")).succeeds()
 	p.heal()
-	_, err := delivery.wait() // either the result or the cancellation is correct
+	_, err := delivery.wait() // The call may return either the result or a cancellation error. Both are correct.
 	require.NoError(e, err)
 	requireDuplicate(e, "done")
 }

@@ -11,7 +11,8 @@ import (
 
 func idempotencyKey(r httpRequest) string { return strings.Trim(r.header.Get("Idempotency-Key"), `"`) }
 
-// requireRetries checks that there were more attempts than lost responses, and all were identical.
+// requireRetries checks that there were more attempts than lost responses, and that all attempts
+// were identical.
 func requireRetries(e *env, attempts []httpRequest, lost int) {
 	e.Helper()
 	require.Greater(e, len(attempts), lost)
@@ -33,7 +34,7 @@ func testIdempotencyKey(e *env) {
 }
 
 func testLostWriteResponses(e *env) {
-	// Each write finds the value "1", which is the key's first version.
+	// Before each write, the key is at its first version and has the value "1".
 	writes := map[string]func(c *client, key string){
 		"put":              func(c *client, key string) { c.put(key, "2").succeeds() },
 		"increment":        func(c *client, key string) { c.increment(key).returns("2") },
@@ -55,7 +56,7 @@ func testLostWriteResponses(e *env) {
 		require.EqualValues(e, 2, stored.Version)
 	})
 
-	// A retry of a delete must not remove what another client has written since.
+	// A retried delete must not remove a value that another client wrote after the first attempt.
 	key := e.key("deleted")
 	e.put(key, "old").succeeds()
 	c, p := e.proxied()
@@ -76,7 +77,8 @@ func testReadTimeout(e *env) {
 	c.get(e.key("key"), object{"timeout_ms": waitTimeout.Milliseconds()}).returns(nil)
 }
 
-// resolve repeats an increment of unknown outcome with its key, and checks that it counts once.
+// resolve repeats an increment whose outcome is unknown, using the same idempotency key, and checks
+// that the increment is applied once.
 func resolve(e *env, p *proxy, key string, unknown failure) {
 	e.Helper()
 	require.NotEmpty(e, unknown.IdempotencyKey)
@@ -95,7 +97,8 @@ func testUnknownOutcome(e *env) {
 	})
 }
 
-// A rejection describes one attempt, so it does not settle the outcome of an earlier one.
+// A rejection applies to only one attempt, so it does not resolve the unknown outcome of an earlier
+// attempt.
 func testUnknownThenRejected(e *env) {
 	rejections := map[string]fault{"503": notReady, "401": withToken("revoked"), "403": withToken(e.cluster.tokens["reader"])}
 	each(e, rejections, func(e *env, rejection fault) {

@@ -13,7 +13,7 @@ type object map[string]any
 // omitted is a marker value that makes object.with remove a field.
 type omitted struct{}
 
-// with returns a copy whose fields are overridden by those of the others.
+// with returns a copy of o in which the fields of the given objects override those of o.
 func (o object) with(others ...object) object {
 	merged := maps.Clone(o)
 	for _, other := range others {
@@ -23,7 +23,7 @@ func (o object) with(others ...object) object {
 	return merged
 }
 
-// binary makes the driver pass bytes to the SDK instead of text.
+// binary wraps data so that the driver passes it to the SDK as bytes instead of text.
 func binary(data string) object { return object{"base64": []byte(data)} }
 
 // line is one line of a driver's output: an event if Event is set, and otherwise a response.
@@ -37,7 +37,7 @@ type line struct {
 	attempt
 }
 
-// attempt is what the SDK passed to the function of a once call.
+// attempt holds the values that the SDK's once method passed to the handler function.
 type attempt struct {
 	IdempotencyKey string `json:"idempotency_key"`
 	Fence          uint64 `json:"fence,string"`

@@ -28,7 +28,7 @@ type proxy struct {
 	mu       sync.Mutex
 	rules    []*rule
 	requests []httpRequest
-	// begins caches the response to each begin request, by URI and body. It is nil until
+	// begins caches the response to each begin request, keyed by URI and body. The map is nil until
 	// coalesceBegins is called.
 	begins map[string]func() (httpResponse, error)
 }
@@ -65,7 +65,7 @@ func startProxy(t *testing.T, c *cluster, certsDir string) *proxy {
 	return p
 }
 
-// next applies each fault to one request of the route, in order.
+// next applies the faults in order to the next requests for the route, one fault per request.
 func (p *proxy) next(route string, faults ...fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -74,7 +74,8 @@ func (p *proxy) next(route string, faults ...fault) {
 	}
 }
 
-// always applies a fault to all requests of the route that no earlier rule matches, until heal.
+// always applies a fault to all requests for the route that no earlier rule matches, until
+// proxy.heal is called.
 func (p *proxy) always(route string, f fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -87,9 +88,9 @@ func (p *proxy) heal() {
 	p.rules = nil
 }
 
-// coalesceBegins forwards each begin request only once, and gives its retries the same response.
-// Otherwise a slow attempt could reach the cluster after the client has released the grant, and
-// acquire another.
+// coalesceBegins forwards each begin request only once, and returns the same response to its
+// retries. Otherwise a slow attempt could reach the cluster after the client has released its
+// grant, and could acquire a second grant.
 func (p *proxy) coalesceBegins() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +112,7 @@ func (p *proxy) exchangeOf(r httpRequest) func() (httpResponse, error) {
 	return p.begins[key]
 }
 
-// received returns the requests of a route so far.
+// received returns the requests that the proxy has received so far for a route.
 func (p *proxy) received(route string) []httpRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,7 +128,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.record(request)(&transit{w: w, proxy: p, request: request, clientGone: r.Context().Done()})
 }
 
-// record notes a request and returns its fault.
+// record saves a request and returns the fault to apply to it.
 func (p *proxy) record(r httpRequest) fault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,13 +152,14 @@ type transit struct {
 	clientGone <-chan struct{}
 }
 
-// forward sends the request to the cluster and waits for a definite response.
+// forward sends the request to the cluster and waits for a definitive response.
 func (x *transit) forward() httpResponse {
 	response, err := x.proxy.exchangeOf(x.request)()
 	if err != nil {
 		dropRequest(x)
 	}
-	response.header = response.header.Clone() // faults change it, and retries may share it
+	// Copy the header, because faults modify it and retries may share the response.
+	response.header = response.header.Clone()
 	return response
 }
 
@@ -232,7 +234,7 @@ func leadershipLost(x *transit) {
 	problem(http.StatusGatewayTimeout, "LEADERSHIP_LOST", "unknown")(x)
 }
 
-// withToken forwards the request with another token, as if the client's had been changed.
+// withToken forwards the request with a different token, as if the client's token had been changed.
 func withToken(token string) fault {
 	return func(x *transit) {
 		x.request.header = x.request.header.Clone()

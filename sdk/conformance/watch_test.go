@@ -56,7 +56,7 @@ func (c *call) batches() (batches []batch) {
 	return batches
 }
 
-// changes returns the events that are not part of a listing.
+// changes returns the watch events that are not part of a listing.
 func (c *call) changes() (events []string) {
 	for _, b := range c.batches() {
 		if !b.Listing {
@@ -71,7 +71,8 @@ func (c *call) awaitChanges(n int) {
 	eventually(c.t, fmt.Sprintf("%v has %d changes", c, n), func() bool { return c.finished() || len(c.changes()) >= n })
 }
 
-// endsWithChanges waits for the changes, and closes the watch.
+// endsWithChanges waits for the expected changes, closes the watch, and checks that exactly those
+// changes arrived.
 func (c *call) endsWithChanges(want ...string) {
 	c.t.Helper()
 	c.awaitChanges(len(want))
@@ -104,7 +105,7 @@ func (e *env) write(key, value string) string {
 	return "put " + key + "=" + value
 }
 
-// large is a value that fills a frame of a watch.
+// large is a value that is large enough to fill one watch frame.
 var large = strings.Repeat("v", 50<<10)
 
 func (e *env) writeLargeKeys() (events []string) {
@@ -114,7 +115,7 @@ func (e *env) writeLargeKeys() (events []string) {
 	return events
 }
 
-// relay streams a watch from a node, but only the given number of bytes.
+// relay forwards a watch stream from a node, and stops after the given number of bytes.
 func relay(limit int64) fault {
 	return func(x *transit) {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -174,7 +175,7 @@ func testListingThenChanges(e *env) {
 	w.endsWithChanges(e.write(e.key("a"), "new"))
 }
 
-// Connections close cleanly in the middle of a transaction that spans several frames.
+// In this test, connections close cleanly in the middle of a transaction that spans several frames.
 func testCutConnections(e *env) {
 	c, p := e.proxied()
 	p.next(watchRoute, relay(1<<10), relay(60<<10), relay(110<<10), notReady, dropRequest)
@@ -190,8 +191,9 @@ func testCutConnections(e *env) {
 	require.True(e, slices.ContainsFunc(w.batches(), func(b batch) bool { return len(b.Events) >= len(puts) }), "the transaction is split")
 }
 
-// asIfRestored cuts a new watch within its first large event, and changes the cluster ID with which
-// it resumes. It does not count connections, because a client abandons one that is slow to start.
+// asIfRestored simulates a restore. It cuts off a new watch in the middle of its first large event.
+// When the client resumes the watch, it changes the cluster ID in the request. The fault does not
+// rely on counting connections, because a client abandons a connection that is slow to start.
 func asIfRestored(x *transit) {
 	if _, revision, ok := strings.Cut(x.request.header.Get("Last-Event-ID"), "-"); ok {
 		x.request.header = x.request.header.Clone()

@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// Two files with the same path, such as admin.proto, make the importing program panic at startup.
+// If two registered proto files have the same path, such as admin.proto, a program that imports
+// both panics at startup.
 func TestDescriptorPathsAreQualified(t *testing.T) {
 	protoregistry.GlobalFiles.RangeFilesByPackage("kvonce.v1", func(f protoreflect.FileDescriptor) bool {
 		require.Equal(t, "kvonce/v1", path.Dir(f.Path()), f.Path())

@@ -1,6 +1,7 @@
 package kvoncev1
 
-// Standing describes an inbox status that is an error for the caller, with its outcome.
+// Standing holds the outcome and explanation for an inbox status that the caller must treat as an
+// error.
 type Standing struct {
 	Outcome Outcome
 	// Message is a human-readable explanation.
@@ -18,7 +19,8 @@ var standings = map[InboxResult_Status]Standing{
 	InboxResult_DEAD:           {Outcome_NOT_APPLIED, "the message was rejected permanently"},
 }
 
-// Standing describes the status as an error. It returns false if the status is not an error.
+// Standing returns the outcome and explanation for an error status. It returns false if the status
+// is not an error.
 func (x InboxResult_Status) Standing() (Standing, bool) {
 	s, bad := standings[x]
 	return s, bad

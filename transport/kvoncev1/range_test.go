@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPrefixEnd(t *testing.T) {
+func TestPrefixEndReturnsExclusiveUpperBound(t *testing.T) {
 	for prefix, want := range map[string]string{"": "", "a": "b", "a\xff": "b", "\xff\xff": "", "a\x00": "a\x01"} {
 		require.Equal(t, want, string(PrefixEnd([]byte(prefix))), "%q", prefix)
 	}

@@ -36,14 +36,14 @@ func TestNewEnvelopeMarksInvalidMessages(t *testing.T) {
 	require.ErrorContains(t, NewEnvelope("", nil, identity, nil).Invalid, "no key")
 }
 
-func TestHeaderValue(t *testing.T) {
+func TestHeaderValueSanitizesAndTruncatesText(t *testing.T) {
 	require.Equal(t, "café  Name: x", HeaderValue("café\r\nName: x\x00"))
 	require.Equal(t, "\uFFFD", HeaderValue("\xff"))
 	require.Equal(t, "-", HeaderValue("\n"))
 	require.Equal(t, strings.Repeat("支", MaxHeaderValue/3), HeaderValue(strings.Repeat("支", 1000)))
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffIsBoundedAndCanBeReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b Backoff
 		wait := func(ctx context.Context) time.Duration {

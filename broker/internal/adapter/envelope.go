@@ -9,8 +9,9 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// NewEnvelope converts a broker's message with the user's functions; prepare may be nil. It sets
-// Message, and also Invalid if a function fails or panics, or if the key is empty.
+// NewEnvelope converts a broker's message into an envelope by calling the user's key and prepare
+// functions; prepare may be nil. It always sets the Message field. It also sets the Invalid field
+// if either function fails or panics, or if the key is empty.
 func NewEnvelope[M any](
 	native M, body []byte, key func(M) (string, error), prepare func(M, *client.Message) error,
 ) (envelope client.Envelope) {
@@ -19,8 +20,8 @@ func NewEnvelope[M any](
 			envelope.Invalid = fmt.Errorf("the Key or Prepare function panicked: %v", value)
 		}
 	}()
-	// Handlers must not modify the body. The copy keeps the dead letter intact if one does so
-	// anyway, or if prepare rewrites it.
+	// Handlers must not modify the body. Copy it anyway, so that the dead letter stays intact if a
+	// handler breaks that rule or the prepare function rewrites the body.
 	envelope.Message.Body = bytes.Clone(body)
 	envelope.Invalid = describe(native, &envelope.Message, key, prepare)
 	return envelope

@@ -12,11 +12,12 @@ const (
 	ConsumerHeader = "kvonce-consumer"
 )
 
-// MaxHeaderValue is the maximum length in bytes of a result of [HeaderValue].
+// MaxHeaderValue is the maximum length of the string that [HeaderValue] returns, in bytes.
 const MaxHeaderValue = 512
 
 // HeaderValue converts text to a value that every broker accepts in a header: one non-empty line of
-// printable UTF-8. Error strings can contain parts of a message, including line breaks.
+// printable UTF-8. The conversion is needed because error strings can contain parts of a message,
+// including line breaks.
 func HeaderValue(text string) string {
 	line := strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {

@@ -8,8 +8,9 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 )
 
-// leaderKills kills two leaders while handlers commit. The first is frozen beforehand, so it is
-// certain to leave requests without a response. The second may have replicated some of them.
+// leaderKills kills two leaders while handlers commit. The first leader is frozen before it is
+// killed, so it is certain to leave some requests without a response. The second leader may have
+// replicated some of those requests.
 func leaderKills(s *scenario) {
 	worker := s.startWorker()
 	for _, freeze := range []bool{true, false} {
@@ -50,7 +51,7 @@ func fullInbox(s *scenario) {
 	stats, err := s.admin.Inbox().Stats(s.ctx)
 	require.NoError(s.t, err)
 	setQuota(stats.GetRecords() + free)
-	defer setQuota(ample) // a failure must not spread to later cases
+	defer setQuota(ample) // Restore the quota, so that a failure here does not affect later cases.
 
 	worker := s.startWorker()
 	waitForRejections(s, worker, s.publish(s.newBatch(concurrency+2, 2)))
@@ -74,9 +75,9 @@ func pauseAndResume(s *scenario) {
 	s.requireBalance()
 }
 
-// waitForRejections waits until the cluster has rejected one message so often that it would be
-// dead-lettered if these rejections counted as attempts. A paused consumer reports the same status
-// as a full inbox.
+// waitForRejections waits until the cluster has rejected one message so often that the message
+// would be dead-lettered if rejections counted as attempts. It also works for a paused consumer,
+// which reports the same status as a full inbox.
 func waitForRejections(s *scenario, worker *process, messages []Message) {
 	s.waitFor("rejections beyond the attempt limit", func() bool {
 		return worker.mostFor("inbox_full", messages...) > maxAttempts

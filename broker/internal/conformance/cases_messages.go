@@ -13,7 +13,8 @@ import (
 // timerMargin is the extra time allowed for the effect of a timeout to become visible.
 const timerMargin = 3 * time.Second
 
-// duplicates republishes messages while the originals are running, and again after they completed.
+// duplicates republishes messages while the originals are being handled, and again after they have
+// completed.
 func duplicates(s *scenario) {
 	first, second := s.startWorker(), s.startWorker()
 	batch := s.newBatch(concurrency/2, 3)
@@ -30,8 +31,9 @@ func duplicates(s *scenario) {
 	s.requireBalance()
 }
 
-// hotKey makes every handler read and rewrite one key. The held handlers have all read the same
-// revision, so all but one lose the race, which must cause neither a lost update nor a dead letter.
+// hotKey makes every handler read and rewrite the same key. The blocked handlers have all read the
+// same revision, so all but one lose the race. Losing must not cause a lost update or a dead
+// letter.
 func hotKey(s *scenario) {
 	s.config.ReadFirst = true
 	s.startWorker()
@@ -53,7 +55,8 @@ func poisonMessages(s *scenario) {
 	conflict := newMessage(original[0].key(), healthy[2].Group)
 	conflict.Body = []byte("a different payment")
 	rejected := newMessage("rejected", healthy[3].Group)
-	rejected.Body = bytes.Repeat([]byte("0123456789"), 10<<10) // more than kvonce keeps of a dead letter
+	// This body is larger than the prefix that kvonce stores for a dead letter.
+	rejected.Body = bytes.Repeat([]byte("0123456789"), 10<<10)
 	failing := newMessage("failing", healthy[4].Group)
 	panicking := newMessage("panicking", healthy[5].Group)
 	failingTxn := newMessage("failing-txn", healthy[6].Group)
@@ -82,8 +85,8 @@ func slowHandler(s *scenario) {
 	s.requireBalance()
 }
 
-// dependencyOutage times out every downstream call, beyond both the attempt limit and the broker's
-// redelivery budget.
+// dependencyOutage makes every downstream call time out. The outage lasts long enough to exceed
+// both the attempt limit and the broker's redelivery budget.
 func dependencyOutage(s *scenario) {
 	worker := s.startWorker()
 	s.downstream.set(always(timeOut))
@@ -101,7 +104,8 @@ func dependencyOutage(s *scenario) {
 	s.requireBalance()
 }
 
-// retryAndRedrive republishes dead letters after a bug fix. They apply only after `inbox retry`.
+// retryAndRedrive republishes dead letters after a bug fix. The messages are applied only after an
+// operator runs `inbox retry`.
 func retryAndRedrive(s *scenario) {
 	rejected, exhausted := newMessage("rejected", "a"), newMessage("exhausted", "b")
 	responses := map[string]response{rejected.id(): reject, exhausted.id(): fail}
@@ -122,7 +126,8 @@ func retryAndRedrive(s *scenario) {
 	redrive(s)
 }
 
-// redrive publishes each dead letter twice, as an interrupted and repeated redrive would.
+// redrive publishes each dead letter twice, to simulate a redrive that was interrupted and then
+// repeated.
 func redrive(s *scenario) {
 	s.publish(slices.Repeat(s.ledger.deadLetters, 2))
 	s.ledger.deadLetters = nil

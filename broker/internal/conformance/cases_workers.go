@@ -6,12 +6,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ackDelay is how long an adapter that batches acknowledgements gets to send them.
+// ackDelay is the time allowed for an adapter to send its batched acknowledgements.
 const ackDelay = 2 * time.Second
 
-// openGap creates a gap in the acknowledgements: it blocks the handlers of a few messages, which it
-// returns, and lets later messages complete. The later messages have enough groups to reach every
-// partition.
+// openGap creates a gap in the acknowledgements: it blocks the handlers of a few messages and lets
+// later messages complete. It returns the blocked messages. The later messages use enough groups to
+// reach every partition.
 func openGap(s *scenario) []Message {
 	unfinished := s.newBatch(3, 1)
 	s.downstream.set(only(hold, unfinished...))
@@ -21,7 +21,8 @@ func openGap(s *scenario) []Message {
 	return unfinished
 }
 
-// gracefulShutdown lets running handlers succeed after SIGTERM. The same worker must record them.
+// gracefulShutdown lets running handlers succeed after SIGTERM. The worker must record their
+// results before it exits.
 func gracefulShutdown(s *scenario) {
 	worker := s.startWorker()
 	held := s.publishAndHold()
@@ -48,11 +49,12 @@ func drainTimeout(s *scenario) {
 	s.requireBalance()
 }
 
-// workerCrash kills a worker that has completed later messages while earlier ones are running.
+// workerCrash kills a worker that has completed later messages while it is still handling earlier
+// ones.
 func workerCrash(s *scenario) {
 	victim := s.startWorker()
 	unfinished := openGap(s)
-	time.Sleep(ackDelay) // a defective source would now commit past the gap
+	time.Sleep(ackDelay) // Give a defective source time to commit past the gap.
 	s.kill(victim)
 	s.downstream.set(always(accept))
 	successor := s.startWorker()
@@ -62,8 +64,9 @@ func workerCrash(s *scenario) {
 	}
 }
 
-// brokerDisconnect finishes handlers while the worker can neither acknowledge nor dead-letter. The
-// same worker must reconnect and continue.
+// brokerDisconnect lets handlers finish while the worker is disconnected from the broker, so the
+// worker cannot acknowledge or dead-letter their messages. The same worker must reconnect and
+// continue.
 func brokerDisconnect(s *scenario) {
 	worker := s.startWorker()
 	s.downstream.set(always(hold))
@@ -75,7 +78,7 @@ func brokerDisconnect(s *scenario) {
 		if s.proxy.Cut() > 0 {
 			return true
 		}
-		s.proxy.Restore() // an HTTP client can be between requests
+		s.proxy.Restore() // No connection was open, which happens when an HTTP client is between requests. Try again.
 		return false
 	})
 
@@ -83,13 +86,14 @@ func brokerDisconnect(s *scenario) {
 	s.waitForApplied(ids(batch))
 	s.waitFor("the rejection", func() bool { return worker.mostFor(eventHandled, rejected) > 0 })
 	s.publish(s.newBatch(concurrency, 2))
-	time.Sleep(s.driver.RedeliveryTimeout + time.Second) // the broker takes its messages back
+	time.Sleep(s.driver.RedeliveryTimeout + time.Second) // Wait until the broker takes its messages back.
 	require.Contains(s.t, s.audit()[lost], rejected.id(), "the worker bypassed the proxy")
 	s.proxy.Restore()
 	s.requireBalance()
 }
 
-// rebalance adds two workers while the first has handlers running, and then removes two.
+// rebalance adds two workers while the first worker has handlers running, and then removes two
+// workers.
 func rebalance(s *scenario) {
 	first := s.startWorker()
 	s.publishAndHold()
@@ -103,8 +107,8 @@ func rebalance(s *scenario) {
 	s.requireBalance()
 }
 
-// join starts a worker and waits until the broker gives it messages. It keeps publishing, because
-// the other workers may have prefetched the whole queue.
+// join starts a worker and waits until the broker delivers messages to that worker. Meanwhile, it
+// keeps publishing, because the other workers may have prefetched the whole queue.
 func join(s *scenario) *process {
 	worker := s.startWorker()
 	s.waitFor("the new worker to receive a message", func() bool {

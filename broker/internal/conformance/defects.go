@@ -10,9 +10,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// ExpectLoss checks that the SIGKILL case's ledger exposes a source that acknowledges unfinished
-// messages. [Connect] must return that source when Endpoint.Defect is defect. Like [Run], it is a
-// slow test that takes the lock of clustertest.Exclusive.
+// ExpectLoss runs the SIGKILL case with a defective source that acknowledges unfinished messages,
+// and checks that the ledger detects the loss. [Connect] must return that source when
+// Endpoint.Defect equals the defect argument. Like [Run], ExpectLoss is a slow test and takes the
+// clustertest.Exclusive lock.
 func ExpectLoss(t *testing.T, driver Driver, defect string) {
 	slow.Test(t)
 	s := newScenario(t, startCluster(t), driver, defect, transactional)

@@ -28,7 +28,7 @@ type policy func(id string) response
 
 func always(r response) policy { return func(string) response { return r } }
 
-// only responds to the given messages with r, and accepts all others.
+// only returns a policy that responds with r to the given messages and accepts all others.
 func only(r response, messages ...Message) policy {
 	selected := ids(messages)
 	return func(id string) response {
@@ -42,8 +42,9 @@ func only(r response, messages ...Message) policy {
 // call is one request from a handler.
 type call struct{ id, idempotencyKey string }
 
-// downstream is the HTTP service that every handler calls. It deduplicates by idempotency key.
-// Holding its responses lets a case inject a fault while handlers are known to be running.
+// downstream is the HTTP service that every handler calls. It deduplicates by idempotency key. It
+// can hold back its responses, so that a test case can inject a fault while handlers are known to
+// be running.
 type downstream struct {
 	mu      sync.Mutex
 	policy  policy
@@ -87,7 +88,7 @@ func (d *downstream) respond(ctx context.Context, c *call) response {
 	}
 }
 
-// set applies a policy to new and held calls.
+// set installs a policy for new calls and for calls that are being held.
 func (d *downstream) set(p policy) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -25,19 +25,20 @@ type Driver struct {
 	// NewQueue creates an empty queue and its dead-letter queue. name is unique and consists of
 	// lowercase letters, digits and hyphens. Cases call NewQueue concurrently.
 	NewQueue func(t *testing.T, name string) Queue
-	// Ordered is whether the messages of one Group are handled in order, even across workers.
+	// Ordered reports whether the messages of one Group are handled in order, even across workers.
 	Ordered bool
 	// RedeliveryTimeout is how long the broker waits for a heartbeat before it redelivers a
 	// message.
 	RedeliveryTimeout time.Duration
-	// RedeliveryBudget is how long a consumer that returned a message to the broker every second
-	// would take to exhaust the queue's delivery limit; 0 if there is no limit.
+	// RedeliveryBudget is how long it would take to exhaust the queue's delivery limit if a
+	// consumer returned the message to the broker once per second. It is 0 if there is no limit.
 	RedeliveryBudget time.Duration
 }
 
 // Message is a message as the broker stores it. Its body and headers are valid UTF-8.
 type Message struct {
-	// Group is the unit of ordering, such as a Kafka record key. Only Ordered drivers store it.
+	// Group is the unit of ordering, such as a Kafka record key. Only drivers with Ordered set
+	// store it.
 	Group   string
 	Headers map[string]string
 	Body    []byte
@@ -47,17 +48,17 @@ type Message struct {
 type Queue interface {
 	// Publish stores the messages in order, each with a new broker ID, and waits for confirmation.
 	Publish(ctx context.Context, messages []Message) error
-	// Backlog counts the messages that are not acknowledged. It may omit those that a running
-	// worker holds, if the broker cannot report them.
+	// Backlog counts the unacknowledged messages. It may omit messages that are held by a running
+	// worker, if the broker cannot report them.
 	Backlog(ctx context.Context) (int, error)
 	// TakeDeadLetters returns the dead letters that no earlier call has returned, with all their
 	// headers. It does not wait for more.
 	TakeDeadLetters(ctx context.Context) ([]Message, error)
 }
 
-// Endpoint tells a worker process what to consume.
+// Endpoint specifies the queue that a worker process consumes.
 type Endpoint struct {
-	Addr   string // the proxy, which must carry all of the worker's connections to the broker
+	Addr   string // the proxy's address; all of the worker's broker connections must use it
 	Queue  string // the name passed to NewQueue
 	Defect string // the name passed to ExpectLoss, or empty
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
-// messageID identifies a message by key and content, so a corrupt message counts as another one.
+// messageID identifies a message by key and content, so a corrupt copy counts as a different
+// message.
 func messageID(key string, body []byte) string {
 	return fmt.Sprintf("%.40s#%.8x", key, sha256.Sum256(body))
 }
@@ -76,7 +77,7 @@ func (l *ledger) audit() findings {
 
 func (l *ledger) auditApplied(found findings) {
 	published := ids(l.healthy)
-	latest := map[string]int{} // by group, the position in published of the last applied message
+	latest := map[string]int{} // For each group, the index in the published slice of the last applied message.
 	for i, id := range l.applied {
 		switch position := slices.Index(published, id); {
 		case position < 0:
@@ -98,7 +99,8 @@ func (l *ledger) auditApplied(found findings) {
 	}
 }
 
-// auditDeadLetters allows several copies of a message: copying and acknowledging are not atomic.
+// auditDeadLetters checks the dead letters. It allows several copies of a message, because copying
+// and acknowledging are not atomic.
 func (l *ledger) auditDeadLetters(found findings) {
 	expected := ids(l.poison)
 	for _, letter := range l.deadLetters {

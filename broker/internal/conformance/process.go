@@ -33,7 +33,7 @@ func (s *scenario) startWorker() *process {
 	p := &process{eventCounts: newEventCounts(), cmd: exec.Command(binary, "-test.run=^$")}
 	p.cmd.Env = append(os.Environ(), workerVariable+"="+string(config))
 	p.cmd.Stderr = &p.log
-	_, err = p.cmd.StdinPipe() // closes when this process dies, which stops the worker
+	_, err = p.cmd.StdinPipe() // The pipe closes when the test process dies, which stops the worker.
 	require.NoError(s.t, err)
 	events, err := p.cmd.StdoutPipe()
 	require.NoError(s.t, err)
@@ -47,7 +47,7 @@ func (s *scenario) startWorker() *process {
 		p.exited.Store(true)
 	}()
 	s.t.Cleanup(func() {
-		_ = p.cmd.Process.Kill() // it has usually exited
+		_ = p.cmd.Process.Kill() // the worker has usually exited already
 		<-reaped
 		if log := p.log.String(); s.t.Failed() {
 			s.t.Logf("worker %d: %v\n%s", p.cmd.Process.Pid, p.total, log[max(0, len(log)-logTailBytes):])
@@ -76,7 +76,7 @@ func (s *scenario) kill(p *process) {
 	s.waitFor("the worker to die", p.exited.Load)
 }
 
-// running returns the workers that have not been told to stop.
+// running returns the workers that have not been signalled to stop.
 func (s *scenario) running() (workers []*process) {
 	for _, p := range s.workers {
 		if !p.signalled {

@@ -31,7 +31,8 @@ func NewProxy(t testing.TB, addr string) *Proxy {
 // Addr returns the proxy's host and port.
 func (p *Proxy) Addr() string { return p.tcp.Addr() }
 
-// Cut rejects new connections, resets the open ones and returns their number.
+// Cut rejects new connections and resets the open ones. It returns the number of connections that
+// it reset.
 func (p *Proxy) Cut() int {
 	p.tcp.Refuse(true)
 	return p.tcp.ResetAll()

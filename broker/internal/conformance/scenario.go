@@ -22,8 +22,8 @@ const (
 	minPollDelay = 10 * time.Millisecond
 	maxPollDelay = 500 * time.Millisecond
 
-	// maxDrainRounds limits how often drain repeats when stopping the workers returns messages to
-	// the queue.
+	// maxDrainRounds limits the rounds of the drain method. Another round is needed whenever
+	// stopping the workers returns messages to the queue.
 	maxDrainRounds = 4
 )
 
@@ -33,11 +33,11 @@ type scenario struct {
 	t          *testing.T
 	ctx        context.Context
 	driver     Driver
-	name       string // of the queue, the consumer and the user
+	name       string // shared by the queue, the consumer and the user
 	queue      Queue
 	proxy      *Proxy
 	downstream *downstream
-	config     workerConfig // for the next worker
+	config     workerConfig // used for the next worker that is started
 	workers    []*process
 	ledger     ledger
 }
@@ -45,7 +45,8 @@ type scenario struct {
 func newScenario(t *testing.T, c *cluster, driver Driver, name string, m mode) *scenario {
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	t.Cleanup(cancel)
-	name += "-" + strings.ToLower(rand.Text()[:8]) // the broker may outlive one run of the suite
+	// The random suffix is needed because the broker may outlive one run of the suite.
+	name += "-" + strings.ToLower(rand.Text()[:8])
 	s := &scenario{
 		cluster: c, t: t, ctx: ctx, driver: driver, name: name,
 		queue: driver.NewQueue(t, name), proxy: NewProxy(t, driver.Addr), downstream: newDownstream(),
@@ -174,8 +175,9 @@ func (s *scenario) audit() findings {
 	return s.ledger.audit()
 }
 
-// drain waits until the queue is empty and stops the workers. Some brokers count a prefetched
-// message only after its worker has left; a new worker then continues.
+// drain waits until the queue is empty and then stops the workers. Some brokers include a
+// prefetched message in the backlog only after its worker has disconnected. In that case, a new
+// worker consumes the remaining messages.
 func (s *scenario) drain() {
 	for round := 1; ; round++ {
 		s.waitFor("an empty queue", func() bool {
@@ -198,7 +200,7 @@ func (s *scenario) requireBalance() {
 	s.waitFor("every message to be applied or dead-lettered", func() bool {
 		found := s.audit()
 		pending := len(found[lost])
-		delete(found, lost) // the only violation that waiting can fix
+		delete(found, lost) // Missing messages are the only violation that can disappear with more waiting.
 		require.Empty(s.t, found)
 		return pending == 0
 	})

@@ -11,7 +11,7 @@ import (
 type mode int
 
 const (
-	transactional mode = iota // only the transaction counts; the handler may also run for duplicates
+	transactional mode = iota // only the transaction is checked; the handler may also run for duplicates
 	external                  // the downstream call is a side effect, under client.WithExternal
 )
 
@@ -48,15 +48,16 @@ var clusterCases = []testCase{
 	{"leader-kills-external", external, leaderKills},
 }
 
-// Run runs every case as a subtest and returns when all have finished. It is a slow test, and takes
-// the lock of clustertest.Exclusive.
+// Run runs every case as a subtest and returns when all have finished. It is a slow test and takes
+// the clustertest.Exclusive lock.
 func Run(t *testing.T, driver Driver) {
 	slow.Test(t)
 	c := startCluster(t)
 	run := func(test testCase) {
 		t.Run(test.name, func(t *testing.T) { test.run(newScenario(t, c, driver, test.name, test.mode)) })
 	}
-	// The cases mostly wait, and t.Parallel would run only one per CPU.
+	// Use goroutines instead of t.Parallel, which would run only one case per CPU although the
+	// cases spend most of their time waiting.
 	var running sync.WaitGroup
 	for _, test := range isolatedCases {
 		running.Go(func() { run(test) })

@@ -21,7 +21,8 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 )
 
-// workerVariable holds a JSON workerConfig, and turns the test binary into a worker.
+// workerVariable names the environment variable that holds a workerConfig in JSON. Setting it turns
+// the test binary into a worker.
 const workerVariable = "KVONCE_CONFORMANCE_WORKER"
 
 const (
@@ -38,7 +39,7 @@ type workerConfig struct {
 	Token        string
 	Downstream   string // URL
 	External     bool
-	ReadFirst    bool // append with Work.Get and a put
+	ReadFirst    bool // append by calling Work.Get and then writing the key
 	AckEarly     bool
 	DrainTimeout time.Duration
 }
@@ -64,7 +65,8 @@ func Main(m *testing.M, connect Connect) {
 	os.Exit(0)
 }
 
-// runTests leaves the exit to the testing package, so that TestMain can still stop its servers.
+// runTests runs the tests and leaves it to the testing package to exit the process, so that
+// TestMain can still stop its servers.
 func runTests(m *testing.M) {
 	if code := clustertest.Main(m); code != 0 && !flag.Parsed() {
 		os.Exit(code) // setup failed before m.Run, so the testing package would report success
@@ -127,7 +129,7 @@ func (c workerConfig) handle(ctx context.Context, w *client.Work) ([]byte, error
 	case accept:
 		return nil, nil
 	case badTxn:
-		w.Txn.Then(client.OpIncrement(key, 1)) // the value is not a number
+		w.Txn.Then(client.OpIncrement(key, 1)) // This increment fails, because the value is not a number.
 		return nil, nil
 	case reject:
 		return nil, client.GiveUp(client.NotSent(errors.New("not a valid header value:\r\n\x00\xff")))

@@ -33,9 +33,10 @@ func Registered(r *kvoncev1.Registered) Change {
 	}
 }
 
-// Followed records that the journal's cluster was replaced by a new one, as after a restore.
-// Commands that the old cluster applied after the succession's last entry may be lost, so their
-// stored outcome becomes unknown.
+// Followed records that the journal's cluster was replaced by a new one, for example by a restore.
+// The Succession argument identifies the last log entry that the new cluster inherited. Commands
+// that the old cluster applied after that entry may be lost, so their stored outcome becomes
+// unknown.
 func Followed(cluster []byte, last *kvoncev1.Succession) Change {
 	return func(tx *bbolt.Tx) error {
 		lost, err := lostResponses(tx.Bucket(responseBucket), last)
@@ -51,8 +52,8 @@ func Followed(cluster []byte, last *kvoncev1.Succession) Change {
 	}
 }
 
-// lostResponses returns the labels whose commands were applied after the succession's last entry,
-// each with the timestamp of its response.
+// lostResponses returns the labels whose commands were applied after the last entry that the new
+// cluster inherited. It maps each label to the timestamp of its response.
 func lostResponses(responses *bbolt.Bucket, last *kvoncev1.Succession) (map[string][]byte, error) {
 	lost := map[string][]byte{}
 	return lost, responses.ForEach(func(label, value []byte) error {
@@ -76,7 +77,8 @@ func Ended() Change {
 	}
 }
 
-// Outdated records that the journal is a stale copy, along with the error code that revealed it.
+// Outdated records that the journal is a stale copy. The code argument is the error code that
+// revealed the problem.
 func Outdated(code string) Change {
 	return func(tx *bbolt.Tx) error { return tx.Bucket(clientBucket).Put(outdatedKey, []byte(code)) }
 }
@@ -103,9 +105,9 @@ func requestKey(seq uint64, label string) []byte { return append(encodeUint64(se
 // encodeUint64 encodes n in big-endian order, so that keys sort numerically.
 func encodeUint64(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// Resolved records that a request was resolved at the cluster time now, in milliseconds. It stores
-// the response under the label. The response is nil if the command was not applied and never will
-// be under this sequence number.
+// Resolved records that a request was resolved, and stores the response under the label. The now
+// argument is the cluster time in milliseconds. The response is nil if the command was not applied
+// and can never be applied with this sequence number.
 func Resolved(seq uint64, label string, response *kvoncev1.Response, now uint64) Change {
 	return func(tx *bbolt.Tx) error {
 		if err := tx.Bucket(requestBucket).Delete(requestKey(seq, label)); err != nil || label == "" {
@@ -144,7 +146,7 @@ func expire(tx *bbolt.Tx, now uint64) error {
 }
 
 // expireAge deletes an entry of the age index. It also deletes the entry's label, unless the label
-// has been resolved again since.
+// was resolved again after the entry was added.
 func expireAge(tx *bbolt.Tx, age []byte) error {
 	label := age[8:]
 	if bytes.HasPrefix(tx.Bucket(responseBucket).Get(label), age[:8]) {

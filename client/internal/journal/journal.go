@@ -49,8 +49,8 @@ var (
 type Journal struct {
 	db *bbolt.DB
 
-	// writing is held for the whole of a write, including its fsync, so that a write never
-	// overtakes an earlier one that it depends on.
+	// writing is locked for the whole duration of a write, including its fsync, so that a write
+	// never overtakes an earlier write that it depends on.
 	writing sync.Mutex
 	// failed is the first write error. After a failed fsync the contents of the disk are unknown,
 	// so no further write is attempted.
@@ -98,9 +98,9 @@ func prepare(tx *bbolt.Tx) error {
 	return b.Put(formatKey, encodeUint64(format))
 }
 
-// Write applies the changes that take returns, and blocks until they and all earlier changes are on
-// disk. Concurrent writers share an fsync: take is called once no other write is in progress, and
-// should return all pending changes.
+// Write applies the changes returned by the take function, and blocks until they and all earlier
+// changes are on disk. Concurrent writers share an fsync: Write calls take only when no other write
+// is in progress, and take should return all pending changes.
 func (j *Journal) Write(take func() []Change) error {
 	j.writing.Lock()
 	defer j.writing.Unlock()

@@ -96,8 +96,9 @@ func TestLabelExpiresAfterRetention(t *testing.T) {
 	require.True(t, known("new"))
 }
 
-// A label can be resolved more than once, as when it is resent under a new registration. Its
-// retention then starts at the latest resolution, and it does not block the expiry of other labels.
+// A label can be resolved more than once, for example when its command is resent under a new
+// registration. The label's retention then starts at the latest resolution, and the label does not
+// block the expiry of other labels.
 func TestLabelResolvedTwiceExpiresAfterLastResolution(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))
 	week := uint64(Retention.Milliseconds())
@@ -116,7 +117,7 @@ func TestLabelResolvedTwiceExpiresAfterLastResolution(t *testing.T) {
 	require.False(t, known("b"))
 }
 
-// Changes that accumulate during one write are batched into the next.
+// Changes that accumulate during one write are batched into the next write.
 func TestConcurrentWritersShareFsync(t *testing.T) {
 	j := open(t, filepath.Join(t.TempDir(), "journal"))
 	const writers = 200

@@ -16,13 +16,14 @@ type State struct {
 	// registration.
 	Incarnation []byte
 	// Secret is the secret of the registered client, or of a registration request that got no
-	// response. It is nil if there is neither.
+	// response. It is nil if neither exists.
 	Secret []byte
 	// Registered is the client's registration, or nil if the client is not registered.
 	Registered *kvoncev1.Registered
 	// Next is the highest sequence number used, plus 1.
 	Next uint64
-	// Outdated is the error code that revealed the journal to be a stale copy, or empty.
+	// Outdated is the error code that revealed that the journal is a stale copy. It is empty if no
+	// such error has occurred.
 	Outdated string
 	// Requests are the unresolved requests, ordered by sequence number.
 	Requests []Request

@@ -30,7 +30,9 @@ func TestJournalIsDurableAfterReopening(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, disk.Unmount()) }()
 	path := filepath.Join(dir, "journal")
-	reopen := func() { // in a child, because the process that serves lossfs cannot map its files
+	// Open the journal in a child process, because the process that serves lossfs cannot memory-map
+	// files on that file system.
+	reopen := func() {
 		child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		child.Env = append(os.Environ(), childEnv+"="+path)
 		out, err := child.CombinedOutput()

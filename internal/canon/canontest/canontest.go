@@ -15,7 +15,7 @@ func EachField[T any](t testing.TB, sample func() *T, check func(name string, ch
 	typ := reflect.TypeFor[T]()
 	for _, f := range reflect.VisibleFields(typ) {
 		if f.Anonymous {
-			continue // its promoted fields are visited separately
+			continue // the fields of an embedded struct are visited separately
 		}
 		x := sample()
 		Change(t, x, f.Name)
@@ -23,8 +23,8 @@ func EachField[T any](t testing.TB, sample func() *T, check func(name string, ch
 	}
 }
 
-// Change sets the named field of the struct that record points to to a different value. It fails
-// the test if the field's type is not supported.
+// Change modifies the named field of a struct. The record argument must point to the struct. Change
+// fails the test if the field's type is not supported.
 func Change(t testing.TB, record any, field string) {
 	t.Helper()
 	f := reflect.ValueOf(record).Elem().FieldByName(field)

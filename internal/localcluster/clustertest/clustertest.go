@@ -41,7 +41,7 @@ func Steady() []string {
 
 // Exclusive takes a machine-wide lock and holds it until the test ends, so that only one test at a
 // time, in any package, runs a cluster. Clusters that share two cores disrupt each other's
-// elections. Call it once per test, and not in subtests.
+// elections. Call Exclusive once per test, and not in subtests.
 func Exclusive(t testing.TB) {
 	t.Helper()
 	lock := flock.New(filepath.Join(os.TempDir(), "kvonce-process-tests.lock"))
@@ -60,7 +60,7 @@ var binaries struct {
 }
 
 // Build builds kvnode with the given go build flags, such as -tags, and returns the path of the
-// binary. It builds only once per test process and set of flags.
+// binary. Each test process builds the binary only once for each set of flags.
 func Build(t testing.TB, flags ...string) string {
 	t.Helper()
 	return build(t, "kvnode", flags)
@@ -83,7 +83,7 @@ func build(t testing.TB, command string, flags []string) string {
 	if path, ok := binaries.built[key]; ok {
 		return path
 	}
-	// The test may be in another module.
+	// Look up the kvonce source directory, because the calling test may be in another module.
 	listed, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	require.NoError(t, err)
 	source := strings.TrimSpace(string(listed))
@@ -140,7 +140,7 @@ func StartUntil(t testing.TB, config localcluster.Config) (c *localcluster.Clust
 	return c, stop
 }
 
-// logTails logs the last lines of each node's log if the test has failed.
+// logTails writes the last lines of each node's log to the test output if the test has failed.
 func logTails(t testing.TB, c *localcluster.Cluster) {
 	if !t.Failed() {
 		return

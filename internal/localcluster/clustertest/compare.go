@@ -20,9 +20,9 @@ type Way struct {
 	Call func(i int64) error
 }
 
-// Compare makes b.N calls with each Way. It reports the calls per second of each, and its
-// throughput relative to the first. The ways alternate every 5,000 calls, so that changes in
-// machine load affect all of them equally.
+// Compare makes b.N calls with each Way. For each Way, it reports the calls per second and the
+// throughput relative to the first Way. Compare switches to the next Way every 5,000 calls, so that
+// changes in machine load affect all of them equally.
 func Compare(b *testing.B, ways ...Way) {
 	spent := make([]time.Duration, len(ways))
 	b.ResetTimer()
@@ -41,7 +41,8 @@ func Compare(b *testing.B, ways ...Way) {
 	}
 }
 
-// callConcurrently calls call for each i in (after, last], using inFlight goroutines.
+// callConcurrently runs call(i) for each i from after+1 to last. The number of goroutines is
+// inFlight.
 func callConcurrently(b *testing.B, after, last int64, call func(i int64) error) {
 	var started atomic.Int64
 	started.Store(after)

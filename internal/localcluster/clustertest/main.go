@@ -23,7 +23,7 @@ const tempRootPrefix = "kvonce-test-"
 
 // Main runs the tests of a package that uses Build or TempDir. Call it from TestMain as
 // os.Exit(clustertest.Main(m)). If a signal such as Ctrl-C interrupts the tests, Main calls the
-// functions in last and removes all temporary files.
+// given functions and removes all temporary files.
 func Main(m *testing.M, last ...func() error) int {
 	if err := createTempRoot(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -40,7 +40,8 @@ func Main(m *testing.M, last ...func() error) int {
 
 // OnSignal installs a handler for SIGINT and SIGTERM that calls the given functions in order, and
 // then lets the signal terminate the process. Call the returned function before exiting normally.
-// If a signal is already being handled, it blocks forever so that the handler can finish.
+// If a signal is already being handled, the returned function blocks forever so that the handler
+// can finish.
 func OnSignal(last ...func() error) (end func()) {
 	signals := make(chan os.Signal, 1)
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGTERM} {
@@ -63,8 +64,8 @@ func OnSignal(last ...func() error) (end func()) {
 	return exiting.Lock
 }
 
-// raise terminates this process with a signal, or with exit code 1 on Windows, which cannot send
-// one.
+// raise terminates this process with signal s. Windows cannot send signals, so there the process
+// exits with code 1.
 func raise(s os.Signal) {
 	if self, err := os.FindProcess(os.Getpid()); err != nil || self.Signal(s) != nil {
 		os.Exit(1)
@@ -74,7 +75,7 @@ func raise(s os.Signal) {
 // exited reports whether a process is known to have exited.
 func exited(pid int) bool {
 	p, err := os.FindProcess(pid)
-	if err != nil { // only on Windows
+	if err != nil { // FindProcess fails only on Windows
 		return !errors.Is(err, os.ErrPermission)
 	}
 	defer func() { _ = p.Release() }()
@@ -91,7 +92,7 @@ func createTempRoot() error {
 	for _, dir := range old {
 		pid, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), tempRootPrefix))
 		if err == nil && (pid == os.Getpid() || exited(pid)) {
-			_ = os.RemoveAll(dir) // may belong to another user
+			_ = os.RemoveAll(dir) // removal can fail if another user owns the directory
 		}
 	}
 	tempRoot = filepath.Join(os.TempDir(), tempRootPrefix+strconv.Itoa(os.Getpid()))

@@ -24,8 +24,9 @@ type NATS struct {
 	stop  func(os.Signal)
 }
 
-// StartNATS runs the nats-server on PATH until the test ends. If there is none, the test is
-// skipped, or fails if [Variable] is set.
+// StartNATS runs the nats-server program from PATH until the test ends. If the program is not
+// found, the test is skipped, unless the environment variable named by [Variable] is set, in which
+// case the test fails.
 func StartNATS(t testing.TB) *NATS {
 	t.Helper()
 	program, err := exec.LookPath("nats-server")
@@ -42,7 +43,7 @@ func StartNATS(t testing.TB) *NATS {
 	return s
 }
 
-// Restart stops the server gracefully and starts it on the same data.
+// Restart stops the server gracefully and starts it again with the same data.
 func (s *NATS) Restart() {
 	s.stop(os.Interrupt)
 	s.start()

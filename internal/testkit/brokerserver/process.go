@@ -14,13 +14,15 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Variable names the directory that contains the conda prefixes "rabbitmq" and "moto". If it is not
-// set, tests that need a server are skipped. If it is set, a missing server is a failure.
+// Variable is the name of an environment variable. Its value is the directory that contains the
+// conda prefixes "rabbitmq" and "moto". If the variable is not set, tests that need a server are
+// skipped. If it is set, a missing server fails the test.
 const Variable = "KVONCE_TEST_BROKERS"
 
 const startTimeout = 3 * time.Minute
 
-// installation is the directory of a server's programs, with a temporary home for its processes.
+// installation holds the directory that contains a server's programs, and a temporary home
+// directory for the server's processes.
 type installation struct {
 	prefix string
 	home   string
@@ -47,7 +49,8 @@ func (i *installation) command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// serve runs a program until the test ends or stop is called, and waits until it listens on addr.
+// serve starts a program and waits until it listens on addr. The program runs until the test ends
+// or the returned stop function is called.
 func (i *installation) serve(t testing.TB, addr, program string, args ...string) (stop func(os.Signal)) {
 	t.Helper()
 	log, err := os.CreateTemp(i.home, "output")
@@ -58,11 +61,11 @@ func (i *installation) serve(t testing.TB, addr, program string, args ...string)
 	require.NoError(t, cmd.Start())
 	exited := make(chan struct{})
 	go func() {
-		_ = cmd.Wait() // stopped by a signal
+		_ = cmd.Wait() // An error is expected, because the server is stopped by a signal.
 		close(exited)
 	}()
 	stop = func(signal os.Signal) {
-		_ = cmd.Process.Signal(signal) // may have exited
+		_ = cmd.Process.Signal(signal) // The process may have exited already.
 		<-exited
 	}
 	t.Cleanup(func() { stop(os.Kill) })

@@ -43,8 +43,8 @@ type RabbitMQ struct {
 	stop         func(os.Signal)
 }
 
-// RabbitMQURL returns the URL for a user: "admin" has all permissions, "worker" has those that a
-// consumer needs, and "reader" cannot publish.
+// RabbitMQURL returns the URL for a user. The user "admin" has all permissions, "worker" has the
+// permissions that a consumer needs, and "reader" cannot publish.
 func RabbitMQURL(addr, user string) string { return fmt.Sprintf("amqp://%s:%s@%s/", user, user, addr) }
 
 // StartRabbitMQ runs a broker until the test ends.
@@ -71,9 +71,11 @@ func StartRabbitMQ(t testing.TB) *RabbitMQ {
 		fmt.Sprint("ERL_EPMD_PORT=", epmdPort),
 		"ERL_EPMD_ADDRESS=127.0.0.1",
 		"ERL_FLAGS=-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}",
-		"RUNNING_UNDER_SYSTEMD=true", // the start script then execs the VM, so that signals reach it
+		// This variable makes the start script exec the Erlang VM, so that signals reach the VM.
+		"RUNNING_UNDER_SYSTEMD=true",
 	)
-	// Erlang would otherwise start its port mapper as a daemon that outlives the test.
+	// Start the port mapper explicitly. Erlang would otherwise start it as a daemon that outlives
+	// the test.
 	rabbit.serve(t, freeport.Address(epmdPort), "bin/epmd")
 	r := &RabbitMQ{Addr: freeport.Address(amqpPort), t: t, installation: rabbit}
 	r.start()

@@ -1,4 +1,5 @@
-// Package doctest lets tests read the manual by markers, so that its wording can change freely.
+// Package doctest lets tests locate parts of the manual by markers, so that the manual's wording
+// can change freely.
 //
 // A marker is an HTML comment on the line before a fenced code block or a table:
 //
@@ -20,9 +21,9 @@ import (
 
 // Block is a fenced code block.
 type Block struct {
-	Marker   string // empty if the block has none
+	Marker   string // empty if the block has no marker
 	Language string
-	Text     string // without the indentation of the fence
+	Text     string // the content, with the fence's indentation removed
 }
 
 var (
@@ -49,7 +50,8 @@ func Path(t testing.TB, name string) string {
 	dir, err := os.Getwd()
 	require.NoError(t, err)
 	for {
-		// Nested modules have a go.mod too, so that file does not identify the root.
+		// Look for CONTRIBUTING.md rather than go.mod, because nested modules have a go.mod file
+		// too.
 		if _, err := os.Stat(filepath.Join(dir, "CONTRIBUTING.md")); err == nil {
 			return filepath.Join(dir, name)
 		}

@@ -30,6 +30,6 @@ func TestCodeBlocksAreFoundInsideLists(t *testing.T) {
 	require.Equal(t, Block{Language: "json", Text: "{}\n"}, blocks[1])
 }
 
-func TestTableEscapesCells(t *testing.T) {
+func TestGeneratedTableEscapesCells(t *testing.T) {
 	require.Equal(t, "| Flag |\n|---|\n| a\\|b c |\n", Table([]string{"Flag"}, [][]string{{"a|b\nc"}}))
 }

@@ -21,7 +21,7 @@ const (
 
 var errNone = errors.New("freeport: no block of ports is free")
 
-// Block reserves the 299 ports that follow the returned port until the test ends. They stay
+// Block returns a base port and reserves the 299 ports after it until the test ends. The ports stay
 // reserved even while nothing listens on them.
 func Block(t testing.TB) int {
 	t.Helper()
@@ -39,7 +39,7 @@ func Reserve() (base int, release func(), err error) {
 		if err != nil {
 			continue
 		}
-		release := func() { _ = lock.Close() } // it has accepted no connections
+		release := func() { _ = lock.Close() } // The listener that serves as the lock has accepted no connections.
 		if free(base) {
 			return base, release, nil
 		}

@@ -16,7 +16,7 @@ func TestPortBlocksDoNotOverlap(t *testing.T) {
 	}
 }
 
-func TestBlockWithListenerIsNotFree(t *testing.T) {
+func TestPortBlockWithListenerIsNotFree(t *testing.T) {
 	base, release, err := Reserve()
 	require.NoError(t, err)
 	l, err := net.Listen("tcp", Address(base+size-1))

@@ -6,16 +6,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The cluster model has three machines. On each, the operator may stop and start the node, restore
-// it with the full member list, or recover it. Restoring and recovering create a successor cluster.
-// A node of the old cluster may contact the successor at any step or never, and can reach the other
-// old nodes that are running.
+// The cluster model has three machines. On each machine, the operator may stop and start the node,
+// restore it with the full member list, or recover it. Both a restore and a recovery create a
+// successor cluster. A node of the old cluster may contact the successor at any step, or may never
+// contact it. That node can reach the other running nodes of the old cluster.
 
 type machine struct {
 	up, successor bool
-	contested     bool // on disk
-	superseded    bool // on disk
-	yielded       bool // history, for the checks
+	contested     bool // persisted on disk
+	superseded    bool // persisted on disk
+	yielded       bool // whether the node has yielded to the successor; recorded for the safety checks
 }
 
 type site struct {

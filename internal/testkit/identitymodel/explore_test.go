@@ -11,8 +11,8 @@ type step struct {
 	node   int
 }
 
-// explore visits every reachable state, breadth first. It returns their number and the shortest
-// trace to a violation, or an empty string.
+// explore visits every reachable state, breadth first. It returns the number of states and the
+// shortest trace that leads to a violation. The trace is empty if there is no violation.
 func explore[S comparable](start S, next func(S, func(step, S)), violation func(S) string) (int, string) {
 	type edge struct {
 		from S

@@ -9,10 +9,11 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// The node model has up to three founders (initial members) and one member that joins later. Raft
-// is reduced to its contract: the log is one sequence, each node has a prefix of it, and an entry
-// is committed on a quorum of the leader's configuration. Any node may be unreachable at any step.
-// An acknowledged write is lost if a node that lacks it can win an election.
+// The node model has up to three founders (initial members) and one member that joins later. Only
+// Raft's guarantees are modeled: the log is one sequence, each node has a prefix of it, and an
+// entry is committed once a quorum of the leader's configuration has it. Any node may be
+// unreachable at any step. An acknowledged write is lost if a node that lacks the write can win an
+// election.
 
 const (
 	size     = 4
@@ -30,11 +31,11 @@ const (
 	lastWrite
 )
 
-type pins [size]uint8 // directory ids; 0 for unknown
+type pins [size]uint8 // data directory IDs; 0 means unknown
 
 type disk struct {
 	directory              uint8
-	started                bool // runs Raft: it has met the founders, or was started with --join
+	started                bool // The node runs Raft, because it has contacted the founders or was started with --join.
 	founders               pins
 	log, applied, snapshot uint8
 }
@@ -93,7 +94,7 @@ func (r nodeRules) connected(c cluster, a, b int) bool {
 	return a == b || accepts(a, b) && accepts(b, a)
 }
 
-// supporters returns the nodes that would vote for a candidate or take its entries.
+// supporters returns the nodes that would vote for a candidate or accept its log entries.
 func (r nodeRules) supporters(c cluster, candidate int) (set uint) {
 	for i, d := range c.disks {
 		if r.connected(c, candidate, i) && d.log <= c.disks[candidate].log {
@@ -130,7 +131,7 @@ func (r nodeRules) next(c cluster, visit func(step, cluster)) {
 			f(&next, &next.disks[i])
 			visit(step{action, i}, next)
 		}
-		if r.pinsFromState { // with other rules, a restart changes nothing relevant
+		if r.pinsFromState { // A restart changes nothing relevant unless the pinsFromState rule is enabled.
 			change("snapshot", func(_ *cluster, d *disk) { d.snapshot = d.applied })
 			change("restart", func(_ *cluster, d *disk) { d.applied = d.snapshot })
 		}
@@ -149,9 +150,9 @@ func (r nodeRules) next(c cluster, visit func(step, cluster)) {
 	}
 }
 
-// mayWipe reports whether node i's disk may be wiped. It protects the last founder that has
-// started. Once that is gone, the founders can be restored or bootstrapped again, which
-// deliberately creates a new cluster.
+// mayWipe reports whether node i's disk may be wiped. The disk of the only remaining founder that
+// has started is never wiped. Without that disk, the founders could be restored or bootstrapped
+// again, which deliberately creates a new cluster.
 func (r nodeRules) mayWipe(c cluster, i int) bool {
 	for j, d := range c.disks[:r.founders] {
 		if c.log == 0 || j != i && (d.founders != pins{} || r.noMeeting) {
@@ -175,7 +176,8 @@ func (r nodeRules) meet(c cluster, i int) (all pins, ok bool) {
 	return all, ok
 }
 
-// lead sends one entry to a follower, or commits the next entry on any quorum.
+// lead generates the steps that a leader can take: sending one entry to a follower, or committing
+// the next entry on any quorum.
 func (r nodeRules) lead(c cluster, leader int, visit func(step, cluster)) {
 	for i, d := range c.disks {
 		if d.log < c.log && r.connected(c, leader, i) {

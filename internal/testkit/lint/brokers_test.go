@@ -34,7 +34,8 @@ func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
 	}
 }
 
-// Importers ignore replace directives, so a module that needs one does not work with go get.
+// Modules that import this one ignore its replace directives, so go get would not work if this
+// module needed such a directive.
 func TestModuleHasNoReplaceDirective(t *testing.T) {
 	require.NotContains(t, doctest.Read(t, "go.mod"), "=>")
 }

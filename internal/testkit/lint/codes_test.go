@@ -18,8 +18,8 @@ import (
 )
 
 // The error code table has exactly one row for every code that a program can receive, and no other
-// rows. That covers protocol codes, the statuses of unfinished messages, and the codes in the
-// source of the Go client, package idempotent, the HTTP API and the SDKs.
+// rows. These codes are the protocol codes, the statuses of unfinished messages, and the codes in
+// the source of the Go client, the idempotent package, the HTTP API and the SDKs.
 func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
@@ -70,7 +70,7 @@ func sdkCodes(t *testing.T, pattern string) (list []string) {
 	return list
 }
 
-// constants returns the values of all string constants whose type is one of names.
+// constants returns the values of all string constants whose type has one of the given names.
 func constants(t *testing.T, names ...string) (list []string) {
 	for _, p := range loadTypes(t, packagesWithCodes(t)...) {
 		for _, x := range p.TypesInfo.Types {

@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-func TestFileMapsNameEverySourceFileOnce(t *testing.T) {
+func TestDocumentedFileListsIncludeEverySourceFileOnce(t *testing.T) {
 	fileName := regexp.MustCompile("`(\\w+\\.go)`")
 	for _, dir := range []string{"client", "internal/replica"} {
 		var mapped, present []string

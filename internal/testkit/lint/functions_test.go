@@ -37,7 +37,7 @@ func TestFunctionsInArchitectureDocExist(t *testing.T) {
 	}
 }
 
-// layer matches a row of the package table, with one package or two.
+// layer matches a row of the package table. A row names one or two packages.
 var layer = regexp.MustCompile("(?m)^\\| `([a-z/]+?)/?`(?:, `([a-z/]+?)/?`)? \\|")
 
 func TestImportsFollowDocumentedLayerOrder(t *testing.T) {

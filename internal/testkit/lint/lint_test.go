@@ -116,7 +116,7 @@ var allowedImports = map[string][]string{
 // pure lists the packages that must be deterministic: their results depend only on their arguments.
 var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow", "internal/inboxlimits"}
 
-// impure lists the packages that a pure package must not import directly.
+// impure lists the packages that a deterministic package must not import directly.
 var impure = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "sync", "sync/atomic", "context", "log", "log/slog"}
 
 // root is the module's directory.

@@ -13,7 +13,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-// Every shell block has a marker, and whatever the marker refers to exists. See CONTRIBUTING.md.
+// Every shell code block in the docs has a test marker, and the target of each marker exists. See
+// CONTRIBUTING.md.
 func TestShellBlocksHaveMarkers(t *testing.T) {
 	tests := testSources(t)
 	ci := doctest.Read(t, ".ci/run") + doctest.Read(t, ".ci/sdk") + doctest.Read(t, ".github/workflows/ci.yml")

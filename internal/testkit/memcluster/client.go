@@ -39,7 +39,8 @@ func IncrementFrom(seq, first uint64, key string) *kvoncev1.Request {
 		Command: &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: &kvoncev1.Increment{Key: []byte(key), Delta: 1}}}}}}
 }
 
-// Touch returns a keepalive request that acknowledges all responses before sequence number first.
+// Touch returns a keepalive request that acknowledges all responses below the given sequence
+// number.
 func Touch(first uint64) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: &kvoncev1.Progress{FirstOutstanding: first}}}}
 }
@@ -66,8 +67,8 @@ func Value(t testing.TB, m *Node, key string) string {
 	return string(out.GetRead().Kvs[0].Value)
 }
 
-// SameAnswer checks that again is a replay of first, and is identical apart from envelope fields
-// (G3).
+// SameAnswer checks that the second response is a replay of the first, and that the two are
+// identical except for their envelope fields (G3).
 func SameAnswer(t testing.TB, first, again *kvoncev1.Response) {
 	t.Helper()
 	require.Equal(t, kvoncev1.Code_OK, first.Code, first.Message)

@@ -24,15 +24,16 @@ import (
 // Cluster is an in-process cluster.
 type Cluster struct {
 	Nodes []*Node
-	// Starting simulates a restarted node that is still replaying its log. While it is set, a node
-	// handles other peer requests but fails Succession requests about its own leadership.
+	// Starting simulates a restarted node that is still replaying its log. While Starting is set, a
+	// node fails Succession requests about its own leadership, but handles other peer requests.
 	Starting atomic.Bool
 	t        testing.TB
 	level    atomic.Uint64 // feature level that the nodes advertise
-	mu       sync.Mutex    // guards each node's Replica against concurrent reads by remotes
+	mu       sync.Mutex    // Guards each node's Replica field, which the methods of the remotes type read concurrently.
 }
 
-// New starts a cluster of n nodes. If change is not nil, it is called to configure each node first.
+// New starts a cluster of n nodes. If the change function is not nil, it is called to configure
+// each node before the node starts.
 func New(t testing.TB, n int, change func(*Node)) *Cluster {
 	c := &Cluster{t: t}
 	for i := range n {
@@ -49,7 +50,7 @@ func New(t testing.TB, n int, change func(*Node)) *Cluster {
 	return c
 }
 
-// Replay runs test against a new cluster in its own synctest bubble.
+// Replay runs the test function against a new cluster in its own synctest bubble.
 func Replay(t *testing.T, nodes int, change func(*Node), test func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,8 +72,8 @@ func (c *Cluster) bootstrap(m *Node) {
 	require.NoError(c.t, raft.BootstrapCluster(conf, m.Disk, m.Disk, m.Snapshots, unused, members))
 }
 
-// Wipe resets the disk of a stopped node to its bootstrap state, so that it lags as far as
-// possible.
+// Wipe resets the disk of a stopped node to its bootstrap state, so that the node is as far behind
+// as possible.
 func (c *Cluster) Wipe(m *Node) {
 	m.Disk, m.Snapshots = raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 	c.bootstrap(m)
@@ -97,7 +98,7 @@ func (c *Cluster) Rise() {
 	}
 }
 
-// WaitRecords waits until every node knows the address of every other.
+// WaitRecords waits until every node knows the address of every other node.
 func (c *Cluster) WaitRecords() {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
@@ -160,8 +161,8 @@ func (c *Cluster) Close() {
 	}
 }
 
-// Leader waits until one of the given nodes, or any node if none are given, is the leader of an
-// initialized cluster, and returns it.
+// Leader waits until one of the given nodes is the leader of an initialized cluster, and returns
+// that node. If no nodes are given, it considers all nodes.
 func (c *Cluster) Leader(among ...*Node) *Node {
 	c.t.Helper()
 	if len(among) == 0 {
@@ -180,14 +181,14 @@ func (c *Cluster) Leader(among ...*Node) *Node {
 	return found
 }
 
-// Applied waits until m has applied every entry that l has applied.
+// Applied waits until node m has applied every entry that node l has applied.
 func (c *Cluster) Applied(m, l *Node) {
 	c.t.Helper()
 	want := l.View().Index()
 	require.Eventually(c.t, func() bool { return m.View().Index() >= want }, time.Minute, time.Millisecond)
 }
 
-// SnapshotAll makes every node take a snapshot once it has caught up with l.
+// SnapshotAll makes every node take a snapshot once it has caught up with node l.
 func (c *Cluster) SnapshotAll(l *Node) {
 	c.t.Helper()
 	for _, m := range c.Nodes {

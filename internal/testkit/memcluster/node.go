@@ -28,10 +28,10 @@ type Node struct {
 	Ahead     atomic.Int64  // clock skew in nanoseconds
 	Slow      time.Duration // latency of each log write
 	Lookups   atomic.Int64  // number of log entries read
-	Reading   atomic.Bool   // simulates unread messages from exited peers
+	Reading   atomic.Bool   // Makes this node behave as if it still had unread messages from peers that have exited.
 	Audit     *audit.Log    // nil disables auditing
 	Joins     bool          // see replica.Config
-	Unheard   atomic.Bool   // leaders have not received its node record yet
+	Unheard   atomic.Bool   // Simulates that no leader has received this node's record yet.
 	// Replica is nil while the node is down.
 	*replica.Replica
 	Service *service.Service
@@ -41,7 +41,8 @@ type Node struct {
 	done  chan struct{}
 }
 
-// Slowly gives a node a slow disk. Pass it as the change argument of New or Replay.
+// Slowly gives a node a slow disk. Pass Slowly to New or Replay as the function that configures
+// each node.
 func Slowly(m *Node) { m.Slow = 100 * time.Millisecond }
 
 // Start starts a node from its stored data and connects it to all others.
@@ -77,9 +78,9 @@ func (m *Node) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", m.ID)
 }
 
-// Crash stops a node without notifying its peers. Its stored data is kept. Crash first gives Raft
-// time to pick up queued operations: a future that is still queued at shutdown never resolves, and
-// a synctest bubble must not end with blocked goroutines.
+// Crash stops a node without notifying its peers. The node's stored data is kept. Crash first gives
+// Raft time to pick up queued operations, because a future that is still queued at shutdown never
+// resolves, and a synctest bubble must not end with blocked goroutines.
 func (c *Cluster) Crash(m *Node) {
 	c.Isolate(m)
 	m.stop()
@@ -91,8 +92,8 @@ func (c *Cluster) Crash(m *Node) {
 	c.setReplica(m, nil, nil)
 }
 
-// setReplica sets a node's replica and service under the lock, because other nodes' goroutines read
-// them in remotes.at.
+// setReplica sets a node's replica and service while holding the lock, because other nodes'
+// goroutines read those fields in the remotes.at method.
 func (c *Cluster) setReplica(m *Node, r *replica.Replica, s *service.Service) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// peers implements replica.Peers for nodes that never move and all run the current version.
+// peers implements replica.Peers for nodes that never change their addresses and all run the
+// current version.
 type peers struct {
 	others *remotes
 	self   *Node

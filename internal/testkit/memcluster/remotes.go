@@ -11,11 +11,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// remotes calls other nodes of the cluster directly, even those whose Raft connections are cut.
+// remotes sends requests to the cluster's other nodes by calling them directly, even if their Raft
+// connections are cut.
 type remotes struct{ c *Cluster }
 
-// at returns the replica and service at an address. An address is a node ID followed by port, which
-// is "" for the Raft port.
+// at returns the replica and the service that have the given address. An address is a node ID
+// followed by the port argument, which is "" for the Raft port.
 func (r *remotes) at(address, port string) (*replica.Replica, *service.Service, error) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()

@@ -13,8 +13,9 @@ import (
 	"strings"
 )
 
-// Versions lists the released commits, oldest first. Every later version must stay compatible with
-// programs written for them and with the data that they wrote.
+// Versions lists the commits of the releases, oldest first. Every later version must stay
+// compatible with programs that were written for these releases, and with the data that these
+// releases wrote.
 var Versions = []string{V010, V020, V030}
 
 // The commits of the releases.
@@ -24,10 +25,10 @@ const (
 	V030 = "7d1fbb7f7185ed02f6f174bc0aba36f97c934dbb"
 )
 
-// Levels maps each of Versions to the highest feature level that it supports.
+// Levels maps each commit in Versions to the highest feature level that the release supports.
 var Levels = map[string]uint32{V010: 1, V020: 2, V030: 3}
 
-// Numbers maps each of Versions to its version number.
+// Numbers maps each commit in Versions to the release's version number.
 var Numbers = map[string]string{V010: "0.1.0", V020: "0.2.0", V030: "0.3.0"}
 
 // Supporting returns the releases that support a feature level, oldest first.
@@ -68,9 +69,10 @@ func Build(ctx context.Context, version, dir string, flags ...string) (p Program
 	return p, nil
 }
 
-// link builds the command that path is named after. It copies the binary out of "go run", which,
-// unlike "go build", keeps it in the build cache for other tests. With -trimpath, the cache is
-// reused even though the source directory differs each time.
+// link builds the command that has the same name as the last element of path. It uses "go run" and
+// copies the binary, because "go run", unlike "go build", keeps the binary in the build cache for
+// other tests. With -trimpath, the cache is reused even though the source directory differs each
+// time.
 func link(ctx context.Context, source, path string, flags []string) error {
 	args := slices.Concat([]string{"run", "-C", source, "-trimpath", "-exec", `sh -c 'cp -f "$0" "$DESTINATION"'`},
 		flags, []string{"./cmd/" + filepath.Base(path)})
@@ -103,8 +105,8 @@ func Source(ctx context.Context, version, dir string) (err error) {
 	return os.CopyFS(dir, z)
 }
 
-// run runs a command and returns its standard output. On failure, the error includes its standard
-// error.
+// run runs a command and returns its standard output. If the command fails, the returned error
+// includes what the command wrote to standard error.
 func run(ctx context.Context, name string, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, name, args...).Output()
 	var exitErr *exec.ExitError

@@ -14,13 +14,13 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-func TestEveryReleaseHasANumberAndALevel(t *testing.T) {
+func TestEveryReleaseHasVersionNumberAndFeatureLevel(t *testing.T) {
 	require.ElementsMatch(t, Versions, slices.Collect(maps.Keys(Numbers)))
 	require.Equal(t, Versions, Supporting(1))
 	require.Equal(t, Versions[1:], Supporting(2))
 }
 
-func TestSourceExtractsEveryRelease(t *testing.T) {
+func TestSourceOfEveryReleaseCanBeExtracted(t *testing.T) {
 	slow.Test(t)
 	for _, version := range Versions {
 		dir := t.TempDir()
@@ -35,7 +35,7 @@ func TestSourceExtractsEveryRelease(t *testing.T) {
 }
 
 // In a shallow clone, the error explains how to fetch the history.
-func TestBuildInShallowCloneSuggestsUnshallow(t *testing.T) {
+func TestBuildErrorInShallowCloneSuggestsFetchingHistory(t *testing.T) {
 	slow.Test(t)
 	top, err := run(t.Context(), "git", "rev-parse", "--show-toplevel")
 	if err != nil {
@@ -55,6 +55,6 @@ func TestBuildInShallowCloneSuggestsUnshallow(t *testing.T) {
 }
 
 func TestSourceArchiveHasNoHistory(t *testing.T) {
-	t.Setenv("GIT_DIR", t.TempDir()) // not a repository
+	t.Setenv("GIT_DIR", t.TempDir()) // Point Git to a directory that is not a repository.
 	require.ErrorIs(t, Source(t.Context(), V010, t.TempDir()), ErrNoHistory)
 }

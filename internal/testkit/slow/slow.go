@@ -15,8 +15,9 @@ import (
 const (
 	// Variable is the environment variable that enables slow tests.
 	Variable = "KVONCE_SLOW_TESTS"
-	// ListVariable names a file to which a quick run appends the directory and name of each test
-	// that it skipped or shortened. CI then runs only those tests again.
+	// ListVariable is an environment variable that names a file. A run without slow tests appends
+	// the directory and name of each skipped or shortened test to that file. CI then reruns only
+	// those tests.
 	ListVariable = "KVONCE_SLOW_LIST"
 )
 
@@ -28,8 +29,8 @@ func Test(t testing.TB) {
 	}
 }
 
-// Cases returns how many of its n random cases a test runs: all of them if slow tests are enabled,
-// and otherwise a tenth.
+// Cases returns how many of its n random cases a test should run: all of them if slow tests are
+// enabled, and 10% otherwise.
 func Cases(t testing.TB, n int) int {
 	t.Helper()
 	if !Enabled(t) {
@@ -38,8 +39,8 @@ func Cases(t testing.TB, n int) int {
 	return n
 }
 
-// Enabled reports whether a test should do its full work. If not, the test is added to the list
-// that ListVariable names.
+// Enabled reports whether a test should run in full. If it should not, Enabled adds the test to the
+// file that is specified through ListVariable.
 func Enabled(t testing.TB) bool {
 	t.Helper()
 	if os.Getenv(Variable) != "" {
@@ -59,7 +60,8 @@ func appendToList(t testing.TB, list string) {
 	f, err := os.OpenFile(list, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	require.NoError(t, err)
 	name, _, _ := strings.Cut(t.Name(), "/")
-	_, err = fmt.Fprintln(f, name, packageDir) // a single append, so concurrent lines do not mix
+	// Append the line in a single write, so that concurrent lines are not interleaved.
+	_, err = fmt.Fprintln(f, name, packageDir)
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
 }

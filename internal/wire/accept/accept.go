@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// preference is one element of an Accept header, in lower case. Wildcards lower its specificity.
+// preference is one element of an Accept header, in lower case. An element with wildcards has a
+// lower specificity.
 type preference struct {
 	name        string
 	quality     float64
@@ -32,14 +33,15 @@ func parse(header []string) (list []preference) {
 	return list
 }
 
-// covers reports whether the preference matches an offer.
+// covers reports whether the preference matches a value that the server offers.
 func (w *preference) covers(offer string) bool {
 	kind, ranged := strings.CutSuffix(w.name, "*")
 	return w.name == offer || w.name == "*/*" || ranged && strings.HasPrefix(offer, kind)
 }
 
-// Type returns the offer that an Accept header prefers, or "" if none is acceptable. It ranks by
-// quality, then specificity, then position in the header, then position among the offers.
+// Type returns the offered media type that an Accept header prefers, or "" if none is acceptable.
+// It ranks the offers by quality, then by specificity, then by position in the header, and then by
+// argument order.
 func Type(header []string, offers ...string) string {
 	list := parse(header)
 	type candidate struct {
@@ -67,8 +69,8 @@ func Type(header []string, offers ...string) string {
 	}).offer
 }
 
-// Coding reports whether an Accept-Encoding header accepts a content coding. Unlike in the RFC, a
-// missing header accepts none.
+// Coding reports whether an Accept-Encoding header accepts a content coding. In contrast to the
+// RFC, Coding accepts no coding if the header is missing.
 func Coding(header []string, coding string) bool {
 	return Type(header, strings.ToLower(coding)) != ""
 }

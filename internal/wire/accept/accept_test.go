@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTypeSelectsPreferredOffer(t *testing.T) {
+func TestPreferredMediaTypeIsSelected(t *testing.T) {
 	const raw, json = "application/octet-stream", "application/json"
 	for header, want := range map[string]string{
 		"":                                     "",
@@ -35,7 +35,7 @@ func TestTypeSelectsPreferredOffer(t *testing.T) {
 	require.Equal(t, "", Type(nil, raw, json))
 }
 
-func TestCodingFollowsAcceptEncoding(t *testing.T) {
+func TestContentCodingFollowsAcceptEncodingHeader(t *testing.T) {
 	for header, want := range map[string]bool{
 		"": false, "gzip": true, "GZIP;q=0.5, br": true, "br": false, "*": true, "*, gzip;q=0": false, "gzip;q=0, *": false, "identity": false,
 	} {

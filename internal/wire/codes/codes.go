@@ -13,16 +13,16 @@ type Row struct {
 	Meaning string
 	// HTTP is the HTTP status, or 0 if the HTTP API never returns this code.
 	HTTP int
-	// Exit is the exit code of kvclient if the outcome is known. If it is 0, the outcome determines
-	// the exit code.
+	// Exit is the exit code that kvclient uses if the outcome is known. If Exit is 0, the outcome
+	// determines the exit code.
 	Exit int
 	// Err is the name of the matching sentinel error in package client, if any.
 	Err string
 	// GRPC is the gRPC status that represents this code in the Cluster service, whose responses
 	// have no code field.
 	GRPC string
-	// Class is the name of the error class in the Python and TypeScript clients. If it is empty, the
-	// outcome and the HTTP status determine the class.
+	// Class is the name of the error class in the Python and TypeScript clients. If it is empty,
+	// the outcome and the HTTP status determine the class.
 	Class string
 }
 
@@ -59,8 +59,8 @@ var byName = sync.OnceValue(func() map[string]Row {
 	return rows
 })
 
-// OfGRPC returns the row for a gRPC status from the Cluster service. Most statuses have no code,
-// and get the zero Row.
+// OfGRPC returns the row for a gRPC status from the Cluster service. Most statuses have no matching
+// error code, and OfGRPC returns the zero Row for them.
 func OfGRPC(status string) Row {
 	for row := range Rows() {
 		if row.GRPC == status {

@@ -56,8 +56,9 @@ func (l generatedList) text() string {
 	return strings.Join(items, l.separator)
 }
 
-// With the -update-docs flag of package doctest, this test rewrites the lists instead.
-func TestGeneratedListsMatchTheTable(t *testing.T) {
+// With the -update-docs flag of package doctest, this test rewrites the lists instead of checking
+// them.
+func TestGeneratedListsMatchErrorCodeTable(t *testing.T) {
 	for _, l := range generatedLists {
 		t.Run(l.file, func(t *testing.T) {
 			source := doctest.Read(t, l.file)

@@ -1,8 +1,8 @@
 package codes
 
 // Table lists every code with its meaning, HTTP status, exit code, Go error, gRPC status and SDK
-// error class. Run go generate after a change, to update docs/reference/errors.md and the lists in
-// the OpenAPI document and the SDKs.
+// error class. After a change, run "go generate" to update docs/reference/errors.md and the lists
+// in the OpenAPI document and the SDKs.
 var Table = []Group{
 	{"Temporarily unavailable",
 		"This attempt had no effect. Retry it after the delay in the response, if there is one. The Go client retries automatically.", []Row{

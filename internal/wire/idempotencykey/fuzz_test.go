@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// An accepted key parses to the same value when it is quoted as the draft specifies.
+// Any key that Parse accepts yields the same value when it is quoted as the IETF draft specifies.
 func FuzzParse(f *testing.F) {
 	f.Add(`order-9527`)
 	f.Add(`"a\"\\b"`)

@@ -19,16 +19,16 @@ const (
 	ResponseGone = "the request was already applied, but its response is no longer stored"
 )
 
-// The draft specifies the header value as a quoted string (RFC 8941). Many clients omit the quotes,
-// and both forms denote the same key.
+// The IETF draft specifies the header value as a quoted string (RFC 8941). Many clients omit the
+// quotes, and both forms denote the same key.
 var (
 	quoted  = regexp.MustCompile(`^"((?:[ !#-\[\]-~]|\\["\\])*)"$`)
 	bare    = regexp.MustCompile(`^[!#-\[\]-~]+$`)
 	unquote = strings.NewReplacer(`\\`, `\`, `\"`, `"`)
 )
 
-// unset lists the strings that programming languages print for a variable without a value. If they
-// were accepted as keys, unrelated requests would look like duplicates.
+// unset lists the strings that programming languages print for a variable without a value. If these
+// strings were accepted as keys, unrelated requests would look like duplicates.
 var unset = []string{"undefined", "null", "NaN", "None", "nil", "<nil>"}
 
 // Unset reports whether key looks like an unset variable, such as "undefined" or "null".

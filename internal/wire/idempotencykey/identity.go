@@ -63,9 +63,9 @@ func Path(r *http.Request) string {
 	return strings.Join(segments, "/")
 }
 
-// originalURL returns the URL that the client sent, if the server has only removed a prefix from
-// it, as http.StripPrefix does. If the server rewrote the request in any other way, it returns
-// r.URL.
+// originalURL returns the URL that the client sent, provided that the server has at most removed a
+// prefix from it, as http.StripPrefix does. If the server rewrote the request in any other way,
+// originalURL returns r.URL.
 func originalURL(r *http.Request) *url.URL {
 	sent, err := url.ParseRequestURI(r.RequestURI)
 	if err != nil || sent.RawQuery != r.URL.RawQuery || !strings.HasSuffix(sent.Path, r.URL.Path) {
@@ -75,8 +75,8 @@ func originalURL(r *http.Request) *url.URL {
 }
 
 // SentPath returns the path of u exactly as it was sent. In contrast, URL.EscapedPath re-encodes a
-// path that contains characters that should have been escaped, which turns an encoded slash into a
-// separator.
+// path if it contains characters that should have been escaped. That re-encoding turns an encoded
+// slash into a separator.
 func SentPath(u *url.URL) string {
 	if text, err := url.PathUnescape(u.RawPath); err == nil && u.RawPath != "" && text == u.Path {
 		return u.RawPath

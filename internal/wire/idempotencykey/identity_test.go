@@ -69,8 +69,8 @@ func TestIdentityOfTypicalRequestMatchesFirstRelease(t *testing.T) {
 }
 
 // Stripping a prefix from the path, as http.StripPrefix does, does not change a request's identity.
-// Rewriting the path does.
-func TestPathIncludesStrippedPrefix(t *testing.T) {
+// Rewriting the path changes the identity.
+func TestCanonicalPathIncludesStrippedPrefix(t *testing.T) {
 	for target, want := range map[string]string{"/charges": "/api/charges", "/refunds": "/refunds"} {
 		r := httptest.NewRequest(http.MethodPost, "/api/charges", nil)
 		r.URL = &url.URL{Path: target}

@@ -6,8 +6,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Event renders a watch event. A put has all fields of a key, and other types only its name and the
-// revision of the change.
+// Event renders a watch event. A put event includes all fields of the key. Other event types
+// include only the key's name and the revision of the change.
 func Event(e *kvoncev1.Event) Object {
 	var o Object
 	if e.GetType() == kvoncev1.Event_PUT {

@@ -72,7 +72,8 @@ func Member(m *kvoncev1.Member) Object {
 		"http": m.GetHttpAddress(), "version": m.GetVersion(), "feature_level": m.GetFeatureLevel()}
 }
 
-// Client renders a registered client. Its ID is a string, because JSON parsers round large numbers.
+// Client renders a registered client. The client ID is rendered as a string, because JSON parsers
+// round large numbers.
 func Client(c *kvoncev1.ClientInfo) Object {
 	return Object{"id": strconv.FormatUint(c.GetId(), 10), "name": c.GetName(), "ttl_ms": c.GetTtlMs(), "idle_ms": c.GetIdleMs(),
 		"first_outstanding": c.GetFirstOutstanding(), "answers": c.GetAnswers(), "answer_bytes": c.GetAnswerBytes(),

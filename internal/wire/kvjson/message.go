@@ -40,7 +40,8 @@ func readDelivery(f *fields) *kvoncev1.Delivery {
 		sum := sha256.Sum256(body)
 		d.Fingerprint = sum[:]
 	}
-	// Require both: a lone field would silently mean unordered, or sequence 0.
+	// Require both fields. Otherwise a missing entity would silently make the message unordered,
+	// and a missing sequence would silently become 0.
 	if f.has("entity", "entity_base64", "sequence") {
 		d.Entity, d.Sequence = requiredBytes(f, "entity"), required(f, "sequence", unsigned)
 	}
@@ -68,7 +69,8 @@ func readBegin(f *fields) *kvoncev1.InboxCall {
 	b := &kvoncev1.Begin{Delivery: readDelivery(f), LeaseMs: optional(f, "lease_ms", 0, unsigned), External: optional(f, "external", false, flag)}
 	owner := sha256.Sum256([]byte(required(f, "owner", nonEmpty)))
 	b.Owner = owner[:16]
-	// Require both: an omitted span_ms would mean that the downstream system does not deduplicate.
+	// Require both fields, because an omitted span_ms would mean that the downstream system does
+	// not deduplicate.
 	if b.GetExternal() || f.has("span_ms") {
 		b.External, b.SpanMs = required(f, "external", flag), required(f, "span_ms", unsigned)
 	}

@@ -40,7 +40,7 @@ func TestParseCall(t *testing.T) {
 	require.NoError(t, err, "a blank body is a valid process call")
 }
 
-func TestParseCallErrorsNameTheInvalidField(t *testing.T) {
+func TestInboxCallParseErrorsIdentifyInvalidField(t *testing.T) {
 	for _, c := range [][3]string{
 		{"process", `{"results":""}`, `input has an unknown field "results"`},
 		{"process", `{"fingerprint":"x"}`, "fingerprint must be pairs of hexadecimal digits"},

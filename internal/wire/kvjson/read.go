@@ -21,8 +21,8 @@ type value struct {
 	raw jsontext.Value
 	// path locates the value, as in then[0].put.value. It is empty for the root.
 	path string
-	// firstErr points to the first error in the whole document. Once it is set, further results are
-	// discarded.
+	// firstErr points to the first error in the whole document. Once an error is recorded, further
+	// results are discarded.
 	firstErr *error
 }
 
@@ -48,7 +48,7 @@ func (v value) fail(format string, args ...any) {
 // mustBe records an error for a value that is not of the expected type.
 func (v value) mustBe(expected string) { v.fail("must be %s, not %s", expected, v.describe()) }
 
-// maxShown is the maximum number of bytes of a number that an error message quotes.
+// maxShown is the maximum number of bytes that an error message quotes from a number.
 const maxShown = 40
 
 var kinds = map[jsontext.Kind]string{jsontext.KindString: "a string", jsontext.KindBeginObject: "an object", jsontext.KindBeginArray: "an array"}
@@ -119,7 +119,7 @@ func unsigned(v value) uint64 {
 	return n
 }
 
-// enum returns a parser for a string that must be one of the keys of values.
+// enum returns a parser for a string that must be one of the keys of the given map.
 func enum[T any](values map[string]T) func(value) T {
 	return func(v value) T {
 		result, ok := values[text(v)]
@@ -130,7 +130,7 @@ func enum[T any](values map[string]T) func(value) T {
 	}
 }
 
-// list returns a parser for an array whose elements are parsed by each.
+// list returns a parser for an array. The given function parses each element.
 func list[T any](each func(value) T) func(value) []T {
 	return func(v value) (out []T) {
 		if v.raw.Kind() != jsontext.KindBeginArray {
@@ -151,14 +151,14 @@ func list[T any](each func(value) T) func(value) []T {
 func elements(raw jsontext.Value) iter.Seq[jsontext.Value] {
 	return func(yield func(jsontext.Value) bool) {
 		d := jsontext.NewDecoder(bytes.NewBuffer(raw))
-		_, _ = d.ReadToken() // skip the bracket; ReadValue reports any error again
+		_, _ = d.ReadToken() // Skip the opening bracket. If this call fails, ReadValue reports the error again.
 		for v, err := d.ReadValue(); err == nil && yield(v); v, err = d.ReadValue() {
 		}
 	}
 }
 
-// fields holds the members of a JSON object. The parser requests each one by its exact name, as
-// required or optional. Any field that it does not request is an error.
+// fields holds the fields of a JSON object. The parser requests each field by its exact name, as
+// either required or optional. Any field that the parser does not request is an error.
 type fields struct {
 	value
 	present map[string]jsontext.Value
@@ -166,7 +166,7 @@ type fields struct {
 	missing string
 }
 
-// object returns a parser for a JSON object whose fields are read by parse.
+// object returns a parser for a JSON object. The given function reads the object's fields.
 func object[T any](parse func(*fields) T) func(value) T {
 	return func(v value) (x T) {
 		f := fields{value: v}
@@ -220,7 +220,7 @@ func (f *fields) get(name string) (value, bool) {
 	return value{raw, strings.TrimPrefix(f.path+"."+name, "."), f.firstErr}, ok
 }
 
-// optional parses a field, or returns def if it is absent.
+// optional parses a field, or returns the default value def if the field is absent.
 func optional[T any](f *fields, name string, def T, parse func(value) T) T {
 	if v, ok := f.get(name); ok {
 		return parse(v)
@@ -239,7 +239,8 @@ type choice[T any] struct {
 	parse func(value) T
 }
 
-// exactlyOne parses whichever of the choices is present. It is an error unless exactly one is.
+// exactlyOne parses whichever of the choices is present. It records an error unless exactly one
+// choice is present.
 func exactlyOne[T any](f *fields, choices ...choice[T]) (x T) {
 	var names, present []string
 	for _, c := range choices {

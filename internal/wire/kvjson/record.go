@@ -16,7 +16,7 @@ func Result(r *kvoncev1.CommandResult) Object {
 	return Object{"succeeded": r.GetSucceeded(), "ops": ops, "revision": r.GetRevision()}
 }
 
-// Decision renders the result of an inbox call. Durations are relative to cluster time now.
+// Decision renders the result of an inbox call. Durations are relative to the given cluster time.
 func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 	i := r.GetInbox()
 	o := Object{"status": lower(i.GetStatus())}
@@ -41,7 +41,8 @@ func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 	return o
 }
 
-// addFailures omits zero values: below feature level 3 they mean unknown rather than none.
+// addFailures adds the failure information of an inbox result to o. It omits zero values, because
+// below feature level 3 a zero means "unknown" rather than "none".
 func addFailures(o Object, i *kvoncev1.InboxResult) {
 	if i.GetFailures() > 0 {
 		o["failures"] = i.GetFailures()
@@ -54,10 +55,11 @@ func addFailures(o Object, i *kvoncev1.InboxResult) {
 // lower returns the name of an enum value in lower case.
 func lower(v interface{ String() string }) string { return strings.ToLower(v.String()) }
 
-// between returns the milliseconds from one cluster time to another, or 0 if to is before from.
+// between returns the milliseconds from one cluster time to another, or 0 if the second time is
+// before the first.
 func between(from, to uint64) uint64 { return to - min(from, to) }
 
-// Message renders an inbox record. Durations are relative to cluster time now.
+// Message renders an inbox record. Durations are relative to the given cluster time.
 func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 	o := Object{
 		"state": lower(m.GetState()), "age_ms": between(m.GetSinceMs(), now), "known_ms": between(m.GetCreatedMs(), now),
@@ -72,8 +74,8 @@ func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 	return o
 }
 
-// DeadLetter renders a dead letter, optionally with its payload. Durations are relative to cluster
-// time now.
+// DeadLetter renders a dead letter, optionally with its payload. Durations are relative to the
+// given cluster time.
 func DeadLetter(d *kvoncev1.DeadLetter, now uint64, withPayload bool) Object {
 	o := Object{
 		"fingerprint": hex.EncodeToString(d.GetFingerprint()), "original_fingerprint": hex.EncodeToString(d.GetOriginalFingerprint()),

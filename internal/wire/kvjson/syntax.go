@@ -23,8 +23,8 @@ func IsBlank(text []byte) bool { return len(trimmed(text)) == 0 }
 
 func trimmed(text []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(text, byteOrderMark)) }
 
-// trimInput removes a byte order mark and surrounding white space. It rejects blank and UTF-16
-// input.
+// trimInput removes a byte order mark and surrounding white space. It rejects input that is blank
+// or encoded as UTF-16.
 func trimInput(text []byte) ([]byte, error) {
 	for _, mark := range utf16Marks {
 		if bytes.HasPrefix(text, mark) {
@@ -37,9 +37,9 @@ func trimInput(text []byte) ([]byte, error) {
 	return trimmed(text), nil
 }
 
-// maxDepth limits the nesting of arrays and objects that Canonical accepts. Sorting an object's
-// fields copies all of its contents, so a few megabytes nested thousands of levels deep would take
-// many seconds of CPU time.
+// maxDepth limits the nesting of arrays and objects that the Canonical function accepts. Sorting an
+// object's fields copies all of its contents, so a document of a few megabytes with thousands of
+// nesting levels would take many seconds of CPU time.
 const maxDepth = 100
 
 func tooDeep(text []byte) bool {

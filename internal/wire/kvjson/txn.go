@@ -76,7 +76,8 @@ var ops = []choice[*kvoncev1.Op]{
 		return &kvoncev1.Op{Kind: &kvoncev1.Op_Append{Append: &kvoncev1.Append{
 			Key: requiredBytes(f, "key"), Suffix: requiredBytes(f, "suffix")}}}
 	})},
-	{"delete_range", object(func(f *fields) *kvoncev1.Op { // an unbounded end must be explicit, as ""
+	// The "end" field is required, so an unbounded range must be requested explicitly with "".
+	{"delete_range", object(func(f *fields) *kvoncev1.Op {
 		return &kvoncev1.Op{Kind: &kvoncev1.Op_DeleteRange{DeleteRange: &kvoncev1.DeleteRange{
 			Start: requiredBytes(f, "start"), End: requiredBytes(f, "end")}}}
 	})},

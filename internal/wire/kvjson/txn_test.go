@@ -64,7 +64,7 @@ func TestDocumentedTransactionsParse(t *testing.T) {
 	}
 }
 
-// The default amount is the same as for kvclient incr and POST /v1/incr.
+// The default increment is the same as for "kvclient incr" and POST /v1/incr.
 func TestIncrementDefaultsToOne(t *testing.T) {
 	got, err := ParseTxn([]byte(`{"then":[{"increment":{"key":"n"}},{"increment":{"key":"n","by":0}}]}`))
 	require.NoError(t, err)
@@ -72,7 +72,7 @@ func TestIncrementDefaultsToOne(t *testing.T) {
 	require.Zero(t, got.GetThenOps()[1].GetIncrement().GetDelta())
 }
 
-func TestParseTxnErrorsNameTheInvalidField(t *testing.T) {
+func TestTransactionParseErrorsIdentifyInvalidField(t *testing.T) {
 	for in, want := range map[string]string{
 		`{"than":[]}`: `input has an unknown field "than"; valid fields: compare, then, else`,
 		`{"then":[{"put":{"Key":"a","value":"1"}}]}`:                       `then[0].put has an unknown field "Key"; valid fields: key, key_base64, value, value_base64, ttl_ms`,
@@ -119,7 +119,7 @@ func TestParseTxnIgnoresByteOrderMarkAndWhitespace(t *testing.T) {
 	}
 }
 
-func TestCanonicalNormalizesEquivalentJSON(t *testing.T) {
+func TestEquivalentJSONHasSameCanonicalForm(t *testing.T) {
 	canonical := func(in string) string {
 		input := []byte(in)
 		b, err := Canonical(input)
@@ -145,8 +145,8 @@ func TestCanonicalNormalizesEquivalentJSON(t *testing.T) {
 	canonical("[" + strings.Repeat(nested(maxDepth/2)+",", maxDepth) + "0]")
 }
 
-// Any input is either rejected, or parses to the same transaction as its canonical form. Canonical
-// is idempotent.
+// Any input is either rejected, or parses to the same transaction as its canonical form. The
+// Canonical function is idempotent.
 func FuzzParseTxn(f *testing.F) {
 	for _, in := range []string{
 		`{"compare":[{"key":"a","op":"<","value":"1"}],"then":[{"put":{"key":"a","value_base64":"/wA=","ttl_ms":5}},{"get":{"key":"b"}}]}`,

@@ -13,18 +13,19 @@ import (
 const (
 	Applied    = "applied"
 	NotApplied = "not_applied"
-	Refused    = "refused" // this attempt had no effect, but an earlier or later one may
+	Refused    = "refused" // This attempt had no effect, but an earlier or later attempt may take effect.
 	Unknown    = "unknown"
 )
 
-// Details is an error response. Its type is about:blank, so Write sets Title to the status text.
+// Details is an error response. Its RFC 9457 problem type is about:blank, so the Write function
+// sets Title to the HTTP status text.
 type Details struct {
 	Status       int    `json:"status"`
 	Title        string `json:"title"`
 	Detail       string `json:"detail"`
 	Code         string `json:"code"`
 	Outcome      string `json:"outcome"`                  // defaults to NotApplied
-	Action       string `json:"action,omitempty"`         // what an inbox worker does with its delivery
+	Action       string `json:"action,omitempty"`         // the action that an inbox worker should take on its delivery
 	Limit        uint64 `json:"limit,omitempty"`          // the limit that was exceeded
 	RetryAfterMs uint64 `json:"retry_after_ms,omitempty"` // also sent as Retry-After, rounded up
 	RetryAfter   uint64 `json:"-"`                        // in seconds; sent only as a header

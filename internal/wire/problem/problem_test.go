@@ -9,7 +9,7 @@ import (
 )
 
 // The middleware stores these bytes in the cluster, so the field order matters too.
-func TestWriteSetsStatusHeadersAndBody(t *testing.T) {
+func TestProblemResponseHasStatusHeadersAndBody(t *testing.T) {
 	for _, c := range []struct {
 		details Details
 		header  http.Header

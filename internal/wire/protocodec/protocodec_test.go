@@ -62,8 +62,8 @@ func requireEncodes(t *testing.T, want, m proto.Message) {
 	require.True(t, proto.Equal(want, got), "want %v\ngot %v", want, got)
 }
 
-// Released clients and nodes use the standard protobuf library, so this codec must be compatible
-// with it.
+// Clients and nodes from earlier releases use the standard protobuf library, so this codec must be
+// compatible with that library.
 func TestCodecMatchesProtobufLibrary(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range slow.Cases(t, 1000) {
@@ -88,13 +88,13 @@ func TestNilOneofMemberIsEncodedAsEmptyMessage(t *testing.T) {
 	requireEncodes(t, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{}}}, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{}})
 }
 
-func TestGroupsAreRejected(t *testing.T) {
+func TestProtobufGroupsAreRejected(t *testing.T) {
 	_, err := ShapeOf(&kvoncev1.Request{}).Parts([]byte("\x7b\x7c"))
 	require.ErrorIs(t, err, ErrGroup)
 }
 
-// For any input without groups, this package and the protobuf library either both fail or decode
-// the same message.
+// For any input without protobuf groups, this package and the protobuf library either both fail or
+// both decode the same message.
 func FuzzDecode(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 50 {

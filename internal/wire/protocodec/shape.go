@@ -11,7 +11,7 @@ import (
 )
 
 // ErrGroup is returned for a protobuf group, which proto3 never produces. Groups are rejected
-// because skipping nested ones would take 100 bytes of stack per byte of input.
+// because skipping nested groups would take 100 bytes of stack per byte of input.
 var ErrGroup = errors.New("protobuf groups are not supported")
 
 var (
@@ -59,7 +59,7 @@ var (
 	shapes      sync.Map   // cache of shapes, keyed by message descriptor
 )
 
-// ShapeOf returns the shape of m's type, which must not be recursive.
+// ShapeOf returns the shape of m's type. The type must not be recursive.
 func ShapeOf(m proto.Message) *Shape { return shapeOf(m.ProtoReflect().Descriptor()) }
 
 func shapeOf(d protoreflect.MessageDescriptor) *Shape {
@@ -83,9 +83,9 @@ func shapeOf(d protoreflect.MessageDescriptor) *Shape {
 	return s
 }
 
-// Parts counts the nested messages and strings in an encoded message. Each can take as little as 2
-// bytes on the wire but 100 bytes once decoded. Parts fails on the same input as proto.Unmarshal,
-// and also with ErrGroup. It does not allocate.
+// Parts counts the nested messages and strings in an encoded message. Each of them can take as
+// little as 2 bytes on the wire, but 100 bytes once decoded. Parts fails on the same inputs as
+// proto.Unmarshal, and also returns ErrGroup if the input contains a group. It does not allocate.
 func (s *Shape) Parts(b []byte) (parts int, err error) {
 	if s == stringShape {
 		if !utf8.Valid(b) {

@@ -20,8 +20,8 @@ func Of(ctx context.Context) []byte {
 	return append(append(append(make([]byte, 0, size), t[:]...), s[:]...), byte(c.TraceFlags()))
 }
 
-// Parse decodes a span context that Of encoded on another machine. For malformed input it returns
-// an invalid span context.
+// Parse decodes a span context that the Of function encoded on another machine. For malformed input
+// it returns an invalid span context.
 func Parse(b []byte) trace.SpanContext {
 	if len(b) != size {
 		return trace.SpanContext{}

@@ -18,14 +18,16 @@ import (
 )
 
 const (
-	// maxAttempts limits how often a scenario is run to catch a planted fault.
+	// maxAttempts limits how many times a scenario is run to catch a planted fault.
 	maxAttempts = 3
-	// testTimeout is the timeout for go test. It exceeds every timeout within the tests.
+	// testTimeout is the timeout for the "go test" command. It is longer than every timeout within
+	// the tests.
 	testTimeout = 5 * time.Minute
 )
 
-// broken checks that the named planted faults are caught, or all of them if names is empty. A fault
-// that is not caught is a gap in the tests, and makes the result a failure.
+// broken checks that the tests catch the named planted faults, or all planted faults if no names
+// are given. A fault that is not caught indicates a gap in the tests, and makes the result a
+// failure.
 func broken(ctx context.Context, o *options, names []string) (history.Result, error) {
 	faults, err := planted.Faults(names...)
 	if err != nil {
@@ -61,7 +63,7 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 }
 
 // caughtBy runs the test or scenario for a planted fault and describes what caught the fault. It
-// returns "" if nothing did.
+// returns "" if the fault was not caught.
 func caughtBy(ctx context.Context, o *options, f *planted.Fault, work string) (string, error) {
 	overlay, err := f.Overlay(work)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// The test or scenario that each planted fault names exists.
-func TestPlantedFaultsCanBeCaught(t *testing.T) {
+// Each planted fault names a test or scenario that exists.
+func TestEveryPlantedFaultRefersToExistingTestOrScenario(t *testing.T) {
 	faults, err := planted.Faults()
 	require.NoError(t, err)
 	for _, f := range faults {

@@ -13,9 +13,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/report"
 )
 
-// The check command applies the same requirements as the original run, so a saved history cannot
-// pass if the run did not.
-func TestCheckCommandUsesSavedBasis(t *testing.T) {
+// The "jepsen check" command applies the same requirements as the original run, so a saved history
+// cannot pass if the original run did not pass.
+func TestCheckCommandAppliesRequirementsOfOriginalRun(t *testing.T) {
 	ops := []history.Operation{
 		{ID: 1, Kind: history.Append, Key: "k", Argument: "a", Outcome: history.Applied, Number: 1, Index: 1, Start: 1, End: 2},
 		{ID: 2, Kind: history.List, Key: "k", Answer: "a", Outcome: history.Applied, Index: 1, Start: 3, End: 5},
@@ -40,7 +40,7 @@ func TestCheckCommandUsesSavedBasis(t *testing.T) {
 	}
 }
 
-// A soak that is too short for a single round does not pass.
+// A soak run that is too short for a single round does not pass.
 func TestSoakWithoutRoundsIsUndecided(t *testing.T) {
 	require.Equal(t, history.Undecided, (&runner{}).worst())
 }

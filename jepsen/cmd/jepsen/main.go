@@ -22,8 +22,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// Exit codes. exitFail means a violation, exitUnknown an inconclusive run, and exitHarness an error
-// in the harness itself. exitInterrupted is the code that shells use for Ctrl-C.
+// Exit codes. exitFail means that a violation was found, exitUnknown means that the run was
+// inconclusive, and exitHarness means that the harness itself failed. exitInterrupted is the code
+// that shells use for Ctrl-C.
 const (
 	exitFail        = 1
 	exitUsage       = 2
@@ -137,7 +138,7 @@ func (o *options) resultsDir() (string, error) {
 // module is the path of the kvonce module.
 const module = "github.com/kvonce/kvonce"
 
-// build builds kvnode at path, with the faults tag and the given additional go build flags.
+// build builds kvnode at the given path, with the "faults" tag and any additional "go build" flags.
 func build(ctx context.Context, path string, flags ...string) (string, error) {
 	args := append([]string{"build", "-tags", "faults", "-o", path}, flags...)
 	cmd := exec.CommandContext(ctx, "go", append(args, module+"/cmd/kvnode")...)
@@ -147,7 +148,7 @@ func build(ctx context.Context, path string, flags ...string) (string, error) {
 	return path, nil
 }
 
-// runAll runs the named scenarios, or all of them if names is empty.
+// runAll runs the named scenarios, or all scenarios if no names are given.
 func runAll(ctx context.Context, o *options, names []string) (history.Result, error) {
 	chosen := scenario.All()
 	if len(names) > 0 {

@@ -99,7 +99,8 @@ func shrink(ctx context.Context, o *options, args []string) (history.Result, err
 	return history.Pass, errors.Join(err, r.finish())
 }
 
-// fails reports whether any of r.o.times runs with exactly these faults finds a violation.
+// fails runs the scenario up to r.o.times times with exactly the given faults, and reports whether
+// any run finds a violation.
 func (r *runner) fails(ctx context.Context, s *scenario.Scenario, steps []fault.Step) (bool, error) {
 	r.schedule = steps
 	for range r.o.times {

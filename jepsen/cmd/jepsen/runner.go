@@ -92,7 +92,7 @@ func (r *runner) runOne(ctx context.Context, s *scenario.Scenario, seed uint64) 
 		printVerdicts(result.Verdicts)
 		fmt.Println("to reproduce:", run.Command)
 	} else if s.Steady {
-		printVerdicts(result.Verdicts) // for the measurements
+		printVerdicts(result.Verdicts) // Print the verdicts even after a pass, because they contain the measurements.
 	}
 	err = errors.Join(visualizeFailure(dir, run), report.Write(dir, run))
 	if worst == history.Pass {
@@ -101,13 +101,13 @@ func (r *runner) runOne(ctx context.Context, s *scenario.Scenario, seed uint64) 
 	return worst, err
 }
 
-// maxRoundAttempts limits how often a soak round is run while its result is undecided.
+// maxRoundAttempts limits how many times a soak round is run while its result is undecided.
 const maxRoundAttempts = 3
 
-// round runs one soak round, and retries it while it is undecided. A fault that could not be
-// confirmed on a busy machine reveals nothing about the cluster, and should not invalidate the
-// other rounds. Only the last attempt counts, so a round passes only if an attempt passed. A
-// violation is never retried.
+// round runs one soak round, and retries it while its result is undecided. If a fault could not be
+// confirmed on a busy machine, the attempt reveals nothing about the cluster and should not
+// invalidate the other rounds. Only the last attempt counts, so a round passes only if an attempt
+// passed. An attempt that finds a violation is never retried.
 func (r *runner) round(try func() (history.Result, error)) (history.Result, error) {
 	for n := 1; ; n++ {
 		result, err := try()
@@ -124,7 +124,8 @@ func (r *runner) round(try func() (history.Result, error)) (history.Result, erro
 	}
 }
 
-// unusedDirName returns name, with a numeric suffix if a directory of that name already exists.
+// unusedDirName returns the given name, with a numeric suffix if a directory of that name already
+// exists.
 func (r *runner) unusedDirName(name string) string {
 	free := name
 	for i := 2; ; i++ {
@@ -188,7 +189,7 @@ func machine() string {
 	return fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version())
 }
 
-// removeNodeData deletes the nodes' data and logs of a run that needs no investigation. It keeps
+// removeNodeData deletes the nodes' data and logs after a run that needs no investigation. It keeps
 // the history.
 func removeNodeData(dir string) error {
 	data, err := filepath.Glob(filepath.Join(dir, "n[0-9]*"))
@@ -227,8 +228,8 @@ func (r *runner) finish() error {
 	return err
 }
 
-// add adds one run to the totals. The longest gap is the longest time without an acknowledged
-// write.
+// add adds one run to the totals. In these totals, the longest gap means the longest time without
+// an acknowledged write.
 func (c *soakStats) add(r *scenario.Result) {
 	c.rounds++
 	c.operations += len(r.Operations)

@@ -15,7 +15,7 @@ import (
 )
 
 // soak runs rounds until --duration has elapsed; the last round may end later. Each kind of round
-// uses consecutive seeds, which covers all its variants in the fewest rounds.
+// uses consecutive seeds, so that all its variants are covered in the fewest rounds.
 func soak(ctx context.Context, o *options, _ []string) (history.Result, error) {
 	unknown := func(kind string) bool { return o.soakRound(kind, o.seed) == nil }
 	if len(o.kinds) == 0 || slices.ContainsFunc(o.kinds, unknown) {

@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/jepsen/report"
 )
 
-// An undecided round gets up to three attempts, and only the last one counts. A violation is never
-// retried.
+// An undecided round gets up to three attempts, and only the last attempt counts. An attempt that
+// finds a violation is never retried.
 func TestUndecidedRoundsAreRetried(t *testing.T) {
 	const pass, unknown, fail = history.Pass, history.Undecided, history.Fail
 	for name, c := range map[string]struct {

@@ -1,5 +1,5 @@
-// Command api compares the exported Go API with that of every release. It fails if a name was
-// removed or changed incompatibly.
+// Command api compares the current exported Go API with the API of every release. It fails if an
+// exported name was removed or changed incompatibly.
 package main
 
 import (
@@ -105,8 +105,8 @@ func breakingChanges(old, current *apidiff.Module) (list []string) {
 	return list
 }
 
-// stubMethod matches a method added to a generated gRPC client interface. That is compatible
-// because only generated code implements these interfaces.
+// stubMethod matches the report of a method that was added to a generated gRPC client interface.
+// Such an addition is compatible, because only generated code implements these interfaces.
 var stubMethod = regexp.MustCompile(`^(KV|Cluster|Peer|Admin)Client\.\w+: added$`)
 
 // allowedGrowth reports whether message describes an increase or addition that is allowed, although

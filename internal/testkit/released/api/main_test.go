@@ -16,8 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// module writes and loads a module with one public package, which contains source, and one internal
-// package.
+// module writes and loads a module with one public package and one internal package. The public
+// package contains the given source code.
 func module(t *testing.T, source string) *apidiff.Module {
 	dir := t.TempDir()
 	for name, content := range map[string]string{"go.mod": "module example.com/m\n\ngo 1.26\n", "p/p.go": "package p\n\n" + source, "internal/q/q.go": "package q\n"} {

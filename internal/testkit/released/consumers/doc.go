@@ -1,3 +1,4 @@
-// Package consumers tests message consumers across versions: released client libraries against
-// current nodes, and the current library and kvclient against released nodes.
+// Package consumers tests message consumers across versions. It runs the client libraries of
+// earlier releases against current nodes, and the current library and kvclient against nodes of
+// earlier releases.
 package consumers

@@ -40,7 +40,7 @@ func requireRelease(t *testing.T, err error) {
 	require.NoError(t, err)
 }
 
-// fixture is a current client and a consumer name that is unique to the test.
+// fixture holds a client of the current version and a consumer name that is unique to the test.
 type fixture struct {
 	*client.Client
 	t               *testing.T
@@ -99,7 +99,8 @@ func (f *fixture) await(what string, condition func() bool) {
 	}
 }
 
-// once prepares the current kvclient to run a shell script.
+// once returns a "kvclient once" command that runs a shell script, using the current version of
+// kvclient.
 func (f *fixture) once(key, script string, flags ...string) *exec.Cmd {
 	args := append([]string{"once", f.name, key, "--endpoints", f.endpoints, "--timeout=1m"}, flags...)
 	return exec.CommandContext(f.ctx, clustertest.BuildClient(f.t), append(args, "--", "sh", "-c", script)...)

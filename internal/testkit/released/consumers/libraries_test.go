@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// worker runs testdata/worker, built with a released library.
+// worker runs the program in testdata/worker, built with the client library of an earlier release.
 type worker struct {
 	*fixture
 	path, mode string
@@ -39,7 +39,7 @@ func (w worker) handle(key, behaviour string) string {
 	return string(out)
 }
 
-func TestReleasedClientsWorkWithCurrentNodes(t *testing.T) {
+func TestClientsFromEarlierReleasesWorkWithCurrentNodes(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, version string) {
 		path := buildWorker(t, version)
 		cluster := clustertest.Start(t, localcluster.Config{Nodes: 1})
@@ -56,8 +56,9 @@ func TestReleasedClientsWorkWithCurrentNodes(t *testing.T) {
 	})
 }
 
-// requirePaused checks that key is retried because the consumer is paused. It also checks that an
-// external handler does not run, as it would print a line.
+// requirePaused checks that the message with the given key is retried because the consumer is
+// paused. It also checks that an external handler does not run; a handler that ran would print an
+// extra line.
 func (w worker) requirePaused(key string) {
 	require.Equal(w.t, "retry INBOX_FULL", w.handle(key, "succeed"))
 	for _, behaviour := range []string{"fail", "reject"} {
@@ -120,8 +121,8 @@ func testReadmittedKey(t *testing.T, w worker) {
 	require.Empty(t, w.deadLetters())
 }
 
-// A current worker timed out, so a released worker must reuse its key and must not reject the
-// message.
+// A worker of the current version timed out and may have sent its request. A worker from an earlier
+// release must therefore reuse the same idempotency key, and must not reject the message.
 func testPossiblySent(t *testing.T, w worker) {
 	for key, c := range map[string]struct{ behaviour, want string }{
 		"completed": {"succeed", "ack"},

@@ -21,8 +21,8 @@ import (
 )
 
 // The same checks pass before, during and after a rolling upgrade, and work in progress survives
-// it.
-func TestCurrentClientWorksWithReleasedNodes(t *testing.T) {
+// the upgrade.
+func TestCurrentClientWorksWithNodesFromEarlierReleases(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, version string) {
 		old, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 		requireRelease(t, err)
@@ -56,7 +56,7 @@ func TestCurrentClientWorksWithReleasedNodes(t *testing.T) {
 	})
 }
 
-// startLongJob starts a job that runs until finish is called.
+// startLongJob starts a job that runs until the returned finish function is called.
 func startLongJob(f *fixture) (finish func()) {
 	cmd := f.once("job", "echo; cat", "--at-most-once")
 	stdin, err := cmd.StdinPipe()
@@ -72,8 +72,9 @@ func startLongJob(f *fixture) (finish func()) {
 	}
 }
 
-// startFailingMessage starts a message whose first attempt may have reached the downstream system.
-// It must therefore be retried past the attempt limit, although the later attempts send nothing.
+// startFailingMessage starts handling a message whose first attempt may have reached the downstream
+// system. The message must therefore be retried beyond the attempt limit, even though the later
+// attempts send nothing.
 func startFailingMessage(f *fixture) (finish func()) {
 	var attempts atomic.Int64
 	var repaired atomic.Bool

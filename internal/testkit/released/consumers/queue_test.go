@@ -25,7 +25,8 @@ func (q queue) Receive(ctx context.Context, _ int) ([]client.Envelope, error) {
 	}
 }
 
-// settlement is a client.Settler that delivers the first decision about its message.
+// settlement is a client.Settler that sends the decision about its message (ack, release or
+// dead-letter) on a channel.
 type settlement chan string
 
 func (settlement) Heartbeat(context.Context) error           { return nil }
@@ -38,7 +39,7 @@ func (s settlement) report(action string) error {
 	return nil
 }
 
-// run consumes until the test ends. The returned function publishes a message.
+// run runs a consumer until the test ends. The returned function publishes a message.
 func (f *fixture) run(h client.Handler, options ...client.ConsumerOption) (publish func(key string) settlement) {
 	options = append(options, client.WithBackoff(10*time.Millisecond, 100*time.Millisecond))
 	q := make(queue, 100)
@@ -66,14 +67,15 @@ func (f *fixture) requireSettled(want string, s settlement) {
 	}
 }
 
-// delivery is a client.Delivery that stores the decision.
+// delivery is a client.Delivery that records the decision about its message.
 type delivery struct{ action string }
 
 func (d *delivery) Ack() error                { d.action = "ack"; return nil }
 func (d *delivery) Retry(time.Duration) error { d.action = "retry"; return nil }
 func (d *delivery) DeadLetter(error) error    { d.action = "dead-letter"; return nil }
 
-// deliver returns what Handle reports to the broker.
+// deliver passes a message to Consumer.Handle, and returns the action that Handle reports to the
+// broker.
 func deliver(ctx context.Context, c *client.Consumer, key string, h client.Handler) string {
 	m, d := message(key), &delivery{}
 	m.Delivery = d

@@ -18,10 +18,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// withBackups lists the releases that support backups, which came with feature level 2.
+// withBackups lists the releases that support backups. Backups were added in feature level 2.
 var withBackups = released.Supporting(2)
 
-func TestReleasedBackupMatchesReplayedLog(t *testing.T) {
+func TestBackupFromEarlierReleaseMatchesReplayedLog(t *testing.T) {
 	forEachVersion(t, withBackups, func(t *testing.T, data string, s *recordedState) {
 		content, err := os.ReadFile(filepath.Join(data, backupFile))
 		require.NoError(t, err)
@@ -35,7 +35,7 @@ func TestReleasedBackupMatchesReplayedLog(t *testing.T) {
 	})
 }
 
-func TestReleasedBackupCanBeRestored(t *testing.T) {
+func TestBackupFromEarlierReleaseCanBeRestored(t *testing.T) {
 	slow.Test(t)
 	for _, version := range withBackups {
 		forEachVersion(t, []string{version}, func(t *testing.T, data string, s *recordedState) {
@@ -44,7 +44,7 @@ func TestReleasedBackupCanBeRestored(t *testing.T) {
 			if slices.Contains(withLevel3, version) {
 				requireLevel3Restored(t, n)
 			}
-			// A restore advances the current revision.
+			// Ignore the revision field, because a restore advances the current revision.
 			requireSameResponses(t, n, withoutEphemeralKeys(t, s.Responses), "revision")
 		})
 	}

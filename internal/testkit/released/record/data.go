@@ -21,17 +21,17 @@ import (
 
 // recordedState is what a release reported about the data that it wrote.
 type recordedState struct {
-	// Snapshot is the state at the snapshot. Last is a later state that also requires replaying the
-	// log.
+	// Snapshot is the state that the snapshot contains. Last is a later state, which is reached by
+	// loading the snapshot and then replaying the log.
 	Snapshot state `json:"snapshot"`
 	Last     state `json:"last"`
 	// Received and Lost are the original results of two labeled increments by a client with a
-	// journal. The client never received the second one.
+	// journal. The client never received the second result.
 	Received int64 `json:"answered"`
 	Lost     int64 `json:"lost"`
 	// Responses holds the results of reads and of retries of idempotent writes.
 	Responses []exchange `json:"answers"`
-	// Tokens are those of the recorded cluster, by user. Release 0.1.0 has no users.
+	// Tokens holds the recorded cluster's tokens, keyed by user name. Release 0.1.0 has no users.
 	Tokens map[string]string `json:"tokens,omitempty"`
 }
 
@@ -48,7 +48,8 @@ type state struct {
 	Stored     uint64 `json:"answers"`
 }
 
-// The labels of the two increments, which are also their keys, and the delta of the second one.
+// The labels of the two increments, and the delta of the second increment. Each label is also the
+// key that is incremented.
 const (
 	labelReceived = "answered"
 	labelLost     = "lost"
@@ -106,7 +107,8 @@ func retries() []step {
 	return slices.DeleteFunc(slices.Concat(session, levelTwo, levelThree, authenticated), func(s step) bool { return s.Key == "" })
 }
 
-// createTombstone lets a client write and then go silent, and waits until it has expired.
+// createTombstone makes a client write and then stop sending requests, and waits until the client
+// has expired.
 func (n *node) createTombstone(ctx context.Context) error {
 	var l lossyDialer
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(time.Second), client.WithDialOptions(grpc.WithContextDialer(l.dial)))

@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// hiddenFlags lists the flags that kvclient accepts but omits from its completion, which is where
-// offered comes from. Every read command accepts --consistent, even if it has no use for it.
+// hiddenFlags lists the flags that kvclient accepts but omits from its shell completion. The
+// offered argument holds the entries from that completion. Every read command accepts --consistent,
+// even if the command does not use the flag.
 func hiddenFlags(t *testing.T, n *node, offered []string) (list []string) {
 	accepts := func(command string) bool {
 		args := append(strings.Fields(command)[1:], "--consistent", "--help")

@@ -19,7 +19,7 @@ import (
 
 // publicInterface lists everything that users may depend on, one item per line, as reported by the
 // programs themselves: commands, flags, settings, exit codes, HTTP, JSON, metrics and the protocol.
-// As a side effect it runs the session, so the node must be new.
+// As a side effect, it sends the requests in the session list, so the node must be new.
 func (n *node) publicInterface(ctx context.Context) ([]string, error) {
 	list := protocol()
 	for _, s := range fsm.SettingInfos() {
@@ -38,7 +38,7 @@ func (n *node) publicInterface(ctx context.Context) ([]string, error) {
 
 // sessionResponses runs the session and lists the status code and JSON fields of each response.
 func (n *node) sessionResponses(ctx context.Context) (list []string, err error) {
-	// So that "kvclient clients" has a client to list.
+	// Register a client, so that "kvclient clients" has a client to list.
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithEagerRegistration())
 	if err != nil {
 		return nil, err
@@ -101,8 +101,8 @@ func (n *node) nodeHelp(ctx context.Context) (list []string, err error) {
 	return list, nil
 }
 
-// clientCommands lists kvclient's commands and flags, taken from its shell completion, and its exit
-// codes.
+// clientCommands lists kvclient's commands, flags and exit codes. The commands and flags are taken
+// from the shell completion.
 func (n *node) clientCommands(ctx context.Context) (list []string, err error) {
 	help, err := n.do(ctx, step{Request: "kvclient help"})
 	if err != nil {
@@ -115,7 +115,7 @@ func (n *node) clientCommands(ctx context.Context) (list []string, err error) {
 	for _, command := range commands {
 		words, completeErr := n.complete(ctx, command, "")
 		err = errors.Join(err, completeErr)
-		if command == "help" { // its completions only repeat the command list
+		if command == "help" { // The completions for "help" only repeat the list of commands.
 			words = nil
 		}
 		for _, c := range append([]string{""}, words...) {
@@ -141,7 +141,7 @@ var (
 	metricLabel = regexp.MustCompile(`(?m)^(kvonce_\w+)\{(\w+)=`)
 )
 
-// metrics lists the node's metrics. It omits those of the Raft library, which appear only after
+// metrics lists the node's metrics. It omits the Raft library's metrics, which appear only after
 // certain events.
 func (n *node) metrics(ctx context.Context) (list []string, err error) {
 	page, err := n.do(ctx, step{Request: "GET /metrics"})

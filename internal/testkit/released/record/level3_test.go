@@ -17,8 +17,9 @@ import (
 // withLevel3 lists the releases that have an archive, locks and ephemeral keys.
 var withLevel3 = released.Supporting(3)
 
-// The other tests would pass on a recording without these features, too.
-func TestReleasedSnapshotHasArchiveLocksAndDeadLetters(t *testing.T) {
+// This test checks that the recorded data uses these features, because the other tests would also
+// pass if it did not.
+func TestRecordedSnapshotHasArchivedRecordsLocksAndDeadLetters(t *testing.T) {
 	forEachVersion(t, withLevel3, func(t *testing.T, data string, s *recordedState) {
 		state, store := openSnapshot(t, data, s)
 		messages, payments := state.Inbox(), inbox.ConsumerKey{Name: "payments"}
@@ -47,7 +48,7 @@ func TestReleasedSnapshotHasArchiveLocksAndDeadLetters(t *testing.T) {
 	})
 }
 
-func TestReleasedLockIsStillHeld(t *testing.T) {
+func TestLockAcquiredInEarlierReleaseIsStillHeld(t *testing.T) {
 	forEachVersion(t, withLevel3, func(t *testing.T, data string, s *recordedState) {
 		n, ctx := startCurrent(t, filepath.Join(data, "node")), within(t)
 		n.tokens = s.Tokens
@@ -92,7 +93,8 @@ func requireLevel3Restored(t *testing.T, n *node) {
 	require.NoError(t, n.await(ctx, "GET /metrics", hasArchived))
 }
 
-// withoutEphemeralKeys returns the recorded responses as they must be after a restore.
+// withoutEphemeralKeys returns the responses that are expected after a restore: the recorded
+// responses with the ephemeral keys removed.
 func withoutEphemeralKeys(t *testing.T, recorded []exchange) (kept []exchange) {
 	isEphemeral := func(entry any) bool {
 		key, _ := entry.(map[string]any)["key"].(string)

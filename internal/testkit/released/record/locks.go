@@ -23,15 +23,15 @@ const (
 	lockWaiter = "waiter"
 )
 
-// ephemeralReads show the ephemeral key and the holder of the lock.
+// ephemeralReads lists the requests that show the ephemeral key and the holder of the lock.
 var ephemeralReads = []step{
 	{Request: "kvclient get " + ephemeralKey},
 	{Request: "kvclient holder " + lockName},
 }
 
-// createEphemeralKeys lets a client put an ephemeral key, acquire a lock, queue for it again, and
-// then go silent. The lock expires after a minute of cluster time, so the recording must finish
-// sooner.
+// createEphemeralKeys makes a client put an ephemeral key, acquire a lock, queue for the same lock
+// again, and then stop sending requests. The lock expires after a minute of cluster time, so the
+// recording must finish within that minute.
 func (n *node) createEphemeralKeys(ctx context.Context) error {
 	var l lossyDialer
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(24*time.Hour),

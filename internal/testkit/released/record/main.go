@@ -1,5 +1,5 @@
 // Command record saves each release's public interface and sample data in testdata. This package's
-// tests check that the current version is compatible with both. Run it after each release:
+// tests check that the current version is compatible with both. Run the command after each release:
 //
 //	go run ./internal/testkit/released/record
 package main
@@ -25,17 +25,17 @@ const (
 	interfaceFile = "interface.txt"
 	stateFile     = "state.json"
 	dataFile      = "data.zip"
-	backupFile    = "backup" // within dataFile
+	backupFile    = "backup" // stored inside the dataFile archive
 )
 
-// recordDir returns the directory of a version's records, relative to this package.
+// recordDir returns the directory that holds a version's recording, relative to this package.
 func recordDir(version string) string { return filepath.Join("testdata", version[:7]) }
 
 func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
 	var err error
-	if len(os.Args) == 4 { // started by recordVersion in a release's source tree
+	if len(os.Args) == 4 { // The recordVersion function started this process in a release's source tree.
 		err = record(ctx, released.Programs{Node: os.Args[1], Client: os.Args[2]}, os.Args[3])
 	} else {
 		err = recordAll(ctx)
@@ -52,7 +52,8 @@ func recordAll(ctx context.Context) error {
 		return err
 	}
 	for _, version := range released.Versions {
-		// Existing records are final: an older release lacks commands that this program uses.
+		// Never replace an existing recording, because older releases lack commands that this
+		// program uses.
 		if _, err := os.Stat(filepath.Join(releasedDir, "record", recordDir(version), dataFile)); err == nil {
 			continue
 		}
@@ -63,9 +64,9 @@ func recordAll(ctx context.Context) error {
 	return nil
 }
 
-// recordVersion runs this program inside the source tree of a version, so that the data is written
-// by that version's client library and the listed protocol is that version's. releasedDir is the
-// current internal/testkit/released directory, which contains this program.
+// recordVersion runs this program inside the source tree of a version, so that the recording uses
+// the client library and the protocol of that version. releasedDir is the current
+// internal/testkit/released directory, which contains this program.
 func recordVersion(ctx context.Context, version, releasedDir string) (err error) {
 	dir, err := os.MkdirTemp("", "kvonce-record-")
 	if err != nil {
@@ -96,8 +97,8 @@ func recordVersion(ctx context.Context, version, releasedDir string) (err error)
 	return cmd.Run()
 }
 
-// record runs the given programs, and saves their public interface and sample data in the directory
-// out.
+// record runs the given programs, and saves their public interface and sample data in the given
+// output directory.
 func record(ctx context.Context, programs released.Programs, out string) (err error) {
 	dir, err := os.MkdirTemp("", "kvonce-record-")
 	if err != nil {
@@ -108,7 +109,7 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	if err != nil {
 		return err
 	}
-	defer func() { _ = n.stop() }() // already stopped, unless an earlier step failed
+	defer func() { _ = n.stop() }() // The node has already been stopped, unless an earlier step failed.
 	if err := n.await(ctx, "GET /metrics", atCurrentLevel); err != nil {
 		return err
 	}
@@ -128,7 +129,8 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 		os.WriteFile(filepath.Join(out, interfaceFile), []byte(strings.Join(items, "\n")+"\n"), 0o644))
 }
 
-// atCurrentLevel reports whether the feature level has risen. Release 0.2.0 is ready before that.
+// atCurrentLevel reports whether the node has reached the current feature level. A 0.2.0 node
+// reports ready before it reaches that level.
 func atCurrentLevel(metrics result) bool {
 	return strings.Contains(metrics.Text, fmt.Sprintf("\nkvonce_feature_level %d\n", fsm.FeatureLevel))
 }

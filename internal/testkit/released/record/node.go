@@ -30,10 +30,10 @@ type node struct {
 	env                []string
 	programs           released.Programs
 	clients, http      string            // listen addresses
-	log                bytes.Buffer      // read only after the process has exited
-	tokens             map[string]string // by user; empty without authentication
+	log                bytes.Buffer      // must not be read until the process has exited
+	tokens             map[string]string // keyed by user name; empty if authentication is disabled
 	exited             chan struct{}
-	terminate, release func() // stop the process; free its ports
+	terminate, release func() // terminate stops the process, and release frees its ports.
 }
 
 // start starts a node on a new or existing data directory and waits until it is ready.
@@ -46,11 +46,12 @@ func start(ctx context.Context, programs released.Programs, dir string) (*node, 
 	raft := freeport.Address(port + 2)
 	n.env = append(slices.DeleteFunc(os.Environ(), isKvonceEnv), "KVNODE_ID=n1", "KVNODE_DATA_DIR="+dir, "KVNODE_INITIAL_CLUSTER=n1="+raft, "KVNODE_LISTEN_RAFT="+raft,
 		"KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
-		"KVNODE_ARCHIVE_RECORDS=4", // so that the session's few messages are archived
+		"KVNODE_ARCHIVE_RECORDS=4", // Use a low threshold, so that the session's few messages are archived.
 		"KVCLIENT_ENDPOINTS="+n.clients, "KVCLIENT_OUTPUT=json", "KVCLIENT_TIMEOUT=1m")
 	inner, cancel := context.WithCancel(ctx)
 	n.terminate = cancel
-	cmd := exec.CommandContext(inner, programs.Node, "--parent-pipe") // exits when this process does
+	// With --parent-pipe, the node exits when this process exits.
+	cmd := exec.CommandContext(inner, programs.Node, "--parent-pipe")
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = n.env, &n.log, stopTimeout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if _, err = cmd.StdinPipe(); err == nil {
@@ -62,7 +63,7 @@ func start(ctx context.Context, programs released.Programs, dir string) (*node, 
 		return nil, err
 	}
 	go func() {
-		_ = cmd.Wait() // stop checks the log for a clean exit
+		_ = cmd.Wait() // The stop method checks the log for a clean exit.
 		close(n.exited)
 	}()
 	if err := n.await(ctx, "GET /readyz", func(a result) bool { return a.Code == http.StatusOK }); err != nil {
@@ -94,7 +95,8 @@ type step struct {
 	Input string `json:"input,omitempty"`
 	// Key is the value of the Idempotency-Key header.
 	Key string `json:"key,omitempty"`
-	// User is the caller if authentication is enabled; the administrator when empty.
+	// User is the user who sends the request if authentication is enabled. If User is empty, the
+	// administrator sends the request.
 	User string `json:"user,omitempty"`
 }
 
@@ -155,7 +157,7 @@ func (n *node) run(ctx context.Context, program string, s step, args ...string) 
 	return result{cmd.ProcessState.ExitCode(), string(out)}, nil
 }
 
-// await repeats a request until its result satisfies good.
+// await repeats a request until the given predicate accepts the result.
 func (n *node) await(ctx context.Context, request string, good func(result) bool) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

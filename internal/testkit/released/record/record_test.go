@@ -34,15 +34,16 @@ func startCurrent(t *testing.T, dir string) *node {
 	return n
 }
 
-// within returns a context with a long timeout. Unlike t.Context, it stays valid while
-// later-registered cleanups run.
+// within returns a context with a long timeout. Unlike t.Context, the context stays valid during
+// cleanup functions that are registered after this call.
 func within(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*clustertest.ReadyTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// forEachRelease runs f for each released version, with its recorded state and a copy of its data.
+// forEachRelease runs f for each released version, passing the version's recorded state and a copy
+// of its data.
 func forEachRelease(t *testing.T, f func(t *testing.T, data string, s *recordedState)) {
 	forEachVersion(t, released.Versions, f)
 }
@@ -65,7 +66,7 @@ func forEachVersion(t *testing.T, versions []string, f func(t *testing.T, data s
 }
 
 // Everything in a release's public interface still exists. Additions are allowed.
-func TestReleasedInterfacesStillExist(t *testing.T) {
+func TestPublicInterfacesOfEarlierReleasesStillExist(t *testing.T) {
 	n := startCurrent(t, clustertest.TempDir(t))
 	now, err := n.publicInterface(within(t))
 	require.NoError(t, err)
@@ -78,14 +79,14 @@ func TestReleasedInterfacesStillExist(t *testing.T) {
 	}
 }
 
-// missing returns the elements of was that are not in now.
+// missing returns the elements of the first list that are not in the second list.
 func missing(was, now []string) []string {
 	return slices.DeleteFunc(slices.Clone(was), func(p string) bool { return slices.Contains(now, p) })
 }
 
-// A release's snapshot restores to the recorded digest, and replaying the rest of its log gives the
-// recorded final digest.
-func TestReleasedSnapshotAndLogMatchRecordedDigests(t *testing.T) {
+// Restoring a release's snapshot produces the recorded digest, and replaying the rest of the log
+// produces the recorded final digest.
+func TestSnapshotAndLogFromEarlierReleaseMatchRecordedDigests(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		state, _ := openSnapshot(t, data, s)
 		require.Equal(t, s.Snapshot.Applied, state.Index())
@@ -97,7 +98,7 @@ func TestReleasedSnapshotAndLogMatchRecordedDigests(t *testing.T) {
 }
 
 // Offline recovery of a release's data directory yields the recorded state.
-func TestReleasedDataCanBeRecovered(t *testing.T) {
+func TestDataFromEarlierReleaseCanBeRecovered(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		left, err := datadir.Recover(filepath.Join(data, "node"), "", false)
 		require.NoError(t, err)
@@ -107,7 +108,7 @@ func TestReleasedDataCanBeRecovered(t *testing.T) {
 
 // A current node starts on a release's data directory and returns the recorded responses to reads
 // and retries. The retries change nothing.
-func TestCurrentNodeServesReleasedData(t *testing.T) {
+func TestCurrentNodeServesDataFromEarlierRelease(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		n := startCurrent(t, filepath.Join(data, "node"))
 		n.tokens = s.Tokens
@@ -119,7 +120,8 @@ func TestCurrentNodeServesReleasedData(t *testing.T) {
 	})
 }
 
-// requireSameResponses repeats the recorded requests twice, which shows that they change nothing.
+// requireSameResponses checks that the recorded requests get the recorded responses. It sends the
+// requests twice, to show that they change nothing.
 func requireSameResponses(t *testing.T, n *node, recorded []exchange, ignored ...string) {
 	t.Helper()
 	for range 2 {
@@ -132,9 +134,9 @@ func requireSameResponses(t *testing.T, n *node, recorded []exchange, ignored ..
 	}
 }
 
-// The current client resumes a journal written by a release. It gets the original responses,
-// including the one that was lost, and can then make new requests.
-func TestCurrentClientResumesReleasedJournal(t *testing.T) {
+// The current client resumes a journal that an earlier release wrote. The client gets the original
+// responses, including the response that was lost, and can then make new requests.
+func TestCurrentClientResumesJournalFromEarlierRelease(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		n, ctx := startCurrent(t, filepath.Join(data, "node")), within(t)
 		options := []client.Option{client.WithEndpoints(n.clients), client.WithTTL(24 * time.Hour),
@@ -158,11 +160,11 @@ func TestCurrentClientResumesReleasedJournal(t *testing.T) {
 	})
 }
 
-// volatileFields are not compared, because they differ on every run or hold setting metadata that
-// may change between versions.
+// volatileFields lists the fields that are not compared. They either differ on every run, or hold
+// metadata about settings, which may change between versions.
 var volatileFields = []string{"index", "term", "age_ms", "known_ms", "lease_ms", "ttl_ms", "first_ms", "last_ms", "description", "default", "min", "max"}
 
-// decoded parses text as JSON. It returns text itself if it is not valid JSON.
+// decoded parses the text as JSON. If the text is not valid JSON, decoded returns it unchanged.
 func decoded(text string) any {
 	var v any
 	if json.Unmarshal([]byte(text), &v) != nil {
@@ -171,7 +173,7 @@ func decoded(text string) any {
 	return v
 }
 
-// expected decodes a recorded response without the ignored fields and the wording of an error.
+// expected decodes a recorded response, and removes the ignored fields and any error message.
 func expected(text string, ignored []string) any {
 	v := decoded(text)
 	fields, _ := v.(map[string]any)
@@ -184,8 +186,8 @@ func expected(text string, ignored []string) any {
 	return v
 }
 
-// containsJSON reports whether the JSON value now contains everything in was. New fields, and new
-// elements at the end of arrays, are allowed.
+// containsJSON reports whether the first JSON value contains everything in the second. New fields,
+// and new elements at the end of arrays, are allowed.
 func containsJSON(now, was any) bool {
 	switch was := was.(type) {
 	case map[string]any:
@@ -206,7 +208,7 @@ func containsJSON(now, was any) bool {
 }
 
 // The comparison helpers themselves detect missing or changed items.
-func TestComparisonsDetectMissingItems(t *testing.T) {
+func TestComparisonHelpersDetectMissingItems(t *testing.T) {
 	require.Equal(t, []string{"b"}, missing([]string{"a", "b"}, []string{"a", "c"}))
 	was := decoded(`{"keys":[{"key":"a","version":1,"index":3}]}`)
 	for text, want := range map[string]bool{

@@ -56,7 +56,8 @@ func openSnapshot(t *testing.T, data string, s *recordedState) (*fsm.State, arch
 	return state, store
 }
 
-// replay applies the entries that follow the state, up to and including last.
+// replay applies the log entries that the state has not applied yet, up to and including the given
+// last index.
 func replay(t *testing.T, logs raft.LogStore, state *fsm.State, last uint64) {
 	t.Helper()
 	for i := state.Index() + 1; i <= last; i++ {
@@ -70,7 +71,7 @@ func replay(t *testing.T, logs raft.LogStore, state *fsm.State, last uint64) {
 }
 
 // Replaying a release's whole log gives the digests that the release reported.
-func TestReleasedFeatureLevelsAreFrozen(t *testing.T) {
+func TestBehaviorOfReleasedFeatureLevelsIsUnchanged(t *testing.T) {
 	for _, version := range released.Versions {
 		forEachVersion(t, []string{version}, func(t *testing.T, data string, s *recordedState) {
 			logs, replayed := openLog(t, data), fsm.New()

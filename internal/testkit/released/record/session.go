@@ -1,8 +1,8 @@
 package main
 
 // session is a sequence of requests that creates every kind of stored state and every kind of
-// user-visible output. The fencing tokens in it are hard-coded, and increase by one with each
-// message that is begun.
+// user-visible output. Its fencing tokens are hard-coded, and increase by one each time processing
+// of a message begins.
 var session = []step{
 	{Request: "kvclient settings set client_ttl_min_ms=1000 max_value_bytes=2097152"},
 	{Request: "kvclient settings set max_value_bytes=1"},
@@ -66,7 +66,7 @@ var session = []step{
 	{Request: "GET /nothing"},
 }
 
-// reads are requests that return all state created by the session.
+// reads lists requests that together return all the state that the session creates.
 var reads = []step{
 	{Request: "kvclient list --values"},
 	{Request: "kvclient get session/7"},
@@ -132,8 +132,8 @@ var levelThree = []step{
 	{Request: "GET /v1/clients"},
 }
 
-// levelThreeReads return the state created by levelThree. The last two are duplicates of archived
-// messages, which return the original results.
+// levelThreeReads lists requests that return the state that levelThree creates. The last two
+// requests are duplicates of archived messages, so they return the original results.
 var levelThreeReads = []step{
 	{Request: "kvclient inbox get mail failing"},
 	{Request: "kvclient inbox get mail readmitted"},

@@ -9,8 +9,9 @@ import (
 // administrator is the default user of a step once authentication is enabled.
 const administrator = "root"
 
-// authenticated runs with authentication enabled. It includes the commands whose effect depends on
-// the feature level, so that the recorded digests pin it for each release.
+// authenticated lists the steps that run with authentication enabled. They include the commands
+// whose effect depends on the feature level, so that the recorded digests capture that effect for
+// each release.
 var authenticated = []step{
 	{Request: "POST /v1/incr/orders/count", Key: "own-key", User: "anna"},
 	{Request: "POST /v1/incr/orders/count", Key: "own-key"},
@@ -20,7 +21,7 @@ var authenticated = []step{
 	{Request: "kvclient settings set http_key_retention_ms=43200000"},
 }
 
-// userReads show the users and their permissions.
+// userReads lists the requests that show the users and their permissions.
 var userReads = []step{
 	{Request: "kvclient user list"},
 	{Request: "kvclient role list"},

@@ -1,5 +1,5 @@
-// Command worker handles one message and prints what happened. Tests build it with each released
-// client library.
+// Command worker handles one message and prints what happened. Tests build it with the client
+// library of each release.
 //
 // Usage: worker ENDPOINTS MODE CONSUMER KEY succeed|fail|reject
 package main

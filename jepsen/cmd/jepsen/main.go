@@ -139,8 +139,9 @@ func (o *options) resultsDir() (string, error) {
 const module = "github.com/kvonce/kvonce"
 
 // build builds kvnode at the given path, with the "faults" tag and any additional "go build" flags.
+// It omits debug information, which speeds up linking.
 func build(ctx context.Context, path string, flags ...string) (string, error) {
-	args := append([]string{"build", "-tags", "faults", "-o", path}, flags...)
+	args := append([]string{"build", "-tags", "faults", "-ldflags=-w", "-o", path}, flags...)
 	cmd := exec.CommandContext(ctx, "go", append(args, module+"/cmd/kvnode")...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build: %w: %s", err, out)

@@ -27,3 +27,6 @@ failures() {
 		/^[^ ]/ { quiet = 0 }
 		!quiet && !($1 == "---" && $2 == "PASS:")' "$1" "$1"
 }
+
+# packages PATTERN FILES... lists the packages that have a matching line.
+packages() { git grep -lE "$1" -- "${@:2}" | xargs -n1 dirname | sed 's,^,./,' | sort -u; }

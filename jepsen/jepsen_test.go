@@ -31,7 +31,7 @@ const maxAttempts = 3
 // reason. The seeds are fixed, so the faults are the same each time; soak runs use other seeds.
 func TestScenarios(t *testing.T) {
 	slow.Test(t)
-	binaries := map[bool]string{false: clustertest.Build(t, "-tags", "faults"), true: clustertest.Build(t, "-race", "-tags", "faults")}
+	binaries := map[bool]string{false: clustertest.Build(t, "-tags", "faults"), true: clustertest.Build(t, "-race", "-tags", "faults,pebblegozstd")}
 	clustertest.Exclusive(t)
 	for _, s := range scenario.All() {
 		binary := binaries[s.Race]

@@ -1,0 +1,44 @@
+# shellcheck shell=bash
+# The steps of .ci/run that only need CPU time, and therefore cannot fail on a busy machine.
+
+unchanged() {
+	git diff --exit-code
+	[ -z "$(git status --porcelain)" ] || { git status --porcelain; return 1; }
+}
+
+generated() {
+	go mod tidy
+	go -C examples mod tidy
+	go -C bench mod tidy
+	go generate ./...
+	local unformatted
+	unformatted=$(gofmt -l .)
+	[ -z "$unformatted" ] || { echo "not gofmt-clean: $unformatted"; return 1; }
+	unchanged
+}
+
+# Other packages are the same with and without the tag.
+lint_with_faults() {
+	local tagged
+	mapfile -t tagged < <(packages '^//go:build.*faults' '*.go')
+	go vet -tags faults "${tagged[@]}"
+	go tool staticcheck -tags faults "${tagged[@]}"
+}
+
+# The cache is temporary, so that npx leaves nothing behind.
+openapi() { REDOCLY_TELEMETRY=off npx --yes --cache "$logs/npm" @redocly/cli@2.83.0 lint internal/httpapi/openapi.json; }
+
+dockerfile() { npx --yes --cache "$logs/npm" dockerfile-utils@0.16.3 lint deploy/Dockerfile; }
+
+# Any finding fails the step. An unreachable database is reported, but does not fail it.
+vulnerabilities() {
+	local out
+	if out=$(go tool govulncheck ./... 2>&1); then
+		echo "$out"
+		return
+	fi
+	echo "$out"
+	grep -qE 'fetching vulnerabilities|vuln\.go\.dev|no such host|connection refused|dial tcp' <<<"$out" || return 1
+	if grep -q '^Vulnerability #' <<<"$out"; then return 1; fi
+	echo "SKIPPED: govulncheck: its database is unreachable"
+}

@@ -1,0 +1,125 @@
+# shellcheck shell=bash
+# The test steps of .ci/run.
+
+export KVONCE_TEST_BROKERS=$brokers
+module=$(go list -m)
+
+# The quick run lists the tests that it skipped or shortened here, as lines of "NAME DIRECTORY".
+slow_list=$logs/slow-list
+
+# full_run ARGUMENTS... runs go test with slow tests enabled, and shows only failures and skips. It
+# sets $log to the complete output.
+full_run() {
+	log=$(mktemp -p "$logs")
+	if ! KVONCE_SLOW_TESTS=1 go test -v -vet=off -timeout 30m "$@" >"$log" 2>&1; then
+		failures "$log"
+		return 1
+	fi
+	grep -E '^ok' "$log"
+	grep -B 1 -E -- '--- SKIP' "$log" || true
+}
+
+# passed TESTS... fails unless the last full_run passed each of them.
+passed() {
+	local test
+	for test; do
+		grep -qF -- "--- PASS: $test (" "$log" || { echo "$test must run in CI"; return 1; }
+	done
+}
+
+# none_skipped PATTERN fails if the last full_run skipped a test whose name starts with PATTERN.
+none_skipped() {
+	if grep -- "--- SKIP: $1" "$log"; then
+		echo "these tests must not be skipped in CI"
+		return 1
+	fi
+}
+
+# Runs what the quick run left out, except in the packages that have a step of their own.
+slow_tests() {
+	local tests names directories
+	tests=$(sed "s, $(pwd -P)/, ./,; s, $PWD/, ./," "$slow_list" |
+		grep -vE ' \./(jepsen|broker/.*|sdk/.*|internal/testkit/released.*)$')
+	names=$(cut -d ' ' -f 1 <<<"$tests" | sort -u | paste -s -d '|')
+	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
+	full_run -run "^($names)\$" "${directories[@]}"
+	passed TestNginxExample TestAlertRulesFireWhenExpected
+}
+
+# These tests skip without the Git history, which CI must have.
+compatibility() {
+	full_run ./internal/testkit/released/...
+	none_skipped Test
+}
+
+scenarios() {
+	full_run -parallel 3 -run '^TestScenarios$' ./jepsen # they wait most of the time
+	passed TestScenarios/upgrade
+	none_skipped TestScenarios/upgrade
+}
+
+adapters() {
+	full_run ./broker/...
+	none_skipped Test
+	local all=(broker/kv*)
+	if [ "$(grep -c -- '^--- PASS: TestConformance (' "$log")" != "${#all[@]}" ]; then
+		echo "every adapter must pass TestConformance"
+		return 1
+	fi
+}
+
+examples() {
+	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+	cd examples
+	go vet ./...
+	full_run -count=1 ./...
+	none_skipped Test
+	go test ./postgres -run '^$' -bench Inbox -benchtime 2000x
+}
+
+# The benchmarks themselves are run manually, because they build etcd and need an idle machine.
+benchmark_tests() { go -C bench test ./...; }
+
+fuzzed_packages() { packages '^func Fuzz' '*_test.go'; }
+
+compile_for_fuzzing() {
+	local package
+	for package in $(fuzzed_packages); do
+		go test -c -vet=off -fuzz . -o "$logs/fuzz/$package/test" "$package"
+	done
+}
+
+# The limit is a number of inputs, because a worker that reaches a time limit can fail the test.
+# With one worker, the inputs do not depend on how the workers are scheduled.
+fuzz() {
+	local package target binary
+	for package in $(fuzzed_packages); do
+		binary=$logs/fuzz/$package/test
+		for target in $("$binary" -test.list '^Fuzz'); do
+			(cd "$package" && GODEBUG=fuzzseed=1 "$binary" -test.run '^$' -test.fuzz "^$target\$" \
+				-test.parallel 1 -test.fuzztime 5000x -test.fuzzminimizetime 10x -test.fuzzcachedir "$logs/corpus")
+		done
+	done
+}
+
+# concurrent_packages lists the packages of the programs and libraries in which the code or the
+# tests use goroutines, channels or synchronization.
+concurrent_packages() {
+	go list -deps ./cmd/... ./client/... ./broker/kv... | sed -n "s,^$module/,./,p" | sort |
+		comm -12 - <(packages '^\s*go [a-z]|\.Go\(|make\(chan |\.AfterFunc\(|"sync(/atomic)?"' '*.go' ':!*.pb.go')
+}
+
+# The pebblegozstd tag keeps Pebble on the Go zstd of the releases, although the detector needs cgo.
+race_flags=(-race -tags 'faults,pebblegozstd')
+
+compile_for_race() {
+	local all
+	mapfile -t all < <(concurrent_packages)
+	CGO_ENABLED=1 go list -export -test -deps "${race_flags[@]}" "${all[@]}" >/dev/null
+}
+
+race() {
+	local all
+	mapfile -t all < <(concurrent_packages)
+	CGO_ENABLED=1 go test "${race_flags[@]}" -vet=off -timeout 30m -exec "$PWD/.ci/race-test" "${all[@]}"
+}

@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# Installs the programs that .ci/run needs.
+
+tools() {
+	local tool missing=
+	for tool in protoc strace ip nft nats-server pg_ctl systemd-analyze chromium nginx; do
+		command -v "$tool" /usr/lib/postgresql/*/bin/"$tool" >/dev/null || missing=1
+	done
+	if [ -n "$missing" ]; then
+		apt-get update -qq
+		apt-get install -y -qq protobuf-compiler strace iproute2 nftables nats-server postgresql systemd chromium \
+			nginx-light >/dev/null
+	fi
+	command -v promtool >/dev/null || install_promtool
+	command -v npx >/dev/null || { apt-get update -qq && apt-get install -y -qq npm >/dev/null; }
+	install_conda rabbitmq rabbitmq-server=4.2.5 # Debian's version has no default delivery limit
+	install_conda moto moto=5.1.22 flask flask-cors
+	install_ruff
+	install_python
+	go version
+}
+
+# Installing the whole package would start a Prometheus server.
+install_promtool() {
+	apt-get update -qq
+	(cd "$logs" && apt-get download -qq prometheus && dpkg -x prometheus_*.deb prometheus)
+	install "$logs/prometheus/usr/bin/promtool" /usr/local/bin
+}

@@ -35,14 +35,26 @@ func Property(t *testing.T) {
 func Cover(t *testing.T, rounds int, unseen func() []string, check func()) {
 	t.Helper()
 	Property(t)
-	if Enabled(t) {
-		for range rounds {
-			check()
-		}
-	} else {
-		for i := 0; i < rounds*quickDivisor && len(unseen()) > 0; i++ {
-			check()
-		}
+	full := Enabled(t)
+	if !full {
+		rounds *= quickDivisor
+	}
+	for round := 0; round < rounds && (full || len(unseen()) > 0); round++ {
+		withSeedOfRound(t, round, check)
 	}
 	require.Empty(t, unseen(), "the random cases never reached these situations")
+}
+
+// withSeedOfRound calls check with a different seed in each round. If the seed is fixed, as in CI,
+// every rapid.Check would otherwise try the same cases.
+func withSeedOfRound(t *testing.T, round int, check func()) {
+	value := flag.Lookup("rapid.seed").Value
+	original := value.String()
+	seed, err := strconv.ParseUint(original, 10, 64)
+	require.NoError(t, err)
+	if seed != 0 { // 0 selects a random seed
+		require.NoError(t, value.Set(strconv.FormatUint(seed+uint64(round)<<32, 10)))
+		defer func() { require.NoError(t, value.Set(original)) }()
+	}
+	check()
 }

@@ -92,7 +92,7 @@ func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 
 // If every response to an inbox call is lost, the call is resent maxResends times and then fails
 // with outcome Unknown.
-func TestInboxCallIsUnknownWhenAllResponsesAreLost(t *testing.T) {
+func TestInboxCallHasUnknownOutcomeWhenAllResponsesAreLost(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(writes(always(respondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED))))
 	_, err := f.open().Consumer("payments").Process(testCtx(t), payment, nil)

@@ -317,7 +317,7 @@ func TestEngineGuaranteesHoldUnderRandomFaults(t *testing.T) {
 
 // A retry that is due on a full stream must wait for a response, not for a timer. Otherwise the
 // sender would spin.
-func TestFullStreamSchedulesNoImmediateWakeup(t *testing.T) {
+func TestSenderDoesNotSpinWhenStreamIsFull(t *testing.T) {
 	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)})
 	e.id = newIdentity(nil, &kvoncev1.Registered{ClientId: 1, TtlMs: 300_000, Window: 1024})
 	l, now := newStream("a", "n", e.id), time.Unix(1, 0)

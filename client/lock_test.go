@@ -62,7 +62,7 @@ func TestLockExcludesConcurrentHolders(t *testing.T) {
 
 // A waiter initially knows only its nearest predecessors. When they leave the queue, it must keep
 // waiting for the keys further ahead.
-func TestLockWaitsForUnwatchedPredecessors(t *testing.T) {
+func TestLockKeepsWaitingWhenWaitersAheadGiveUp(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		holder := f.mustLock(f.Client)
 		impatient, giveUp := context.WithCancel(t.Context())

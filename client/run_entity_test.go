@@ -30,7 +30,7 @@ func TestRunHandlesMessagesOfOneEntityInArrivalOrder(t *testing.T) {
 	}
 }
 
-func TestRunReleasesRevokedMessageQueuedBehindAnotherOfItsEntity(t *testing.T) {
+func TestRunReleasesRevokedMessageWhileItsEntityIsBusy(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		partition, revoke := context.WithCancel(t.Context())
 		m := Message{Entity: "a"}

@@ -13,8 +13,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// An invalid hello is rejected in the Welcome message, never with a stream status. The server makes
-// no assumptions about a caller (G4, G8).
+// An invalid hello is rejected in the Welcome message, never with a stream status (G4). A missing
+// or incomplete identity is never treated as a new client (G8).
 func TestHelloIsValidated(t *testing.T) {
 	tests := []struct {
 		name  string

@@ -49,7 +49,8 @@ type Source struct {
 
 var _ client.Source = (*Source)(nil)
 
-// NewSource returns a source for [client.Consumer.Run], which validates config when it starts.
+// NewSource returns a source for [client.Consumer.Run]. The config is not validated until Run opens
+// the source.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
 // Open validates the client and the topics, and starts joining the group.

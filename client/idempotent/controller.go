@@ -27,8 +27,8 @@ func (c controller) SetWriteDeadline(t time.Time) error { return c.underlying().
 // EnableFullDuplex forwards the call to the underlying writer.
 func (c controller) EnableFullDuplex() error { return c.underlying().EnableFullDuplex() }
 
-// FlushError buffers a flush. It returns http.ErrNotSupported if the underlying writer cannot
-// flush.
+// FlushError sends nothing yet, because the response is buffered. It returns http.ErrNotSupported
+// if the underlying writer cannot flush.
 func (c controller) FlushError() error {
 	if !canFlush(c.inner) {
 		return http.ErrNotSupported

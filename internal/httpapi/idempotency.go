@@ -27,9 +27,8 @@ func (r *request) keyedRequest(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKey
 	}}
 }
 
-// identity returns a hash that distinguishes different requests with the same Idempotency-Key. In
-// the URL, the key to write extends to the end of the path, so percent-encoding a slash in that key
-// does not change the hash.
+// identity returns a hash that distinguishes different requests with the same Idempotency-Key. It
+// treats %2F in the path as a slash, because both spellings name the same stored key.
 func (r *request) identity() []byte {
 	content := r.body
 	if r.operation.path == "/v1/txn" {

@@ -13,7 +13,8 @@ import (
 var ErrAbandoned = errors.New("stopped waiting for Raft")
 
 // Await waits until a future resolves or ctx is done. Some futures never resolve when Raft shuts
-// down (#498); the goroutine that waits for such a future leaks until the process exits.
+// down (hashicorp/raft #498); the goroutine that waits for such a future leaks until the process
+// exits.
 //
 // If the error is ErrAbandoned, the caller must not call the future's other methods, such as those
 // of raft.ApplyFuture. Otherwise the future has resolved and they are safe to call.

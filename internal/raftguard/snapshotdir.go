@@ -184,8 +184,8 @@ func (c *CheckedSnapshots) removeUnfinished(pattern string) error {
 const syncEvery = 4 << 20
 
 // logReserveBytes is the disk space that a snapshot must leave free for the log, because the node
-// exits if it cannot write its log. Small snapshots are exempt, since they allow the log to be
-// compacted.
+// exits if it cannot write its log. Small snapshots are not checked, so that a node with little
+// data can still compact its log on a nearly full disk.
 const logReserveBytes = 2 * segmentSize
 
 type checkedSink struct {

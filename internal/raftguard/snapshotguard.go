@@ -17,7 +17,7 @@ const placeholder raft.LogType = math.MaxUint8
 // position identifies a log entry.
 type position struct{ index, term uint64 }
 
-// SnapshotGuard keeps a follower's log consistent with its snapshots (#697).
+// SnapshotGuard keeps a follower's log consistent with its snapshots (hashicorp/raft #697).
 //
 // A snapshot at (K, term) covers the committed log up to K. If the local log has no entry (K,
 // term), its entries up to K may conflict with the committed log, so the guard deletes them. It

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Timing limits for leadership transfers (#696).
+// Timing limits for leadership transfers (hashicorp/raft #696).
 const (
 	// TransferRest is the cooldown after a failed transfer. It exceeds Raft's maximum replication
 	// backoff, because a transfer stays pending while Raft is backing off.

@@ -84,10 +84,10 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 }
 
 // SetHeartbeatHandler does nothing, so that heartbeats go through Raft's main loop like all other
-// RPCs (#695).
+// RPCs (hashicorp/raft #695).
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntriesPipeline disables pipelining (#612), so Raft sends one RPC at a time.
+// AppendEntriesPipeline disables pipelining (hashicorp/raft #612), so Raft sends one RPC at a time.
 func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }

@@ -17,9 +17,9 @@ const (
 	keyVote          = "kvonce.LastVote"
 )
 
-// VoteStore writes the term and the candidate of a vote atomically, as one value (#661). Raft
-// writes the term first, so VoteStore buffers it until the candidate arrives. A crash between the
-// two calls leaves the previous vote intact.
+// VoteStore writes the term and the candidate of a vote atomically, as one value (hashicorp/raft
+// #661). Raft writes the term first, so VoteStore buffers it until the candidate arrives. A crash
+// between the two calls leaves the previous vote intact.
 type VoteStore struct {
 	raft.StableStore
 

@@ -29,8 +29,8 @@ func (e *LogStoreError) Error() string { return fmt.Sprintf("cannot write the Ra
 // Unwrap returns the store's error.
 func (e *LogStoreError) Unwrap() error { return e.Err }
 
-// WatchedLog times every write to a log store, and treats a stalled or failed write as fatal (#503,
-// #614).
+// WatchedLog times every write to a log store, and treats a stalled or failed write as fatal
+// (hashicorp/raft #503, #614).
 type WatchedLog struct {
 	raft.LogStore
 	// Took, if not nil, is called with the duration of each successful write. It must be set before

@@ -73,7 +73,7 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 
 // snapshotDue reports whether to take a snapshot. A snapshot is due if a replay would take too
 // long, if the log has grown by too many bytes or entries, or if old snapshots keep many expired
-// messages in the archive.
+// messages in the archive. While a follower is catching up, only the byte limit applies.
 func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
 	switch a := r.machine.archiver; {

@@ -59,7 +59,7 @@ func (o observed) droppable(op *history.Operation) bool {
 
 // end returns the time by which a write with an unknown outcome must have taken effect. If no other
 // write could have written the same value, the result is the time at which the value was first
-// seen. Otherwise the result is the constant forever.
+// seen. Otherwise there is no such bound, and end returns the value named forever.
 func (o observed) end(op *history.Operation) int64 {
 	end, seen := o.seenBy[op.Argument]
 	if op.Kind == history.Delete || !seen || o.writers[op.Argument] != 1 {

@@ -5,11 +5,13 @@ package jepsen_test
 import (
 	"errors"
 	"os"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/history"
@@ -31,24 +33,44 @@ const maxAttempts = 3
 // reason. The seeds are fixed, so the faults are the same each time; soak runs use other seeds.
 func TestScenarios(t *testing.T) {
 	slow.Test(t)
-	binaries := map[bool]string{false: clustertest.Build(t, "-tags", "faults"), true: clustertest.Build(t, "-race", "-tags", "faults,pebblegozstd")}
+	binaries := map[bool]string{
+		false: clustertest.Build(t, "-tags", "faults"),
+		true:  clustertest.Build(t, "-race", "-tags", "faults,pebblegozstd"),
+	}
+	compileReleases(t)
 	clustertest.Exclusive(t)
+	// A run is usually undecided because a busy machine completed too few operations, so no other
+	// scenario runs during a retry.
+	var machine sync.RWMutex
 	for _, s := range scenario.All() {
 		binary := binaries[s.Race]
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
-			verdicts := run(t, s, binary, 1)
+			verdicts := run(t, s, binary, 1, machine.RLocker())
 			for seed := uint64(2); seed <= maxAttempts && history.Worst(verdicts) == history.Undecided; seed++ {
-				verdicts = run(t, s, binary, seed)
+				verdicts = run(t, s, binary, seed, &machine)
 			}
 			require.Equal(t, history.Pass, history.Worst(verdicts))
 		})
 	}
 }
 
-// run runs a scenario once and logs the verdicts of the checkers.
-func run(t *testing.T, s *scenario.Scenario, binary string, seed uint64) []history.Verdict {
+// compileReleases fills the build cache for the upgrade scenarios. Otherwise their compilers would
+// starve the scenarios that run at the same time.
+func compileReleases(t *testing.T) {
+	for _, version := range released.Versions {
+		_, err := released.Build(t.Context(), version, t.TempDir(), "-tags", "faults")
+		if !errors.Is(err, released.ErrNoHistory) { // the upgrade scenarios report this as a skip
+			require.NoError(t, err)
+		}
+	}
+}
+
+// run runs a scenario once while it holds the lock, and logs the verdicts of the checkers.
+func run(t *testing.T, s *scenario.Scenario, binary string, seed uint64, lock sync.Locker) []history.Verdict {
 	t.Helper()
+	lock.Lock()
+	defer lock.Unlock()
 	r, err := s.Start(t.Context(), scenario.Options{Binary: binary, Dir: clustertest.TempDir(t), Seed: seed})
 	if errors.Is(err, scenario.ErrMissing) {
 		t.Skip(err)

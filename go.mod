@@ -2,6 +2,9 @@ module github.com/kvonce/kvonce
 
 go 1.26.8
 
+// Some npm packages contain Go files.
+ignore node_modules
+
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
 	github.com/agnivade/levenshtein v1.2.2

@@ -12,8 +12,7 @@ step() {
 	output=$(mktemp -p "$logs")
 	echo "-- $name: started at $SECONDS s"
 	set +e # testing the subshell's status with if or || would disable -e inside it
-	{ time (set -e; "$@" >"$output" 2>&1); } 2>"$output.time"
-	status=$?
+	{ time { (set -e; "$@") >"$output" 2>&1; status=$?; }; } 2>"$output.time"
 	set -e
 	[ "$status" = 0 ] || result=": FAILED"
 	read -r wall user system < <(tail -n 1 "$output.time")
@@ -22,19 +21,18 @@ step() {
 	return "$status"
 }
 
-# in_background FUNCTION runs a sequence of steps in its own process group, which finish can stop.
+# in_background COMMAND... runs one or more steps in their own process group, which finish can stop.
 in_background() {
 	set -m
-	"$1" </dev/null &
+	"$@" </dev/null &
 	set +m
 	background+=($!)
 }
 
+# wait_for_background waits for the command that was started last, and fails if that failed.
 wait_for_background() {
-	while [ ${#background[@]} -gt 0 ]; do
-		wait "${background[0]}"
-		background=("${background[@]:1}")
-	done
+	wait "${background[-1]}"
+	unset 'background[-1]'
 }
 
 finish() {

@@ -7,8 +7,8 @@ module=$(go list -m)
 # The quick run lists the tests that it skipped or shortened here, as lines of "NAME DIRECTORY".
 slow_list=$logs/slow-list
 
-# full_run ARGUMENTS... runs go test with slow tests enabled, and shows only failures and skips. It
-# sets $log to the complete output.
+# full_run ARGUMENTS... runs go test with slow tests enabled, and shows details only of failures.
+# It sets $log to the file with the complete output.
 full_run() {
 	log=$(mktemp -p "$logs")
 	if ! KVONCE_SLOW_TESTS=1 go test -v -vet=off -timeout 30m "$@" >"$log" 2>&1; then
@@ -16,8 +16,10 @@ full_run() {
 		return 1
 	fi
 	grep -E '^ok' "$log"
-	grep -B 1 -E -- '--- SKIP' "$log" || true
 }
+
+# show_skips shows the tests of the last full_run that this machine cannot run, with the reasons.
+show_skips() { grep -B 1 -E -- '--- SKIP' "$log" || true; }
 
 # passed TESTS... fails unless the last full_run passed each of them.
 passed() {
@@ -42,7 +44,8 @@ slow_tests() {
 		grep -vE ' \./(jepsen|broker/.*|sdk/.*|internal/testkit/released.*)$')
 	names=$(cut -d ' ' -f 1 <<<"$tests" | sort -u | paste -s -d '|')
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
-	full_run -run "^($names)\$" "${directories[@]}"
+	full_run -p 3 -run "^($names)\$" "${directories[@]}"
+	show_skips
 	passed TestNginxExample TestAlertRulesFireWhenExpected
 }
 
@@ -54,6 +57,7 @@ compatibility() {
 
 scenarios() {
 	full_run -parallel 3 -run '^TestScenarios$' ./jepsen # they wait most of the time
+	show_skips
 	passed TestScenarios/upgrade
 	none_skipped TestScenarios/upgrade
 }
@@ -121,5 +125,6 @@ compile_for_race() {
 race() {
 	local all
 	mapfile -t all < <(concurrent_packages)
-	CGO_ENABLED=1 go test "${race_flags[@]}" -vet=off -timeout 30m -exec "$PWD/.ci/race-test" "${all[@]}"
+	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" "${all[@]}"
+	passed TestCertificatesAreRenewedUnderLoad # shows that the slow tests of whole nodes ran
 }

@@ -18,9 +18,9 @@ type cluster struct {
 	admin *client.Client
 }
 
+// startCluster uses long election timeouts, so the cluster can share the machine with other tests.
 func startCluster(t *testing.T) *cluster {
 	binary := clustertest.Build(t)
-	clustertest.Exclusive(t)
 	flags := append(clustertest.Steady(), "--disk-stall-timeout=10m")
 	nodes := clustertest.Start(t, localcluster.Config{Binary: binary, Flags: flags})
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)

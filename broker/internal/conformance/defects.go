@@ -12,8 +12,7 @@ import (
 
 // ExpectLoss runs the SIGKILL case with a defective source that acknowledges unfinished messages,
 // and checks that the ledger detects the loss. [Connect] must return that source when
-// Endpoint.Defect equals the defect argument. Like [Run], ExpectLoss is a slow test and takes the
-// clustertest.Exclusive lock.
+// Endpoint.Defect equals the defect argument. Like [Run], ExpectLoss is a slow test.
 func ExpectLoss(t *testing.T, driver Driver, defect string) {
 	slow.Test(t)
 	s := newScenario(t, startCluster(t), driver, defect, transactional)

@@ -48,8 +48,7 @@ var clusterCases = []testCase{
 	{"leader-kills-external", external, leaderKills},
 }
 
-// Run runs every case as a subtest and returns when all have finished. It is a slow test and takes
-// the clustertest.Exclusive lock.
+// Run runs every case as a subtest and returns when all have finished. It is a slow test.
 func Run(t *testing.T, driver Driver) {
 	slow.Test(t)
 	c := startCluster(t)

@@ -37,7 +37,7 @@ none_skipped() {
 	fi
 }
 
-# Runs what the quick run left out, except in the packages that have a step of their own.
+# Runs the tests that the quick run skipped or shortened, except in packages with their own step.
 slow_tests() {
 	local tests names directories
 	tests=$(sed "s, $(pwd -P)/, ./,; s, $PWD/, ./," "$slow_list" |

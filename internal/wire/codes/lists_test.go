@@ -36,7 +36,11 @@ var generatedLists = []generatedList{{
 }, {
 	file:  "sdk/typescript/src/errors.ts",
 	start: "const classByCode = new Map<string, typeof KvonceError>([\n", end: "\n]);", separator: "\n",
-	item: func(r Row) string { return formatIf(r.Class != "", "  [%q, %s],", r.Name, r.Class) },
+	item: func(r Row) string {
+		// In TypeScript, a FENCED response is a plain KvonceError, which the once function wraps in
+		// a LeaseLostError.
+		return formatIf(r.Class != "" && r.Name != "FENCED", "  [%q, %s],", r.Name, r.Class)
+	},
 }}
 
 func formatIf(include bool, format string, args ...any) string {

@@ -117,7 +117,6 @@ const classByCode = new Map<string, typeof KvonceError>([
   ["IN_PROGRESS", InProgressError],
   ["CONFLICT", ConflictError],
   ["UNCERTAIN", UncertainError],
-  ["FENCED", LeaseLostError],
   ["TLS_FAILED", UnavailableError],
   ["UNEXPECTED_RESPONSE", UnavailableError],
 ]);

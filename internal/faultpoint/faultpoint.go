@@ -1,5 +1,5 @@
-// Package faultpoint lets tests inject faults into a node: crash and pause points, clock changes
-// and redirected peer addresses. It does nothing unless built with the tag "faults".
+// Package faultpoint lets tests inject faults into a node: crash and pause points, clock changes,
+// low disk space and redirected peer addresses. It does nothing unless built with the tag "faults".
 package faultpoint
 
 import "github.com/hashicorp/raft"

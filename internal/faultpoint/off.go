@@ -15,3 +15,6 @@ func Clock() func() time.Time { return time.Now }
 
 // Hit does nothing.
 func Hit(Point) {}
+
+// FreeSpace returns the measured free space of a data directory's file system unchanged.
+func FreeSpace(measured uint64) uint64 { return measured }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -70,6 +71,18 @@ func Clock() func() time.Time {
 		}
 		return now.Add(offset + time.Duration(now.Sub(since).Seconds()*float64(gain)))
 	}
+}
+
+// FreeSpace returns the measured free space of a data directory's file system. With the "faults"
+// build tag, the result is at most the number of bytes in the file named by the environment
+// variable KVNODE_DISK_FREE_FILE. Writes still succeed: only the node's measurement changes.
+func FreeSpace(measured uint64) uint64 {
+	text, _ := os.ReadFile(os.Getenv("KVNODE_DISK_FREE_FILE")) // a missing file means no fault
+	limit, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil {
+		return measured
+	}
+	return min(measured, limit)
 }
 
 var faultPointFile = sync.OnceValue(func() func() string { return controlFileReader("KVNODE_FAULT_POINT_FILE") })

@@ -35,3 +35,12 @@ func TestClockAppliesOffsetAndDrift(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("0s 1h"), 0o600))
 	require.Eventually(t, func() bool { return now().After(time.Now().Add(time.Minute)) }, time.Second, time.Millisecond, "the clock must gain one hour per second")
 }
+
+func TestFreeSpaceIsCappedByTheControlFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "free")
+	t.Setenv("KVNODE_DISK_FREE_FILE", file)
+	require.EqualValues(t, 500, FreeSpace(500))
+	require.NoError(t, os.WriteFile(file, []byte("100\n"), 0o600))
+	require.EqualValues(t, 100, FreeSpace(500))
+	require.EqualValues(t, 50, FreeSpace(50))
+}

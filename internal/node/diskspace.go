@@ -1,6 +1,10 @@
 package node
 
-import "github.com/cockroachdb/pebble/v2/vfs"
+import (
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvonce/kvonce/internal/faultpoint"
+)
 
 // diskSpace returns the free and total bytes of the data directory's file system, or zeros if the
 // file system does not report them. Free space excludes the blocks that are reserved for the root
@@ -10,5 +14,5 @@ func (n *Node) diskSpace() (free, total uint64) {
 	if err != nil {
 		return 0, 0
 	}
-	return usage.AvailBytes, usage.TotalBytes
+	return faultpoint.FreeSpace(usage.AvailBytes), usage.TotalBytes
 }

@@ -20,7 +20,10 @@ import (
 //	   the inbox calls Release, Retry, Pause and Resume;
 //	   the message archive, with expiry in queue order; quotas for memory, consumers and HTTP keys;
 //	   ephemeral keys and locks
-const FeatureLevel = 3
+//	4  a removal budget for each kind of item, and turns for consumers;
+//	   a limit on the share of one consumer in the quotas for memory, dead letters and entities;
+//	   protection of the keys in a lock's queue
+const FeatureLevel = 4
 
 // raiseLevelVersion is the first byte of an entry that raises the feature level. The new level
 // directly follows this byte, and all future versions must keep this layout.

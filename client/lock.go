@@ -17,10 +17,6 @@ const (
 	MaxLockTTL     = time.Minute
 )
 
-// monitorDelay is how long a lock must be held before the client starts to watch its key. Locks
-// that are held only briefly need no watch.
-const monitorDelay = 250 * time.Millisecond
-
 var (
 	codeLockLost = wireCode(kvoncev1.Code_LOCK_LOST)
 	codeLockHeld = wireCode(kvoncev1.Code_LOCK_HELD)
@@ -52,25 +48,26 @@ type Lock struct {
 	entry    *queueEntry
 	ctx      lockContext
 	cancel   context.CancelCauseFunc
+	verified verification
 	released atomic.Bool
 }
 
-// lockContext is a lock's context. Like its parent lifetime, it checks the deadline in its Err and
-// Done methods.
+// lockContext is a lock's context. Like its parent lifetime, it checks the deadlines in its Err
+// and Done methods.
 type lockContext struct {
 	context.Context
-	lifetime *lifetime
+	lock *Lock
 }
 
 // Err implements [context.Context].
 func (c lockContext) Err() error {
-	c.lifetime.check()
+	c.lock.check()
 	return c.Context.Err()
 }
 
 // Done implements [context.Context].
 func (c lockContext) Done() <-chan struct{} {
-	c.lifetime.check()
+	c.lock.check()
 	return c.Context.Done()
 }
 
@@ -132,7 +129,8 @@ func lockNameEmpty(op string) error {
 // newLock returns a Lock for an entry that has reached the front of its queue. The done callback
 // runs when the lock is no longer held.
 func (c *Client) newLock(entry *queueEntry, done func()) *Lock {
-	l := &Lock{entry: entry, ctx: lockContext{lifetime: entry.lifetime}}
+	l := &Lock{entry: entry}
+	l.ctx.lock, l.verified.deadline = l, time.Now().Add(l.ttl())
 	l.ctx.Context, l.cancel = context.WithCancelCause(entry.lifetime)
 	fenced := c.Fenced(entry.key)
 	l.submit = func(ctx context.Context, cmd command) (Result, error) {
@@ -154,23 +152,6 @@ func keyDeleted() *Error {
 	return &Error{Code: codeLockLost, Outcome: NotApplied, Message: "the lock's key was deleted"}
 }
 
-// monitor cancels the lock's context if its key is deleted, which is how operators force a release.
-func (l *Lock) monitor() {
-	owner := l.entry.owner
-	for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing()) {
-		if err != nil {
-			if l.ctx.Err() == nil {
-				owner.config.log.Warn("cannot watch a lock; only a fenced write will detect a forced release", "err", err)
-			}
-			return
-		}
-		if batch.Reset && len(batch.Events) == 0 || l.entry.removedIn(batch) {
-			l.cancel(keyDeleted())
-			return
-		}
-	}
-}
-
 // Token returns the fencing token, which is greater than that of every earlier holder of the lock.
 // Pass it to other systems so that they can reject a holder that has been superseded.
 func (l *Lock) Token() uint64 { return l.entry.token }
@@ -184,7 +165,8 @@ func (l *Lock) Key() string { return l.entry.key }
 // The context is cancelled before the lock can expire, provided that the leader's clock runs at
 // most 10% faster than this machine's. Its Err and Done methods read the clock, so they are
 // accurate even immediately after a process pause. A forced release is reported only after it has
-// happened.
+// happened. A holder that cannot read its key for one TTL, for example because its permission was
+// removed, cannot detect a forced release, and therefore gives the lock up.
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // ValidUntil returns the time at which [Lock.Context] will be cancelled, unless the lock is renewed
@@ -192,7 +174,10 @@ func (l *Lock) Context() context.Context { return l.ctx }
 func (l *Lock) ValidUntil() time.Time {
 	deadline, now := l.entry.lifetime.validUntil(), time.Now()
 	if byWallClock := deadline.Sub(now.Round(0)); byWallClock < deadline.Sub(now) { // the machine has slept
-		return now.Add(byWallClock)
+		deadline = now.Add(byWallClock)
+	}
+	if verified, _ := l.verified.state(); verified.Before(deadline) {
+		return verified
 	}
 	return deadline
 }
@@ -204,7 +189,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	if l.released.Swap(true) {
 		return nil
 	}
-	l.entry.lifetime.check()
+	l.check()
 	l.cancel(nil)
 	if lost, ok := errors.AsType[*Error](context.Cause(l.ctx)); ok {
 		go l.entry.leave()

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -20,6 +18,9 @@ import (
 // it was cancelled. A different command with the same label fails with [ErrLabelUsed]. The response
 // is journaled before the call returns. After [LabelRetention] or [Client.Forget], the command can
 // run again.
+//
+// A repeated call may have a different fence (see [Commands.Fenced] and [OpCheckLock]). It still
+// returns the original response, unless that is [ErrLockLost]: then it is sent with the new fence.
 func (c *Client) Labeled(label string) Commands {
 	return Commands{submit: func(ctx context.Context, cmd command) (Result, error) {
 		x := newCommand(kindWrite, cmd)
@@ -104,12 +105,14 @@ func (c *Client) labeled(ctx context.Context, x *call) (Result, error) {
 		return Result{}, err
 	}
 	entry, err := c.find(x)
-	switch {
-	case err != nil:
+	if err != nil {
 		return Result{}, err
-	case entry.Command != nil && !proto.Equal(entry.Command, x.command):
+	}
+	switch fences, same := x.repeats(entry.Command); {
+	case entry.Command != nil && !same:
 		return Result{}, x.labelUsed()
-	case entry.Answer != nil:
+	case entry.Answer != nil && !x.hasNewFence(entry):
+		x.fences = fences
 		return c.replay(ctx, x, entry.Answer)
 	}
 	result, err := c.request(ctx, x)
@@ -134,9 +137,9 @@ func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 		c.mu.Unlock()
 		return nil
 	}
-	same := proto.Equal(earlier.command, x.command)
+	fences, same := x.repeats(earlier.command)
 	if same {
-		earlier.op, earlier.conditional, earlier.fences = x.op, x.conditional, x.fences
+		earlier.op, earlier.conditional, earlier.fences = x.op, x.conditional, fences
 	}
 	c.mu.Unlock()
 	if !same {

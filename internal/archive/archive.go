@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvonce/kvonce/inbox"
@@ -27,6 +26,10 @@ const (
 	serialFile  = "archive.serial"
 	stagingDir  = "archive.staging" // SSTables awaiting ingestion
 )
+
+// ErrFailed is wrapped by the errors of a store whose disk has failed, stalled or filled up. Unlike
+// corruption, this may be gone after a restart.
+var ErrFailed = errors.New("the message archive failed")
 
 // ErrClosed is returned by a store that was closed.
 var ErrClosed = errors.New("the message archive is closed")
@@ -94,24 +97,42 @@ func openStore(parent string, o Options) (*pebbleStore, error) {
 		s.fs = &watchedFS{s.fs, o.StallTimeout, func(err error) { _ = s.fail(err) }}
 	}
 	s.metadata.Store(&metadata{})
-	serial, err := s.readSerial()
-	if errors.Is(err, fs.ErrNotExist) { // there is no archive yet; Store.Check returns an error if the state needs one
-		return s, nil
-	} else if err == nil {
-		err = s.supervise(func() error { return s.openExisting(serial) })
-	}
-	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", s.path(databaseDir), classifyOpen(err))
+	if err := s.supervise(s.openExisting); err != nil {
+		return nil, fmt.Errorf("open %s: %w", s.path(databaseDir), classify(err))
 	}
 	return s, nil
 }
 
 func (s *pebbleStore) path(name string) string { return s.fs.PathJoin(s.parent, name) }
 
-// openExisting opens an existing database, after validating it in read-only mode. Pebble treats
-// corruption at the end of the manifest as an interrupted write, so opening the database for
-// writing would delete the tables that the corrupt part refers to.
-func (s *pebbleStore) openExisting(serial uint64) error {
+// openExisting opens the database if there is one. It first removes the tables of an interrupted
+// write, because they may have filled the disk.
+func (s *pebbleStore) openExisting() error {
+	if err := s.fs.RemoveAll(s.path(stagingDir)); err != nil {
+		return err
+	}
+	serial, err := s.readSerial()
+	if errors.Is(err, fs.ErrNotExist) { // there is no archive yet; Store.Check returns an error if the state needs one
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := s.validate(serial); err != nil {
+		return classifyValidation(err)
+	}
+	db, err := s.openDatabase(openWritable)
+	if err != nil {
+		return err
+	}
+	s.db.Store(db)
+	s.diskBytes.Store(db.Metrics().DiskSpaceUsage())
+	return nil
+}
+
+// validate loads and checks the metadata in read-only mode. Pebble treats corruption at the end of
+// the manifest as an interrupted write, so opening the database for writing would delete the tables
+// that the corrupt part refers to.
+func (s *pebbleStore) validate(serial uint64) error {
 	if _, err := s.fs.Stat(s.path(databaseDir)); errors.Is(err, fs.ErrNotExist) {
 		return corrupt("its directory is missing")
 	}
@@ -132,13 +153,8 @@ func (s *pebbleStore) openExisting(serial uint64) error {
 	if m.serial < serial {
 		return corrupt("it ends at write %d, but %s records write %d, so it is outdated or truncated", m.serial, serialFile, serial)
 	}
-	if db, err = s.openDatabase(openWritable); err != nil {
-		return err
-	}
-	s.db.Store(db)
 	s.metadata.Store(m)
-	s.diskBytes.Store(db.Metrics().DiskSpaceUsage())
-	return s.fs.RemoveAll(s.path(stagingDir))
+	return nil
 }
 
 // database returns the database for a write, creating it if necessary. It first removes any files
@@ -191,10 +207,10 @@ func (s *pebbleStore) Check(state State) error {
 }
 
 func (s *pebbleStore) Maintain(records uint64) {
-	_ = s.read(func(db *pebble.DB) error { // a failure is reported through Options.Failed
+	_ = s.read(func(db *database) error { // a failure is reported through Options.Failed
 		s.lookups.invalidate()
 		s.latency.update()
-		s.db.Load().sizeCache(records)
+		db.sizeCache(records)
 		s.diskBytes.Store(db.Metrics().DiskSpaceUsage())
 		return nil
 	})
@@ -223,14 +239,14 @@ func (s *pebbleStore) Close() error {
 
 // read calls f with the database, if the database exists. An error from f marks the store as
 // failed.
-func (s *pebbleStore) read(f func(*pebble.DB) error) error {
+func (s *pebbleStore) read(f func(*database) error) error {
 	s.open.RLock()
 	defer s.open.RUnlock()
 	if err := s.usable(); err != nil {
 		return err
 	}
 	if db := s.db.Load(); db != nil {
-		return s.fail(f(db.DB))
+		return s.fail(f(db))
 	}
 	return nil
 }

@@ -34,7 +34,8 @@ func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
 type obsolete struct{ rowsFrom, rowsBefore, resultsBefore uint64 }
 
 // sweep deletes the selected rows and results from every queue that has rows, including queues of
-// deleted consumers. It works in steps of bounded size, so that other writes can run in between.
+// deleted consumers, and reclaims their space. It works in steps of bounded size, so that other
+// writes can run in between.
 func (s *pebbleStore) sweep(ctx context.Context, updateMetadata func(*writer), selection func(inbox.Queue) obsolete) error {
 	for from := []byte{rowTag}; from != nil && s.db.Load() != nil; {
 		if err := ctx.Err(); err != nil {
@@ -42,7 +43,7 @@ func (s *pebbleStore) sweep(ctx context.Context, updateMetadata func(*writer), s
 		}
 		next := make(chan []byte, 1)
 		err := s.write(func(w *writer) error {
-			step := &sweepStep{writer: w, selection: selection, markers: markers{}}
+			step := &sweepStep{writer: w, selection: selection, markers: markers{}, room: max(s.room(), minStepBytes)}
 			resume, err := step.collect(from)
 			if err != nil {
 				return err
@@ -54,7 +55,12 @@ func (s *pebbleStore) sweep(ctx context.Context, updateMetadata func(*writer), s
 		if err != nil {
 			return err
 		}
-		from = <-next
+		// On a nearly full disk, the next step needs the space of this one.
+		if from = <-next; from == nil || s.room() < BatchBytes {
+			if err := s.reclaim(ctx); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -69,14 +75,25 @@ type sweepStep struct {
 	stripped       []*inbox.Record
 	markers        markers
 	visited, bytes uint64
+	// written estimates the size of the step's tables, which must not exceed room.
+	written, room uint64
 }
 
 type rowRange struct {
 	pebble.KeyRange
-	rows int
+	rows  int
+	bytes uint64
 }
 
-func (s *sweepStep) full() bool { return s.visited >= BatchRecords || s.bytes >= BatchBytes }
+func (s *sweepStep) full() bool {
+	return s.visited >= BatchRecords || s.bytes >= BatchBytes || s.written >= s.room
+}
+
+// rowBytes returns the uncompressed size of the current row.
+func (s *sweepStep) rowBytes() uint64 {
+	value := s.rows.LazyValue()
+	return uint64(len(s.rows.Key()) + value.Len())
+}
 
 // collect gathers the work for one step, starting at the given key. It returns the key at which the
 // next step resumes, or nil if no work remains.
@@ -101,12 +118,14 @@ func (s *sweepStep) collect(from []byte) (resume []byte, err error) {
 
 func (s *sweepStep) collectQueue(q inbox.Queue, oldest uint64) error {
 	o, before := s.selection(q), len(s.entries.spans)
+	var size uint64
 	end, err := s.visit(q, max(oldest, o.rowsFrom), o.rowsBefore, func(key rowKey) error {
 		s.entries.addIndexKey(q, hashOf(key.message()), key.since())
+		size, s.written = size+s.rowBytes(), s.written+uint64(len(key))
 		return nil
 	})
 	if rows := len(s.entries.spans) - before; rows > 0 {
-		s.ranges = append(s.ranges, rowRange{pebble.KeyRange{Start: rowsAt(q, o.rowsFrom), End: rowsAt(q, end)}, rows})
+		s.ranges = append(s.ranges, rowRange{pebble.KeyRange{Start: rowsAt(q, o.rowsFrom), End: rowsAt(q, end)}, rows, size})
 	}
 	if err != nil || s.full() || q.State != inbox.Completed {
 		return err
@@ -137,6 +156,7 @@ func (s *sweepStep) strip(q inbox.Queue) error {
 	s.bytes += r.Size()
 	if next := r.WithoutResult(); next != r {
 		s.stripped = append(s.stripped, next)
+		s.hidden, s.written = s.hidden+s.rowBytes(), s.written+next.Size()
 	}
 	return nil
 }
@@ -181,6 +201,11 @@ func (s *sweepStep) apply() error {
 	if err := s.writeMarkers(s.markers); err != nil {
 		return err
 	}
+	for _, r := range s.ranges {
+		if !s.excises(r) {
+			s.hidden += r.bytes
+		}
+	}
 	if err := s.commit(); err != nil {
 		return err
 	}
@@ -188,10 +213,14 @@ func (s *sweepStep) apply() error {
 	return s.deleteRows()
 }
 
+func (s *sweepStep) excises(r rowRange) bool {
+	return len(s.ranges) <= fewRanges || r.rows >= largeRangeRows
+}
+
 func (s *sweepStep) deleteRows() error {
 	var small []rowRange
 	for _, r := range s.ranges {
-		if len(s.ranges) > fewRanges && r.rows < largeRangeRows {
+		if !s.excises(r) {
 			small = append(small, r)
 		} else if err := s.db.Excise(context.Background(), r.KeyRange); err != nil {
 			return err

@@ -1,7 +1,9 @@
 package archive
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"math"
 	"runtime"
 	"sync"
@@ -38,6 +40,9 @@ const (
 type database struct {
 	*pebble.DB
 	options *pebble.Options
+	// replacing keeps readers from starting during a replacement. Pebble removes the old rows
+	// before it makes the new ones visible, so such a reader would see neither.
+	replacing sync.RWMutex
 
 	mu         sync.Mutex
 	cacheBytes uint64
@@ -58,6 +63,29 @@ func (s *pebbleStore) openDatabase(mode openMode) (*database, error) {
 func (db *database) close() error {
 	defer db.options.Cache.Unref()
 	return db.Close()
+}
+
+// replace atomically replaces all keys in a range of rows with the given tables.
+func (db *database) replace(span pebble.KeyRange, tables []string) error {
+	if len(tables) == 0 {
+		return db.Excise(context.Background(), span)
+	}
+	db.replacing.Lock()
+	defer db.replacing.Unlock()
+	_, err := db.IngestAndExcise(context.Background(), tables, nil, nil, span)
+	return err
+}
+
+func (db *database) getRow(key []byte) ([]byte, io.Closer, error) {
+	db.replacing.RLock()
+	defer db.replacing.RUnlock()
+	return db.Get(key)
+}
+
+func (db *database) iterateRows(from, to []byte) (*pebble.Iterator, error) {
+	db.replacing.RLock()
+	defer db.replacing.RUnlock()
+	return db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 }
 
 // sizeCache sets the effective cache size for the given number of records. Pebble cannot resize a
@@ -82,6 +110,8 @@ func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 		// No WAL is needed, because all data is ingested as tables.
 		DisableWAL: true, MemTableSize: 256 << 10,
 		LBaseMaxBytes: 16 << 20,
+		// By default, the current and the previous manifest each grow to 128 MiB.
+		MaxManifestFileSize: 4 << 20,
 		EventListener: &pebble.EventListener{
 			BackgroundError: s.backgroundError,
 			DataCorruption:  func(info pebble.DataCorruptionInfo) { _ = s.fail(fmt.Errorf("%s: %w", info.Path, info.Details)) },
@@ -119,6 +149,23 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 // Fatalf marks the store as failed and blocks forever. It must not return, because Pebble calls it
 // when the state on disk is unknown.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
-	_ = l.store.fail(fmt.Errorf(format, args...))
+	fatal := &fatalError{text: fmt.Sprintf(format, args...)}
+	for _, arg := range args {
+		if err, ok := arg.(error); ok {
+			fatal.cause = err
+		}
+	}
+	_ = l.store.fail(fatal)
 	select {}
 }
+
+// fatalError keeps the cause of a fatal error, which Pebble passes only as a formatting argument.
+type fatalError struct {
+	text  string
+	cause error
+}
+
+func (e *fatalError) Error() string { return e.text }
+
+// Unwrap returns the cause.
+func (e *fatalError) Unwrap() error { return e.cause }

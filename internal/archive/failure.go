@@ -20,19 +20,18 @@ func corrupt(format string, args ...any) error {
 // classify separates corruption, which a restart cannot fix, from other storage errors.
 func classify(err error) error {
 	switch {
-	case errors.Is(err, inbox.ErrArchiveCorrupt):
+	case errors.Is(err, inbox.ErrArchiveCorrupt), errors.Is(err, ErrFailed):
 		return err
 	case pebble.IsCorruptionError(err) && !isSystemError(err), errors.Is(err, fs.ErrNotExist):
 		return corrupt("%v", err)
 	}
-	return fmt.Errorf("the message archive failed (%w); check the disk and its free space, then restart the node", err)
+	return fmt.Errorf("%w (%w); check the disk and its free space, then restart the node", ErrFailed, err)
 }
 
-// classifyOpen is like the classify function, but for errors at startup. It treats unrecognized
-// errors as corruption, because Pebble does not always label the corruption that it finds while
-// opening.
-func classifyOpen(err error) error {
-	if _, stalled := errors.AsType[*stallError](err); stalled || isSystemError(err) || errors.Is(err, inbox.ErrArchiveCorrupt) {
+// classifyValidation treats an error from opening the database read-only as corruption, unless the
+// operating system caused it. Pebble does not label all the content that it cannot decode.
+func classifyValidation(err error) error {
+	if isSystemError(err) || errors.Is(err, inbox.ErrArchiveCorrupt) {
 		return err
 	}
 	return corrupt("%v", err)

@@ -325,3 +325,38 @@ func TestScrubDetectsCorruptionDespiteValidChecksums(t *testing.T) {
 		})
 	}
 }
+
+// The test fails each operation of a startup in turn, together with all later ones.
+func TestDiskErrorAtStartupIsNotCorruption(t *testing.T) {
+	t.Parallel()
+	f, _ := closedArchive(t)
+	for _, x := range []struct {
+		errno syscall.Errno
+		fails func(errorfs.OpKind) bool
+	}{
+		{syscall.ENOSPC, func(k errorfs.OpKind) bool { return k == errorfs.OpFileWrite || k == errorfs.OpCreate }},
+		// Pebble panics if it cannot sync its directory.
+		{syscall.EIO, func(k errorfs.OpKind) bool { return k != errorfs.OpFileClose && k != errorfs.OpFileSync }},
+	} {
+		for allowed := int64(0); ; allowed++ {
+			fs, inject := injectable(copyOf(t, f.fs))
+			var operations atomic.Int64
+			inject.Store(new(func(op errorfs.Op) error {
+				if x.fails(op.Kind) && operations.Add(1) > allowed {
+					return x.errno
+				}
+				return nil
+			}))
+			store, err := openStore(parent, Options{FS: fs})
+			if err == nil {
+				inject.Store(nil)
+				require.NoError(t, store.Close())
+				require.Greater(t, allowed, int64(3))
+				break
+			}
+			require.NotErrorIs(t, err, inbox.ErrArchiveCorrupt, "operation %d", allowed)
+			require.ErrorIs(t, err, ErrFailed)
+			require.ErrorIs(t, err, x.errno)
+		}
+	}
+}

@@ -9,11 +9,12 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// The database has four kinds of keys:
+// The database has five kinds of keys:
 //
 //	marker    d | consumer                                       ->  see markers
 //	index     k | consumer | hash | state | since (varint)       ->  empty
 //	metadata  m                                                  ->  see metadata
+//	hidden    n                                                  ->  see metadata
 //	row       r | consumer | state | since (8 bytes) | message   ->  the record without its key
 //
 // A consumer is its scope, the length of its name in 2 bytes, and the name. Rows are in queue
@@ -23,6 +24,7 @@ const (
 	markerTag   = 'd'
 	indexTag    = 'k'
 	metadataTag = 'm'
+	hiddenTag   = 'n'
 	rowTag      = 'r'
 
 	consumerHeaderBytes = 4 // the tag, the scope and the length of the name

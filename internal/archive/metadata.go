@@ -7,6 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvonce/kvonce/internal/canon"
@@ -26,7 +27,14 @@ type metadata struct {
 	// cleaned is the index of the newest state whose obsolete rows may have been deleted.
 	cleaned  uint64
 	transfer progress
+	// hidden estimates the size of the rows that were overwritten or covered by a tombstone since
+	// space was last reclaimed. It has its own key, because older versions reject additional
+	// fields.
+	hidden uint64
 }
+
+// unknownHidden is the value of hidden after an older version has written to the archive.
+const unknownHidden = 1 << 62
 
 func (m *metadata) belongsToAnother(cluster [16]byte) bool {
 	return m.serial > 0 && cluster != [16]byte{} && m.cluster != cluster
@@ -38,6 +46,11 @@ func (m *metadata) encode() []byte {
 		b = canon.AppendUint(b, n)
 	}
 	return m.transfer.append(b)
+}
+
+func (m *metadata) writeTo(t *sstable.Writer) error {
+	hidden := canon.AppendUint(canon.AppendUint(nil, m.serial), m.hidden)
+	return errors.Join(t.Set([]byte{metadataTag}, m.encode()), t.Set([]byte{hiddenTag}, hidden))
 }
 
 func readMetadata(db *pebble.DB) (*metadata, error) {
@@ -55,7 +68,23 @@ func readMetadata(db *pebble.DB) (*metadata, error) {
 	copy(m.owner[:], in.Fixed(len(m.owner)))
 	m.serial, m.bound, m.cleaned = in.Uint(), in.Uint(), in.Uint()
 	m.transfer = decodeProgress(in)
-	return m, errors.Join(in.Done(), closer.Close())
+	m.hidden, err = readHidden(db, m.serial)
+	return m, errors.Join(in.Done(), closer.Close(), err)
+}
+
+func readHidden(db *pebble.DB, serial uint64) (uint64, error) {
+	value, closer, err := db.Get([]byte{hiddenTag})
+	if errors.Is(err, pebble.ErrNotFound) {
+		return unknownHidden, nil
+	} else if err != nil {
+		return 0, err
+	}
+	in := canon.NewReader(value)
+	countedAt, hidden := in.Uint(), in.Uint()
+	if countedAt != serial {
+		hidden = unknownHidden
+	}
+	return hidden, errors.Join(in.Done(), closer.Close())
 }
 
 func appendChecksum(b []byte) []byte { return binary.BigEndian.AppendUint64(b, xxhash.Sum64(b)) }

@@ -13,7 +13,7 @@ import (
 func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err error) {
 	defer s.latency.observe(time.Now())
 	var orphaned, searched bool
-	err = s.read(func(db *pebble.DB) error {
+	err = s.read(func(db *database) error {
 		l, err := s.lookups.get(db)
 		if err != nil {
 			return err
@@ -42,7 +42,7 @@ type lookup struct {
 	generation uint64
 }
 
-func (l *lookup) find(db *pebble.DB, k inbox.Key, live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {
+func (l *lookup) find(db *database, k inbox.Key, live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {
 	hash := hashOf(k.Message)
 	l.key = appendIndexPrefix(l.key[:0], k.ConsumerKey, hash)
 	for ok := l.index.SeekPrefixGE(l.key); ok; ok = l.index.Next() {
@@ -64,9 +64,9 @@ func (l *lookup) find(db *pebble.DB, k inbox.Key, live inbox.Extent) (r *inbox.R
 	return nil, false, l.index.Error()
 }
 
-func getRow(db *pebble.DB, q inbox.Queue, p inbox.Place) (*inbox.Record, error) {
+func getRow(db *database, q inbox.Queue, p inbox.Place) (*inbox.Record, error) {
 	key := rowKey(appendRowKey(nil, q, p))
-	value, closer, err := db.Get(key)
+	value, closer, err := db.getRow(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	} else if err != nil {
@@ -78,7 +78,7 @@ func getRow(db *pebble.DB, q inbox.Queue, p inbox.Place) (*inbox.Record, error) 
 
 // hasRowWithHash reports whether the queue has a row with the given timestamp and message key hash.
 // It is used to distinguish a hash collision from an orphaned index entry.
-func hasRowWithHash(db *pebble.DB, q inbox.Queue, since uint64, hash messageHash) (found bool, err error) {
+func hasRowWithHash(db *database, q inbox.Queue, since uint64, hash messageHash) (found bool, err error) {
 	err = eachRow(db, rowsAt(q, since), rowsAt(q, since+1), func(key rowKey, _ *pebble.Iterator) (bool, error) {
 		found = hashOf(key.message()) == hash
 		return !found, nil
@@ -87,8 +87,8 @@ func hasRowWithHash(db *pebble.DB, q inbox.Queue, since uint64, hash messageHash
 }
 
 // eachRow calls f for each row in [from, to) until f returns false or an error.
-func eachRow(db *pebble.DB, from, to []byte, f func(rowKey, *pebble.Iterator) (bool, error)) (err error) {
-	it, err := db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+func eachRow(db *database, from, to []byte, f func(rowKey, *pebble.Iterator) (bool, error)) (err error) {
+	it, err := db.iterateRows(from, to)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uin
 		return nil, nil
 	}
 	var size uint64
-	err = s.read(func(db *pebble.DB) error {
+	err = s.read(func(db *database) error {
 		return eachRow(db, appendRowKey(nil, q, from), rowsAt(q, before), func(_ rowKey, it *pebble.Iterator) (bool, error) {
 			r, err := decodeCurrent(q, it)
 			if err != nil {
@@ -143,7 +143,7 @@ type lookupCache struct {
 	generation uint64
 }
 
-func (c *lookupCache) get(db *pebble.DB) (*lookup, error) {
+func (c *lookupCache) get(db *database) (*lookup, error) {
 	c.mu.Lock()
 	l, generation := c.idle, c.generation
 	c.idle = nil

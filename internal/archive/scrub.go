@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/kvonce/kvonce/inbox"
 )
@@ -88,7 +87,7 @@ func (s *scrub) indexSum(from uint64) (sum uint64, err error) {
 		return err
 	}
 	for next := prefix; next != nil && err == nil; {
-		err = s.store.read(func(db *pebble.DB) (err error) {
+		err = s.store.read(func(db *database) (err error) {
 			next, err = visitIndex(db, prefix, next, add)
 			return err
 		})
@@ -101,7 +100,7 @@ func (s *scrub) indexSum(from uint64) (sum uint64, err error) {
 
 // visitIndex calls f for up to scrubStep index keys that have the given prefix. It returns the key
 // at which to resume, or nil at the end.
-func visitIndex(db *pebble.DB, prefix, from []byte, f func(key []byte) error) (next []byte, err error) {
+func visitIndex(db *database, prefix, from []byte, f func(key []byte) error) (next []byte, err error) {
 	it, err := db.NewIter(within(indexTag))
 	if err != nil {
 		return nil, err

@@ -25,7 +25,8 @@ type Store interface {
 	// the previous extent bound and the new one.
 	Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error
 	// Clean deletes the rows and results that are not needed by the given state or by any later
-	// state. The caller must make sure that no earlier state will be read or restored again.
+	// state, and reclaims their disk space. The caller must make sure that no earlier state will be
+	// read or restored again. Calls must not overlap.
 	Clean(ctx context.Context, oldest State) error
 	// Scrub reads every live record and checks it against the totals and the index. It regularly
 	// calls the pace function with the number of records read since the last call, and stops if

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/kvonce/kvonce/inbox"
 )
 
@@ -67,7 +65,7 @@ func (s *pebbleStore) CloneFor(parent string, owner [16]byte, first State) error
 		return nil
 	}
 	destination := &pebbleStore{parent: parent, fs: s.fs}
-	err := s.read(func(db *pebble.DB) error {
+	err := s.read(func(db *database) error {
 		if err := db.Checkpoint(destination.path(databaseDir)); err != nil {
 			return err
 		}

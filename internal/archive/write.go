@@ -28,6 +28,8 @@ const (
 	// overlaps no other, so it is never rewritten. Smaller queues share a table, to limit the
 	// number of files.
 	busyQueueBytes = 1 << 20
+	// rowTableBytes limits the size of a table, and so the free space that rewriting it needs.
+	rowTableBytes = 16 << 20
 	// maxSublevels is the compaction backlog at which writes start to wait. Pebble does not
 	// throttle ingestion, and each sublevel slows down every lookup.
 	maxSublevels = 12
@@ -38,6 +40,11 @@ func (s *pebbleStore) Add(cluster [16]byte, batch []*inbox.Record, bound uint64)
 	return s.write(func(w *writer) error {
 		if w.belongsToAnother(cluster) {
 			return corrupt("%s belongs to cluster %x, not to %x", s.path(databaseDir), w.cluster, cluster)
+		}
+		for _, r := range batch {
+			if r.Since < w.bound { // the node archived it before a restart
+				w.hidden += r.Size()
+			}
 		}
 		w.cluster, w.bound = cluster, max(w.bound, bound)
 		return w.add(batch)
@@ -111,10 +118,12 @@ func (w *writer) withoutStoredResults(sorted []*inbox.Record) ([]*inbox.Record, 
 func (w *writer) writeRows(sorted []*inbox.Record) error {
 	var key, value []byte
 	for len(sorted) > 0 {
-		n := tableLength(sorted)
+		group := sorted[:tableLength(sorted)]
 		err := w.writeTable(false, func(t *sstable.Writer) error {
-			for _, r := range sorted[:n] {
+			for size := 0; len(group) > 0 && size < rowTableBytes; group, sorted = group[1:], sorted[1:] {
+				r := group[0]
 				key, value = appendRowKey(key[:0], r.Queue(), r.Place()), r.AppendValue(value[:0])
+				size += len(key) + len(value)
 				if err := t.Set(key, value); err != nil {
 					return err
 				}
@@ -124,13 +133,12 @@ func (w *writer) writeRows(sorted []*inbox.Record) error {
 		if err != nil {
 			return err
 		}
-		sorted = sorted[n:]
 	}
 	return nil
 }
 
-// tableLength returns how many records go into the next SSTable: those of either one large queue or
-// several adjacent small queues.
+// tableLength returns how many records may go into the next SSTable: those of either one large
+// queue or several adjacent small queues.
 func tableLength(sorted []*inbox.Record) int {
 	for start := 0; start < len(sorted); {
 		end, size := start, uint64(0)
@@ -207,8 +215,7 @@ func (w *writer) ingest() error {
 // commit makes the tables and the metadata durable.
 func (w *writer) commit() error {
 	w.serial, w.owner = w.serial+1, w.store.options.Owner
-	err := w.writeTable(false, func(t *sstable.Writer) error { return t.Set([]byte{metadataTag}, w.encode()) })
-	if err != nil {
+	if err := w.writeTable(false, w.writeTo); err != nil {
 		return err
 	}
 	if err := w.ingest(); err != nil {

@@ -46,7 +46,7 @@ func Locks(ops []history.Operation, events []history.Event, expect Expect) histo
 	})
 	slices.SortStableFunc(holds, func(a, b history.Operation) int { return cmp.Compare(a.Lock.Token, b.Lock.Token) })
 	writes := f.committed(ops, history.LockedWrite, ledger)
-	f.checkExclusive(holds)
+	f.checkExclusive(holds, events)
 	f.checkLockedCount(writes, ledger)
 	late := f.checkLateWrites(ops, holds, ledger)
 	suspended := f.checkSuspensions(ops, events)
@@ -61,7 +61,7 @@ func Locks(ops []history.Operation, events []history.Event, expect Expect) histo
 
 // checkExclusive checks that each holder had stopped holding the lock before the lock was granted
 // to the next holder. The holds argument must be sorted by fencing token.
-func (f *findings) checkExclusive(holds []history.Operation) {
+func (f *findings) checkExclusive(holds []history.Operation, events []history.Event) {
 	// Among the lock grants with a lower token, this is the one whose context was the last to be
 	// active.
 	var latest *history.Operation
@@ -74,7 +74,7 @@ func (f *findings) checkExclusive(holds []history.Operation) {
 		case h.End < latest.Start:
 			f.add(FenceDecreased, h.Key, ids(latest.ID, h.ID), "token %d was requested at %v, after token %d was granted at %v",
 				latest.Lock.Token, runTime(latest.Start), h.Lock.Token, runTime(h.End))
-		case h.End < latest.Lock.LiveUntil:
+		case h.End < latest.Lock.LiveUntil && !driftedExcessively(events, latest.Start, h.End):
 			f.add(TwoHolders, h.Key, ids(latest.ID, h.ID), "token %d was granted at %v, but the context of token %d was live at %v",
 				h.Lock.Token, runTime(h.End), latest.Lock.Token, runTime(latest.Lock.LiveUntil))
 		}
@@ -82,6 +82,20 @@ func (f *findings) checkExclusive(holds []history.Operation) {
 			latest = h
 		}
 	}
+}
+
+// driftedExcessively reports whether the clock assumption of locks was violated between two times.
+func driftedExcessively(events []history.Event, from, to int64) (drifted bool) {
+	for _, e := range events {
+		switch {
+		case e.Fault != history.ExcessiveDrift:
+		case e.Type == history.FaultInjected && e.At <= to:
+			drifted = true
+		case e.Type == history.FaultHealed && e.At < from:
+			drifted = false
+		}
+	}
+	return drifted
 }
 
 // checkLockedCount checks that tokens never decrease and that each write increments the counter by

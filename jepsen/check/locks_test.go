@@ -48,6 +48,26 @@ func TestLocksCheckerAcceptsCorrectHistories(t *testing.T) {
 	require.Equal(t, history.Pass, r.verdict().Result, "the suspension is over")
 }
 
+func TestLocksCheckerAllowsOverlappingHoldersOnlyWhileAClockDriftsExcessively(t *testing.T) {
+	for _, c := range []struct {
+		fault    string
+		from, to int64
+		want     history.Result
+	}{
+		{history.ExcessiveDrift, 12, 15, history.Pass},
+		{history.ExcessiveDrift, 0, 40, history.Pass},
+		{history.ExcessiveDrift, 0, 0, history.Fail},
+		{history.ExcessiveDrift, 25, 40, history.Fail},
+		{"drift", 0, 40, history.Fail},
+	} {
+		r := newLockRun()
+		r.holds[0].Lock.LiveUntil = 21
+		r.events = []history.Event{{Type: history.FaultInjected, Fault: c.fault, At: c.from},
+			{Type: history.FaultHealed, Fault: c.fault, At: c.to}}
+		require.Equal(t, c.want, r.verdict().Result, c)
+	}
+}
+
 func TestLocksCheckerIsUndecidedUnlessClusterRejectsLateWrite(t *testing.T) {
 	for name, weaken := range map[string]func(*lockRun){
 		"rejected by the library": func(r *lockRun) { r.writes[1].Index = 0 },

@@ -6,9 +6,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/cluster"
+	"github.com/kvonce/kvonce/jepsen/history"
 )
 
 // Shift describes a clock error: a constant offset, plus a drift of Gain per second.
@@ -80,12 +82,18 @@ func Clock(who chooser, offsets ...time.Duration) Fault {
 	return clockFault("clock", who, shifts)
 }
 
+// toleratedGain is the drift per second up to which a holder gives up its lock before it expires.
+const toleratedGain = 100 * time.Millisecond
+
 // Drift makes the clocks of the chosen nodes run fast. Each gain is the extra time that a clock
 // advances per second, so a negative gain slows the clock down. The gains are assigned round-robin.
 func Drift(who chooser, gains ...time.Duration) Fault {
 	var shifts []Shift
 	for _, d := range gains {
 		shifts = append(shifts, Shift{Gain: d})
+	}
+	if slices.Max(gains) > toleratedGain {
+		return clockFault(history.ExcessiveDrift, who, shifts)
 	}
 	return clockFault("drift", who, shifts)
 }

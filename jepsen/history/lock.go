@@ -23,3 +23,7 @@ type LockRecord struct {
 	// a LockedWrite.
 	DelayedUntil int64 `json:"delayed_until,omitempty"`
 }
+
+// ExcessiveDrift names the fault that makes a clock run faster than locks tolerate. While it is
+// active, a lock can expire before its holder gives up, and only fencing protects the writes.
+const ExcessiveDrift = "excessive drift"

@@ -162,7 +162,9 @@ var clockAlarm = regexp.MustCompile(`clock skew exceeds|the wall clock of this n
 // clocksWereSkewed reports whether the run injected a clock fault.
 func (m *harness) clocksWereSkewed() bool {
 	_, events := m.recorder.History()
-	return slices.ContainsFunc(events, func(e history.Event) bool { return e.Fault == "clock" || e.Fault == "drift" })
+	return slices.ContainsFunc(events, func(e history.Event) bool {
+		return e.Fault == "clock" || e.Fault == "drift" || e.Fault == history.ExcessiveDrift
+	})
 }
 
 // forbiddenLogLines returns the lines of a node's log that indicate a bug.

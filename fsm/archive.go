@@ -8,6 +8,9 @@ import (
 const (
 	// archiveLevel is the feature level from which finished messages can be archived.
 	archiveLevel = 3
+	// sharesLevel is the feature level from which a per-consumer quota also enables
+	// inbox.Limits.Shares.
+	sharesLevel = 4
 	// maxRemovedBytes limits the amount of expired inbox data that one entry removes: removal stops
 	// once this amount is reached. This bounds how much the entry reads from the archive.
 	maxRemovedBytes = 8 * mib
@@ -67,6 +70,7 @@ func (s *State) addOptionalQuotas(l *inbox.Limits) {
 	l.MemoryBytes = s.settings[InboxMemoryBytes]
 	l.ConsumerRecords, l.ConsumerBytes = s.settings[InboxConsumerRecords], s.settings[InboxConsumerBytes]
 	l.HTTPRecords, l.HTTPBytes = s.settings[HTTPKeyRecords], s.settings[HTTPKeyBytes]
+	l.Shares = s.Level() >= sharesLevel && (l.ConsumerRecords > 0 || l.ConsumerBytes > 0)
 }
 
 // MessageKeys returns the message keys that a log entry's commands refer to, so that a node can

@@ -123,6 +123,9 @@ func (s *State) putEphemeral(key string, old *record, value []byte) *Answer {
 	if s.caller == 0 {
 		return failed(InvalidCommand, 0, "ephemeral")
 	}
+	if s.keepsOwner(old) {
+		return s.write(key, old, value, old.deadline)
+	}
 	limit := s.settings[EphemeralKeys]
 	if ownerOf(old.deadline) != s.caller && !s.keys.ownsFewerThan(s.caller, limit) {
 		return failed(EphemeralFull, limit, "ephemeral")

@@ -135,6 +135,7 @@ func (s *State) dispatch(c *Command) *Answer {
 		only [1]OpResult
 	}{}
 	a.Succeeded, a.Ops = true, a.only[:]
+	s.avoidQueueRevisions(c.Op)
 	if f := s.op(&c.Op, &a.Ops[0]); f != nil {
 		return f
 	}
@@ -176,6 +177,7 @@ func (s *State) txn(t *Txn) *Answer {
 	if !a.Succeeded {
 		ops = t.Else
 	}
+	s.avoidQueueRevisions(ops...)
 	return s.ops(ops, a)
 }
 
@@ -305,6 +307,12 @@ func (s *State) put(o *Op, key string, old *record, out *OpResult) *Answer {
 		return failed(InvalidCommand, MaxKeyTTL, "ttl_ms")
 	} else if o.TTL > 0 {
 		deadline = s.time + o.TTL
+	}
+	if s.keepsOwner(old) {
+		if o.TTL > 0 {
+			return failed(InvalidCommand, 0, DetailQueueKeyTTL)
+		}
+		deadline = old.deadline
 	}
 	out.setPrevious(o.Previous, old, s.time)
 	return s.write(key, old, o.Value, deadline)

@@ -90,7 +90,9 @@ func (m *Mutation) Events(yield func(Event) bool) {
 	if e.Type != EventPut {
 		e.data = strings.Clone(e.data)
 	}
-	yield(e)
+	if e.Type != 0 { // see skipRevision
+		yield(e)
+	}
 }
 
 // Mutations returns the key space changes made by the last call of [State.Apply], in order. The

@@ -5,8 +5,7 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// expiringItem is an item of any kind that can expire. Items are removed in (deadline, kind, ID)
-// order.
+// expiringItem is an item of any kind that can expire.
 type expiringItem struct {
 	registry.Due
 	key string // set if Kind is kindKey
@@ -14,50 +13,98 @@ type expiringItem struct {
 
 // nextDue returns the item with the earliest deadline. Ties are broken by kind: registry records
 // first, then keys, then tokens, then inbox records. The inbox orders its own kinds.
-func (s *State) nextDue() (next expiringItem, ok bool) {
-	next.Due, ok = s.clients.NextDue(s.settings.limits())
-	if k := s.keys.keys.Due(); k != "" && (!ok || k.Deadline() < next.Deadline) {
-		next, ok = expiringItem{registry.Due{Deadline: k.Deadline(), Kind: kindKey}, k.Key()}, true
+func (s *State) nextDue() (next expiringItem, found bool) {
+	consider := func(item expiringItem, ok bool) {
+		if ok && (!found || item.Deadline < next.Deadline) {
+			next, found = item, true
+		}
 	}
-	if end, found := s.access.rules.Due(); found && (!ok || end < next.Deadline) {
-		next, ok = expiringItem{registry.Due{Deadline: end, Kind: kindAccess}, ""}, true
-	}
-	if deadline, found := s.inbox.NextDue(); found && (!ok || deadline < next.Deadline) {
-		next, ok = expiringItem{registry.Due{Deadline: deadline, Kind: inbox.KindRecord}, ""}, true
-	}
-	return next, ok
+	consider(s.dueClient())
+	consider(s.dueTombstone())
+	consider(s.dueKey())
+	consider(s.dueToken())
+	deadline, ok := s.inbox.NextDue()
+	consider(expiringItem{Due: registry.Due{Deadline: deadline, Kind: inbox.KindRecord}}, ok)
+	return next, found
 }
 
-// removeDue removes expired items, up to the RemovalsPerEntry setting. The rest are left for the
-// next entry. All keys removed in one call share one revision.
+func (s *State) dueClient() (expiringItem, bool) {
+	due, ok := s.clients.NextClientDue()
+	return expiringItem{Due: due}, ok
+}
+
+func (s *State) dueTombstone() (expiringItem, bool) {
+	due, ok := s.clients.NextTombstoneDue(s.settings.limits())
+	return expiringItem{Due: due}, ok
+}
+
+func (s *State) dueKey() (expiringItem, bool) {
+	k := s.keys.keys.Due()
+	if k == "" {
+		return expiringItem{}, false
+	}
+	return expiringItem{registry.Due{Deadline: k.Deadline(), Kind: kindKey}, k.Key()}, true
+}
+
+func (s *State) dueToken() (expiringItem, bool) {
+	end, ok := s.access.rules.Due()
+	return expiringItem{Due: registry.Due{Deadline: end, Kind: kindAccess}}, ok
+}
+
+// removeDue removes expired items within the limit of the RemovalsPerEntry setting. The rest are
+// left for the next entry. All keys removed in one call share one revision.
 func (s *State) removeDue() {
 	defer s.inbox.TrimReadAhead()
-	budget, inboxBytes := s.settings[RemovalsPerEntry], s.inbox.Bytes()
-	for budget > 0 && !s.removedEnough(inboxBytes) {
-		next, ok := s.nextDue()
-		if !ok || next.Deadline > s.time {
-			break
-		}
-		switch next.Kind {
-		case kindKey:
-			s.keys.remove(next.key)
-		case kindAccess:
-			s.access = newAccessState(s.access.rules.WithoutEnded(s.time))
-		case inbox.KindRecord:
-			next.Kind = s.inbox.DueKind()
-			s.inbox.RemoveDue(s.time)
-		default:
-			s.clients.RemoveDue(next.Due, s.time)
-			// Remove all of the client's ephemeral keys, even if that exceeds the removal budget.
-			if next.Kind == registry.KindClient {
-				budget -= min(budget-1, s.keys.removeOwned(next.ID))
-			}
-		}
-		s.expired[next.Kind]++
-		budget--
+	if budget := s.settings[RemovalsPerEntry]; s.Level() >= fairExpiryLevel {
+		s.removeDueByKind(budget)
+	} else {
+		s.removeDueByDeadline(budget)
 	}
 	s.keys.keep(s.time, EventExpire)
-	s.clients.DropExcess(s.settings.limits(), budget)
+}
+
+// removeDueByDeadline removes items of all kinds from one budget, in (deadline, kind, ID) order.
+func (s *State) removeDueByDeadline(budget uint64) {
+	inboxBytes := s.inbox.Bytes()
+	left := s.removeWhileDue(budget, func() (expiringItem, bool) {
+		next, ok := s.nextDue()
+		return next, ok && !s.removedEnough(inboxBytes)
+	})
+	s.clients.DropExcess(s.settings.limits(), left)
+}
+
+// removeWhileDue removes the items that next returns until one is not due or the budget is used up.
+// It returns the rest of the budget.
+func (s *State) removeWhileDue(budget uint64, next func() (expiringItem, bool)) uint64 {
+	for budget > 0 {
+		item, ok := next()
+		if !ok || item.Deadline > s.time {
+			break
+		}
+		budget -= min(budget, s.remove(item))
+	}
+	return budget
+}
+
+// remove removes an expired item and returns the number of removals. A client takes all of its
+// ephemeral keys with it, even if that exceeds the removal budget.
+func (s *State) remove(item expiringItem) (removals uint64) {
+	switch item.Kind {
+	case kindKey:
+		s.keys.remove(item.key)
+	case kindAccess:
+		s.access = newAccessState(s.access.rules.WithoutEnded(s.time))
+	case inbox.KindRecord:
+		item.Kind = s.inbox.DueKind()
+		s.inbox.RemoveDue(s.time)
+	default:
+		s.clients.RemoveDue(item.Due, s.time)
+		if item.Kind == registry.KindClient {
+			removals = s.keys.removeOwned(item.ID)
+		}
+	}
+	s.expired[item.Kind]++
+	return removals + 1
 }
 
 // Expiry is the number of items that expired for one reason.

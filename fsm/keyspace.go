@@ -26,6 +26,7 @@ type keyspace struct {
 	scratch    []byte // buffer for encoding a record
 	owners     cow.Index[ownedKey]
 	maybeStale []ownedKey // see pruneOwners
+	queues     queueIndex
 	mutations  []Mutation // changes made by the entry being applied
 }
 
@@ -38,11 +39,11 @@ type undo struct {
 }
 
 func newKeyspace() keyspace {
-	return keyspace{keys: cow.NewRanges[packed](kindKey), owners: newOwnerIndex()}
+	return keyspace{keys: cow.NewRanges[packed](kindKey), owners: newOwnerIndex(), queues: newQueueIndex()}
 }
 
 func (k *keyspace) copy() keyspace {
-	return keyspace{keys: k.keys.Copy(), owners: k.owners.Copy(), revision: k.revision}
+	return keyspace{keys: k.keys.Copy(), owners: k.owners.Copy(), queues: k.queues.copy(), revision: k.revision}
 }
 
 // get returns the record for key, or the zero record if the key is absent or has expired.
@@ -60,6 +61,7 @@ func (k *keyspace) set(r *record, value []byte) {
 	p := packed(k.scratch)
 	key, old := p.Key(), k.keys.Set(p)
 	k.index(p)
+	k.reindexQueueKey(key)
 	if n := len(k.undo); n > 0 && k.undo[n-1].key == key && k.undo[n-1].after != "" && k.undo[n-1].after.owner() == p.owner() {
 		k.undo[n-1].after = p // Reuse the undo entry, so that repeated appends do not retain every intermediate value.
 		return
@@ -91,7 +93,19 @@ func (k *keyspace) keep(now uint64, removal EventType) {
 		k.revision++
 		k.recordMutations(now, removal)
 	}
+	for i := range k.undo {
+		if d := k.undo[i].deleted; d != nil {
+			k.reindexQueueRange(d.start, d.end)
+		}
+	}
 	k.clearUndo()
+}
+
+// skipRevision uses up a revision without changing a key. The revision gets a mutation without
+// events, because watchers treat a missing revision as lost history.
+func (k *keyspace) skipRevision() {
+	k.revision++
+	k.mutations = append(k.mutations, Mutation{event: Event{Revision: k.revision}})
 }
 
 // discard rolls back the pending changes.
@@ -112,6 +126,9 @@ func (k *keyspace) discard() {
 // clearUndo empties the undo list. It keeps the list's capacity but releases the records in it.
 func (k *keyspace) clearUndo() {
 	k.pruneOwners()
+	for i := range k.undo {
+		k.reindexQueueKey(k.undo[i].key)
+	}
 	clear(k.undo)
 	k.undo = k.undo[:0]
 }
@@ -153,5 +170,6 @@ func (k *keyspace) load(b []byte) error {
 		return fmt.Errorf("key %q is duplicated or out of order", p.Key())
 	}
 	k.index(p)
+	k.reindexQueueKey(p.Key())
 	return nil
 }

@@ -2,7 +2,7 @@ package fsm
 
 import (
 	"fmt"
-	"strings"
+	"slices"
 
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/cow"
@@ -33,21 +33,6 @@ func LockRange(name []byte) (start, end string) {
 	return string(name) + lockSeparator, string(name) + string(lockSeparator[0]+1)
 }
 
-// eachWaiter calls f for each key in a lock's queue, starting with the holder. It skips unrelated
-// keys in the range.
-func (s *State) eachWaiter(name string, f func(record) bool) {
-	start, end := LockRange([]byte(name))
-	ascendRange(s.keys.keys, start, end, func(r record) bool {
-		return !isWaiter(r.key[len(start):], r.create) || r.expired(s.time) || f(r)
-	})
-}
-
-// isWaiter reports whether the suffix of a key is its zero-padded creation revision.
-func isWaiter(suffix string, created uint64) bool {
-	n, ok := parseDecimal(strings.TrimLeft(suffix, "0"))
-	return ok && len(suffix) == tokenDigits && uint64(n) == created
-}
-
 // joinLock appends the calling client to a lock's queue. The result contains the fencing token and
 // the nearest preceding keys.
 func (s *State) joinLock(o *Op, out *OpResult) *Answer {
@@ -62,16 +47,18 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 	if f := s.checkKey([]byte(key)); f != nil {
 		return f
 	}
-	if old := s.keys.get(key, s.time); old.exists() { // The same transaction has already joined this queue.
-		return failed(InvalidCommand, 0, "lock")
+	if old := s.keys.get(key, s.time); old.exists() {
+		if !old.inQueue() && s.Level() >= protectedQueueLevel {
+			return failed(InvalidCommand, 0, DetailQueueKeyTaken)
+		}
+		return failed(InvalidCommand, 0, "lock") // The same transaction has already joined this queue.
 	}
-	var ahead []string
-	s.eachWaiter(name, func(r record) bool { ahead = append(ahead, r.key); return o.Kind != TryLock })
+	ahead := s.predecessors(name, token, maxPredecessors+1)
 	if o.Kind == TryLock && len(ahead) > 0 {
 		return failed(LockHeld, 0, "lock")
 	}
 	out.Number, out.Page, out.More = int64(token), true, len(ahead) > maxPredecessors
-	for _, key := range ahead[max(0, len(ahead)-maxPredecessors):] {
+	for _, key := range slices.Backward(ahead[:min(len(ahead), maxPredecessors)]) {
 		out.Keys = append(out.Keys, KeyValue{Key: []byte(key)})
 	}
 	return s.putEphemeral(key, &record{}, o.Value)
@@ -79,11 +66,8 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 
 // checkLock fails unless a key is the first in its queue.
 func (s *State) checkLock(key string) *Answer {
-	holds := false
-	if i := strings.LastIndex(key, lockSeparator); i >= 0 {
-		s.eachWaiter(key[:i], func(r record) bool { holds = r.key == key; return false })
-	}
-	if !holds {
+	name, token, _ := splitLockKey(key)
+	if r := s.keys.get(key, s.time); !r.inQueue() || len(s.predecessors(name, token, 1)) > 0 {
 		return failed(LockLost, 0, "lock")
 	}
 	return nil

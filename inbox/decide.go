@@ -340,10 +340,11 @@ func (x *call) advanceEntity(r *Record, c *Change) {
 // admit checks the quotas for a new message key or entity, and creates the consumer if necessary.
 // Existing records are exempt, so that a result is never lost because the inbox is full.
 func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
-	b, lim := x.b, x.lim
-	if next.Entity != "" && (r == nil || r.Entity != next.Entity) && uint64(b.entities.Len()) >= lim.Entities {
-		if _, ok := b.entities.Get(entityKey{next.ConsumerKey, next.Entity}); !ok {
-			return &Problem{Full, lim.Entities, "inbox_entities"}
+	if next.Entity != "" && (r == nil || r.Entity != next.Entity) {
+		if p := x.checkEntityQuota(); p != nil {
+			if _, known := x.b.entities.Get(entityKey{next.ConsumerKey, next.Entity}); !known {
+				return p
+			}
 		}
 	}
 	if r != nil {
@@ -387,8 +388,8 @@ func (x *call) conflict(r *Record) Decision {
 func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) Decision {
 	if old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint}); ok {
 		next = old.rejectedAgain(next.Reason)
-	} else if uint64(x.b.letters.Len()) >= x.lim.Letters {
-		return reject(&Problem{Full, x.lim.Letters, "inbox_dead_letters"})
+	} else if p := x.checkLetterQuota(); p != nil {
+		return reject(p)
 	} else if p := x.checkByteQuotas(next.size()+uint64(len(x.Payload)), true); p != nil {
 		return reject(p)
 	}

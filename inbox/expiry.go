@@ -234,6 +234,11 @@ func (b *Inbox) DueKind() byte {
 //   - It ends the lease on an uncertain message.
 func (b *Inbox) RemoveDue(now uint64) {
 	h, _ := b.heads.Min()
+	b.expire(h, now)
+}
+
+// expire expires the item for h, which must be the earliest head of its consumer.
+func (b *Inbox) expire(h head, now uint64) {
 	w, ok := b.dueItem(h)
 	if !ok {
 		return
@@ -255,6 +260,7 @@ func (b *Inbox) RemoveDue(now uint64) {
 	case KindEntity:
 		old, _ := b.entities.Delete(entityKey{w.ConsumerKey, w.id})
 		dequeue(b, b.expiring.entities, old)
+		b.accountEntity(old, -1)
 	case KindDeadLetter:
 		b.removeLetter(letterKey{key, w.sub})
 	}

@@ -200,6 +200,8 @@ func (b *Inbox) setEntity(e *Entity) {
 	old, replaced := b.entities.Set(entityKey{e.ConsumerKey, e.Entity}, e)
 	if replaced {
 		dequeue(b, b.expiring.entities, old)
+	} else {
+		b.accountEntity(e, 1)
 	}
 	enqueue(b, b.expiring.entities, e)
 }
@@ -268,9 +270,5 @@ func (b *Inbox) unused(k ConsumerKey) bool {
 	if b.isPauseException(k) {
 		return false
 	}
-	used := b.ConsumerUsage(k).Bytes > 0 // the consumer has dead letters or records, including archived ones
-	if !used {
-		b.entities.Ascend(entityKey{ConsumerKey: k}, func(e *Entity) bool { used = e.ConsumerKey == k; return false })
-	}
-	return !used
+	return b.ConsumerUsage(k).empty()
 }

@@ -18,6 +18,9 @@ type Limits struct {
 	// records, dead records and dead letters. ConsumerRecords and ConsumerBytes apply to each
 	// consumer in ScopeUser. HTTPRecords and HTTPBytes apply to ScopeHTTP as a whole.
 	MemoryBytes, ConsumerRecords, ConsumerBytes, HTTPRecords, HTTPBytes uint64
+	// Shares limits each consumer to seven eighths of what the other consumers leave of
+	// MemoryBytes, Letters and Entities, so that no consumer can use up these quotas.
+	Shares bool
 	// ResultBytes limits the combined size of a result and its transaction's response. PayloadBytes
 	// limits the payload prefix stored in a dead letter.
 	ResultBytes, PayloadBytes uint64
@@ -79,6 +82,9 @@ const (
 	// DetailPaused accompanies Full. It means that the consumer accepts no messages until it is
 	// resumed.
 	DetailPaused = "paused"
+	// DetailShareOf, followed by the name of a quota, accompanies Full. It means that the consumer
+	// has used up its share of that quota; see Limits.Shares.
+	DetailShareOf = "share of "
 	// DetailNotRejected accompanies NotResolvable. It means that the message to retry was not
 	// rejected by a worker, or is stale.
 	DetailNotRejected = "not rejected"

@@ -183,6 +183,7 @@ func (b *Inbox) loadEntity(e *Entity) error {
 		return fmt.Errorf("entity %q of consumer %q is duplicated or out of order", e.Entity, e.Name)
 	}
 	enqueue(b, b.expiring.entities, e)
+	b.accountEntity(e, 1)
 	return nil
 }
 

@@ -14,7 +14,12 @@ type Usage struct {
 	// InProgress, Released and Uncertain count the records in those states. Letters counts the dead
 	// letters.
 	InProgress, Released, Uncertain, Letters uint64
+	// MemoryBytes is the part of Bytes that counts against [Limits.MemoryBytes]. Entities counts the
+	// entities that are tracked for message ordering.
+	MemoryBytes, Entities uint64
 }
+
+func (u Usage) empty() bool { return u.Bytes == 0 && u.Entities == 0 }
 
 func (u *Usage) add(delta Usage) {
 	u.Records += delta.Records
@@ -25,6 +30,8 @@ func (u *Usage) add(delta Usage) {
 	u.Released += delta.Released
 	u.Uncertain += delta.Uncertain
 	u.Letters += delta.Letters
+	u.MemoryBytes += delta.MemoryBytes
+	u.Entities += delta.Entities
 }
 
 type consumerUsage struct {
@@ -47,7 +54,7 @@ func (b *Inbox) ConsumerUsage(k ConsumerKey) Usage {
 
 // Usages calls f for each consumer that has records or dead letters, until f returns false.
 func (b *Inbox) Usages(f func(ConsumerKey, Usage) bool) {
-	b.usages.Ascend(consumerUsage{}, func(u consumerUsage) bool { return f(u.ConsumerKey, u.Usage) })
+	b.usages.Ascend(consumerUsage{}, func(u consumerUsage) bool { return u.Bytes == 0 || f(u.ConsumerKey, u.Usage) })
 }
 
 // Bytes returns the size that counts against [Limits.Bytes].
@@ -64,10 +71,12 @@ func (b *Inbox) recordCount() uint64 {
 func (b *Inbox) account(q Queue, records, bytes int64) {
 	b.bytes += uint64(bytes)
 	b.counts[q.State] += uint64(records)
-	if q.State.finished() {
-		b.finishedBytes += uint64(bytes)
-	}
 	delta := Usage{Records: uint64(records), Bytes: uint64(bytes)}
+	if q.State.finished() {
+		b.finishedBytes += delta.Bytes
+	} else {
+		delta.MemoryBytes = delta.Bytes
+	}
 	switch q.State {
 	case InProgress:
 		delta.InProgress = delta.Records
@@ -83,13 +92,18 @@ func (b *Inbox) account(q Queue, records, bytes int64) {
 func (b *Inbox) accountLetter(d *DeadLetter, count int64) {
 	bytes := uint64(count) * d.size()
 	b.bytes += bytes
-	b.addUsage(d.ConsumerKey, Usage{Letters: uint64(count), Bytes: bytes})
+	b.addUsage(d.ConsumerKey, Usage{Letters: uint64(count), Bytes: bytes, MemoryBytes: bytes})
+}
+
+// accountEntity adds an entity to the totals, or subtracts it if count is -1.
+func (b *Inbox) accountEntity(e *Entity, count int64) {
+	b.addUsage(e.ConsumerKey, Usage{Entities: uint64(count)})
 }
 
 func (b *Inbox) addUsage(k ConsumerKey, delta Usage) {
 	b.scopes[k.Scope].add(delta)
 	u := consumerUsage{k, b.ConsumerUsage(k)}
-	if u.add(delta); u.Bytes == 0 {
+	if u.add(delta); u.empty() {
 		b.usages.Remove(u)
 		return
 	}
@@ -102,52 +116,4 @@ func (b *Inbox) noteRetention(r *Record) {
 	result := uint64(len(r.Result) + len(r.Answer))
 	b.addUsage(r.ConsumerKey, Usage{RecordTime: retention,
 		ByteTime: float64(r.size()-result)*retention + float64(result)*float64(b.retentionFor(r.ConsumerKey, KindResult))})
-}
-
-// quota pairs a limit with the usage that a call would cause. The quota's name is stored in
-// responses.
-type quota struct {
-	name        string
-	used, limit uint64
-}
-
-// exceeded returns a Problem for the first quota that is enabled and exceeded.
-func exceeded(quotas ...quota) *Problem {
-	for _, q := range quotas {
-		if q.limit > 0 && q.used > q.limit {
-			return &Problem{Full, q.limit, q.name}
-		}
-	}
-	return nil
-}
-
-// checkRecordQuotas rejects a new record that would exceed a record quota.
-func (x *call) checkRecordQuotas() *Problem {
-	switch {
-	case x.b.recordCount() >= x.lim.Records:
-		return &Problem{Full, x.lim.Records, "inbox_records"}
-	case x.Scope == ScopeHTTP:
-		return exceeded(quota{"http_key_records", x.b.scopes[ScopeHTTP].Records + 1, x.lim.HTTPRecords})
-	case x.lim.ConsumerRecords == 0:
-		return nil
-	}
-	return exceeded(quota{"inbox_consumer_records", x.b.ConsumerUsage(x.ConsumerKey).Records + 1, x.lim.ConsumerRecords})
-}
-
-// checkByteQuotas rejects a call that would grow the inbox beyond a byte quota. The resident
-// argument is true if the added bytes cannot be archived.
-func (x *call) checkByteQuotas(growth uint64, resident bool) *Problem {
-	if x.b.bytes+growth > x.lim.Bytes {
-		return &Problem{Full, x.lim.Bytes, "inbox_bytes"}
-	}
-	var own, memory quota
-	if x.Scope == ScopeHTTP {
-		own = quota{"http_key_bytes", x.b.scopes[ScopeHTTP].Bytes + growth, x.lim.HTTPBytes}
-	} else if x.lim.ConsumerBytes > 0 {
-		own = quota{"inbox_consumer_bytes", x.b.ConsumerUsage(x.ConsumerKey).Bytes + growth, x.lim.ConsumerBytes}
-	}
-	if resident {
-		memory = quota{"inbox_memory_bytes", x.b.MemoryBytes() + growth, x.lim.MemoryBytes}
-	}
-	return exceeded(own, memory)
 }

@@ -9,10 +9,8 @@ type Due struct {
 
 // NextDue returns the client or tombstone with the earliest deadline, which may be in the future.
 func (r *Registry) NextDue(lim Limits) (Due, bool) {
-	c, okClient := r.due.Min()
-	t, okTomb := r.tombstonesByAge.Min()
-	client := Due{c.time, KindClient, c.id}
-	tomb := Due{t.time + lim.TombstoneSpan, KindTombstone, t.id}
+	client, okClient := r.NextClientDue()
+	tomb, okTomb := r.NextTombstoneDue(lim)
 	switch {
 	case okClient && (!okTomb || client.before(tomb)):
 		return client, true
@@ -20,6 +18,18 @@ func (r *Registry) NextDue(lim Limits) (Due, bool) {
 		return tomb, true
 	}
 	return Due{}, false
+}
+
+// NextClientDue is like NextDue, but ignores tombstones.
+func (r *Registry) NextClientDue() (Due, bool) {
+	c, ok := r.due.Min()
+	return Due{c.time, KindClient, c.id}, ok
+}
+
+// NextTombstoneDue is like NextDue, but ignores clients.
+func (r *Registry) NextTombstoneDue(lim Limits) (Due, bool) {
+	t, ok := r.tombstonesByAge.Min()
+	return Due{t.time + lim.TombstoneSpan, KindTombstone, t.id}, ok
 }
 
 // before reports whether item a is removed earlier than item b.

@@ -30,7 +30,7 @@ func (u Usage) percent() uint64 {
 type Warning struct {
 	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
 	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
-	// "disk_space", "memory" and "audit_log".
+	// "unowned_lock_keys", "disk_space", "memory" and "audit_log".
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.
@@ -43,7 +43,7 @@ func (s *Service) Warnings() (list []Warning) {
 	if q := s.started.Load(); q != nil && q.replica.Arrived() {
 		view := q.replica.View()
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
-			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view))
+			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), lockWarnings(view))
 	}
 	list = append(list, sample.disk.warnings()...)
 	if m := s.memory(); m.percent() >= memoryWarningPercent {
@@ -67,6 +67,17 @@ func pauseWarnings(view *fsm.State) []Warning {
 		message = "all consumers are paused unless resumed individually; when it is safe, run 'kvclient inbox resume --all'"
 	}
 	return []Warning{{Name: "consumers_paused", Message: message}}
+}
+
+// lockWarnings identifies a key only by its suffix, because the monitor permission reveals no keys.
+func lockWarnings(view *fsm.State) []Warning {
+	count, token := view.UnownedQueueKeys()
+	if count == 0 {
+		return nil
+	}
+	return []Warning{{Name: "unowned_lock_keys", Message: fmt.Sprintf(
+		"keys without a client are in a lock's queue (%d in all; the name of one ends in #%020d); "+
+			"such a key holds its lock until you delete it", count, token)}}
 }
 
 func (s *Service) memory() Usage {

@@ -1,0 +1,42 @@
+package inbox
+
+// DueConsumers returns up to limit consumers that have expired items, ordered by their earliest
+// deadlines. The result does not depend on which records are archived.
+func (b *Inbox) DueConsumers(now uint64, limit int) (due []ConsumerKey) {
+	if deadline, ok := b.NextDue(); !ok || deadline > now {
+		return nil
+	}
+	seen := map[ConsumerKey]bool{}
+	b.heads.Ascend(head{}, func(h head) bool {
+		if h.deadline <= now && !seen[h.ConsumerKey] {
+			seen[h.ConsumerKey] = true
+			due = append(due, h.ConsumerKey)
+		}
+		return h.deadline <= now && len(due) < limit
+	})
+	return due
+}
+
+// RemoveDueOf is like [Inbox.RemoveDue] for the items of one consumer. It returns the kind of the
+// item that expired, or false if none of the consumer's items is due.
+func (b *Inbox) RemoveDueOf(c ConsumerKey, now uint64) (kind byte, ok bool) {
+	h, ok := b.nextHeadOf(c)
+	if !ok || h.deadline > now {
+		return 0, false
+	}
+	b.expire(h, now)
+	return h.kind, true
+}
+
+func (b *Inbox) nextHeadOf(c ConsumerKey) (next head, ok bool) {
+	if next, ok = b.heads.Min(); !ok || next.ConsumerKey == c {
+		return next, ok
+	}
+	ok = false
+	b.eachFirst(c, func(w expiryItem) {
+		if h := b.headOf(w); !ok || h.less(next) {
+			next, ok = h, true
+		}
+	})
+	return next, ok
+}

@@ -51,6 +51,9 @@ func (m *Main) runRecover(args []string) error {
 		return err
 	}
 	m.describe(s)
+	if s.Verdict != nil {
+		_, _ = fmt.Fprintf(m.Stderr, "warning: prefer any other surviving node, because this one was excluded from its cluster: %v\n", s.Verdict)
+	}
 	m.warnOfSplit(s)
 	switch {
 	case s.Alone && o.confirm && o.pauseConsumers && !s.State.Inbox().AllPaused():

@@ -85,6 +85,8 @@ func (p *Peers) NewTransport() *raft.NetworkTransport {
 func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Replica, error) {
 	c.Peers, c.Remotes, c.PrepareLevel = p, p.Remotes, p.prepareLevel
 	c.Confirmed, c.Directories = p.confirmed, p.directories
+	fatal := c.Fatal
+	c.Fatal = func(err error) { fatal(p.dir.StoreVerdict(err)) }
 	k, err := replica.New(c)
 	if err != nil {
 		return nil, err

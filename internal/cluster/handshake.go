@@ -25,6 +25,7 @@ type handshake struct {
 	confirmed    *replica.Confirmations
 	directories  *replica.Directories
 	foreignNodes *foreignNodes
+	storeVerdict func(error) error // see datadir.Dir.StoreVerdict
 
 	mu       sync.Mutex
 	identity datadir.Identity    // peers must support at least this identity's feature level
@@ -48,6 +49,7 @@ func newHandshake(c *Config, id datadir.Identity) *handshake {
 // still reading its log.
 func loadHandshake(c *Config, dir *datadir.Dir) (hs *handshake, err error) {
 	hs = newHandshake(c, dir.Identity())
+	hs.storeVerdict = dir.StoreVerdict
 	if dir.Identity().Founded() {
 		err = hs.loadFounders(dir)
 	}
@@ -167,7 +169,7 @@ func (hs *handshake) Check(h *kvoncev1.PeerHello) error {
 		return err
 	}
 	hs.checkOwnDirectory(h)
-	return hs.compare(h.GetConfirmed())
+	return hs.compare(h)
 }
 
 // isOwn reports whether this node itself sent the hello. It also compares the address, to
@@ -245,20 +247,35 @@ func (hs *handshake) Retired() error {
 
 // compare stops this node if, according to a peer, this node once acknowledged entries that are now
 // missing from its log. Such a node has lost votes and entries that other nodes rely on, so it
-// rejects all further Raft connections.
-func (hs *handshake) compare(list []*kvoncev1.PeerConfirmed) error {
-	for _, c := range list {
+// rejects all further Raft connections. The verdict is stored under the lock, so that no handshake
+// completes in the meantime.
+func (hs *handshake) compare(h *kvoncev1.PeerHello) error {
+	for _, c := range h.GetConfirmed() {
 		if c.GetNodeId() != hs.config.ID || hs.replica == nil || hs.exitErr != nil {
 			continue
 		}
 		if last := hs.replica.Stats().LastLogIndex; last < c.GetIndex() {
-			hs.exitErr = replica.Unrecoverable("node %s acknowledged entry %d, but its log ends at %d: its data directory is an "+
-				"older copy, or its disk lost synced writes; put the latest data back, or remove the node and add it "+
-				"under a new id (kvclient member)", hs.config.ID, c.GetIndex(), last)
+			hs.exitErr = replica.NewVerdict(replica.RolledBack, "node %s acknowledged entry %d, but its log ends at %d: its "+
+				"data directory is an older copy, or its disk lost synced writes; put the latest data back, or remove "+
+				"the node and add it under a new id (kvclient member)", hs.config.ID, c.GetIndex(), last)
+			if hs.sharesLog(h) {
+				hs.exitErr = hs.storeVerdict(hs.exitErr)
+			}
 			hs.config.Fatal(hs.exitErr)
 		}
 	}
 	return hs.exitErr
+}
+
+// sharesLog reports whether a peer's log indexes are known to refer to this node's log. A node that
+// has not learned its cluster id accepts peers of any cluster with the same name, and such a
+// cluster may use the same node ids. The caller must hold hs.mu.
+func (hs *handshake) sharesLog(h *kvoncev1.PeerHello) bool {
+	if own := hs.identity.Cluster; own != (datadir.ID{}) && own == idOf(h.GetClusterIncarnation()) {
+		return true
+	}
+	directory, voter := membersOf(h.GetVoters())[hs.config.ID]
+	return voter && directory == hs.identity.Directory
 }
 
 // Learned implements transport.Hellos: it records a peer's hello.
@@ -266,10 +283,12 @@ func (hs *handshake) Learned(h *kvoncev1.PeerHello, _ string) {
 	n := fsm.Node{ID: h.GetNodeId(), ClientAddress: h.GetClientAddress(), HTTPAddress: h.GetHttpAddress(),
 		RaftAddress: ownAddress(h), Version: h.GetVersion(), FeatureLevel: uint64(h.GetFeatureLevel())}
 	copy(n.Folder[:], h.GetFolderIncarnation())
-	hs.confirmed.Heard(h.GetConfirmed())
 	hs.addresses.learn(h)
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
+	if hs.sharesLog(h) {
+		hs.confirmed.Heard(h.GetConfirmed())
+	}
 	hs.known[n.ID], hs.secured[n.ID] = n, h.GetHasCertificate()
 }
 

@@ -94,3 +94,34 @@ func TestNodeThatDialsItselfDoesNotReportDuplicateID(t *testing.T) {
 	require.ErrorContains(t, p.Check(n4("c:3", datadir.ID{2}).Local()), "duplicate node id", "another directory")
 	require.ErrorContains(t, p.Check(n4("d:4", datadir.ID{1}).Local()), "duplicate node id", "a copied directory")
 }
+
+// A node of a replaced cluster may dial a new node before that node has joined the successor. The
+// two clusters share node ids but not logs, so its confirmations would condemn healthy members.
+func TestConfirmationsAreAcceptedOnlyFromOwnCluster(t *testing.T) {
+	heard := func(own, peer datadir.ID) uint64 {
+		h := newHandshake(&Config{ID: "n3"}, datadir.Identity{Cluster: peer}).Local()
+		h.Confirmed = []*kvoncev1.PeerConfirmed{{NodeId: "n1", Index: 1000}}
+		p := newHandshake(&Config{ID: "n4"}, datadir.Identity{Cluster: own})
+		p.Learned(h, "")
+		return p.confirmed.Of("n1")
+	}
+	require.EqualValues(t, 1000, heard(datadir.ID{1}, datadir.ID{1}))
+	require.Zero(t, heard(datadir.ID{}, datadir.ID{1}))
+}
+
+// A false alarm must end with its cause, so a claim from an unrelated log is not stored.
+func TestRollbackIsStoredOnlyIfThePeerSharesTheLog(t *testing.T) {
+	t.Parallel()
+	k, cluster, directory := soleVoter(t), datadir.ID{1}, datadir.ID{2}
+	stored := func(own datadir.ID, voters datadir.Members) (stored bool) {
+		p := newHandshake(&Config{ID: "n2", Fatal: func(error) {}}, datadir.Identity{Cluster: own, Directory: directory})
+		p.replica, p.storeVerdict = k, func(err error) error { stored = true; return err }
+		h := newHandshake(&Config{ID: "n3"}, datadir.Identity{Cluster: cluster}).Local()
+		h.Confirmed, h.Voters = []*kvoncev1.PeerConfirmed{{NodeId: "n2", Index: 1 << 30}}, wireMembers(voters)
+		require.ErrorContains(t, p.Check(h), "older copy")
+		return stored
+	}
+	require.True(t, stored(cluster, nil))
+	require.True(t, stored(datadir.ID{}, datadir.Members{"n2": directory}), "the copy was made before the node joined")
+	require.False(t, stored(datadir.ID{}, nil))
+}

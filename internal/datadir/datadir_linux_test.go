@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/jepsen/lossfs"
 )
 
@@ -60,4 +61,34 @@ func TestRecoveryKeepsTheNewIdentityAfterAFailedSync(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, d.Close())
 	require.Equal(t, next.id.Cluster, d.id.Cluster)
+}
+
+// A full disk usually has no space for a new file, but has room in a directory for another name.
+func TestVerdictsAreStoredOnAFullDisk(t *testing.T) {
+	disk, d := lossyDataDir(t)
+	require.NoError(t, durable.MkdirAll(d.raft()))
+	disk.FailWrites(syscall.ENOSPC)
+	disk.Confine("kvonce/n1/raft/rolled-back.") // the temporary file
+	require.NotErrorAs(t, d.StoreVerdict(replica.NewVerdict(replica.RolledBack, "the reason")), new(*UnstoredError))
+	disk.Confine("kvonce/n1/superseded.")
+	require.NotErrorAs(t, d.Supersede(ID{1}, "n2"), new(*UnstoredError))
+	require.NoError(t, disk.PowerCut(nil))
+	require.ErrorContains(t, d.CheckVerdicts(), "marked as rolled-back")
+	require.ErrorContains(t, d.CheckSuperseded(), "was superseded")
+}
+
+func TestUnstoredVerdictIsReportedAndCanBeRetried(t *testing.T) {
+	disk, d := lossyDataDir(t)
+	require.NoError(t, durable.MkdirAll(d.raft()))
+	disk.FailWrites(syscall.EIO)
+	err := d.StoreVerdict(replica.NewVerdict(replica.RolledBack, "the reason"))
+	require.ErrorAs(t, err, new(*replica.UnrecoverableError))
+	var unstored *UnstoredError
+	require.ErrorAs(t, err, &unstored)
+	require.ErrorIs(t, unstored.Retry(), syscall.EIO)
+
+	disk.FailWrites(0)
+	require.NoError(t, unstored.Retry())
+	require.NoError(t, disk.PowerCut(nil))
+	require.ErrorContains(t, d.CheckVerdicts(), "the reason")
 }

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -128,6 +129,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 		return nil, err
 	}
 	s := &Survivor{Stored: *stored, ID: d.id.ID, Superseded: d.CheckSuperseded() != nil, messages: stores.Archive}
+	s.Verdict = cmp.Or(d.CheckVerdicts(), s.Verdict)
 	voters := 0
 	for _, m := range s.Members {
 		if m.Suffrage == raft.Voter {
@@ -135,7 +137,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 			s.Alone = string(m.ID) == s.ID
 		}
 	}
-	s.Alone = s.Alone && voters == 1
+	s.Alone = s.Alone && voters == 1 && s.Verdict == nil // a node with a verdict cannot simply be started
 	return s, nil
 }
 
@@ -160,6 +162,10 @@ func (d *Dir) stageSuccessor(s *Survivor, o *RecoverOptions) error {
 		if string(m.ID) == s.ID {
 			t.Peers = []Peer{{s.ID, string(m.Address)}}
 		}
+	}
+	// A removed node's log may end with its removal, but the state still has its address.
+	if n, known := s.State.Node(s.ID); len(t.Peers) == 0 && s.Verdict != nil && known && n.RaftAddress != "" {
+		t.Peers = []Peer{{s.ID, n.RaftAddress}}
 	}
 	if len(t.Peers) == 0 {
 		return fmt.Errorf("node %s was removed from its cluster; recover from another node", s.ID)

@@ -96,10 +96,10 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(dir.CheckSuperseded(), n.loadProtection()); err != nil {
+	if err := errors.Join(dir.CheckSuperseded(), dir.CheckVerdicts(), n.loadProtection()); err != nil {
 		return errors.Join(err, dir.Close())
 	}
-	ctx, stop := context.WithCancel(ctx)
+	active, stop := context.WithCancel(ctx)
 	defer stop()
 	r := &running{Node: n, dir: dir}
 	if err := r.listen(stop); err != nil {
@@ -108,7 +108,8 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.config.Opened != nil {
 		n.config.Opened()
 	}
-	err = r.run(ctx)
+	err = r.run(active)
+	n.awaitStoredVerdict(ctx, r.peers.Retired())
 	return errors.Join(cmp.Or(r.peers.Retired(), err), dir.Close())
 }
 

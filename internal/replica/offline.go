@@ -19,18 +19,27 @@ type Stored struct {
 	// Index and Term identify the last entry.
 	Index, Term uint64
 	Members     []raft.Server
+	// Verdict is set if the node must stay out of its cluster. Its state may still be the best
+	// surviving copy.
+	Verdict error
 }
 
 // ReadStored rebuilds the state from a node's snapshot and log, without contacting other nodes or
 // writing to disk.
 func ReadStored(s Stores) (*Stored, error) {
 	var fatalErr error
-	m := newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, func(err error) { fatalErr = errors.Join(fatalErr, err) })
+	out := &Stored{}
+	m := newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, func(err error) {
+		if _, ok := errors.AsType[*Verdict](err); ok {
+			out.Verdict = err
+		} else {
+			fatalErr = errors.Join(fatalErr, err)
+		}
+	})
 	m.useArchive(s, 0) // the archive is only read, so the archiver does not run
 	if err := (&Replica{machine: m}).restoreNewest(s); err != nil {
 		return nil, err
 	}
-	out := &Stored{}
 	if list, err := s.Snapshots.List(); err != nil {
 		return nil, fmt.Errorf("snapshots: %w", err)
 	} else if len(list) > 0 {

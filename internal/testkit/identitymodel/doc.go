@@ -1,4 +1,4 @@
 // Package identitymodel checks the rules in docs/internals/identity.md by exploring every state of
-// two small models. The package contains only tests. Each rule is also disabled in turn, to show
+// three small models. The package contains only tests. Each rule is also disabled in turn, to show
 // that the model finds the failure that the rule prevents.
 package identitymodel

@@ -164,8 +164,10 @@ func (d *Dir) AddContested(successor ID) error {
 // joined the cluster later.
 func (d *Dir) Founders() (Members, error) {
 	b, err := os.ReadFile(filepath.Join(d.raft(), membersFile))
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, replica.Unrecoverable("data directory: %w", err)
+	} else if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	m := Members{}
 	if err := json.Unmarshal(b, &m); err != nil {

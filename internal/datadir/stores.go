@@ -69,6 +69,9 @@ func (d *Dir) OpenStores(logStore string, log *slog.Logger, fatal func(error)) (
 		return s, ExplainCorruption(err)
 	}
 	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, keptSnapshots, replica.RaftLogger(log))
+	if err == nil {
+		err = snapshots.ReapSnapshots() // a crash may have left one too many
+	}
 	if err != nil {
 		return s, fmt.Errorf("open snapshot store: %w", err)
 	}

@@ -7,6 +7,8 @@ func storageMetrics(s *service.Stats) []metric {
 		gauge("archive_records", s.Archive.Records, "Retained records that this node has moved to its archive on disk."),
 		gauge("archive_backlog_records", s.Archive.Backlog, "Finished records that this node has not archived yet."),
 		gauge("archive_disk_bytes", s.Archive.DiskBytes, "Disk space used by this node's archive."),
+		gauge("archive_oldest_pin_seconds", s.Archive.OldestPin.Seconds(),
+			"Age of the oldest backup, transfer, scrub or read that keeps expired records in the archive; 0 if none."),
 		gauge("archive_last_scrub_timestamp_seconds", max(s.Archive.Verified.Unix(), 0),
 			"Unix time when this process last verified its whole archive; 0 if never."),
 		gauge("disk_free_bytes", s.Disk.Free, "Free space on the data directory's file system."),

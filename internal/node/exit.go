@@ -2,7 +2,9 @@ package node
 
 import (
 	"errors"
+	"syscall"
 
+	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
@@ -26,6 +28,17 @@ func (e *FatalError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
 func (e *FatalError) Unwrap() error { return e.Err }
+
+// restartAfterDiskError gives ExitRestart to an error from a full or failing disk, so that the exit
+// code is the same at startup as in a running node.
+func restartAfterDiskError(err error) error {
+	for _, cause := range []error{archive.ErrFailed, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO} {
+		if errors.Is(err, cause) && ExitCode(err) == ExitOther {
+			return &FatalError{ExitRestart, err}
+		}
+	}
+	return err
+}
 
 // ExitCode returns the process exit code for an error returned by Run.
 func ExitCode(err error) int {

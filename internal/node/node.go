@@ -91,7 +91,8 @@ func (n *Node) KeepLeadership() { n.keepLeadership.Store(true) }
 
 // Run runs the node until ctx is cancelled, then stops it gracefully within 10 s. It returns
 // immediately on a fatal error, such as a stalled or failed disk; see ExitCode.
-func (n *Node) Run(ctx context.Context) error {
+func (n *Node) Run(ctx context.Context) (err error) {
+	defer func() { err = restartAfterDiskError(err) }()
 	dir, err := datadir.Open(n.config.DataDir, n.config.ID, n.config.ClusterName)
 	if err != nil {
 		return err

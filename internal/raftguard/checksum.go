@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
+	"syscall"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -22,6 +24,13 @@ type DamagedError struct {
 
 func (e *DamagedError) Error() string { return fmt.Sprintf("%s is corrupt: %s", e.What, e.Why) }
 
+// IsSystemError reports whether the operating system failed an operation on a file that exists.
+// Such an error proves nothing about the file's content.
+func IsSystemError(err error) bool {
+	_, ok := errors.AsType[syscall.Errno](err)
+	return ok && !errors.Is(err, fs.ErrNotExist)
+}
+
 // A checksum is appended to the content as one byte that identifies the scheme, followed by an
 // xxHash64 sum.
 const (
@@ -37,9 +46,9 @@ type CheckedLog struct {
 	fatal func(error)
 }
 
-// NewCheckedLog wraps the innermost log store. When GetLog reads a corrupt entry, it calls fatal
-// with a *DamagedError. It does so before returning the error, because Raft would panic on that
-// error.
+// NewCheckedLog wraps the innermost log store. When GetLog cannot read an entry, it calls fatal,
+// with a *DamagedError if the entry is corrupt. It does so before returning the error, because Raft
+// would panic on that error.
 func NewCheckedLog(inner raft.LogStore, fatal func(error)) *CheckedLog {
 	return &CheckedLog{LogStore: inner, fatal: fatal}
 }
@@ -65,8 +74,8 @@ func (c *CheckedLog) StoreLogs(logs []*raft.Log) error {
 // GetLog implements raft.LogStore.
 func (c *CheckedLog) GetLog(index uint64, out *raft.Log) error {
 	err := c.read(index, out)
-	if damaged, ok := err.(*DamagedError); ok {
-		c.fatal(damaged)
+	if _, damaged := err.(*DamagedError); damaged || IsSystemError(err) {
+		c.fatal(err)
 		<-time.After(panicGrace)
 	}
 	return err
@@ -78,6 +87,8 @@ func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	switch {
 	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed):
 		return err
+	case IsSystemError(err):
+		return fmt.Errorf("cannot read %s (%w); check the disk, then restart the node", what, err)
 	case err != nil:
 		return &DamagedError{what, err.Error()} // the entry cannot be decoded
 	}

@@ -162,11 +162,42 @@ func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots
 
 // Create implements raft.SnapshotStore.
 func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, members raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	if err := c.makeRoom(); err != nil {
+		return nil, err
+	}
 	sink, err := c.SnapshotStore.Create(v, index, term, members, at, t)
 	if err != nil {
 		return nil, errors.Join(err, c.removeUnfinished(fmt.Sprintf("%d-%d-*", term, index)))
 	}
 	return &checkedSink{SnapshotSink: sink, store: c}, nil
+}
+
+// makeRoom removes the older snapshot early if the disk has no room for a third one. Without a new
+// snapshot, a node could neither truncate its log nor clean up its archive.
+func (c *CheckedSnapshots) makeRoom() error {
+	list, err := c.List()
+	if err != nil || len(list) < 2 {
+		return err
+	}
+	if free, err := c.free(c.dir); err != nil || free >= uint64(list[0].Size)+logReserveBytes {
+		return err
+	}
+	return c.RemoveOlder()
+}
+
+// RemoveOlder removes all snapshots but the newest.
+func (c *CheckedSnapshots) RemoveOlder() error {
+	list, err := c.List()
+	if err != nil || len(list) < 2 {
+		return err
+	}
+	if err := durable.SyncDir(c.dir); err != nil { // the newest may have been renamed just now
+		return err
+	}
+	for _, older := range list[1:] {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(c.dir, older.ID)))
+	}
+	return err
 }
 
 // removeUnfinished removes the partial snapshots that Raft's store leaves behind when the disk is
@@ -233,7 +264,7 @@ func (s *checkedSink) Cancel() error {
 // metadata's checksum.
 func (s *checkedSink) close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
-		return err
+		return errors.Join(err, s.store.removeUnfinished(s.ID()))
 	}
 	dir := filepath.Join(s.store.dir, s.ID())
 	text, err := os.ReadFile(filepath.Join(dir, snapshotMetadata))

@@ -60,7 +60,15 @@ func (a *archiver) cleanUp(ctx context.Context) {
 // wantsSnapshot reports whether a new snapshot would let cleanup free a significant amount of
 // space.
 func (a *archiver) wantsSnapshot() bool {
-	return a.pins.keptForSnapshots(a.machine.View()) >= a.threshold*cleanupBytesPerRecord
+	significant := a.threshold * cleanupBytesPerRecord
+	if a.pins.keptForSnapshots(a.machine.View()) >= significant {
+		return true
+	}
+	if a.store.DiskBytes() < significant {
+		return false
+	}
+	list, _ := a.snapshots.List() // If the snapshot store is unreadable, Raft reports the error.
+	return len(list) > 0 && a.pins.uncounted(list[len(list)-1].Index)
 }
 
 // scrubWhenDue verifies the archive periodically. This finds corruption in rarely read rows while
@@ -88,11 +96,9 @@ func (a *archiver) scrubWhenDue(ctx context.Context) {
 }
 
 func (a *archiver) scrub(ctx context.Context) error {
-	state := ArchiveState(a.machine.View())
-	for !a.pins.hold(state.Index) {
-		state = ArchiveState(a.machine.View())
-	}
-	defer a.pins.release(state.Index)
+	view, held := a.pinView(a.machine.View())
+	defer a.pins.release(held)
+	state := ArchiveState(view)
 	began, total := time.Now(), state.Extent.Len()
 	if total == 0 {
 		return nil

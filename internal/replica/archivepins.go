@@ -2,9 +2,11 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -16,12 +18,26 @@ import (
 // pin that is held for a long time.
 const maxCandidates = 4
 
+// maxPinStall is how long a pin holds while its owner waits for the receiver of a backup.
+const maxPinStall = 5 * time.Minute
+
+// archivePin protects the archived records of the state at an index.
+type archivePin struct {
+	index   uint64
+	since   time.Time
+	waiting time.Time // when the owner began to wait for a write, or zero; guarded by pins.mu
+}
+
+func (p *archivePin) stalled() bool {
+	return !p.waiting.IsZero() && time.Since(p.waiting) > maxPinStall
+}
+
 // pins tracks which states still read from the archive, which determines how far cleanup may
 // proceed. A row that is obsolete at one log index is obsolete at all later indexes, so a pin is
 // just an index.
 type pins struct {
 	mu   sync.Mutex
-	held map[uint64]int
+	held map[*archivePin]struct{}
 	// horizon is the index of the last cleanup. Older states must not read the archive.
 	horizon uint64
 	// candidates are the states of snapshots that no cleanup has used yet, oldest first.
@@ -29,29 +45,66 @@ type pins struct {
 	// expired holds, for each of the two retained snapshots, the total size in bytes of the
 	// archived records that had expired when the snapshot was taken.
 	expired [2]uint64
+	// restoredAt is the index of the last restored snapshot. What expired before it is not counted.
+	restoredAt uint64
 }
 
-// hold pins the archived records of the state at index. It returns false if cleanup has already
+// hold pins the archived records of the state at index. It returns nil if cleanup has already
 // passed that index.
-func (p *pins) hold(index uint64) bool {
+func (p *pins) hold(index uint64) *archivePin {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if index < p.horizon {
-		return false
+		return nil
 	}
 	if p.held == nil {
-		p.held = map[uint64]int{}
+		p.held = map[*archivePin]struct{}{}
 	}
-	p.held[index]++
-	return true
+	held := &archivePin{index: index, since: time.Now()}
+	p.held[held] = struct{}{}
+	return held
 }
 
-func (p *pins) release(index uint64) {
+func (p *pins) release(held *archivePin) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.held[index]--; p.held[index] == 0 {
-		delete(p.held, index)
+	delete(p.held, held)
+}
+
+// setWaiting records when a pin's owner began to wait, or the zero time after the wait. It reports
+// whether the pinned records are still there.
+func (p *pins) setWaiting(held *archivePin, since time.Time) (intact bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	held.waiting = since
+	return held.index >= p.horizon
+}
+
+// oldest returns the age of the oldest pin that holds back cleanup, or 0 if there is none.
+func (p *pins) oldest() (age time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for held := range p.held {
+		if !held.stalled() {
+			age = max(age, time.Since(held.since))
+		}
 	}
+	return age
+}
+
+// restored is like snapshotted, for a state that was loaded from a snapshot.
+func (p *pins) restored(s *fsm.State) {
+	p.snapshotted(s)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.restoredAt = s.Index()
+}
+
+// uncounted reports whether a snapshot may need records that expired before they could be counted.
+func (p *pins) uncounted(snapshot uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return snapshot < p.restoredAt
 }
 
 // snapshotted records that an immutable state has been stored in a snapshot on disk.
@@ -77,8 +130,10 @@ func (p *pins) advance(oldestSnapshot uint64) (s archive.State, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	limit := oldestSnapshot
-	for index := range p.held {
-		limit = min(limit, index)
+	for held := range p.held {
+		if !held.stalled() {
+			limit = min(limit, held.index)
+		}
 	}
 	for len(p.candidates) > 0 && p.candidates[0].Index <= limit {
 		s, ok = p.candidates[0], true
@@ -102,6 +157,27 @@ func (p *pins) keptForSnapshots(view *fsm.State) uint64 {
 	return expired - min(expired, p.expired[0])
 }
 
+var errBackupStalled = fmt.Errorf("the backup's destination accepted no data for more than %v, "+
+	"and messages that it needs have expired since; start a new backup", maxPinStall)
+
+// pinnedWriter is the destination of a pinned state. If a write stalls, cleanup may pass the pin.
+// That write then fails, so that the owner reads no more records.
+type pinnedWriter struct {
+	io.Writer
+	pins *pins
+	held *archivePin
+}
+
+// Write implements io.Writer.
+func (w pinnedWriter) Write(b []byte) (int, error) {
+	w.pins.setWaiting(w.held, time.Now())
+	n, err := w.Writer.Write(b)
+	if !w.pins.setWaiting(w.held, time.Time{}) {
+		return n, errBackupStalled
+	}
+	return n, err
+}
+
 var errSnapshotReplaced = errors.New("the snapshot was replaced by a newer one")
 
 // pinnedSnapshots pins a snapshot's archived records while the snapshot is open, including while it
@@ -117,11 +193,11 @@ func (s pinnedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, err
 	if err != nil {
 		return nil, nil, err
 	}
-	index := meta.Index
-	if !s.pins.hold(index) {
+	held := s.pins.hold(meta.Index)
+	if held == nil {
 		return nil, nil, errors.Join(errSnapshotReplaced, content.Close())
 	}
-	return meta, pinnedContent{content, sync.OnceFunc(func() { s.pins.release(index) })}, nil
+	return meta, pinnedContent{content, func() { s.pins.release(held) }}, nil
 }
 
 type pinnedContent struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"sync/atomic"
 	"time"
 
@@ -206,20 +207,34 @@ func (m *machine) archiveFailed(err error) {
 // function returns. It uses the given view if possible, and the current view if cleanup has already
 // advanced past the given view. A failed archive read stops the node.
 func (r *Replica) ReadArchive(view *fsm.State, read func(*fsm.State) error) error {
+	return r.CopyArchive(view, nil, func(view *fsm.State, _ io.Writer) error { return read(view) })
+}
+
+// CopyArchive is like ReadArchive, for a function that writes the view to w. The function must use
+// the writer that it is given, and stop reading at the first error. This keeps a stalled
+// destination from blocking cleanup.
+func (r *Replica) CopyArchive(view *fsm.State, w io.Writer, write func(*fsm.State, io.Writer) error) error {
 	a := r.machine.archiver
 	if a == nil {
-		return read(view)
+		return write(view, w)
 	}
-	for !a.pins.hold(view.Index()) {
-		view = r.View()
-	}
-	defer a.pins.release(view.Index())
-	err := inbox.CatchArchiveError(func() error { return read(view) })
+	view, held := a.pinView(view)
+	defer a.pins.release(held)
+	err := inbox.CatchArchiveError(func() error { return write(view, pinnedWriter{w, &a.pins, held}) })
 	if _, failed := errors.AsType[*inbox.ArchiveError](err); failed {
 		r.machine.archiveFailed(err)
 		return fmt.Errorf("%w: %w", ErrShuttingDown, err)
 	}
 	return err
+}
+
+// pinView pins the given view, or the current one if cleanup has already advanced past it.
+func (a *archiver) pinView(view *fsm.State) (*fsm.State, *archivePin) {
+	for ; ; view = a.machine.View() {
+		if held := a.pins.hold(view.Index()); held != nil {
+			return view, held
+		}
+	}
 }
 
 // ArchiveStats describes the archive of a node.
@@ -228,6 +243,8 @@ type ArchiveStats struct {
 	// that are still in memory.
 	Records, Backlog uint64
 	DiskBytes        uint64
+	// OldestPin is how long the oldest backup, transfer, scrub or read has held back cleanup.
+	OldestPin time.Duration
 	// Verified is the time at which this process last finished verifying the archive, or zero if it
 	// never has.
 	Verified time.Time
@@ -238,7 +255,7 @@ func (m *machine) archiveStats() (s ArchiveStats) {
 	s.Records = box.Extent().Len()
 	s.Backlog, _ = box.Unarchived()
 	if a := m.archiver; a != nil {
-		s.DiskBytes = a.store.DiskBytes()
+		s.DiskBytes, s.OldestPin = a.store.DiskBytes(), a.pins.oldest()
 		if at := a.scrubbed.Load(); at != nil {
 			s.Verified = *at
 		}

@@ -24,10 +24,6 @@ const (
 	// at slowestTransfer bytes/s.
 	chunkTimeout    = time.Minute
 	slowestTransfer = 16 << 10
-	// After installing a snapshot, a follower counts as catching up until it is at most catchUpLag
-	// entries behind, or until it has accepted no entries for the duration of catchUpGrace.
-	catchUpLag   = 64
-	catchUpGrace = 10 * time.Second
 )
 
 var (
@@ -51,30 +47,6 @@ type archiveSender struct {
 	remotes  Remotes
 	// leadsMember is Replica.leadsMember, or nil until the replica has started.
 	leadsMember atomic.Pointer[func(id raft.ServerID, term uint64) bool]
-
-	sending   atomic.Int64
-	installed atomic.Pointer[catchUp] // the last follower that installed a snapshot
-}
-
-type catchUp struct {
-	follower raft.ServerID
-	until    time.Time
-}
-
-// AppendEntries implements raft.Transport.
-func (t *archiveSender) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest,
-	resp *raft.AppendEntriesResponse) error {
-	err := t.Inner.AppendEntries(id, target, req, resp)
-	c := t.installed.Load()
-	if c == nil || c.follower != id || err != nil || !resp.Success || len(req.Entries) == 0 {
-		return err
-	}
-	var next *catchUp
-	if req.Entries[len(req.Entries)-1].Index+catchUpLag < t.archiver.machine.View().Index() {
-		next = &catchUp{id, time.Now().Add(catchUpGrace)}
-	}
-	t.installed.CompareAndSwap(c, next)
-	return nil
 }
 
 // InstallSnapshot implements raft.Transport.
@@ -84,18 +56,12 @@ func (t *archiveSender) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 	if err != nil {
 		return err
 	}
-	if snapshot.Extent.Bound() == 0 {
-		return t.Inner.InstallSnapshot(id, target, req, resp, content)
+	if snapshot.Extent.Bound() > 0 {
+		if err := t.send(id, req.Term, snapshot); err != nil {
+			return fmt.Errorf("send archived messages: %w", err)
+		}
 	}
-	t.sending.Add(1)
-	defer t.sending.Add(-1)
-	if err := t.send(id, req.Term, snapshot); err != nil {
-		return fmt.Errorf("send archived messages: %w", err)
-	}
-	if err = t.Inner.InstallSnapshot(id, target, req, resp, content); err == nil {
-		t.installed.Store(&catchUp{id, time.Now().Add(catchUpGrace)})
-	}
-	return err
+	return t.Inner.InstallSnapshot(id, target, req, resp, content)
 }
 
 func (t *archiveSender) send(id raft.ServerID, term uint64, snapshot archive.State) error {
@@ -122,13 +88,6 @@ func (t *archiveSender) send(id raft.ServerID, term uint64, snapshot archive.Sta
 		log.Info("archived messages sent", "records", sent.Total(), "took", time.Since(began))
 	}
 	return err
-}
-
-// busy reports whether a follower is catching up. If so, a new snapshot would truncate the log
-// entries that the follower needs next.
-func (t *archiveSender) busy() bool {
-	c := t.installed.Load()
-	return t.sending.Load() > 0 || c != nil && time.Now().Before(c.until)
 }
 
 // archiveReceiver is the follower's side of a transfer.
@@ -190,7 +149,7 @@ func (source lazyReader) Read(b []byte) (int, error) {
 // restored records that a snapshot has replaced the state. It schedules a scrub if archived
 // messages were received with the snapshot.
 func (a *archiver) restored(view *fsm.State) {
-	a.pins.snapshotted(view)
+	a.pins.restored(view)
 	if a.unverified.Swap(false) {
 		signal(a.scrubDue)
 	}

@@ -40,8 +40,10 @@ type machine struct {
 	digests digests
 	// restores counts the snapshots that have replaced the state.
 	restores atomic.Uint64
-	replay   replay
-	latency  prometheus.Histogram
+	// appliedBytes is the total size of the entries that this process has applied.
+	appliedBytes atomic.Int64
+	replay       replay
+	latency      prometheus.Histogram
 	// abandoned, once set, aborts the current snapshot and all later ones.
 	abandoned atomic.Bool
 	// failed is set when the archive has failed; see archiveFailed.
@@ -203,6 +205,7 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 	if err != nil {
 		m.log.Error("cannot decode log entry; every node skips it", "index", l.Index, "term", l.Term, "error", err)
 	}
+	m.appliedBytes.Add(int64(len(l.Data)))
 	m.mutations = append(m.mutations, m.state.Mutations()...)
 	m.digests.add(l.Index, m.state.Digest(), onlyClaims(results))
 	m.verifyClaims(results)

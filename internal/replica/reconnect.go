@@ -54,6 +54,11 @@ func (c *reconnectTransport) AppendEntries(id raft.ServerID, target raft.ServerA
 func (c *reconnectTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
 	err := c.Inner.InstallSnapshot(id, target, req, resp, content)
 	if err != nil {
+		// The wait is unbounded, and an open snapshot keeps its file and its archived messages on
+		// disk. Raft closes the snapshot again and ignores the result.
+		if snapshot, ok := content.(io.Closer); ok {
+			_ = snapshot.Close()
+		}
 		c.awaitHeartbeat(id, req.Term)
 	}
 	return err

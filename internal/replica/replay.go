@@ -13,11 +13,17 @@ type Snapshot struct {
 	Index uint64
 	Wall  time.Time
 	Size  int64
+	// resident is the counted size of the state, to estimate how much has been deleted since.
+	resident int64
+}
+
+func residentBytes(s *fsm.State) int64 {
+	return int64(s.KeySpaceBytes() + s.Registry().AnswerBytes() + s.Inbox().MemoryBytes())
 }
 
 // snapshotOf returns the description of a snapshot of state s that has the given size.
 func snapshotOf(s *fsm.State, size byteCount) Snapshot {
-	return Snapshot{s.Index(), time.UnixMilli(int64(s.Wall())), int64(size)}
+	return Snapshot{s.Index(), time.UnixMilli(int64(s.Wall())), int64(size), residentBytes(s)}
 }
 
 // byteCount is an io.Writer that counts the bytes written to it.

@@ -30,6 +30,7 @@ type Replica struct {
 	transport      *raftguard.Transport
 	reconnect      *reconnectTransport
 	sender         *archiveSender
+	laggards       *laggards
 	watched        *raftguard.WatchedLog
 	syncLatency    prometheus.Histogram
 	ahead          *raftguard.Ahead

@@ -26,7 +26,7 @@ const (
 	// minSnapshotInterval is the minimum time between snapshots that are triggered by the entry
 	// count. It applies no matter how low the operator sets the entry threshold.
 	minSnapshotInterval = 10 * time.Second
-	// cleanupSnapshots limits how often snapshots are taken for archive cleanup. The node spends at
+	// cleanupSnapshots limits how often snapshots are taken to free disk space. The node spends at
 	// most 1/cleanupSnapshots of its time on them.
 	cleanupSnapshots = 20
 	// Failed snapshots are retried with exponential backoff. If a snapshot is too large for the
@@ -59,7 +59,8 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		written := r.watched.Stats().Bytes
+		// The applied bytes include the entries from before a restart.
+		written := max(r.watched.Stats().Bytes, r.machine.appliedBytes.Load())
 		if time.Now().Before(next) || !r.snapshotDue(uint64(written-writtenAtSnapshot)) {
 			continue
 		}
@@ -72,20 +73,35 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 }
 
 // snapshotDue reports whether to take a snapshot. A snapshot is due if a replay would take too
-// long, if the log has grown by too many bytes or entries, or if old snapshots keep many expired
-// messages in the archive. While a follower is catching up, only the byte limit applies.
+// long, if the log has grown by too many bytes or entries, or if the old snapshots waste much
+// disk space. While a follower is catching up, only the byte limit applies.
 func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
-	switch a := r.machine.archiver; {
+	switch {
 	case written >= r.config.Tuning.SnapshotBytes:
 		return true
-	case r.sender.busy():
+	case r.laggards.catchingUp():
 		return false
-	case a != nil && time.Since(at) >= max(minSnapshotInterval, cleanupSnapshots*took) && a.wantsSnapshot():
+	case time.Since(at) >= max(minSnapshotInterval, cleanupSnapshots*took) && r.snapshotFreesSpace(last):
 		return true
 	}
 	return r.machine.replay.exceeds(replaySnapshots, replayLimit) ||
 		time.Since(at) >= minSnapshotInterval && r.machine.View().Index() >= last.Index+r.config.Tuning.SnapshotEntries
+}
+
+// snapshotFreesSpace reports whether the retained snapshots keep many expired messages in the
+// archive, or are much larger than a new one would be.
+func (r *Replica) snapshotFreesSpace(last Snapshot) bool {
+	if a := r.machine.archiver; a != nil && a.wantsSnapshot() {
+		return true
+	}
+	deleted := max(0, last.resident-residentBytes(r.View()))
+	next, excess := max(0, last.Size-deleted), int64(0)
+	list, _ := r.config.Stores.Snapshots.List() // If the snapshot store is unreadable, Raft reports the error.
+	for _, s := range list {
+		excess += max(0, s.Size-next)
+	}
+	return uint64(excess) >= max(r.config.Tuning.SnapshotBytes, uint64(next))/2
 }
 
 // trySnapshot takes a snapshot. If that fails, it counts the failure and logs it. The log line
@@ -99,14 +115,17 @@ func (r *Replica) trySnapshot(ctx context.Context, backoff time.Duration) error 
 	return err
 }
 
-// Snapshot takes a snapshot of the applied state. It returns nil if nothing has changed since the
-// last snapshot.
+// Snapshot takes a snapshot of the applied state. If the node has applied nothing since it
+// started, Raft takes none. Snapshot then removes the older snapshot, as a new one would have.
 func (r *Replica) Snapshot(ctx context.Context) error {
 	err := raftguard.Await(ctx, r.raft.Snapshot())
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		return nil
+	if !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		return err
 	}
-	return err
+	if files, ok := r.config.Stores.Snapshots.(*raftguard.CheckedSnapshots); ok {
+		return files.RemoveOlder()
+	}
+	return nil
 }
 
 // SpareReplay takes a final snapshot before shutdown, if writing the snapshot is faster than

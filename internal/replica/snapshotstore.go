@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -51,7 +50,7 @@ func (s *watchedSnapshots) stop(err error) { s.once.Do(func() { s.fatal(err) }) 
 // snapshotReadFailure classifies an error from reading a snapshot. It distinguishes I/O errors,
 // which a restart may fix, from corrupt content.
 func snapshotReadFailure(err error) error {
-	if _, ok := errors.AsType[*fs.PathError](err); ok {
+	if raftguard.IsSystemError(err) {
 		return fmt.Errorf("%w; restart the node to verify its snapshots", err)
 	}
 	return Unrecoverable("cannot read the newest snapshot (%w): %s", err, CorruptionAdvice)

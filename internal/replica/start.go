@@ -30,7 +30,7 @@ func (r *Replica) restoreNewest(s Stores) error {
 			err = r.machine.Restore(content)
 		}
 		if err != nil {
-			return Unrecoverable("cannot read the newest snapshot %s (%w): %s", list[0].ID, err, CorruptionAdvice)
+			return snapshotReadFailure(fmt.Errorf("%s: %w", list[0].ID, err))
 		}
 	}
 	if s.Archive != nil {
@@ -103,7 +103,8 @@ func (r *Replica) guardTransport() {
 	if a != nil {
 		inner = r.sender
 	}
-	r.reconnect = newReconnectTransport(inner)
+	r.laggards = newLaggards(inner, r.machine)
+	r.reconnect = newReconnectTransport(r.laggards)
 	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.mayCampaign}, r.config.ID)
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.digestCheck.mayInstall)

@@ -48,7 +48,7 @@ func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w i
 	if err := s.requirePermission(ctx, access.Operate); err != nil {
 		return err
 	}
-	return k.ReadArchive(view, func(view *fsm.State) error {
+	return k.CopyArchive(view, w, func(view *fsm.State, w io.Writer) error {
 		return k.StopIfCorrupt(backup.Write(w, view, s.self.ID, s.self.Version, time.Now()))
 	})
 }

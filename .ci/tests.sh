@@ -41,7 +41,7 @@ none_skipped() {
 slow_tests() {
 	local tests names directories
 	tests=$(sed "s, $(pwd -P)/, ./,; s, $PWD/, ./," "$slow_list" |
-		grep -vE ' \./(jepsen|broker/.*|sdk/.*|internal/testkit/released.*)$')
+		grep -vE '^TestScenarios | \./(broker/.*|sdk/.*|internal/testkit/released.*)$')
 	names=$(cut -d ' ' -f 1 <<<"$tests" | sort -u | paste -s -d '|')
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"

@@ -5,6 +5,7 @@ package jepsen_test
 import (
 	"errors"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 
@@ -50,7 +51,9 @@ func TestScenarios(t *testing.T) {
 			for seed := uint64(2); seed <= maxAttempts && history.Worst(verdicts) == history.Undecided; seed++ {
 				verdicts = run(t, s, binary, seed, &machine)
 			}
-			require.Equal(t, history.Pass, history.Worst(verdicts))
+			if history.Worst(verdicts) != history.Pass {
+				t.Fatalf("%+v", slices.DeleteFunc(verdicts, func(v history.Verdict) bool { return v.Result == history.Pass }))
+			}
 		})
 	}
 }

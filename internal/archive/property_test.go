@@ -108,7 +108,7 @@ func (s *simulation) randomEntry() *fsm.Entry {
 	last := s.log[len(s.log)-1].state
 	e := &fsm.Entry{Time: last.Time() + pick[uint64](s.random, 0, 0, 10, 10, 20, 60)}
 	if s.random.IntN(10) == 0 {
-		e.Rise = fsm.FeatureLevel
+		e.Rise = pick[uint64](s.random, 3, 3, 3, fsm.FeatureLevel) // the order of expiry depends on the level
 	}
 	for range s.random.IntN(5) {
 		e.Items = append(e.Items, item(s.randomCall(last.Inbox())))

@@ -164,7 +164,7 @@ func (d *Dir) AddContested(successor ID) error {
 // joined the cluster later.
 func (d *Dir) Founders() (Members, error) {
 	b, err := os.ReadFile(filepath.Join(d.raft(), membersFile))
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, os.ErrNotExist) {
 		return nil, replica.Unrecoverable("data directory: %w", err)
 	} else if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)

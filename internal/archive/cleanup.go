@@ -22,47 +22,51 @@ const (
 	largeRangeRows = 4096
 )
 
-func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
-	return s.sweep(ctx, func(w *writer) { w.cleaned = max(w.cleaned, oldest.Index) }, func(q inbox.Queue) obsolete {
+func (s *pebbleStore) Clean(ctx context.Context, oldest State) (err error) {
+	selection := func(q inbox.Queue) obsolete {
 		rows, results := oldest.Extent.Obsolete(q)
 		return obsolete{rowsBefore: rows, resultsBefore: results}
-	})
-}
-
-// obsolete selects rows in [rowsFrom, rowsBefore) and results in [rowsBefore, resultsBefore). The
-// bounds are whole milliseconds, because messages with the same hash and time share an index entry.
-type obsolete struct{ rowsFrom, rowsBefore, resultsBefore uint64 }
-
-// sweep deletes the selected rows and results from every queue that has rows, including queues of
-// deleted consumers, and reclaims their space. It works in steps of bounded size, so that other
-// writes can run in between.
-func (s *pebbleStore) sweep(ctx context.Context, updateMetadata func(*writer), selection func(inbox.Queue) obsolete) error {
+	}
 	for from := []byte{rowTag}; from != nil && s.db.Load() != nil; {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		next := make(chan []byte, 1)
-		err := s.write(func(w *writer) error {
-			step := &sweepStep{writer: w, selection: selection, markers: markers{}, room: max(s.room(), minStepBytes)}
-			resume, err := step.collect(from)
-			if err != nil {
-				return err
-			}
-			next <- resume
-			updateMetadata(w)
-			return step.apply()
-		})
-		if err != nil {
+		if from, err = s.sweep(from, oldest.Index, selection); err != nil {
 			return err
 		}
-		// On a nearly full disk, the next step needs the space of this one.
-		if from = <-next; from == nil || s.room() < BatchBytes {
+		if from == nil || s.room() < BatchBytes { // on a nearly full disk, the next step needs the space
 			if err := s.reclaim(ctx); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// obsolete selects rows in [rowsFrom, rowsBefore) and results in [rowsBefore, resultsBefore). The
+// bounds are whole milliseconds, because messages with the same hash and time share an index entry.
+type obsolete struct{ rowsFrom, rowsBefore, resultsBefore uint64 }
+
+// sweep deletes the selected rows and results from the queues that have rows, including queues of
+// deleted consumers. It does a bounded amount of work, so that other writes can run in between, and
+// returns the key at which to resume, or nil at the end. The cleaned argument is the index of the
+// state that the selection is based on.
+func (s *pebbleStore) sweep(from []byte, cleaned uint64, selection func(inbox.Queue) obsolete) ([]byte, error) {
+	next := make(chan []byte, 1)
+	err := s.write(func(w *writer) error {
+		step := &sweepStep{writer: w, selection: selection, markers: markers{}, room: max(s.room(), minStepBytes)}
+		resume, err := step.collect(from)
+		if err != nil {
+			return err
+		}
+		next <- resume
+		w.cleaned = max(w.cleaned, cleaned)
+		return step.apply()
+	})
+	if err != nil {
+		return nil, err
+	}
+	return <-next, nil
 }
 
 type sweepStep struct {

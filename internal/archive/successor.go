@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"context"
 	"errors"
 
 	"github.com/kvonce/kvonce/inbox"
@@ -79,9 +78,11 @@ func (s *pebbleStore) CloneFor(parent string, owner [16]byte, first State) error
 		return err
 	}
 	clone.options.Owner = owner
-	err = clone.sweep(context.Background(), func(*writer) {}, func(inbox.Queue) obsolete {
-		return obsolete{rowsFrom: first.Extent.Bound(), rowsBefore: endOfTime}
-	})
+	for from := []byte{rowTag}; from != nil && err == nil; {
+		from, err = clone.sweep(from, 0, func(inbox.Queue) obsolete {
+			return obsolete{rowsFrom: first.Extent.Bound(), rowsBefore: endOfTime}
+		})
+	}
 	if err == nil {
 		err = clone.assign(first)
 	}

@@ -32,7 +32,8 @@ const (
 
 func (s *Store) prefix() string { return fmt.Sprintf("kvonce-%x-", s.Cluster[:4]) }
 
-// list returns the matching file names, the oldest first.
+// list returns the matching file names, the oldest first. It also removes the files of backups
+// that a crash interrupted, because a node that no longer leads never calls Add.
 func (s *Store) list(match func(name string) bool) ([]string, error) {
 	entries, err := os.ReadDir(s.Dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -42,6 +43,8 @@ func (s *Store) list(match func(name string) bool) ([]string, error) {
 	for _, e := range entries { // os.ReadDir sorts by name
 		if match(e.Name()) {
 			names = append(names, e.Name())
+		} else if s.unfinished(e.Name()) {
+			durable.RemoveIfAbandoned(s.Dir, e)
 		}
 	}
 	return names, err

@@ -35,11 +35,15 @@ func removeAbandoned(target string) {
 	dir, base := filepath.Dir(target), filepath.Base(target)
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
-		if Target(e.Name()) != base {
-			continue
+		if Target(e.Name()) == base {
+			RemoveIfAbandoned(dir, e)
 		}
-		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > abandonedAfter {
-			_ = os.Remove(filepath.Join(dir, e.Name()))
-		}
+	}
+}
+
+// RemoveIfAbandoned removes a temporary file in dir if it has been unchanged for an hour.
+func RemoveIfAbandoned(dir string, file os.DirEntry) {
+	if info, err := file.Info(); err == nil && time.Since(info.ModTime()) > abandonedAfter {
+		_ = os.Remove(filepath.Join(dir, file.Name()))
 	}
 }

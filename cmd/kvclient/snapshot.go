@@ -140,17 +140,31 @@ func (a *app) inspect(name string, r io.Reader) (*fsm.Contents, backup.Header, e
 	return c, h, err
 }
 
-// printBackupSummary prints a summary of a backup's contents.
-func (a *app) printBackupSummary(c *fsm.Contents, h backup.Header, size int64) error {
-	rows := []struct {
-		name  string
-		value any
-	}{
+// summaryRow is one line of a backup's summary.
+type summaryRow struct {
+	name  string
+	value any
+}
+
+// backupSummary describes a backup. The contents are nil if this version cannot decode them.
+func backupSummary(c *fsm.Contents, h backup.Header, size int64) []summaryRow {
+	origin := []summaryRow{
 		{"cluster_name", h.ClusterName}, {"cluster_id", h.Cluster}, {"time", h.Time.Format(time.RFC3339)}, {"node", h.Node}, {"version", h.Version},
+	}
+	if c == nil {
+		return append(origin, []summaryRow{{"index", h.Index}, {"feature_level", h.FeatureLevel}, {"bytes", size},
+			{"note", "only the checksums were verified, because the feature level is newer than this kvclient"}}...)
+	}
+	return append(origin, []summaryRow{
 		{"index", c.Index}, {"revision", c.Revision}, {"feature_level", c.Level},
 		{"keys", c.Keys}, {"clients", c.Clients}, {"messages", c.Messages}, {"dead_letters", c.DeadLetters}, {"keyed_requests", c.Requests},
 		{"bytes", size}, {"digest", fmt.Sprintf("%016x", c.Digest)}, {"data_digest", fmt.Sprintf("%016x", c.DataDigest)},
-	}
+	}...)
+}
+
+// printBackupSummary prints a summary of a backup's contents.
+func (a *app) printBackupSummary(c *fsm.Contents, h backup.Header, size int64) error {
+	rows := backupSummary(c, h, size)
 	if a.output == "json" {
 		f := fields{}
 		for _, r := range rows {

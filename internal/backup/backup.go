@@ -6,7 +6,7 @@
 //
 // The last field of the header line is the XXH64 hash of the text before the last space. One
 // Zstandard frame (RFC 8878) follows the line. The snapshot in that frame has its own checksum and
-// digest.
+// digest. Older clients verify a backup by that checksum alone, so no feature level may change it.
 package backup
 
 import (
@@ -133,21 +133,26 @@ func parseHeader(text string) (h Header, err error) {
 	if err := json.Unmarshal([]byte(line[len(head):]), &h); err != nil {
 		return h, invalid("the backup header is corrupt: %v", err)
 	}
-	if h.FeatureLevel > fsm.FeatureLevel {
-		return h, invalid("the backup has feature level %d, but this version supports up to %d; use version %s or later",
-			h.FeatureLevel, fsm.FeatureLevel, h.Version)
-	}
 	return h, nil
 }
 
+// checkLevel returns an error if this version cannot decode the backup's records.
+func (h Header) checkLevel() error {
+	if h.FeatureLevel > fsm.FeatureLevel {
+		return invalid("the backup has feature level %d, but this version supports up to %d; use version %s or later",
+			h.FeatureLevel, fsm.FeatureLevel, h.Version)
+	}
+	return nil
+}
+
 // Read returns the state that a backup holds. It verifies the whole file first.
-func Read(r io.Reader) (*fsm.State, Header, error) { return read(r, fsm.ReadSnapshot) }
+func Read(r io.Reader) (*fsm.State, Header, error) { return load(r, fsm.ReadSnapshot) }
 
 // Import is like Read, but passes finished messages to the archive function instead of loading them
 // into memory; see [fsm.ImportSnapshot].
 func Import(r io.Reader, archive func(*inbox.Record) error) (*fsm.State, Header, error) {
 	var archiveErr error
-	s, h, err := read(r, func(content io.Reader) (*fsm.State, error) {
+	s, h, err := load(r, func(content io.Reader) (*fsm.State, error) {
 		return fsm.ImportSnapshot(content, func(r *inbox.Record) error {
 			archiveErr = archive(r)
 			return archiveErr
@@ -156,17 +161,36 @@ func Import(r io.Reader, archive func(*inbox.Record) error) (*fsm.State, Header,
 	return s, h, cmp.Or(archiveErr, err) // a failed write to the archive does not mean that the backup is invalid
 }
 
-// Inspect verifies a backup and counts its contents without loading them into memory.
-func Inspect(r io.Reader) (*fsm.Contents, Header, error) { return read(r, fsm.ReadContents) }
+// Inspect verifies a backup and counts its contents without loading them into memory. If the backup
+// has a newer feature level than this version supports, Inspect verifies only its checksums and
+// returns nil contents.
+func Inspect(r io.Reader) (*fsm.Contents, Header, error) {
+	return read(r, func(h Header, content io.Reader) (*fsm.Contents, error) {
+		if h.checkLevel() != nil {
+			return nil, verifyChecksum(content)
+		}
+		return fsm.ReadContents(content)
+	})
+}
 
-func read[T any](r io.Reader, decode func(io.Reader) (*T, error)) (*T, Header, error) {
+// load decodes the state in a backup whose feature level this version supports.
+func load(r io.Reader, decode func(io.Reader) (*fsm.State, error)) (*fsm.State, Header, error) {
+	return read(r, func(h Header, content io.Reader) (*fsm.State, error) {
+		if err := h.checkLevel(); err != nil {
+			return nil, err
+		}
+		return decode(content)
+	})
+}
+
+func read[T any](r io.Reader, decode func(Header, io.Reader) (*T, error)) (*T, Header, error) {
 	source := &trackingReader{Reader: r}
 	h, content, err := open(source)
 	if err != nil {
 		return nil, h, err
 	}
 	defer content.Close()
-	got, err := decode(content)
+	got, err := decode(h, content)
 	switch {
 	case err == nil:
 		return got, h, nil

@@ -2,14 +2,17 @@ package backup
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"testing/iotest"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -158,4 +161,42 @@ func (f *failingReader) Read(b []byte) (int, error) {
 		err = f.err
 	}
 	return n, err
+}
+
+// This test relabels today's backup, so it also fails if a later version drops the checksum on which
+// older clients rely.
+func TestBackupFromNewerFeatureLevelIsVerifiedButNotRestored(t *testing.T) {
+	_, content, _ := bytes.Cut(backupOf(t, sampleState(t)), []byte("\n"))
+	line := fmt.Sprintf(`%s1 {"feature_level":%d}`, magic, fsm.FeatureLevel+1)
+	header := fmt.Sprintf("%s %016x\n", line, xxhash.Sum64String(line))
+	file := header + string(content)
+	c, h, err := Inspect(iotest.OneByteReader(strings.NewReader(file)))
+	require.NoError(t, err)
+	require.Nil(t, c)
+	require.EqualValues(t, fsm.FeatureLevel+1, h.FeatureLevel)
+	_, _, err = Read(strings.NewReader(file))
+	requireInvalid(t, err, "this version supports up to")
+	_, _, err = Import(strings.NewReader(file), nil)
+	requireInvalid(t, err, "this version supports up to")
+
+	for i := len(header); i < len(file); i++ {
+		_, _, err := Inspect(strings.NewReader(file[:i]))
+		requireInvalid(t, err, "truncated")
+	}
+	flipped := []byte(file)
+	flipped[len(header)+len(content)/2] ^= 1
+	for _, corrupt := range []string{string(flipped), file + "\x00", file + string(content)} {
+		_, _, err := Inspect(strings.NewReader(corrupt))
+		requireInvalid(t, err, "")
+	}
+}
+
+func TestChecksumIsVerifiedAcrossBufferBoundaries(t *testing.T) {
+	for _, size := range []int{0, 64<<10 - 9, 64<<10 - 8, 64<<10 - 7, 64 << 10, 200_000} {
+		content := bytes.Repeat([]byte{7}, size)
+		snapshot := binary.BigEndian.AppendUint64(content, xxhash.Sum64(content))
+		require.NoError(t, verifyChecksum(bytes.NewReader(snapshot)), size)
+		snapshot[0] ^= 1
+		require.ErrorContains(t, verifyChecksum(bytes.NewReader(snapshot)), "checksum mismatch", size)
+	}
 }

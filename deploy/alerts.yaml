@@ -10,6 +10,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Cluster {{ $labels.job }} has no leader and cannot serve writes.
+      - alert: KvonceClusterDiskFull
+        expr: max by (job) (kvonce_cluster_disk_full) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} rejects new data, because too few voters have free disk space."
       - alert: KvonceDigestAlarm
         expr: max by (job) (kvonce_digest_alarm) == 1
         labels: { severity: critical }

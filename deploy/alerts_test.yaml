@@ -453,3 +453,15 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "n1 has 100MiB of free disk space, and exits when the disk is full." }
+  - name: the cluster rejects new data
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_cluster_disk_full{job="kvonce", instance="n1"}', values: "0x5 1x5" }
+      - { series: 'kvonce_cluster_disk_full{job="kvonce", instance="n2"}', values: "0x5 1x5" }
+    alert_rule_test:
+      - { alertname: KvonceClusterDiskFull, eval_time: 5m }
+      - alertname: KvonceClusterDiskFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "kvonce rejects new data, because too few voters have free disk space." }

@@ -50,6 +50,8 @@ type Config struct {
 	RequireTLS bool
 	// Settings are the initial replicated settings of a new cluster.
 	Settings fsm.Settings
+	// DiskSpace, if set, replaces the measurement of the data directory's file system, in bytes.
+	DiskSpace func() (free, total uint64)
 
 	Backups Backups
 	Audit   audit.Options

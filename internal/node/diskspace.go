@@ -10,6 +10,9 @@ import (
 // file system does not report them. Free space excludes the blocks that are reserved for the root
 // user.
 func (n *Node) diskSpace() (free, total uint64) {
+	if n.config.DiskSpace != nil {
+		return n.config.DiskSpace()
+	}
 	usage, err := vfs.Default.GetDiskUsage(n.config.DataDir)
 	if err != nil {
 		return 0, 0

@@ -51,6 +51,7 @@ type Replica struct {
 	leaderChanges   atomic.Uint64
 	nextLeader      leaderSignal
 	failedSnapshots atomic.Uint64
+	reclaimer       diskReclaimer
 	// logAtStart is the last log index at startup. The replayed channel is closed once the state
 	// has caught up with that index.
 	logAtStart uint64

@@ -74,11 +74,11 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 
 // snapshotDue reports whether to take a snapshot. A snapshot is due if a replay would take too
 // long, if the log has grown by too many bytes or entries, or if the old snapshots waste much
-// disk space. While a follower is catching up, only the byte limit applies.
+// disk space. While a follower is catching up, only the byte limit and low disk space apply.
 func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
 	switch {
-	case written >= r.config.Tuning.SnapshotBytes:
+	case written >= r.config.Tuning.SnapshotBytes, r.reclaimer.due(written, time.Since(at), took):
 		return true
 	case r.laggards.catchingUp():
 		return false
@@ -118,6 +118,8 @@ func (r *Replica) trySnapshot(ctx context.Context, backoff time.Duration) error 
 // Snapshot takes a snapshot of the applied state. If the node has applied nothing since it
 // started, Raft takes none. Snapshot then removes the older snapshot, as a new one would have.
 func (r *Replica) Snapshot(ctx context.Context) error {
+	r.reclaimer.snapshots.Add(1)
+	defer r.reclaimer.snapshots.Add(-1)
 	err := raftguard.Await(ctx, r.raft.Snapshot())
 	if !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return err

@@ -1,20 +1,40 @@
 package service
 
 import (
+	"context"
 	"fmt"
+	"time"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-// minDiskReserve is enough disk space for one batch of archived records and for the growth of the
-// log between two snapshots.
-const minDiskReserve = 512 << 20
+const (
+	// minDiskReserve is enough disk space for one batch of archived records and for the growth of
+	// the log between two snapshots.
+	minDiskReserve = 512 << 20
+	// workingSpace is the free space for the log entries that continue on a full disk, and for the
+	// writes that are admitted between two measurements.
+	workingSpace = 128 << 20
+	// maxCompactionSpace limits the space that is set aside for compacting the archive, which
+	// rewrites a few tables at a time.
+	maxCompactionSpace = 256 << 20
+	// keyMemoryOverhead is the part of a key's counted size that a snapshot does not store.
+	keyMemoryOverhead = 80
+	// fastestFill is the rate, in bytes per second, for which measurements are frequent enough.
+	fastestFill = 512 << 20
+
+	diskFullWarning = "disk_full"
+)
 
 // DiskSpace describes the file system of the data directory, in bytes. Total is 0 if it is unknown.
 type DiskSpace struct {
 	Free, Total uint64
 	// Reserve is the free space that the node needs for its routine work.
 	Reserve uint64
+	// Minimum is the free space that the node needs to reclaim space. Full is set below it.
+	Minimum uint64
+	Full    bool
 }
 
 // diskReserve returns minDiskReserve plus space for the next snapshot and for compacting the
@@ -24,11 +44,89 @@ func diskReserve(s *replica.Stats) uint64 {
 	return minDiskReserve + uint64(s.Snapshot.Size) + s.Archive.DiskBytes/10
 }
 
-func (d DiskSpace) warnings() []Warning {
-	if d.Total == 0 || d.Free >= d.Reserve {
-		return nil
+// workingSpaceOn scales workingSpace down for a small volume, which never has that much free.
+func workingSpaceOn(total uint64) uint64 { return min(workingSpace, total/4) }
+
+// snapshotBytes estimates the size of a snapshot of the given state. Unlike the size of the last
+// snapshot, it drops as soon as data is deleted.
+func snapshotBytes(view *fsm.State) uint64 {
+	_, unarchived := view.Inbox().Unarchived()
+	return view.KeySpaceBytes() - uint64(view.Keys())*keyMemoryOverhead + view.Inbox().MemoryBytes() + unarchived
+}
+
+// sampleDisk measures the free space, and passes the result on to the replica, which reclaims space
+// when it is low.
+func (s *Service) sampleDisk(q *requestHandler) {
+	stats, wasFull := q.replica.Stats(), q.diskSpace().Full
+	d := DiskSpace{}
+	writing := q.replica.WritesSnapshot()
+	if s.self.Disk != nil {
+		d.Free, d.Total = s.self.Disk()
 	}
-	return []Warning{{Name: "disk_space", Message: fmt.Sprintf(
-		"the data directory's disk has %d MiB free, but the node needs %d MiB; add space, because it exits when the disk is full",
-		d.Free>>20, d.Reserve>>20)}}
+	snapshot := snapshotBytes(q.replica.View())
+	working := workingSpaceOn(d.Total)
+	d.Minimum = working + snapshot + min(stats.Archive.DiskBytes/10, maxCompactionSpace)
+	d.Reserve = max(diskReserve(&stats), d.Minimum)
+	needed := d.Minimum
+	if wasFull {
+		needed += working / 16 // so that the state does not flap
+	} else if writing || q.replica.WritesSnapshot() {
+		needed -= snapshot // the snapshot is using the space that was set aside for it
+	}
+	d.Full = d.Total > 0 && d.Free < needed
+	q.disk.Store(&d)
+	q.replica.SetDiskPressure(d.pressure(snapshot))
+}
+
+// pressure tells the replica how urgently to take a snapshot of the given size.
+func (d DiskSpace) pressure(snapshot uint64) replica.DiskPressure {
+	switch {
+	case d.Full && d.Free <= snapshot:
+		return replica.DiskTooFull
+	case d.Full:
+		return replica.DiskFull
+	case d.Total > 0 && d.Free < d.Minimum+workingSpaceOn(d.Total):
+		return replica.DiskLow
+	}
+	return replica.DiskOK
+}
+
+// diskSpace returns the latest measurement.
+func (q *requestHandler) diskSpace() DiskSpace {
+	if d := q.disk.Load(); d != nil {
+		return *d
+	}
+	return DiskSpace{}
+}
+
+// repeatWhileFilling calls check until ctx is cancelled: every second, and more often while the
+// disk is close to full. All nodes store the same data, so their disks tend to fill together.
+func (q *requestHandler) repeatWhileFilling(ctx context.Context, check func()) {
+	for {
+		check()
+		interval := time.Second
+		if d := q.diskSpace(); d.Total > 0 {
+			headroom := min(d.Free-min(d.Free, d.Minimum), fastestFill)
+			interval = max(100*time.Millisecond, time.Duration(headroom)*time.Second/fastestFill)
+		}
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (d DiskSpace) warnings() (list []Warning) {
+	if d.Total > 0 && d.Free < d.Reserve {
+		list = append(list, Warning{Name: "disk_space", Message: fmt.Sprintf(
+			"the data directory's disk has %d MiB free, but the node needs %d MiB; add space, because below %d MiB it counts as full",
+			d.Free>>20, d.Reserve>>20, d.Minimum>>20)})
+	}
+	if d.Full {
+		list = append(list, Warning{Name: diskFullWarning, Exhausted: true, Message: fmt.Sprintf(
+			"the data directory's disk is full (%d MiB free, minimum %d MiB); add space, because the node exits when none is left",
+			d.Free>>20, d.Minimum>>20)})
+	}
+	return list
 }

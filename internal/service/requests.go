@@ -40,10 +40,13 @@ type requestHandler struct {
 	consumerCalls     consumerCalls
 	backlogs          backlogCache
 	latency           *latencyHistogram
-	tracer            trace.Tracer // nil if tracing is disabled
-	keepsTLS          bool         // see Identity.KeepsTLS
-	watches, listings atomic.Int64 // number currently in progress
-	removing          atomic.Bool  // see admitExclusively
+	tracer            trace.Tracer              // nil if tracing is disabled
+	keepsTLS          bool                      // see Identity.KeepsTLS
+	watches, listings atomic.Int64              // number currently in progress
+	removing          atomic.Bool               // see admitExclusively
+	disk              atomic.Pointer[DiskSpace] // see sampleDisk
+	// diskFull is set while the cluster must reject commands that add data.
+	diskFull atomic.Pointer[diskFullError]
 }
 
 // Do starts handling one request. It calls the reply function exactly once.
@@ -134,13 +137,13 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 		return err
 	}
 	reply = q.consumerCalls.counting(decoded.Inbox, reply)
-	q.replica.Propose(replica.Proposal{
+	q.proposeIfSpace(&decoded, replica.Proposal{
 		// Recompute the verifier, because the state that was read before the request was admitted
 		// may have been stale.
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64,
 		Request: &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command},
 		Reply:   q.onResult(c.Claim, reply), Trace: r.GetTrace(),
-	})
+	}, reply)
 	return nil
 }
 
@@ -275,10 +278,11 @@ func (q *requestHandler) proposeUnregistered(claim access.Claim, c *fsm.Command,
 	if err != nil {
 		return err
 	}
-	q.replica.Propose(replica.Proposal{
+	reply = q.consumerCalls.counting(c.Inbox, reply)
+	q.proposeIfSpace(c, replica.Proposal{
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16,
-		Reply: q.onResult(recipientOf(claim, c), q.consumerCalls.counting(c.Inbox, reply)), Trace: trace,
-	})
+		Reply: q.onResult(recipientOf(claim, c), reply), Trace: trace,
+	}, reply)
 	return nil
 }
 

@@ -22,7 +22,7 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
 	}
 	if q := s.started.Load(); q != nil {
-		q.describe(out, s.lastSample().disk)
+		q.describe(out, q.diskSpace())
 	}
 	return out
 }
@@ -115,6 +115,8 @@ type Stats struct {
 	// Memory is the live heap and the memory limit, in bytes.
 	Memory Usage
 	Disk   DiskSpace
+	// ClusterDiskFull reports that the cluster rejects new data, because too few voters have space.
+	ClusterDiskFull bool
 	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []Quota
@@ -162,7 +164,8 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
 	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
-	out.Disk, out.Quotas, out.Projected = sample.disk, usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
+	out.Disk, out.Quotas, out.Projected = q.diskSpace(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
+	out.ClusterDiskFull = q.diskFull.Load() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

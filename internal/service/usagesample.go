@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/replica"
@@ -11,19 +12,25 @@ const sampleInterval = 5 * time.Second
 
 // usageSample holds the values that are too expensive to compute for each request.
 type usageSample struct {
-	disk      DiskSpace
 	largest   largestConsumers
 	projected projection
 }
 
 // WatchUsage samples disk space and the inbox's growth until ctx is cancelled. Call it after Start.
 func (s *Service) WatchUsage(ctx context.Context) {
-	r := s.started.Load().replica
+	q := s.started.Load()
+	survey := diskSurvey{service: s}
+	s.sampleDisk(q)
+	// Separate goroutines keep an unresponsive member or a long scan from delaying a measurement.
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	loops.Go(func() { q.repeatWhileFilling(ctx, func() { s.sampleDisk(q) }) })
+	loops.Go(func() { q.repeatWhileFilling(ctx, func() { survey.check(ctx, q) }) })
 	var rates projector
 	for {
-		sample := usageSample{disk: s.diskSpace(r)}
+		var sample usageSample
 		start := time.Now()
-		sample.largest, sample.projected = sampleInbox(r, &rates)
+		sample.largest, sample.projected = sampleInbox(q.replica, &rates)
 		s.usage.Store(&sample)
 		select {
 		case <-time.After(max(sampleInterval, min(scanRestFactor*time.Since(start), minRateWindow))):
@@ -38,15 +45,6 @@ func (s *Service) lastSample() usageSample {
 		return *sample
 	}
 	return usageSample{}
-}
-
-func (s *Service) diskSpace(r *replica.Replica) DiskSpace {
-	stats := r.Stats()
-	space := DiskSpace{Reserve: diskReserve(&stats)}
-	if s.self.Disk != nil {
-		space.Free, space.Total = s.self.Disk()
-	}
-	return space
 }
 
 func sampleInbox(r *replica.Replica, rates *projector) (largestConsumers, projection) {

@@ -21,6 +21,7 @@ import (
 func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service.Service, stop func()) {
 	c.Leader()
 	c.Rise()
+	self.ID = c.Leader().ID
 	s = service.New(self, nil)
 	s.Start(c.Leader().Replica, nil)
 	ctx, stop := context.WithCancel(t.Context())

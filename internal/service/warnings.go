@@ -30,7 +30,8 @@ func (u Usage) percent() uint64 {
 type Warning struct {
 	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
 	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
-	// "unowned_lock_keys", "disk_space", "memory" and "audit_log".
+	// "unowned_lock_keys", "disk_space", "disk_full", "cluster_disk_full", "memory" and
+	// "audit_log".
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.
@@ -45,7 +46,9 @@ func (s *Service) Warnings() (list []Warning) {
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
 			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), lockWarnings(view))
 	}
-	list = append(list, sample.disk.warnings()...)
+	if q := s.started.Load(); q != nil {
+		list = append(list, q.diskWarnings()...)
+	}
 	if m := s.memory(); m.percent() >= memoryWarningPercent {
 		list = append(list, Warning{Name: "memory", Exhausted: m.Used >= m.Limit, Message: fmt.Sprintf(
 			"live data uses %d%% of the memory limit (%d of %d MiB); add memory, or delete data and lower the quotas",

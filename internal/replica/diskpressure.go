@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// DiskPressure is how urgently a node needs to reclaim disk space.
+type DiskPressure int32
+
+// The levels of disk pressure.
+const (
+	DiskOK DiskPressure = iota
+	// DiskLow makes the node take a snapshot as soon as that can free a log segment.
+	DiskLow
+	// DiskFull makes the node take a snapshot after any change, and keep a shorter log.
+	DiskFull
+	// DiskTooFull means that a snapshot does not fit, so an attempt would only fill the disk.
+	DiskTooFull
+)
+
+const (
+	// retainedSnapshots is the number of snapshots that a node keeps.
+	retainedSnapshots = 2
+	// lowDiskLogBytes is the size of a log segment.
+	lowDiskLogBytes = 16 << 20
+	// fullDiskSnapshotInterval is the minimum time between two snapshots at DiskFull.
+	fullDiskSnapshotInterval = 2 * time.Second
+	// fullDiskTrailingEntries limits the entries that remain after a snapshot at DiskFull. The
+	// usual number can take 1 GiB.
+	fullDiskTrailingEntries = 16
+)
+
+// diskReclaimer decides when to take a snapshot to free disk space. Without it, a node that rejects
+// writes would never reach the usual thresholds, and deleted data would stay on its disk.
+type diskReclaimer struct {
+	pressure  atomic.Int32
+	snapshots atomic.Int32 // number in progress
+	// owed is the number of snapshots still needed to replace those that may hold deleted data.
+	owed atomic.Int32
+}
+
+// due reports whether to take a snapshot, given the log bytes written since the last one, and that
+// snapshot's age and duration.
+func (d *diskReclaimer) due(written uint64, age, took time.Duration) bool {
+	pressure := DiskPressure(d.pressure.Load())
+	if pressure == DiskTooFull {
+		return false
+	}
+	if pressure == DiskFull && written > 0 {
+		d.owed.Store(retainedSnapshots)
+	}
+	if d.owed.Load() > 0 && age >= max(fullDiskSnapshotInterval, cleanupSnapshots*took) {
+		d.owed.Add(-1)
+		return true
+	}
+	return pressure != DiskOK && written >= lowDiskLogBytes && age >= replaySnapshots*took
+}
+
+// SetDiskPressure reports the state of the data directory's disk.
+func (r *Replica) SetDiskPressure(p DiskPressure) {
+	if was := DiskPressure(r.reclaimer.pressure.Swap(int32(p))); (was >= DiskFull) == (p >= DiskFull) {
+		return
+	}
+	r.reclaimer.owed.Store(retainedSnapshots) // a deletion may be what has ended the pressure
+	c := r.raft.ReloadableConfig()
+	if c.TrailingLogs = r.config.Tuning.TrailingEntries; p >= DiskFull {
+		c.TrailingLogs = min(c.TrailingLogs, fullDiskTrailingEntries)
+	}
+	if err := r.raft.ReloadConfig(c); err != nil {
+		r.config.Log.Warn("could not change the number of trailing log entries", "error", err)
+	}
+}
+
+// WritesSnapshot reports whether the node is taking a snapshot.
+func (r *Replica) WritesSnapshot() bool { return r.reclaimer.snapshots.Load() > 0 }
+
+// ResignForDiskSpace transfers leadership to the given voter and logs the result.
+func (r *Replica) ResignForDiskSpace(ctx context.Context, id string) {
+	if err := r.TransferTo(ctx, id); err != nil {
+		r.config.Log.Warn("the disk is full, and leadership could not be transferred", "to", id, "error", err)
+		return
+	}
+	r.config.Log.Warn("transferred leadership because the disk is full", "to", id)
+}

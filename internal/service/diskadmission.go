@@ -1,0 +1,108 @@
+package service
+
+import (
+	"slices"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/registry"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// maxLockValueOnFullDisk is the size of the largest value with which a lock can be acquired on a
+// full disk. Locks continue, because they may guard work that stores nothing here.
+const maxLockValueOnFullDisk = 1 << 10
+
+// proposeIfSpace proposes a command unless it adds data while the disks are full. In that case
+// the response goes to the reply function instead of the proposal's Reply.
+func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, reply func(*kvoncev1.Response)) {
+	full := q.diskFull.Load()
+	switch {
+	case full == nil || !addsData(c):
+		q.replica.Propose(p)
+	case c.Inbox == nil:
+		q.rejectGrowth(full.response(kvoncev1.Code_KEY_SPACE_FULL), p, reply)
+	default:
+		// Use a goroutine, because the lookup may wait for the archive.
+		go q.proposeIfKnown(full, c.Inbox, p, reply)
+	}
+}
+
+// proposeIfKnown proposes the delivery of a message only if the message is a duplicate or has been
+// begun.
+func (q *requestHandler) proposeIfKnown(full *diskFullError, call *inbox.Call, p replica.Proposal, reply func(*kvoncev1.Response)) {
+	var recorded, deadLettered bool
+	err := q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) error {
+		_, recorded = view.Inbox().Get(call.Key)
+		letter, ok := view.Inbox().DeadLetter(call.Key, call.Fingerprint)
+		deadLettered = ok && !letter.Retried
+		return nil
+	})
+	switch {
+	case err != nil:
+		reply(q.rejection(err))
+	case recorded || deadLettered:
+		q.replica.Propose(p)
+	default:
+		q.rejectGrowth(full.response(kvoncev1.Code_INBOX_FULL), p, reply)
+	}
+}
+
+// response returns a rejection with the code of a full quota, which released clients know.
+func (e *diskFullError) response(code kvoncev1.Code) *kvoncev1.Response {
+	return &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_NOT_APPLIED, Message: e.Error()}
+}
+
+// rejectGrowth rejects a proposal with the given response.
+//
+// A registered client's write is replaced by its cancellation. A rejection outside the log could
+// not be final, because another attempt may be in flight, and the unresolved sequence number would
+// hold back the client's later deletes and completions. The cancellation returns the stored
+// response if the write has run, and otherwise ensures that it never does.
+func (q *requestHandler) rejectGrowth(out *kvoncev1.Response, p replica.Proposal, reply func(*kvoncev1.Response)) {
+	r := p.Request
+	if r == nil {
+		if out.Code == kvoncev1.Code_INBOX_FULL {
+			out.Outcome = kvoncev1.Outcome_REFUSED // another attempt with the same key may still take effect
+		}
+		out.ClusterTimeMs = q.replica.View().Time()
+		reply(out)
+		return
+	}
+	otherwise := p.Reply
+	q.replica.Propose(replica.Proposal{
+		Client: p.Client, Verifier: p.Verifier, Size: 128,
+		Request: &fsm.Request{Seq: r.Seq, Progress: r.Progress, Cancel: true, Fingerprint: fsm.FingerprintOf(r.Salt, r.Command)},
+		Reply: func(result fsm.Result, err error) {
+			if err != nil || result.Code != registry.Cancelled || result.Replayed {
+				otherwise(result, err)
+				return
+			}
+			out.Index, out.Term, out.ClusterTimeMs = result.Index, result.Term, result.Time
+			reply(out)
+		},
+	})
+}
+
+// addsData reports whether a command stores a value or delivers a message. An overwrite counts too,
+// because it grows the log.
+func addsData(c *fsm.Command) bool {
+	ops := slices.Concat([]fsm.Op{c.Op}, c.Txn.Then, c.Txn.Else)
+	stores := slices.ContainsFunc(ops, storesValue)
+	switch {
+	case c.Inbox == nil:
+		return stores
+	case c.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete.
+		return stores || !slices.ContainsFunc(ops, func(o fsm.Op) bool { return o.Kind == fsm.Delete || o.Kind == fsm.DeleteRange })
+	}
+	return c.Inbox.Kind == inbox.Process || c.Inbox.Kind == inbox.Begin
+}
+
+func storesValue(o fsm.Op) bool {
+	switch o.Kind {
+	case fsm.Put, fsm.PutEphemeral, fsm.Append, fsm.Increment, fsm.IncrementWithMin:
+		return true
+	}
+	return len(o.Value) > maxLockValueOnFullDisk
+}

@@ -1,0 +1,117 @@
+package service
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const (
+	// diskReportAge is how long a member's last status counts while the member does not respond, so
+	// that one slow response does not make the cluster reject writes.
+	diskReportAge = 5 * time.Second
+	// diskTransferInterval is the timeout of a leadership transfer away from a full disk, and the
+	// pause after it. Raft rejects writes during each attempt.
+	diskTransferInterval = 3 * time.Second
+	// admissionLevel is the lowest feature level of a release that rejects growth on full disks.
+	admissionLevel = 4
+)
+
+// diskSurvey tracks which voters have free space. Every node runs one, so that a new leader knows
+// the result at once.
+type diskSurvey struct {
+	service      *Service
+	reports      map[string]diskReport
+	nextTransfer time.Time
+}
+
+type diskReport struct {
+	status *kvoncev1.StatusResponse
+	at     time.Time
+}
+
+// reportsFullDisk reports whether a member's disk is full. Release 0.3.0 reports only its free
+// space. Older releases report nothing, and are assumed to have space.
+func reportsFullDisk(s *kvoncev1.StatusResponse) bool {
+	full := func(w *kvoncev1.Warning) bool { return w.GetName() == diskFullWarning }
+	return slices.ContainsFunc(s.GetWarnings(), full) ||
+		s.GetStorage().GetDiskFreeBytes() < workingSpaceOn(s.GetStorage().GetDiskTotalBytes())
+}
+
+// check decides whether the cluster must reject growth. That is the case if the voters that respond
+// and have space are not a quorum, so that commits depend on a full disk.
+func (d *diskSurvey) check(ctx context.Context, q *requestHandler) {
+	self := d.service.Describe()
+	self.Members = slices.DeleteFunc(self.Members, func(m *kvoncev1.Member) bool { return !m.GetVoter() })
+	d.record(d.service.Survey(ctx, self))
+	var full []string
+	var spacious []*kvoncev1.Member
+	for _, m := range self.GetMembers() {
+		if r, ok := d.reports[m.GetId()]; ok && reportsFullDisk(r.status) {
+			full = append(full, m.GetId())
+		} else if ok {
+			spacious = append(spacious, m)
+		}
+	}
+	if len(full) == 0 || len(spacious) > len(self.GetMembers())/2 {
+		q.diskFull.Store(nil)
+	} else {
+		q.diskFull.Store(&diskFullError{nodes: full})
+	}
+	if slices.Contains(full, self.GetNodeId()) && q.replica.Leads() == nil && time.Now().After(d.nextTransfer) {
+		d.resign(ctx, q, spacious)
+	}
+}
+
+func (d *diskSurvey) record(statuses []*kvoncev1.StatusResponse) {
+	recent := map[string]diskReport{}
+	for _, s := range statuses {
+		if s.GetRole() != "" {
+			recent[s.GetNodeId()] = diskReport{s, time.Now()}
+		} else if r, ok := d.reports[s.GetNodeId()]; ok && time.Since(r.at) < diskReportAge {
+			recent[s.GetNodeId()] = r
+		}
+	}
+	d.reports = recent
+}
+
+// resign transfers leadership to the voter with the most free space. It skips a voter that would
+// hand leadership back because of its clock, or that would admit the writes that this node rejects.
+func (d *diskSurvey) resign(ctx context.Context, q *requestHandler, voters []*kvoncev1.Member) {
+	var best *kvoncev1.StatusResponse
+	for _, m := range voters {
+		s := d.reports[m.GetId()].status
+		if !s.GetReady() || s.GetClockAlarm() || q.diskFull.Load() != nil && m.GetFeatureLevel() < admissionLevel {
+			continue
+		}
+		if best == nil || s.GetStorage().GetDiskFreeBytes() > best.GetStorage().GetDiskFreeBytes() {
+			best = s
+		}
+	}
+	if best == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, diskTransferInterval)
+	defer cancel()
+	q.replica.ResignForDiskSpace(ctx, best.GetNodeId())
+	d.nextTransfer = time.Now().Add(diskTransferInterval)
+}
+
+// diskFullError means that the cluster rejects growth, because too few voters have free space.
+type diskFullError struct{ nodes []string }
+
+func (e *diskFullError) Error() string {
+	return "the cluster accepts no new data, because the disk is full on " + strings.Join(e.nodes, ", ") +
+		"; add space, delete keys or shorten a retention"
+}
+
+func (q *requestHandler) diskWarnings() []Warning {
+	list := q.diskSpace().warnings()
+	if full := q.diskFull.Load(); full != nil {
+		list = append(list, Warning{Name: "cluster_disk_full", Exhausted: true, Message: full.Error()})
+	}
+	return list
+}

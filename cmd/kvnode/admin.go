@@ -64,11 +64,15 @@ func (m *Main) runAdmin(ctx context.Context, args []string) error {
 	} else if err != nil {
 		return err
 	}
-	if fs.NArg() != 1 || adminCalls[fs.Arg(0)] == nil {
-		return badSubcommand("admin", fs.Arg(0), slices.Sorted(maps.Keys(adminCalls))...)
+	profile := fs.Arg(0) == "profile" && fs.NArg() == 2
+	if !profile && (fs.NArg() != 1 || adminCalls[fs.Arg(0)] == nil) {
+		return badSubcommand("admin", fs.Arg(0), append(slices.Sorted(maps.Keys(adminCalls)), "profile NAME")...)
 	}
 	if o.timeout <= 0 {
 		return usagef("--timeout is %v, must be positive", o.timeout)
+	}
+	if profile {
+		return m.adminProfile(ctx, &o, fs.Arg(1))
 	}
 	fields, err := o.callNode(ctx, adminCalls[fs.Arg(0)])
 	if err != nil {

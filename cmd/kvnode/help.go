@@ -98,6 +98,7 @@ Usage:
   kvnode admin snapshot [flags]     take a Raft snapshot (not a backup) and compact the log
   kvnode admin clear-alarm [flags]  clear the digest alarm and resume sending snapshots
   kvnode admin token [flags]        issue a new token for root, to recover administrator access
+  kvnode admin profile NAME [flags] print a Go profile: cpu (10 s), heap, allocs or goroutines
 
 Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as no running node.
 `

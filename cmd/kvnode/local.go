@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 // Minimum values for the flags of kvnode local.
@@ -93,9 +95,12 @@ func (m *Main) runLocal(ctx context.Context, args []string) error {
 	if err != nil {
 		return &usageError{err}
 	}
+	// A terminal or pipe that stops reading must not keep the nodes from being restarted or stopped.
+	output := nonblock.NewLog(m.Stdout)
+	m.out.Writer = output
 	m.out.Printf("starting a %d-node cluster with data in %s\n", o.nodes, o.dataDir)
 	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of the output exits
-	return m.supervise(ctx, cluster, &o)
+	return cmp.Or(m.supervise(ctx, cluster, &o), output.Close())
 }
 
 // forwardedFlags validates and returns the flags to pass to every node, including those set in the

@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 func main() {
@@ -29,7 +30,8 @@ func main() {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	ctx := stopOn(signals, func() { os.Exit(node.ExitOther) })
-	m := &Main{Args: os.Args[1:], Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}
+	m := &Main{Args: os.Args[1:], Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
+		RedirectLibraries: redirectLibraryLogs}
 	os.Exit(m.Run(ctx))
 }
 
@@ -55,7 +57,12 @@ type Main struct {
 	Env            []string
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
+	// RedirectLibraries, if not nil, is called with a node's log destination. It is nil in tests,
+	// because the libraries' loggers are global.
+	RedirectLibraries func(io.Writer)
 
+	// logs is the queue in front of Stderr while a node runs.
+	logs *nonblock.Log
 	// out wraps Stdout. A failed write causes a nonzero exit code.
 	out *cli.Output
 }
@@ -90,6 +97,9 @@ func (m *Main) Run(ctx context.Context) int {
 			m.eprintf("A boolean flag needs '=' before its value%s\n", hint)
 		}
 		m.eprintf("See '%s'.\n", m.helpCommand())
+	}
+	if m.logs != nil {
+		_ = m.logs.Close() // There is nowhere to report the error.
 	}
 	return code
 }

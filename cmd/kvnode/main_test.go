@@ -43,6 +43,8 @@ var usageErrors = []struct{ args, env, want string }{
 	{"verison", "", "did you mean version?"},
 	{"help setings", "", "did you mean settings?"},
 	{"admin snapshto", "", "did you mean snapshot?"},
+	{"admin profile", "", "wrong number of arguments"},
+	{"admin profile disk", "", "unknown profile"},
 	{"admin", "", "missing subcommand"},
 	{"admin state -o xml", "", "must be plain or json"},
 	{"config chek", "", "did you mean check?"},

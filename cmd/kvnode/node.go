@@ -37,6 +37,7 @@ var errStopTimeout = errors.New("graceful shutdown timed out")
 func (m *Main) runNode(ctx context.Context, args []string) error {
 	var o nodeOptions
 	fs := o.flags()
+	o.config.LogOutput = m.queueStderr()
 	if err := parse(fs, args, m.Env); errors.Is(err, pflag.ErrHelp) {
 		return m.help(nil)
 	} else if err != nil {

@@ -3,9 +3,11 @@ package audit
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"sync"
@@ -13,6 +15,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/kvonce/kvonce/internal/nonblock"
 	"github.com/kvonce/kvonce/internal/writable"
 )
 
@@ -72,6 +75,7 @@ type Log struct {
 	options Options
 	log     *slog.Logger
 	wake    chan struct{}
+	writing nonblock.Monitor
 
 	mu             sync.Mutex
 	pending        []byte
@@ -95,23 +99,34 @@ func New(node string, o Options, log *slog.Logger) (*Log, error) {
 	if o.File == "-" {
 		return l, nil
 	}
-	if err := writable.File(o.File); err != nil {
+	err := nonblock.Try(func() error { return writable.File(o.File) })
+	if _, stalled := errors.AsType[*nonblock.StallError](err); stalled {
+		l.err = err // A hung mount may recover, so the node starts and buffers its events.
+	} else if err != nil {
 		return nil, errors.Join(errors.New("cannot open --audit-log for writing"), err)
 	}
 	return l, nil
 }
 
+// Check returns an error if the file did not respond to New. Call it before Run.
+func (l *Log) Check() error {
+	if err := l.Err(); err != nil {
+		return fmt.Errorf("cannot open --audit-log for writing: %w", err)
+	}
+	return nil
+}
+
 // Writes reports whether all writes should be logged.
 func (l *Log) Writes() bool { return l != nil && l.options.Writes }
 
-// Err returns the error of the last write, or nil if it succeeded.
+// Err returns an error if the current write is stalled or the last one failed.
 func (l *Log) Err() error {
 	if l == nil {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.err
+	return cmp.Or(l.writing.Err(), l.err)
 }
 
 // Lost returns the number of events dropped since startup because the buffer was full.
@@ -153,14 +168,23 @@ func (l *Log) encode(e Event) []byte {
 	return line.Bytes()
 }
 
-// Run writes events until ctx is cancelled, and then flushes the buffered events.
+// Run writes events until ctx is cancelled, and then flushes the buffered events. It does not wait
+// for a file that hangs.
 func (l *Log) Run(ctx context.Context) {
 	if l == nil {
 		return
 	}
+	if err := nonblock.Run(ctx, l.writeEvents); err != nil {
+		l.log.Error("audit events lost: could not write them before shutdown", "file", l.options.File, "error", err)
+	}
+}
+
+func (l *Log) writeEvents(ctx context.Context) {
 	// Create the file early for log shippers; if this fails, writing the first event reports the
 	// error.
-	_, _ = l.append(nil)
+	if _, err := l.append(nil); err == nil {
+		l.setErr(nil)
+	}
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
 	var lines []byte
@@ -211,14 +235,18 @@ func (l *Log) write(lines []byte) []byte {
 		if err != nil && l.Err() == nil {
 			l.log.Error("cannot write the audit log; buffering events in memory and retrying", "file", l.options.File, "error", err)
 		}
-		l.mu.Lock()
-		l.err = err
-		l.mu.Unlock()
+		l.setErr(err)
 		lines = lines[n:]
 		if err != nil {
 			return lines
 		}
 	}
+}
+
+func (l *Log) setErr(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.err = err
 }
 
 func (l *Log) take() []byte {
@@ -232,6 +260,8 @@ func (l *Log) take() []byte {
 // append reopens the file for every write, so that log rotation can rename or truncate it without
 // signaling this process.
 func (l *Log) append(lines []byte) (int, error) {
+	l.writing.Begin(nonblock.Patience)
+	defer l.writing.End()
 	if l.options.File == "-" {
 		return os.Stdout.Write(lines)
 	}

@@ -23,6 +23,8 @@ import (
 // Node is the interface that the HTTP server requires of a node.
 type Node interface {
 	Checks() []service.Check
+	// Live returns an error if the node needs a restart.
+	Live() error
 	Stats() service.Stats
 	// ConsumerStats returns the per-consumer statistics that the caller may see.
 	ConsumerStats(context.Context) service.ConsumerStats
@@ -86,7 +88,7 @@ const (
 // publish, such as those of the Raft library.
 //
 //   - / is the operator console.
-//   - /livez reports that the process is responsive.
+//   - /livez reports whether the node is running, with status 503 if Raft is stuck.
 //   - /readyz reports whether the node can serve requests, with status 503 if not; ?verbose lists
 //     the checks.
 //   - /metrics uses the Prometheus text format; ?names=snake_case selects names that pass the
@@ -124,7 +126,7 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 			w.Header().Set("Allow", "GET, HEAD")
 			http.Error(w, "method not allowed; use GET or HEAD", http.StatusMethodNotAllowed)
 		case path == "/livez":
-			_, _ = fmt.Fprintln(w, "ok")
+			writeLiveness(w, n.Live())
 		case path == "/readyz":
 			writeReadiness(w, n.Checks(), r.URL.Query().Has("verbose"))
 		case path == "/metrics":
@@ -139,6 +141,14 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 			console.Serve(w, r, path)
 		}
 	})
+}
+
+func writeLiveness(w http.ResponseWriter, err error) {
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = fmt.Fprintln(w, "ok")
 }
 
 // writeReadiness writes the results of the readiness checks. It ignores write errors, which mean

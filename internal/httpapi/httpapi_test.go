@@ -26,6 +26,7 @@ import (
 // stubNode is a Node that returns fixed responses.
 type stubNode struct {
 	checks        []service.Check
+	stuck         error
 	stats         service.Stats
 	consumers     service.ConsumerStats
 	response      *kvoncev1.Response
@@ -33,6 +34,7 @@ type stubNode struct {
 }
 
 func (f stubNode) Checks() []service.Check { return f.checks }
+func (f stubNode) Live() error             { return f.stuck }
 func (f stubNode) Stats() service.Stats    { return f.stats }
 func (f stubNode) MetricsClosed() bool     { return f.metricsClosed }
 func (f stubNode) MaxPayloadBytes() uint64 { return 100 }
@@ -117,6 +119,12 @@ func TestReadyzListsFailedChecks(t *testing.T) {
 	require.Equal(t, "[+] started: \nok\n", body)
 	code, _ = httpGet(t, bad, "/livez")
 	require.Equal(t, http.StatusOK, code)
+}
+
+func TestLivezFailsWhileRaftIsStuck(t *testing.T) {
+	code, body := httpGet(t, stubNode{stuck: errors.New("no progress")}, "/livez")
+	require.Equal(t, http.StatusServiceUnavailable, code)
+	require.Equal(t, "no progress\n", body)
 }
 
 func TestMetricsReportNodeStats(t *testing.T) {

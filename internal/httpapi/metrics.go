@@ -76,6 +76,7 @@ func metricsOf(s *service.Stats) []metric {
 		gauge("audit_log_failing", flag(s.AuditLogFailing), "1 while the audit log is unwritable."),
 		counter("audit_events_lost", s.AuditEventsLost,
 			"Audit events dropped because the audit log was unwritable or too slow."),
+		counter("log_lines_dropped", s.LogLinesDropped, "Log lines dropped because standard error was unwritable or too slow."),
 		gauge("split_cluster_alarm", flag(s.SplitCluster), "1 while another live cluster competes with this one."),
 	)
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -50,14 +51,23 @@ func Listen(dir string) (net.Listener, error) {
 // Dial connects to the node that is running in a data directory. The caller closes the connection.
 func Dial(dir string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///localhost", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			path, done, err := shortPath(dir)
-			if err != nil {
-				return nil, err
-			}
-			defer done()
-			return (&net.Dialer{}).DialContext(ctx, "unix", path)
-		}))
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return connect(ctx, dir) }))
+}
+
+// HTTPClient returns a client that sends every request to the node that is running in a data
+// directory, whatever the host in the URL.
+func HTTPClient(dir string) *http.Client {
+	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx, dir) }}}
+}
+
+func connect(ctx context.Context, dir string) (net.Conn, error) {
+	path, done, err := shortPath(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	return (&net.Dialer{}).DialContext(ctx, "unix", path)
 }
 
 // shortPath returns a path to the socket that fits in maxPathBytes. If the directory's path is too

@@ -3,7 +3,8 @@ package node
 import (
 	"context"
 	"errors"
-	"net"
+	"net/http"
+	"net/http/pprof"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -23,13 +24,29 @@ func (n *Node) serveAdmin(ctx context.Context) {
 		n.log.Warn("cannot open the admin socket; kvnode admin is unavailable", "error", err)
 		return
 	}
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true) // for gRPC
+	s := &http.Server{Handler: n.adminHandler(), Protocols: &protocols}
+	defer context.AfterFunc(ctx, func() { _ = s.Close() })() // Close does not wait for clients.
+	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		n.log.Warn("the admin socket failed; kvnode admin is unavailable", "error", err)
+	}
+}
+
+// adminHandler serves gRPC and Go's profiles. Profiles are served nowhere else, because they expose
+// the process's internals and cost CPU time.
+func (n *Node) adminHandler() http.Handler {
 	s := grpc.NewServer()
 	kvoncev1.RegisterAdminServer(s, n.service.Admin(n.log))
 	healthpb.RegisterHealthServer(s, readiness{service: n.service})
-	defer context.AfterFunc(ctx, s.Stop)()
-	if err := s.Serve(l); err != nil && !errors.Is(err, net.ErrClosed) {
-		n.log.Warn("the admin socket failed; kvnode admin is unavailable", "error", err)
-	}
+	mux := http.NewServeMux()
+	mux.Handle("/", s)
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	return mux
 }
 
 // readiness serves the result of /readyz on the admin socket, so that a container's health check

@@ -9,6 +9,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/nonblock"
 	"github.com/kvonce/kvonce/internal/progress"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -19,6 +20,9 @@ const (
 	// the delay after the first failed backup; it doubles with each further failure.
 	backupCheckInterval = time.Second
 	backupRetryDelay    = 10 * time.Second
+	// backupStallTimeout is how long one write may block before the backup is given up. A backup
+	// keeps an old version of the state in memory and in the archive.
+	backupStallTimeout = time.Minute
 )
 
 // Backups configures the scheduled backups that a node takes while it is the leader.
@@ -57,8 +61,15 @@ func (n *Node) trimBackups(cluster fsm.Incarnation) {
 		return
 	}
 	store := &backup.Store{Dir: c.Dir, Cluster: cluster, Keep: c.Keep}
-	if err := store.Trim(time.Now()); err != nil {
+	if err := nonblock.Try(func() error { return store.Trim(time.Now()) }); err != nil {
 		n.log.Warn("cannot remove the backups above --backup-keep", "folder", c.Dir, "error", err)
+	}
+}
+
+// runBackups runs scheduleBackups until ctx is cancelled, even if the backup directory hangs.
+func (n *Node) runBackups(ctx context.Context) {
+	if err := nonblock.Run(ctx, n.scheduleBackups); err != nil {
+		n.log.Warn("stopping without waiting for the backup directory", "folder", n.config.Backups.Dir, "error", err)
 	}
 }
 
@@ -74,8 +85,11 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 			continue
 		}
 		store := &backup.Store{Dir: c.Dir, Cluster: k.View().Incarnation(), Keep: c.Keep}
+		n.backupIO.Begin(nonblock.Patience)
 		newest, err := store.Newest(now)
+		n.backupIO.End()
 		n.service.BackedUp(newest)
+		now = time.Now() // The directory may have been stalled for a long time.
 		if k.Leads() != nil || now.Before(retryAt) || err == nil && now.Sub(newest) < c.Every {
 			continue
 		}
@@ -91,27 +105,16 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 // backUp writes one backup. It stops early if ctx is cancelled.
 func (n *Node) backUp(ctx context.Context, store *backup.Store, now time.Time) error {
 	written := progress.NewCounter(func(bytes uint64) { n.log.Info("writing a backup", "MiB", bytes>>20) })
-	err := store.Add(now, func(w io.Writer) error {
-		return n.service.SaveSnapshot(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.SaveSnapshotRequest{},
-			contextWriter{ctx, io.MultiWriter(w, written)})
+	n.backupIO.Begin(backupStallTimeout)
+	defer n.backupIO.End()
+	err := store.Add(now, func(file io.Writer) error {
+		return nonblock.Copy(ctx, io.MultiWriter(file, written), backupStallTimeout, &n.backupIO, func(w io.Writer) error {
+			return n.service.SaveSnapshot(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.SaveSnapshotRequest{}, w)
+		})
 	})
 	if err == nil {
 		n.service.BackedUp(now)
 		n.log.Info("backup created", "folder", store.Dir, "took", time.Since(now))
 	}
 	return err
-}
-
-// contextWriter is a writer that fails once its context is cancelled.
-type contextWriter struct {
-	ctx context.Context
-	io.Writer
-}
-
-// Write implements io.Writer.
-func (w contextWriter) Write(b []byte) (int, error) {
-	if err := w.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return w.Writer.Write(b)
 }

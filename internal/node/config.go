@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/datadir"
+	"github.com/kvonce/kvonce/internal/nonblock"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/internal/writable"
@@ -58,6 +59,8 @@ type Config struct {
 	Tuning  replica.Tuning
 	Logger  *slog.Logger
 	Tracer  trace.Tracer // optional; records spans for traced requests and their log entries
+	// LogOutput is the destination of Logger, if the node is to report its failures.
+	LogOutput *nonblock.Log
 }
 
 func (c *Config) hasTLS() bool { return c.TLS != (secure.Files{}) }
@@ -212,7 +215,7 @@ func (c *Config) validateCluster() error {
 // Check reports problems that New ignores but that would cause errors once the node runs. It
 // creates no files.
 func (n *Node) Check() error {
-	err := errors.Join(n.keys.Check(), n.config.checkListeners(), datadir.Check(n.config.DataDir, n.config.ID, n.config.ClusterName))
+	err := errors.Join(n.keys.Check(), n.audit.Check(), n.config.checkListeners(), datadir.Check(n.config.DataDir, n.config.ID, n.config.ClusterName))
 	for _, d := range []struct{ flag, path string }{
 		{"--data-dir", n.config.DataDir},
 		// If the root user ran a restore, this directory is owned by root.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math"
 	"runtime/metrics"
@@ -37,6 +38,28 @@ func (n *Node) watchHealth(ctx context.Context, setServing func(bool)) {
 			return
 		}
 	}
+}
+
+// outputWarnings reports the outputs that the node continues without. The service adds the audit log.
+func (n *Node) outputWarnings() (list []service.Warning) {
+	if out := n.config.LogOutput; out != nil {
+		if err := out.Err(); err != nil {
+			list = append(list, service.Warning{Name: "log_output", Message: fmt.Sprintf(
+				"the log is unwritable (%v); check the program or disk that receives standard error", err)})
+		}
+	}
+	if err := n.backupIO.Err(); err != nil {
+		list = append(list, service.Warning{Name: "backup_dir", Message: fmt.Sprintf(
+			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})
+	}
+	return list
+}
+
+func (n *Node) droppedLogLines() uint64 {
+	if n.config.LogOutput == nil {
+		return 0
+	}
+	return n.config.LogOutput.Dropped()
 }
 
 // loggedWarnings records when each warning was last logged. The map keys omit the message text,

@@ -98,7 +98,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.peers.WatchLeader(alive, k, r.service.Leaderless) })
 	r.wg.Go(func() { r.peers.WatchSplit(ctx, k, func(alarm string) { r.conflict.Store(&alarm) }) })
 	r.wg.Go(func() { r.watchHealth(ctx, r.server.SetServing) })
-	r.wg.Go(func() { r.scheduleBackups(ctx) })
+	r.wg.Go(func() { r.runBackups(ctx) })
 	replicaCtx, stopReplica := context.WithCancel(alive)
 	defer stopReplica()
 	served := make(chan struct{})

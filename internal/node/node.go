@@ -18,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/faultpoint"
+	"github.com/kvonce/kvonce/internal/nonblock"
 	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
@@ -37,6 +38,7 @@ type Node struct {
 	dial           func(address string) string // maps an advertised address to the address to dial
 	keys           *secure.Keys
 	protection     *protection.Keeper
+	backupIO       nonblock.Monitor // accesses to the backup directory
 }
 
 // New validates the configuration, loads the certificate and prepares the audit log.
@@ -52,7 +54,9 @@ func New(c Config) (*Node, error) {
 	if err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
-	n := &Node{config: c, log: c.Logger.With("node", c.ID), fatal: make(chan error, 1), dial: dial}
+	n := &Node{config: c, log: c.Logger.With("node", c.ID), fatal: make(chan error, 1)}
+	hosts := new(nonblock.Hosts)
+	n.dial = func(address string) string { return hosts.Dialable(dial(address)) }
 	if n.audit, err = audit.New(c.ID, c.Audit, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
@@ -63,6 +67,7 @@ func New(c Config) (*Node, error) {
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace,
+		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines,
 		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}

@@ -50,6 +50,7 @@ type Replica struct {
 	// leaderChanges counts how often this node has learned of a new leader.
 	leaderChanges   atomic.Uint64
 	nextLeader      leaderSignal
+	pulse           pulse
 	failedSnapshots atomic.Uint64
 	reclaimer       diskReclaimer
 	// logAtStart is the last log index at startup. The replayed channel is closed once the state
@@ -109,6 +110,7 @@ func (r *Replica) Run(ctx context.Context) {
 	wg.Go(func() { r.snapshotWhenDue(ctx) })
 	wg.Go(func() { r.watchMembership(ctx) })
 	wg.Go(func() { r.watchClock(ctx) })
+	wg.Go(func() { r.watchPulse(ctx) })
 	wg.Go(func() { r.watchStartupReplay(ctx) })
 	wg.Go(func() { r.Watches().Run(ctx) })
 	wg.Go(func() { r.guardWatchers(ctx) })

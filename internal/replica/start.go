@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"io"
 	"math"
 	"time"
 
@@ -109,9 +110,12 @@ func (r *Replica) guardTransport() {
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.digestCheck.mayInstall)
 	r.transport.SetConfirmed(func(id raft.ServerID, index uint64) { r.config.Confirmed.Note(string(id), index) })
-	if a != nil {
-		r.transport.SetSnapshotFilter(a.guardSnapshot)
-	}
+	r.transport.SetSnapshotFilter(func(snapshot io.Reader) io.Reader {
+		if a != nil {
+			snapshot = a.guardSnapshot(snapshot)
+		}
+		return snapshotReader{snapshot, &r.pulse}
+	})
 }
 
 // guardVotes wraps the stable store so that stalled or failed writes are fatal and votes are

@@ -26,6 +26,14 @@ func (s *Service) Checks() []Check {
 	return q.checks(q.replica.CaughtUp(), q.replica.Leader())
 }
 
+// Live returns an error if the node is stuck, so that only a restart can help.
+func (s *Service) Live() error {
+	if q := s.started.Load(); q != nil {
+		return q.replica.Live()
+	}
+	return nil
+}
+
 // Ready reports whether all checks pass.
 func Ready(checks []Check) bool {
 	return !slices.ContainsFunc(checks, func(c Check) bool { return !c.OK })
@@ -45,8 +53,13 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 	if caughtUp && view.Born() && q.replica.AwaitsLevel() {
 		level.OK, level.Detail = false, level.Detail+", waiting for the leader to raise it"
 	}
+	loop := Check{"raft", true, "the Raft loop is responsive"}
+	if err := q.replica.Responsive(); err != nil {
+		loop.OK, loop.Detail = false, err.Error()
+	}
 	return []Check{
 		started,
+		loop,
 		{"genesis", view.Established(), "cluster initialization entry"},
 		// Followers need the leader's address to forward requests.
 		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")},

@@ -44,6 +44,10 @@ type Identity struct {
 	// Disk returns the free and total bytes of the data directory's file system. The function is
 	// nil if these values are unknown.
 	Disk func() (free, total uint64)
+	// OutputWarnings reports failures of the log and the backup directory. DroppedLogLines counts
+	// the log lines lost since startup. Both functions may be nil.
+	OutputWarnings  func() []Warning
+	DroppedLogLines func() uint64
 	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled.
 	BackupEvery time.Duration
 	// Tracer creates spans for requests that carry a trace context. Nil disables tracing.

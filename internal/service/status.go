@@ -108,10 +108,12 @@ type Stats struct {
 	CertificateEnd time.Time
 	// SplitCluster reports that another live cluster competes with this one.
 	SplitCluster bool
-	// AuditLogFailing reports that the last write to the audit log failed.
+	// AuditLogFailing reports that the last write to the audit log failed or is stalled.
 	AuditLogFailing bool
 	// AuditEventsLost counts the audit events dropped since startup.
 	AuditEventsLost uint64
+	// LogLinesDropped counts the log lines dropped since startup.
+	LogLinesDropped uint64
 	// Memory is the live heap and the memory limit, in bytes.
 	Memory Usage
 	Disk   DiskSpace
@@ -145,6 +147,9 @@ func (s *Service) Stats() Stats {
 	out := Stats{Version: s.self.Version, PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateExpiry(),
 		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
+	if s.self.DroppedLogLines != nil {
+		out.LogLinesDropped = s.self.DroppedLogLines()
+	}
 	if q := s.started.Load(); q != nil {
 		// Read the Loaded flag first, so that the other values are at least as recent as the flag.
 		out.Loaded = s.loadedReplica() != nil

@@ -31,7 +31,7 @@ type Warning struct {
 	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
 	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
 	// "unowned_lock_keys", "disk_space", "disk_full", "cluster_disk_full", "memory" and
-	// "audit_log".
+	// "audit_log", and those of Identity.OutputWarnings.
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.
@@ -56,7 +56,10 @@ func (s *Service) Warnings() (list []Warning) {
 	}
 	if err := s.audit.Err(); err != nil {
 		list = append(list, Warning{Name: "audit_log", Message: fmt.Sprintf(
-			"the audit log is unwritable (%v); check its permissions and the free disk space", err)})
+			"the audit log is unwritable (%v); check its permissions, its mount or reader, and the free disk space", err)})
+	}
+	if s.self.OutputWarnings != nil {
+		list = append(list, s.self.OutputWarnings()...)
 	}
 	return list
 }

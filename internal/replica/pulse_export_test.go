@@ -1,0 +1,23 @@
+package replica
+
+import "github.com/hashicorp/raft"
+
+// BlockLoopAtNextVote makes Raft's main loop block on a vote request until the channel is closed.
+func (r *Replica) BlockLoopAtNextVote(until <-chan struct{}) {
+	r.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+		if _, vote := o.Data.(raft.RequestVoteRequest); vote {
+			<-until
+		}
+		return false
+	}))
+}
+
+// BlockApply holds up Raft's apply goroutine until the channel is closed. Call it while that
+// goroutine is idle.
+func (r *Replica) BlockApply(until <-chan struct{}) {
+	wait := r.machine.waitStored
+	r.machine.waitStored = func(index uint64) error {
+		<-until
+		return wait(index)
+	}
+}

@@ -1,0 +1,141 @@
+package replica_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/service"
+	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// pastLiveness is longer than the time after which a stuck node is no longer live.
+const pastLiveness = 35 * time.Second
+
+// raftCheck returns the readiness check of the Raft loop.
+func raftCheck(t *testing.T, m *Node) service.Check {
+	checks := m.Service.Checks()
+	i := slices.IndexFunc(checks, func(c service.Check) bool { return c.Name == "raft" })
+	require.NotEqual(t, -1, i)
+	return checks[i]
+}
+
+// requireStaysLive checks the nodes every second, for longer than liveness takes to fail.
+func requireStaysLive(t *testing.T, nodes ...*Node) {
+	for range pastLiveness / time.Second {
+		time.Sleep(time.Second)
+		for _, m := range nodes {
+			require.NoError(t, m.Service.Live(), m.ID)
+		}
+	}
+}
+
+// A stuck leader keeps sending heartbeats, so only its own health checks can reveal it.
+func TestStuckRaftLoopFailsHealthChecks(t *testing.T) {
+	t.Parallel()
+	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		stuck, release := context.WithCancel(t.Context())
+		defer release()
+		l.BlockLoopAtNextVote(stuck.Done())
+		_ = c.Others(l)[0].Net.RequestVote(raft.ServerID(l.ID), raft.ServerAddress(l.ID),
+			&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, &raft.RequestVoteResponse{})
+
+		time.Sleep(10 * time.Second)
+		require.Equal(t, "leader", l.Role())
+		require.False(t, ready(l))
+		require.Contains(t, raftCheck(t, l).Detail, "the Raft loop has not responded")
+		require.NoError(t, l.Service.Live())
+		time.Sleep(pastLiveness)
+		require.ErrorContains(t, l.Service.Live(), "restart the node")
+		require.NoError(t, c.Others(l)[0].Service.Live())
+
+		release()
+		c.Restart(l)
+		c.Settled(transport.Caller{}, Put("k", "v"))
+		require.NoError(t, l.Service.Live())
+		require.True(t, raftCheck(t, l).OK)
+	})
+}
+
+func TestStuckApplyFailsLiveness(t *testing.T) {
+	t.Parallel()
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		time.Sleep(time.Second)
+		synctest.Wait()
+		stuck, release := context.WithCancel(t.Context())
+		defer release()
+		l.BlockApply(stuck.Done())
+		l.Service.Do(transport.Caller{}, Put("k", "v"), func(*kvoncev1.Response) {})
+		time.Sleep(pastLiveness)
+		require.False(t, ready(l))
+		require.Error(t, l.Service.Live())
+		release()
+		time.Sleep(3 * time.Second)
+		require.NoError(t, l.Service.Live())
+	})
+}
+
+func TestLivenessSurvivesLostQuorumAndReplay(t *testing.T) {
+	t.Parallel()
+	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		c.Isolate(l)
+		requireStaysLive(t, c.Nodes...)
+		require.True(t, raftCheck(t, l).OK)
+
+		c.Restart(l)
+		synctest.Wait()
+		slow, finish := context.WithCancel(t.Context())
+		defer finish()
+		l.BlockApply(slow.Done())
+		require.Eventually(t, func() bool { return l.Stats().CommitIndex > 0 }, time.Minute, 100*time.Millisecond)
+		requireStaysLive(t, l)
+		require.False(t, l.View().Born(), "the replay is still running")
+	})
+}
+
+// slowSnapshots is a snapshot store whose snapshots open only once done is closed.
+type slowSnapshots struct {
+	raft.SnapshotStore
+	done <-chan struct{}
+}
+
+func (s slowSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	<-s.done
+	return s.SnapshotStore.Open(id)
+}
+
+func TestLivenessSurvivesSnapshotInstall(t *testing.T) {
+	t.Parallel()
+	Replay(t, 1, func(m *Node) { m.Tuning.TrailingEntries = 1 }, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		for i := range 5 {
+			c.Settled(transport.Caller{}, Put(fmt.Sprint(i), "v"))
+		}
+		c.SnapshotAll(l)
+		slow, finish := context.WithCancel(t.Context())
+		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: slowSnapshots{raft.NewInmemSnapshotStore(), slow.Done()}, Tuning: Tuning()}
+		c.Start(m)
+		defer c.Crash(m)
+		defer finish()
+		time.Sleep(2 * time.Second)
+		require.Empty(t, m.Members().Servers, "probing must not bootstrap a node that waits to join")
+		require.NoError(t, l.AddMember(timeoutCtx(t), m.ID, m.ID))
+		requireStaysLive(t, m)
+		require.Contains(t, raftCheck(t, m).Detail, "installing a snapshot")
+	})
+}

@@ -126,7 +126,11 @@ type Unregistered struct{ Commands }
 
 // write runs a command exactly once, under the client's registration.
 func (c *Client) write(ctx context.Context, cmd command) (Result, error) {
-	return c.request(ctx, newCommand(kindWrite, cmd))
+	result, err := c.request(ctx, newCommand(kindWrite, cmd))
+	if c.bypassesFullRegistry(cmd, err) {
+		return c.writeUnregistered(ctx, cmd)
+	}
+	return result, err
 }
 
 func (c *Client) request(ctx context.Context, x *call) (Result, error) {

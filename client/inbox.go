@@ -164,18 +164,18 @@ func (x Inbox) Stats(ctx context.Context, options ...ReadOption) (*kvoncev1.Inbo
 // change sends an inbox call that modifies state, as an ordinary exactly-once write.
 func (x Inbox) change(ctx context.Context, op string, m *kvoncev1.InboxCall) (Meta, error) {
 	r, err := x.client.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}})
-	return r.Meta, explainUnknownCall(err)
+	return r.Meta, explainUnknownCall(err, 3)
 }
 
-// explainUnknownCall adds upgrade advice to the error when a node of version 0.2.0 or older rejects
-// a call that was introduced in a later version.
-func explainUnknownCall(err error) error {
+// explainUnknownCall adds upgrade advice to the error when a node of an older version rejects a
+// call that was introduced at the given feature level.
+func explainUnknownCall(err error, level int) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Code != wireCode(kvoncev1.Code_INVALID_ARGUMENT) || !strings.Contains(e.Message, "of an unknown kind") {
 		return err
 	}
 	return &Error{Op: e.Op, Code: wireCode(kvoncev1.Code_UNKNOWN_COMMAND), Outcome: e.Outcome, Meta: e.Meta,
-		Message: "the command requires feature level 3; upgrade all members ('kvclient status' shows their versions)"}
+		Message: fmt.Sprintf("the command requires feature level %d; upgrade all members ('kvclient status' shows their versions)", level)}
 }
 
 func (x Inbox) query(ctx context.Context, op string, options []ReadOption, request *kvoncev1.InboxRead) (*kvoncev1.Response, error) {

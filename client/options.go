@@ -116,6 +116,9 @@ func WithEagerRegistration() Option { return func(c *config) { c.eager = true } 
 // WithoutWaitingForRoom makes writes fail immediately with [ErrClientsFull] when the client
 // registry is full. Error.RetryAfter is then the time until a registered client may expire. By
 // default, writes wait until their context is done.
+//
+// Unless the client has a journal, operators' commands such as [Commands.SetSettings] do not fail.
+// They are sent at most once instead, like those of [Client.Unregistered].
 func WithoutWaitingForRoom() Option { return func(c *config) { c.failWhenFull = true } }
 
 // WithMaxUnresolved limits the number of unresolved writes whose callers have stopped waiting. At

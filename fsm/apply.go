@@ -126,7 +126,7 @@ func (a *applier) item(it *Item) {
 		a.rejectNotReady(it)
 	case it.Kind == ItemGroup:
 		a.group(&it.Group)
-	case it.Kind == ItemRegister:
+	case it.Kind == ItemRegister, it.Kind == ItemRegisterAs && a.s.Level() >= OperatorLevel:
 		a.add(a.s.clients.Register(a.at, a.lim, it.Register))
 	case it.Kind == ItemClose:
 		a.close(&it.Close)
@@ -270,7 +270,7 @@ func (a *applier) request(id uint64, client *registry.OpenClient, q *Request) re
 	if q.Cancel {
 		return client.Cancel(a.at, q.Seq, q.Progress, q.Fingerprint)
 	}
-	d := client.Request(a.at, a.lim, q.Seq, q.Progress, a.evaluate(id, q.Salt, q.Command))
+	d := client.Request(a.at, a.limitsFor(q.Command), q.Seq, q.Progress, a.evaluate(id, q.Salt, q.Command))
 	a.lim = a.s.settings.limits()
 	return d
 }

@@ -51,6 +51,10 @@ const (
 	Transaction Kind = 32
 	SetSettings Kind = 33
 	SetAccess   Kind = 34
+	// ExpireClients expires the clients in Command.Clients, which deletes their ephemeral keys.
+	ExpireClients Kind = 35
+	// ResetClockMark lowers [State.Wall] to Command.Wall.
+	ResetClockMark Kind = 36
 )
 
 // Op is one operation on the key space. Fields that its kind does not use must be zero.
@@ -262,7 +266,7 @@ type Txn struct {
 }
 
 // Command is the payload of a write request. Depending on Kind, it is an operation, a transaction,
-// a settings or access change, or an inbox call with its transaction.
+// a settings or access change, a remedy, or an inbox call with its transaction.
 type Command struct {
 	Kind    Kind
 	Op      Op
@@ -270,6 +274,8 @@ type Command struct {
 	Inbox   *inbox.Call     // nil unless the command is an inbox call
 	Changes []Change        // for SetSettings
 	Access  []access.Change // for SetAccess
+	Clients []uint64        // for ExpireClients
+	Wall    uint64          // for ResetClockMark, in Unix milliseconds
 }
 
 // sizeHint returns a buffer capacity that fits the encoding of most commands of this kind.
@@ -292,6 +298,10 @@ func (c *Command) Encode() []byte {
 		})
 	case SetAccess:
 		return canon.AppendList(append(b, byte(c.Kind)), c.Access, (*access.Change).Append)
+	case ExpireClients:
+		return canon.AppendList(append(b, byte(c.Kind)), c.Clients, func(id *uint64, b []byte) []byte { return canon.AppendUint(b, *id) })
+	case ResetClockMark:
+		return canon.AppendUint(append(b, byte(c.Kind)), c.Wall)
 	}
 	if call := inbox.Kind(c.Kind); call.Valid() {
 		b = c.Inbox.Append(b)
@@ -343,6 +353,12 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c C
 	case c.Kind == SetAccess && c.Kind.minLevel() <= l:
 		r.Byte()
 		c.Access = canon.ReadList(r, maxListLen, access.DecodeChange)
+	case c.Kind == ExpireClients && c.Kind.minLevel() <= l:
+		r.Byte()
+		c.Clients = canon.ReadList(r, MaxExpireClients, (*canon.Reader).Uint)
+	case c.Kind == ResetClockMark && c.Kind.minLevel() <= l:
+		r.Byte()
+		c.Wall = r.Uint()
 	case c.Kind == Get, c.Kind == ReadRange:
 		return Command{}, errUnknownKind // standalone reads do not go through the log
 	default:

@@ -43,7 +43,9 @@ const (
 	ItemUnregistered ItemKind = 4
 	ItemGenesis      ItemKind = 5
 	ItemNode         ItemKind = 6
-	ItemClaim        ItemKind = 64
+	// ItemRegisterAs is like ItemRegister, but also carries the registration's user and reserve.
+	ItemRegisterAs ItemKind = 7
+	ItemClaim      ItemKind = 64
 )
 
 // Item is one element of an entry's batch. Only the field that corresponds to Kind is set.
@@ -170,10 +172,10 @@ func (it *Item) appendBody(b []byte) []byte {
 		b = append(b, it.Group.Verifier[:]...)
 		return canon.AppendList(b, it.Group.Requests, (*Request).append)
 	case ItemRegister:
-		b = append(b, it.Register.Verifier[:]...)
-		b = canon.AppendBytes(b, it.Register.Name)
-		b = canon.AppendUint(b, it.Register.TTL)
-		return canon.AppendBool(b, it.Register.Ordered)
+		return appendRegistration(b, &it.Register)
+	case ItemRegisterAs:
+		b = appendRegistration(b, &it.Register)
+		return canon.AppendUint(canon.AppendBytes(b, it.Register.User), it.Register.Reserve)
 	case ItemClose:
 		b = canon.AppendUint(b, it.Close.Client)
 		b = append(b, it.Close.Verifier[:]...)
@@ -188,6 +190,13 @@ func (it *Item) appendBody(b []byte) []byte {
 		return canon.AppendUint(canon.AppendUint(b, it.Claim.Index), it.Claim.Sum)
 	}
 	return append(b, it.Command...)
+}
+
+func appendRegistration(b []byte, reg *registry.Registration) []byte {
+	b = append(b, reg.Verifier[:]...)
+	b = canon.AppendBytes(b, reg.Name)
+	b = canon.AppendUint(b, reg.TTL)
+	return canon.AppendBool(b, reg.Ordered)
 }
 
 // Append appends the canonical encoding of the record.
@@ -265,9 +274,10 @@ func decodeItem(r *canon.Reader) (it Item) {
 		copy(it.Group.Verifier[:], body.Fixed(len(it.Group.Verifier)))
 		it.Group.Requests = canon.ReadList(body, body.Len(), decodeRequest)
 	case ItemRegister:
-		copy(it.Register.Verifier[:], body.Fixed(len(it.Register.Verifier)))
-		it.Register.Name = string(body.Bytes(registry.MaxNameBytes))
-		it.Register.TTL, it.Register.Ordered = body.Uint(), body.Bool()
+		it.Register = decodeRegistration(body)
+	case ItemRegisterAs:
+		it.Register = decodeRegistration(body)
+		it.Register.User, it.Register.Reserve = string(body.Bytes(registry.MaxNameBytes)), body.Uint()
 	case ItemClose:
 		it.Close.Client = body.Uint()
 		copy(it.Close.Verifier[:], body.Fixed(len(it.Close.Verifier)))
@@ -286,6 +296,13 @@ func decodeItem(r *canon.Reader) (it Item) {
 		r.Fail(err)
 	}
 	return it
+}
+
+func decodeRegistration(r *canon.Reader) (reg registry.Registration) {
+	copy(reg.Verifier[:], r.Fixed(len(reg.Verifier)))
+	reg.Name = string(r.Bytes(registry.MaxNameBytes))
+	reg.TTL, reg.Ordered = r.Uint(), r.Bool()
+	return reg
 }
 
 func decodeRequest(r *canon.Reader) (q Request) {

@@ -129,6 +129,8 @@ func (s *State) dispatch(c *Command) *Answer {
 		return s.setSettings(c.Changes)
 	case SetAccess:
 		return s.setAccess(c.Access)
+	case ExpireClients, ResetClockMark:
+		return s.runRemedy(c)
 	}
 	a := &struct { // allocate the response and its result together
 		Answer

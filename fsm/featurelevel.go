@@ -22,7 +22,9 @@ import (
 //	   ephemeral keys and locks
 //	4  a removal budget for each kind of item, and turns for consumers;
 //	   a limit on the share of one consumer in the quotas for memory, dead letters and entities;
-//	   protection of the keys in a lock's queue
+//	   protection of the keys in a lock's queue;
+//	   users and reserved slots of clients; ExpireClients; ResetClockMark;
+//	   quota exemptions for operators' commands
 const FeatureLevel = 4
 
 // raiseLevelVersion is the first byte of an entry that raises the feature level. The new level
@@ -64,6 +66,9 @@ type atLevel uint64
 
 // minLevel returns the feature level that introduced the kind.
 func (k Kind) minLevel() atLevel {
+	if k == ExpireClients || k == ResetClockMark {
+		return OperatorLevel
+	}
 	if k >= Kind(inbox.Release) && k <= Kind(inbox.ResumeAll) {
 		return retryLevel
 	}

@@ -22,7 +22,11 @@ func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
 	}
 	limits, d := s.settings.inboxLimits(), &s.message
 	limits.TrackFailures = s.Level() >= retryLevel
-	s.addOptionalQuotas(&limits)
+	if s.exemptFromQuotas(c.Kind) {
+		limits.LiftQuotas()
+	} else {
+		s.addOptionalQuotas(&limits)
+	}
 	*d = s.inbox.Decide(inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall}, &limits, c.Inbox)
 	if d.Problem != nil {
 		return inboxFailure(d.Problem)

@@ -51,6 +51,7 @@ const (
 	HTTPKeyRecords
 	HTTPKeyBytes
 	EphemeralKeys
+	MaxClientsPerUser
 	numSettings
 )
 
@@ -87,7 +88,7 @@ var settingInfos = [numSettings]SettingInfo{
 	ClientAnswerBytes:    {"client_answer_bytes", 8 * mib, 64 * kib, 16 * mib, "bytes", "quota for one client's stored responses"},
 	TotalAnswerBytes:     {"total_answer_bytes", 1 * gib, 1 * mib, 64 * gib, "bytes", "quota for the stored responses of all clients"},
 	Window:               {"window", 1024, 1, registry.MaxWindow, "count", "how far a sequence number may be ahead of a client's oldest outstanding request; affects new clients only"},
-	MaxClients:           {"max_clients", 1_000_000, 1, 16_000_000, "count", "maximum number of registered clients"},
+	MaxClients:           {"max_clients", 1_000_000, 1, 16_000_000, "count", "maximum number of registered clients; operators have a small reserve above it"},
 	ClientTTL:            {"client_ttl_ms", 5 * minute, 1 * second, 24 * hour, "milliseconds", "default client TTL (idle timeout)"},
 	ClientTTLMin:         {"client_ttl_min_ms", 5 * second, 1 * second, 24 * hour, "milliseconds", "minimum TTL that a client may request"},
 	ClientTTLMax:         {"client_ttl_max_ms", 24 * hour, 1 * second, 30 * 24 * hour, "milliseconds", "maximum TTL that a client may request"},
@@ -117,10 +118,14 @@ var settingInfos = [numSettings]SettingInfo{
 	HTTPKeyRecords:       {"http_key_records", 50_000_000, 0, 1_000_000_000, "count", "maximum number of stored HTTP Idempotency-Keys, which also count against inbox_records; 0 for no separate limit"},
 	HTTPKeyBytes:         {"http_key_bytes", 24 * gib, 0, 1024 * gib, "bytes", "quota for the part of inbox_bytes that HTTP Idempotency-Keys and their responses use; 0 for no separate limit"},
 	EphemeralKeys:        {"ephemeral_keys_per_client", 1000, 1, 10_000, "count", "maximum number of ephemeral keys of one client, including the locks that it holds or waits for"},
+	MaxClientsPerUser:    {"max_clients_per_user", 0, 0, 16_000_000, "count", "maximum number of registered clients of any one authenticated user; 0 for no separate limit"},
 }
 
 // minLevel returns the feature level that introduced the setting.
 func (s Setting) minLevel() atLevel {
+	if s >= MaxClientsPerUser {
+		return OperatorLevel
+	}
 	if s >= InboxMemoryBytes {
 		return archiveLevel
 	}
@@ -236,7 +241,7 @@ func (s Settings) check() *SettingError {
 
 func (s *Settings) limits() registry.Limits {
 	return registry.Limits{
-		MaxClients: s[MaxClients], Window: s[Window],
+		MaxClients: s[MaxClients], MaxUserClients: s[MaxClientsPerUser], Window: s[Window],
 		DefaultTTL: s[ClientTTL], MinTTL: s[ClientTTLMin], MaxTTL: s[ClientTTLMax],
 		ClientAnswerBytes: s[ClientAnswerBytes], TotalAnswerBytes: s[TotalAnswerBytes],
 		TombstoneSpan: s[TombstoneSpan], MaxTombstones: s[MaxTombstones],

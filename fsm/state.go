@@ -71,7 +71,8 @@ func (s *State) Term() uint64 { return s.term }
 // Time returns cluster time in milliseconds.
 func (s *State) Time() uint64 { return s.time }
 
-// Wall returns the highest wall time of any leader so far, in Unix milliseconds.
+// Wall returns the clock mark: the highest wall time of any leader so far, in Unix milliseconds.
+// Only [ResetClockMark] lowers it.
 func (s *State) Wall() uint64 { return s.wall }
 
 // Born reports whether genesis has been applied. Until then, other commands fail with NotReady.

@@ -5,8 +5,8 @@ package inbox
 type Moment struct {
 	// Time is cluster time, a lower bound on elapsed real time.
 	Time uint64
-	// Wall is the highest wall time of any log entry up to and including the current one. EntryWall
-	// is the wall time of the current entry.
+	// Wall is the highest wall time of any log entry up to and including the current one; see also
+	// [Inbox.LowerWall]. EntryWall is the wall time of the current entry.
 	Wall, EntryWall uint64
 }
 
@@ -37,6 +37,12 @@ type Limits struct {
 	//   - An attempt to take over a message with an invalid idempotency window is rejected. Below
 	//     level 3, such an attempt makes the message uncertain.
 	TrackFailures bool
+}
+
+// LiftQuotas raises the storage quotas that cannot be disabled so far that they reject nothing.
+func (l *Limits) LiftQuotas() {
+	const none = 1 << 62
+	l.Records, l.Bytes, l.Consumers, l.Entities, l.Letters = none, none, none, none, none
 }
 
 // Problem describes why a call was rejected. A rejected call changes nothing.

@@ -52,6 +52,8 @@ const (
 	VerifierUsed
 	// ClientsFull means that the maximum number of clients is registered.
 	ClientsFull
+	// UserClientsFull means that the user has registered the maximum number of clients.
+	UserClientsFull
 )
 
 // Decision is the result of a request, keep-alive, cancellation, registration or close.
@@ -67,8 +69,8 @@ type Decision struct {
 	Index, Term uint64
 	// Expected is the sequence number that the client must send next if Code is OutOfOrder.
 	Expected uint64
-	// RetryAfter is set if Code is ClientsFull. It is the number of milliseconds of cluster time
-	// until the next client can expire.
+	// RetryAfter is set if Code is ClientsFull or UserClientsFull. It is the number of milliseconds
+	// of cluster time until the next client can expire.
 	RetryAfter uint64
 	// Limit is the limit that was exceeded, if any.
 	Limit uint64
@@ -88,6 +90,8 @@ type Stamp struct {
 type Limits struct {
 	// MaxClients is the maximum number of registered clients.
 	MaxClients uint64
+	// MaxUserClients is the maximum number of clients of one user, or 0 for no separate limit.
+	MaxUserClients uint64
 	// Window is the value of [Client.Window] for new clients.
 	Window uint64
 	// DefaultTTL, MinTTL and MaxTTL are the default, minimum and maximum client TTL, in

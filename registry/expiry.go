@@ -99,6 +99,7 @@ func (r *Registry) remove(c *Client) {
 		r.responseBytes -= a.size()
 	}
 	r.clients.Delete(c.ID)
+	r.freeSlot(c)
 	r.due.Remove(timedID{c.deadline(), c.ID})
 }
 

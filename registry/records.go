@@ -9,7 +9,7 @@ import (
 
 // Limits fixed by the log and snapshot formats.
 const (
-	// MaxNameBytes is the maximum length of a client name.
+	// MaxNameBytes is the maximum length of a client name or user name.
 	MaxNameBytes = 256
 	// MaxSequence is the highest sequence number.
 	MaxSequence = 1<<63 - 1
@@ -56,6 +56,10 @@ type Client struct {
 	Window uint64
 	// Ordered reports whether requests are executed in sequence order. Fixed at registration.
 	Ordered bool
+	// Reserved reports whether the client occupies a reserved slot; see [Registration.Reserve].
+	Reserved bool
+	// User is the authenticated user who registered the client, or empty if none was recorded.
+	User string
 
 	// next is the lowest sequence number at or above Client.First that has no stored response. It
 	// is maintained only for ordered clients.
@@ -83,7 +87,11 @@ func (c *Client) Append(b []byte) []byte {
 	b = canon.AppendUint(b, c.LastActive)
 	b = canon.AppendUint(b, c.First)
 	b = canon.AppendUint(b, c.Window)
-	return canon.AppendBool(b, c.Ordered)
+	b = canon.AppendBool(b, c.Ordered)
+	if c.User == "" && !c.Reserved { // omit the newer fields, to keep the encoding of feature levels 1 to 3
+		return b
+	}
+	return canon.AppendBool(canon.AppendBytes(b, c.User), c.Reserved)
 }
 
 func decodeClient(r *canon.Reader) *Client {
@@ -95,6 +103,11 @@ func decodeClient(r *canon.Reader) *Client {
 	c.First = r.Uint()
 	c.Window = r.Uint()
 	c.Ordered = r.Bool()
+	if r.Len() > 0 {
+		if c.User, c.Reserved = string(r.Bytes(MaxNameBytes)), r.Bool(); c.User == "" && !c.Reserved {
+			r.Fail(canon.ErrNotCanonical)
+		}
+	}
 	c.next = c.First
 	return c
 }

@@ -8,6 +8,11 @@ type Registration struct {
 	// TTL is the idle timeout in milliseconds of cluster time, or 0 for the default.
 	TTL     uint64
 	Ordered bool
+	// User is the authenticated user, if any. It is at most MaxNameBytes long.
+	User string
+	// Reserve lets the client exceed the limits on the number of clients, provided that fewer than
+	// this many clients already do.
+	Reserve uint64
 }
 
 // Register creates a client. A retry of the same registration returns the existing client, provided
@@ -19,21 +24,22 @@ func (r *Registry) Register(at Stamp, lim Limits, reg Registration) Decision {
 	if ref, ok := r.verifiers.Get(verifierRef{verifier: reg.Verifier}); ok {
 		return r.registerAgain(at, ref.id, reg)
 	}
-	if len(reg.Name) > MaxNameBytes || reg.TTL != 0 && (reg.TTL < lim.MinTTL || reg.TTL > lim.MaxTTL) {
+	if max(len(reg.Name), len(reg.User)) > MaxNameBytes || reg.TTL != 0 && (reg.TTL < lim.MinTTL || reg.TTL > lim.MaxTTL) {
 		return refused(Invalid)
 	}
-	if n := uint64(r.clients.Len()); n >= lim.MaxClients {
-		d := refused(ClientsFull)
-		d.Limit, d.RetryAfter = lim.MaxClients, r.untilNextExpiry(at)
+	d, full := r.ordinarySlotsFull(lim, reg.User)
+	if full && r.reserved >= reg.Reserve {
+		d.RetryAfter = r.untilNextExpiry(at)
 		return d
 	}
 	r.lastID++
 	c := &Client{ID: r.lastID, Verifier: reg.Verifier, Name: reg.Name, TTL: reg.TTL, LastActive: at.Time, First: 1,
-		Window: lim.Window, Ordered: reg.Ordered, next: 1}
+		Window: lim.Window, Ordered: reg.Ordered, Reserved: full, User: reg.User, next: 1}
 	if c.TTL == 0 {
 		c.TTL = lim.DefaultTTL
 	}
 	r.clients.Set(c.ID, c)
+	r.occupySlot(c)
 	r.due.Add(timedID{c.deadline(), c.ID})
 	r.verifiers.Add(verifierRef{c.Verifier, c.ID})
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term, Client: c}

@@ -19,6 +19,8 @@ type Registry struct {
 	verifiers       cow.Index[verifierRef]
 	due             cow.Index[timedID] // clients by deadline
 	tombstonesByAge cow.Index[timedID] // tombstones by creation time
+	users           cow.Index[userSlots]
+	reserved        uint64 // number of clients in reserved slots
 	responseBytes   uint64
 }
 
@@ -45,6 +47,7 @@ func New() *Registry {
 		}),
 		due:             cow.NewIndex(timedID.less),
 		tombstonesByAge: cow.NewIndex(timedID.less),
+		users:           newUserSlots(),
 	}
 }
 
@@ -53,6 +56,7 @@ func (r *Registry) Copy() *Registry {
 	c := *r
 	c.clients, c.responses, c.tombstones = r.clients.Copy(), r.responses.Copy(), r.tombstones.Copy()
 	c.verifiers, c.due, c.tombstonesByAge = r.verifiers.Copy(), r.due.Copy(), r.tombstonesByAge.Copy()
+	c.users = r.users.Copy()
 	return &c
 }
 

@@ -76,7 +76,7 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	switch td.Cmd {
 	case "register":
 		a := s.args(t, td)
-		return s.decision(s.r.Register(at, s.lim, Registration{a.verifier, a.name, a.ttl, a.ordered}), 0)
+		return s.decision(s.r.Register(at, s.lim, Registration{Verifier: a.verifier, Name: a.name, TTL: a.ttl, Ordered: a.ordered}), 0)
 	case "request":
 		a := s.args(t, td)
 		cmd := &fakeCommand{fingerprint: fingerprintOf(a.cmd), fails: a.fails, response: []byte(a.answer)}

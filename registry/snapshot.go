@@ -52,6 +52,7 @@ func (r *Registry) loadClient(c *Client) error {
 	if !r.clients.Push(c.ID, c) {
 		return fmt.Errorf("client %d is duplicated or out of order", c.ID)
 	}
+	r.occupySlot(c)
 	r.due.Add(timedID{c.deadline(), c.ID})
 	return r.loadVerifier(c.Verifier, c.ID)
 }

@@ -36,13 +36,16 @@ type UserNamer interface {
 
 // limitRegistration applies the rate limit and returns a rejection or nil. Each authenticated user
 // has a separate limit, so that anonymous callers behind the same proxy cannot exhaust a user's
-// limit.
-func (s *Server) limitRegistration(c Caller) *kvoncev1.Response {
+// limit. So do a caller's kvclient commands, so that its applications cannot lock out an operator.
+func (s *Server) limitRegistration(c Caller, m *kvoncev1.Register) *kvoncev1.Response {
 	key := c.Registrar
 	if users, ok := s.backend.(UserNamer); ok {
 		if name := users.UserOf(c); name != "" {
 			key = "user " + name
 		}
+	}
+	if kvoncev1.IsOneShot(m.GetName(), m.GetTtlMs()) {
+		key = "kvclient commands of " + key
 	}
 	if s.registrations.allow(key, time.Now()) {
 		return nil

@@ -74,7 +74,7 @@ func (certUserBackend) UserOf(c Caller) string { return c.Claim.Name }
 func TestUsersHaveSeparateRateLimits(t *testing.T) {
 	s := &Server{backend: certUserBackend{}}
 	refused := func(user, address string) bool {
-		return s.limitRegistration(Caller{Registrar: address, Claim: access.Claim{Name: user}}) != nil
+		return s.limitRegistration(Caller{Registrar: address, Claim: access.Claim{Name: user}}, &kvoncev1.Register{}) != nil
 	}
 	later := time.Now().Add(time.Hour)
 	for s.registrations.allow("proxy", later) || s.registrations.allow("user bob", later) {
@@ -82,4 +82,17 @@ func TestUsersHaveSeparateRateLimits(t *testing.T) {
 	require.False(t, refused("anna", "proxy"))
 	require.True(t, refused("", "proxy"))
 	require.True(t, refused("bob", "elsewhere"))
+}
+
+func TestKvclientHasItsOwnRateLimit(t *testing.T) {
+	s, caller := &Server{}, Caller{Registrar: "host"}
+	oneShot := &kvoncev1.Register{Name: "kvclient", TtlMs: 30_000}
+	later := time.Now().Add(time.Hour)
+	for s.registrations.allow("host", later) {
+	}
+	require.NotNil(t, s.limitRegistration(caller, &kvoncev1.Register{Name: "app"}))
+	require.Nil(t, s.limitRegistration(caller, oneShot))
+	for s.registrations.allow("kvclient commands of host", later) {
+	}
+	require.NotNil(t, s.limitRegistration(caller, oneShot))
 }

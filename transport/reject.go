@@ -16,8 +16,8 @@ func (s *Server) precheck(c Caller, r *kvoncev1.Request) *kvoncev1.Response {
 	if s.isDraining() {
 		return reject(kvoncev1.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
-	if r.GetRegister() != nil {
-		return s.limitRegistration(c)
+	if m := r.GetRegister(); m != nil {
+		return s.limitRegistration(c, m)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 
 // oneShotTTL is the TTL of the client that runs a single command. It matters only if the client
 // cannot close cleanly.
-const oneShotTTL = 30 * time.Second
+const oneShotTTL = kvoncev1.OneShotTTLMs * time.Millisecond
 
 // app is one invocation of kvclient. Its arguments, environment and standard streams are fields so
 // that tests can run it in-process.
@@ -162,7 +162,7 @@ func (a *app) withReadClient(ctx context.Context, f func(context.Context, *clien
 
 // withNewClient opens a client, runs f and closes the client.
 func (a *app) withNewClient(ctx context.Context, f func(context.Context, *client.Client) error, more ...client.Option) error {
-	c, err := a.open(ctx, "kvclient", append([]client.Option{client.WithTTL(oneShotTTL)}, more...)...)
+	c, err := a.open(ctx, kvoncev1.OneShotName, append([]client.Option{client.WithTTL(oneShotTTL)}, more...)...)
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func init() {
 	commands = []*command{
 		putCommand, getCommand, deleteCommand, listCommand, watchCommand, incrCommand, appendCommand, casCommand, txnCommand,
 		onceCommand, lockCommand, holderCommand,
-		inboxCommand, statusCommand, clientsCommand, memberCommand, settingsCommand, authCommand, userCommand,
+		inboxCommand, statusCommand, clientsCommand, clockCommand, memberCommand, settingsCommand, authCommand, userCommand,
 		roleCommand, tokenCommand, snapshotCommand, benchCommand, drillCommand, completionCommand, versionCommand,
 	}
 }

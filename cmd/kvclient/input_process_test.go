@@ -94,8 +94,8 @@ func testLongList(t *testing.T, c *localcluster.Cluster) {
 	require.Equal(t, keys, strings.Count(r.stdout, "\n"))
 }
 
-// When the cluster has reached max_clients, commands must fail immediately. If they waited for the
-// 10-minute --timeout, the test would fail.
+// When the cluster has reached max_clients, commands that get no reserved slot must fail
+// immediately. If they waited for the 10-minute --timeout, the test would fail.
 func testClientsFull(t *testing.T, c *localcluster.Cluster) {
 	b := newBinary(t, c)
 	holder, err := client.Open(t.Context(), client.WithEndpoints(c.Endpoints()...), client.WithEagerRegistration())
@@ -105,12 +105,12 @@ func testClientsFull(t *testing.T, c *localcluster.Cluster) {
 		require.NoError(t, err)
 	}
 	limit(1)
-	for _, args := range []string{"put k v", "drill --ops 10", "drill --duration 10m"} {
+	for _, args := range []string{"put k v --ephemeral", "drill --ops 10", "drill --duration 10m"} {
 		r := b.run("", append(strings.Fields(args), "--timeout", "10m")...)
 		require.Equal(t, exitLimit, r.code, "%s: %s", args, r.stderr)
 		require.Regexp(t, `CLIENTS_FULL: .*max_clients=1\b.*try again in \d`, r.stderr, args)
 	}
-	require.Contains(t, b.run("", "put", "k", "v", "-o", "json").stderr, `"retry_after_ms":`)
+	require.Contains(t, b.run("", "put", "k", "v", "--ephemeral", "-o", "json").stderr, `"retry_after_ms":`)
 	limit(100)
 	require.Zero(t, b.run("", "put", "k", "v").code)
 	require.NoError(t, holder.Close(t.Context()))

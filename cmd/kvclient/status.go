@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
@@ -272,42 +270,4 @@ func (s *nodeStatus) row(newest uint64) []string {
 		number(r.GetAppliedIndex()), number(newest - r.GetAppliedIndex()), number(r.GetClients()), number(r.GetReplayed()),
 		r.GetDigest() + "@" + number(r.GetAppliedIndex()), ms(r.GetClusterTimeMs()), r.GetVersion(), number(uint64(r.GetFeatureLevel())),
 		archive, free}
-}
-
-var clientsCommand = &command{
-	name: "clients", summary: "List the registered clients.",
-	prepare: func(fs *pflag.FlagSet) runner {
-		limit := fs.Uint64("limit", 0, "maximum number of clients to list; 0 for all")
-		return func(ctx context.Context, a *app, _ []string) error { return a.clients(ctx, *limit) }
-	},
-}
-
-func (a *app) clients(ctx context.Context, limit uint64) error {
-	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
-		var all []*kvoncev1.ClientInfo
-		for after, more := uint64(0), true; more && (limit == 0 || uint64(len(all)) < limit); {
-			page, err := c.ListClients(ctx, after, 0)
-			if err != nil {
-				return err
-			}
-			all = append(all, page.GetClients()...)
-			if more = page.GetMore() && len(page.GetClients()) > 0; more {
-				after = all[len(all)-1].GetId()
-			}
-		}
-		if limit > 0 && uint64(len(all)) > limit {
-			all = all[:limit]
-		}
-		return a.showClients(all)
-	})
-}
-
-func (a *app) showClients(all []*kvoncev1.ClientInfo) error {
-	list, rows := []fields{}, [][]string{}
-	for _, x := range all {
-		list = append(list, fields(kvjson.Client(x)))
-		rows = append(rows, []string{number(x.GetId()), cmp.Or(quoted(x.GetName()), "-"), ms(x.GetTtlMs()), ms(x.GetIdleMs()), number(x.GetFirstOutstanding()),
-			number(x.GetAnswers()), number(x.GetAnswerBytes())})
-	}
-	return a.printList("clients", list, "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", rows)
 }

@@ -112,6 +112,7 @@ interface KeyValue { create_revision: number; mod_revision: number; version: num
 interface RegisteredClient {
   id: string;
   name: string;
+  user: string;
   ttl_ms: number;
   idle_ms: number;
   first_outstanding: number;

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"net/http"
 	"strconv"
+	"strings"
 
 	"google.golang.org/grpc/status"
 
@@ -27,5 +28,29 @@ func (a *api) listClients(w http.ResponseWriter, r *request) *problem.Details {
 	}
 	writePage(w, r, "clients", out.GetClients(), out.GetMore(), kvjson.Client,
 		func(c *kvoncev1.ClientInfo) string { return strconv.FormatUint(c.GetId(), 10) })
+	return nil
+}
+
+// expireClients expires the clients that the query names. It is idempotent, so it stores no
+// Idempotency-Key and works while the inbox is full.
+func (a *api) expireClients(w http.ResponseWriter, r *request) *problem.Details {
+	if body := strings.TrimSpace(string(r.body)); body != "" && body != "{}" {
+		return badRequest("%s takes no request body; pass the client IDs in the query", r.operation.path)
+	}
+	m := &kvoncev1.ExpireClients{}
+	for text := range strings.SplitSeq(r.query.Get("ids"), ",") {
+		id, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			return badRequest("query parameter ids must list client IDs, separated by commas; %.32q is not one", text)
+		}
+		m.Ids = append(m.Ids, id)
+	}
+	c := &kvoncev1.Command{Kind: &kvoncev1.Command_ExpireClients{ExpireClients: m}}
+	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
+	if out.GetCode() != kvoncev1.Code_OK {
+		return problemOf(out)
+	}
+	ops := out.GetCommand().GetOps()
+	writeJSON(w, kvjson.Object{"expired": ops[0].GetDeleted(), "keys": ops[1].GetDeleted(), "more": ops[0].GetMore()})
 	return nil
 }

@@ -56,6 +56,9 @@ func nodeJSON(m *kvoncev1.StatusResponse, newestIndex uint64, members []*kvoncev
 func quotaJSON(q service.Quota) kvjson.Object {
 	o := kvjson.Object{"name": q.Name, "used": q.Used, "limit": q.Limit}
 	o.Bytes("consumer", []byte(q.Consumer))
+	if q.User != "" {
+		o["user"] = q.User
+	}
 	return o
 }
 

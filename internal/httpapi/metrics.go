@@ -57,6 +57,8 @@ func metricsOf(s *service.Stats) []metric {
 		gauge("cluster_time_seconds", s.ClusterTime.Seconds(), "Current cluster time."),
 		gauge("clock_offset_seconds", s.ClockAhead.Seconds(), "How far this node's wall clock is ahead of the leader's."),
 		gauge("clock_alarm", flag(s.ClockAlarm), "1 while this node's clock skew exceeds max_clock_skew_ms."),
+		gauge("clock_mark_alarm", flag(s.ClockMarkAhead > 0),
+			"1 while the highest wall time of any leader is more than max_clock_skew_ms in the future."),
 		gauge("last_backup_timestamp_seconds", max(s.BackedUp.Unix(), 0),
 			"Unix time of the newest backup in --backup-dir; 0 if there is none."),
 		gauge("backup_every_seconds", s.BackupEvery.Seconds(), "Scheduled backup interval; 0 without --backup-dir."),

@@ -169,6 +169,12 @@ var exchanges = slices.Concat([]exchangeCase{
 	{"GET /v1/clients", "?after=6&limit=1", "", "", nil, 200},
 	{"GET /v1/clients", "?after=first", "", "", nil, 400},
 	{"GET /v1/clients", "", "", "", notReady, 503},
+	{"POST /v1/clients/expire", "?ids=7,8", "", "", okResponse(&kvoncev1.OpResult{Deleted: 2}, &kvoncev1.OpResult{}), 200},
+	{"POST /v1/clients/expire", "?ids=", "", "", nil, 400},
+	{"POST /v1/clients/expire", "?ids=7", "", `{"user":"anna"}`, nil, 400},
+	{"POST /v1/clients/expire", "?ids=7", "", "", unknownCommand, 501},
+	{"POST /v1/clients/expire", "?ids=7", "", "", notReady, 503},
+	{"POST /v1/clients/expire", "?ids=7", "", "", timeout, 504},
 	{"GET /v1/openapi.json", "", "", "", nil, 200},
 	{"GET /v1/openapi.json", "?x=1", "", "", nil, 400},
 }, inboxExchanges())

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -27,8 +28,9 @@ const (
 
 // skew holds the latest measurement of this node's wall clock skew.
 type skew struct {
-	ahead atomic.Int64 // nanoseconds ahead of the reference clock, normally the leader's
-	alarm atomic.Bool  // the skew exceeds max_clock_skew_ms
+	ahead   atomic.Int64                 // nanoseconds ahead of the reference clock, normally the leader's
+	alarm   atomic.Bool                  // the skew exceeds max_clock_skew_ms
+	reading atomic.Pointer[clockReading] // nil until the first comparison
 }
 
 // clocks holds the wall clock offsets of the voters that responded.
@@ -62,7 +64,14 @@ func (r *Replica) compareClocks(ctx context.Context) clocks {
 		wall, err := r.config.Remotes.Clock(ctx, string(s.ID))
 		return minClockOffset(wall, sent, r.config.Now()), err == nil
 	})
-	return clocks{ahead, voters, time.Duration(r.View().Settings()[fsm.MaxClockSkew]) * time.Millisecond}
+	return clocks{ahead, voters, r.maxSkew()}
+}
+
+// maxSkew returns the max_clock_skew_ms setting. Before the genesis entry, it returns the value
+// that this node would propose.
+func (r *Replica) maxSkew() time.Duration {
+	ms := cmp.Or(r.View().Settings()[fsm.MaxClockSkew], r.config.Genesis.Settings[fsm.MaxClockSkew])
+	return time.Duration(ms) * time.Millisecond
 }
 
 // minClockOffset returns the smallest possible offset between a remote clock and the local clock.
@@ -78,7 +87,7 @@ func (r *Replica) watchClock(ctx context.Context) { every(ctx, skewCheckInterval
 // checkClock raises or clears the clock skew alarm. A leader whose clock is skewed transfers
 // leadership.
 func (r *Replica) checkClock(ctx context.Context) {
-	c := r.compareClocks(ctx)
+	c, _ := r.readClocks(ctx)
 	_, leader := r.raft.LeaderWithID()
 	reference := r.reference(c, leader)
 	behind, known := c.ahead[reference]

@@ -130,7 +130,7 @@ func (l *leadership) commitJump(ctx context.Context) error {
 	if !view.JumpPending() {
 		return nil
 	}
-	entry := fsm.Entry{Time: view.Time(), Wall: uint64(l.now().UnixMilli())}
+	entry := fsm.Entry{Time: view.Time(), Wall: l.propose.wall(ctx)}
 	return raftguard.Await(ctx, l.raft.Apply(entry.Encode(nil), enqueueTimeout))
 }
 

@@ -86,6 +86,7 @@ type proposer struct {
 	gate    *gate
 	clock   *clock
 	now     func() time.Time
+	wall    func(context.Context) uint64 // returns the wall time for an entry, in Unix milliseconds
 	limits  Tuning
 	queue   chan Proposal
 	queued  atomic.Int64 // total size of the queued proposals, in bytes
@@ -103,6 +104,7 @@ type proposer struct {
 
 func newProposer(log raftLog, g *gate, c *clock, now func() time.Time, limits Tuning) *proposer {
 	return &proposer{log: log, gate: g, clock: c, now: now, limits: limits,
+		wall:  func(context.Context) uint64 { return uint64(now().UnixMilli()) },
 		queue: make(chan Proposal, maxQueue), slots: make(chan struct{}, maxEntries),
 		latency: newLatencyHistogram("commit", "Time from proposing a log entry on this node to applying it, in seconds.")}
 }
@@ -191,11 +193,11 @@ func (p *proposer) propose(ctx context.Context, batch []Proposal, size int) {
 		<-p.slots
 		return
 	}
-	now := p.now()
+	wall, now := p.wall(ctx), p.now()
 	entry, order := buildEntry(batch)
 	p.counts.proposals.Add(uint64(len(batch)))
 	p.counts.entries.Add(1)
-	entry.Time, entry.Wall = p.clock.stamp(now), uint64(now.UnixMilli())
+	entry.Time, entry.Wall = p.clock.stamp(now), wall
 	p.begin(now)
 	endSpan := p.startSpan(batch)
 	f := p.log.Apply(entry.Encode(make([]byte, 0, size)), enqueueTimeout)

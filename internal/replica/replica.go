@@ -89,7 +89,7 @@ func New(c Config) (*Replica, error) {
 	r.sender.leadsMember.Store(&leads)
 	clock := &clock{}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
-	r.propose.tracer = c.Tracer
+	r.propose.tracer, r.propose.wall = c.Tracer, r.entryWall
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}

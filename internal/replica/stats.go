@@ -21,6 +21,8 @@ type Stats struct {
 	DigestAlarms, Restores                     uint64
 	DigestAlarm, ClockAlarm                    bool
 	ClockAhead                                 time.Duration
+	// ClockMarkAhead is the result of [Replica.ClockMarkAhead].
+	ClockMarkAhead time.Duration
 	// DigestsCompared is the result of LastDigestComparison.
 	DigestsCompared time.Time
 	// LeaderChanges counts how often this node learned of a new leader, including the first leader.
@@ -51,7 +53,7 @@ func (r *Replica) Stats() Stats {
 		Reads: r.reads.counts.reads.Load(), ReadRounds: r.reads.counts.rounds.Load(),
 		Queued: len(r.propose.queue), LastDiskWrite: r.watched.LastWrite(),
 		DigestAlarms: r.digestCheck.alarms.Load(), DigestAlarm: r.digestCheck.alarm(), Restores: r.machine.restores.Load(),
-		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()),
+		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()), ClockMarkAhead: r.ClockMarkAhead(),
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
 		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(),
 		Replay: r.machine.replay.cost(), LeaderChanges: r.leaderChanges.Load(), DigestsCompared: r.LastDigestComparison(),

@@ -65,7 +65,7 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 	}
 	denied := slices.Contains([]kvoncev1.Code{kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Code_NOT_ALLOWED, kvoncev1.Code_WRONG_SECRET}, out.GetCode())
 	switch {
-	case !denied && (m == nil || !q.audit.Writes() && !isPrivileged(m)):
+	case !denied && (m == nil || !q.audit.Writes() && !m.Privileged()):
 		return nil
 	case m != nil:
 		c, err := commandOf(m)
@@ -77,19 +77,6 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 		return []audit.Event{{Action: "read", About: namesIn([]access.Need{needOfRead(r.GetRead())})}}
 	}
 	return []audit.Event{{Action: "client"}}
-}
-
-// isPrivileged reports whether a command is an operator or administrator action.
-func isPrivileged(m *kvoncev1.Command) bool {
-	switch k := m.GetKind().(type) {
-	case *kvoncev1.Command_SetSettings, *kvoncev1.Command_ChangeAccess:
-		return true
-	case *kvoncev1.Command_Inbox:
-		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil ||
-			k.Inbox.GetSetConsumer() != nil || k.Inbox.GetRetry() != nil ||
-			k.Inbox.GetPause() != nil || k.Inbox.GetResume() != nil
-	}
-	return false
 }
 
 // eventsOf returns the audit events for a command. Actions are named after the kvclient commands.
@@ -106,6 +93,10 @@ func eventsOf(c *fsm.Command) (list []audit.Event) {
 			list = append(list, eventOfAccess(&c.Access[i]))
 		}
 		return list
+	case c.Kind == fsm.ExpireClients:
+		return []audit.Event{eventOfExpiry(c)}
+	case c.Kind == fsm.ResetClockMark:
+		return []audit.Event{{Action: "clock reset-mark"}}
 	case c.Inbox != nil:
 		return []audit.Event{eventOfCall(c)}
 	}

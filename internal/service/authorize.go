@@ -156,8 +156,10 @@ func (q *requestHandler) admitClient(claim access.Claim) error {
 // needsOf returns the permissions that a command requires.
 func needsOf(c *fsm.Command) (needs []access.Need) {
 	switch {
-	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess:
+	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess || c.Kind == fsm.ResetClockMark:
 		return []access.Need{{Right: access.Administer}}
+	case c.Kind == fsm.ExpireClients:
+		return []access.Need{{Right: access.Operate}}
 	case c.Inbox != nil:
 		needs = append(needs, needOfCall(c.Inbox)...)
 	case c.Kind != fsm.Transaction:

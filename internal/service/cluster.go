@@ -130,7 +130,7 @@ func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsReques
 			return false
 		}
 		out.Clients = append(out.Clients, &kvoncev1.ClientInfo{Id: c.ID, Name: c.Name, TtlMs: c.TTL, IdleMs: view.Time() - c.LastActive,
-			FirstOutstanding: c.First, Answers: c.Answers(), AnswerBytes: c.AnswerBytes(), Ordered: c.Ordered, Window: c.Window})
+			FirstOutstanding: c.First, Answers: c.Answers(), AnswerBytes: c.AnswerBytes(), Ordered: c.Ordered, Window: c.Window, User: c.User})
 		return true
 	})
 	return out, nil

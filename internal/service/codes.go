@@ -31,6 +31,8 @@ var registryCodes = map[registry.Code]kvoncev1.Code{
 	registry.Cancelled:      kvoncev1.Code_CANCELLED,
 	registry.VerifierUsed:   kvoncev1.Code_VERIFIER_USED,
 	registry.ClientsFull:    kvoncev1.Code_CLIENTS_FULL,
+
+	registry.UserClientsFull: kvoncev1.Code_CLIENTS_FULL,
 }
 
 // failureCodes maps state machine failures to wire codes.
@@ -86,7 +88,7 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_ANSWER_TOO_LARGE:  "the response is too large to store (the limit is %d bytes); request less data",
 	kvoncev1.Code_CANCELLED:         "the request was cancelled before it ran",
 	kvoncev1.Code_VERIFIER_USED:     "the verifier belongs to another client; register with a new secret",
-	kvoncev1.Code_CLIENTS_FULL:      "client quota exceeded (max_clients=%d); close unused clients or raise the limit",
+	kvoncev1.Code_CLIENTS_FULL:      "client quota exceeded (max_clients=%d); close unused clients, end them with 'kvclient clients expire' or raise the limit",
 	kvoncev1.Code_NOT_A_NUMBER:      "the value is not a 64-bit decimal integer",
 	kvoncev1.Code_OVERFLOW:          "the result overflows a 64-bit integer",
 	kvoncev1.Code_KEY_EMPTY:         "the key is empty",
@@ -112,7 +114,7 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_RESULT_TOO_LARGE:    "the result and transaction response together are too large (inbox_result_bytes=%d)",
 	kvoncev1.Code_RETENTION_TOO_SHORT: "the retention must exceed the redelivery horizon of %d ms, or duplicates could go undetected",
 	kvoncev1.Code_SPAN_TOO_SHORT:      "the downstream idempotency window (span_ms) is too short: it must be at least %d ms",
-	kvoncev1.Code_CLOCK_BEHIND:        "the leader's clock is too far behind (max_clock_skew_ms=%d); synchronize the nodes' clocks",
+	kvoncev1.Code_CLOCK_BEHIND:        "the leader's clock is too far behind an earlier leader's (max_clock_skew_ms=%d); synchronize the nodes' clocks, then run 'kvclient clock reset-mark'",
 	kvoncev1.Code_MESSAGE_NOT_FOUND:   "message or dead letter not found",
 	kvoncev1.Code_NOT_RESOLVABLE:      "the message cannot be resolved: it is not uncertain, or a worker still holds its lease",
 	kvoncev1.Code_KEY_TAKEN:           "the new message key is in use, or the dead letter was already redriven",
@@ -203,6 +205,9 @@ func responseTo(r *fsm.Result) *kvoncev1.Response {
 	if r.Code != registry.Done {
 		out.Code = registryCodes[r.Code]
 		out.Message = formatLimit(messages[out.Code], r.Limit)
+		if r.Code == registry.UserClientsFull {
+			out.Message = strings.Replace(out.Message, "max_clients", "max_clients_per_user", 1)
+		}
 		return out
 	}
 	out.Code = kvoncev1.Code_OK
@@ -233,6 +238,8 @@ func detail(a *fsm.Answer) string {
 	switch {
 	case a.Failure == fsm.InvalidSetting:
 		return ": " + rangeOf(a.Detail)
+	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailRegistered:
+		return ": send this command as an unregistered request"
 	case a.Failure == fsm.InvalidCommand && a.Detail == "ephemeral":
 		return ": an ephemeral key or a lock requires a registered client"
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTTL:

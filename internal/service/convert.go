@@ -75,6 +75,10 @@ func commandOf(m *kvoncev1.Command) (c fsm.Command, err error) {
 		c.Access, err = accessChangesOf(k.ChangeAccess)
 		c.Kind = fsm.SetAccess
 		return c, err
+	case *kvoncev1.Command_ExpireClients:
+		return expireClientsOf(k.ExpireClients)
+	case *kvoncev1.Command_ResetClockMark:
+		return fsm.Command{Kind: fsm.ResetClockMark}, nil // the leader adds the time
 	case *kvoncev1.Command_Inbox:
 		return inboxCallOf(k.Inbox)
 	default:

@@ -17,9 +17,14 @@ type Quota struct {
 	// Consumer is the name of the consumer with the highest usage. It is set only for per-consumer
 	// quotas.
 	Consumer string
+	// User is the user with the highest usage. It is set only for per-user quotas.
+	User string
 }
 
 func (q Quota) subject() string {
+	if q.User != "" {
+		return fmt.Sprintf("quota %s of user %q", q.Name, q.User)
+	}
 	if q.Consumer == "" {
 		return "quota " + q.Name
 	}
@@ -35,7 +40,7 @@ type quotaList struct {
 var settingInfos = fsm.SettingInfos()
 
 func (l *quotaList) add(setting fsm.Setting, used uint64, consumer string) {
-	l.quotas = append(l.quotas, Quota{settingInfos[setting].Name, Usage{used, l.limits[setting]}, consumer})
+	l.quotas = append(l.quotas, Quota{Name: settingInfos[setting].Name, Usage: Usage{used, l.limits[setting]}, Consumer: consumer})
 }
 
 // addShares adds the quotas that keep one caller from filling the inbox.
@@ -62,6 +67,10 @@ func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
 	if view.Archives() {
 		l.add(fsm.InboxMemoryBytes, box.MemoryBytes(), "")
 		l.addShares(sizeOf(box.ScopeUsage(inbox.ScopeHTTP)), largest)
+	}
+	if limit := l.limits[fsm.MaxClientsPerUser]; limit > 0 {
+		user, clients := registry.LargestUser()
+		l.quotas = append(l.quotas, Quota{Name: settingInfos[fsm.MaxClientsPerUser].Name, Usage: Usage{clients, limit}, User: user})
 	}
 	return l.quotas
 }

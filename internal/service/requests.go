@@ -217,13 +217,8 @@ func (q *requestHandler) register(claim access.Claim, m *kvoncev1.Register, repl
 	if err != nil {
 		return err
 	}
-	if view := q.replica.View(); view.Access().Enabled {
-		if u, ok := view.Access().Who(claim, view.Time()); ok {
-			reg.Verifier = ownedBy(u.Name, reg.Verifier)
-		}
-	}
 	q.replica.Propose(replica.Proposal{
-		Item: &fsm.Item{Kind: fsm.ItemRegister, Register: reg}, Size: 128,
+		Item: registrationItem(q.replica.View(), claim, reg), Size: 128,
 		Reply: func(r fsm.Result, err error) { reply(q.registerResponse(r, err)) },
 	})
 	return nil
@@ -264,6 +259,9 @@ func (q *requestHandler) unregistered(claim access.Claim, r *kvoncev1.Request, r
 	command, err := commandOf(r.GetUnregistered())
 	if err != nil {
 		return err
+	}
+	if command.Kind == fsm.ResetClockMark {
+		return q.resetClockMark(claim, command, r.GetTrace(), reply)
 	}
 	inheritHorizon(q.replica.View(), &command)
 	return q.proposeUnregistered(claim, &command, r.GetTrace(), reply)

@@ -44,7 +44,8 @@ func (s *Service) Warnings() (list []Warning) {
 	if q := s.started.Load(); q != nil && q.replica.Arrived() {
 		view := q.replica.View()
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
-			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), lockWarnings(view))
+			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view),
+			clockMarkWarnings(view, q.replica.ClockMarkAhead()), lockWarnings(view))
 	}
 	if q := s.started.Load(); q != nil {
 		list = append(list, q.diskWarnings()...)

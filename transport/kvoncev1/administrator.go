@@ -9,3 +9,16 @@ func NewAdministrator(user string, tokenHash []byte) []*AccessChange {
 		{Kind: &AccessChange_AddToken{AddToken: &Token{User: user, Hash: tokenHash}}},
 	}
 }
+
+// Privileged reports whether the command is an operator's or administrator's action.
+func (x *Command) Privileged() bool {
+	switch k := x.GetKind().(type) {
+	case *Command_SetSettings, *Command_ChangeAccess, *Command_ExpireClients, *Command_ResetClockMark:
+		return true
+	case *Command_Inbox:
+		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil ||
+			k.Inbox.GetSetConsumer() != nil || k.Inbox.GetRetry() != nil ||
+			k.Inbox.GetPause() != nil || k.Inbox.GetResume() != nil
+	}
+	return false
+}

@@ -200,7 +200,8 @@ const (
 	Code_CANCELLED Code = 51
 	// The verifier belongs to another client. Generate a new secret (REFUSED).
 	Code_VERIFIER_USED Code = 52
-	// The cluster has reached max_clients (REFUSED); see retry_after_ms.
+	// The cluster has reached max_clients, or the user max_clients_per_user (REFUSED); see
+	// retry_after_ms.
 	Code_CLIENTS_FULL Code = 53
 	// The value is not a decimal int64.
 	Code_NOT_A_NUMBER Code = 70
@@ -476,7 +477,7 @@ func (x Grant_Right) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Grant_Right.Descriptor instead.
 func (Grant_Right) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // Space is the type of resource that a grant covers.
@@ -527,7 +528,7 @@ func (x Grant_Space) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Grant_Space.Descriptor instead.
 func (Grant_Space) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20, 1}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{22, 1}
 }
 
 type WatchRequest_Mode int32
@@ -583,7 +584,7 @@ func (x WatchRequest_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WatchRequest_Mode.Descriptor instead.
 func (WatchRequest_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34, 0}
 }
 
 type Event_Type int32
@@ -636,7 +637,7 @@ func (x Event_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Type.Descriptor instead.
 func (Event_Type) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type Compare_Relation int32
@@ -691,7 +692,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39, 0}
 }
 
 type Resolve_Verdict int32
@@ -746,7 +747,7 @@ func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Resolve_Verdict.Descriptor instead.
 func (Resolve_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59, 0}
 }
 
 type InboxResult_Status int32
@@ -846,7 +847,7 @@ func (x InboxResult_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxResult_Status.Descriptor instead.
 func (InboxResult_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68, 0}
 }
 
 // State is the processing state of a message.
@@ -914,7 +915,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76, 0}
 }
 
 type DeadLetter_Reason int32
@@ -969,7 +970,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -2101,6 +2102,8 @@ type Command struct {
 	//	*Command_IncrementWithMin
 	//	*Command_ChangeAccess
 	//	*Command_PutEphemeral
+	//	*Command_ExpireClients
+	//	*Command_ResetClockMark
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2242,6 +2245,24 @@ func (x *Command) GetPutEphemeral() *Put {
 	return nil
 }
 
+func (x *Command) GetExpireClients() *ExpireClients {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ExpireClients); ok {
+			return x.ExpireClients
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetResetClockMark() *ResetClockMark {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ResetClockMark); ok {
+			return x.ResetClockMark
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -2293,6 +2314,16 @@ type Command_PutEphemeral struct {
 	PutEphemeral *Put `protobuf:"bytes,11,opt,name=put_ephemeral,json=putEphemeral,proto3,oneof"`
 }
 
+type Command_ExpireClients struct {
+	// These two commands are idempotent, and are accepted only as Request.unregistered, so that
+	// they need no client slot. They require feature level 4.
+	ExpireClients *ExpireClients `protobuf:"bytes,12,opt,name=expire_clients,json=expireClients,proto3,oneof"`
+}
+
+type Command_ResetClockMark struct {
+	ResetClockMark *ResetClockMark `protobuf:"bytes,13,opt,name=reset_clock_mark,json=resetClockMark,proto3,oneof"`
+}
+
 func (*Command_Put) isCommand_Kind() {}
 
 func (*Command_Delete) isCommand_Kind() {}
@@ -2315,6 +2346,102 @@ func (*Command_ChangeAccess) isCommand_Kind() {}
 
 func (*Command_PutEphemeral) isCommand_Kind() {}
 
+func (*Command_ExpireClients) isCommand_Kind() {}
+
+func (*Command_ResetClockMark) isCommand_Kind() {}
+
+// ExpireClients expires clients as if their TTLs had passed. This deletes their ephemeral keys and
+// force-releases their locks. It requires the OPERATE permission.
+//
+// In the result, ops[0].deleted counts the clients and ops[1].deleted their keys. If ops[0].more is
+// set, the command stopped at the removals_per_entry setting; send it again.
+type ExpireClients struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 1,000 client IDs. Those that are not registered are skipped.
+	Ids           []uint64 `protobuf:"varint,1,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireClients) Reset() {
+	*x = ExpireClients{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireClients) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireClients) ProtoMessage() {}
+
+func (x *ExpireClients) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireClients.ProtoReflect.Descriptor instead.
+func (*ExpireClients) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ExpireClients) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+// ResetClockMark lowers the highest wall time of any leader to a time that the clocks of a quorum
+// confirm, if it is ahead by more than max_clock_skew_ms. No idempotency window gets longer. It
+// fails with CLOCK_BEHIND if no quorum's clocks agree, and requires the ADMINISTER permission.
+//
+// In the result, ops[0].number is the decrease in milliseconds. ops[1].number counts the unfinished
+// messages whose windows were closed; they become uncertain unless their workers complete them.
+type ResetClockMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResetClockMark) Reset() {
+	*x = ResetClockMark{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResetClockMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResetClockMark) ProtoMessage() {}
+
+func (x *ResetClockMark) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResetClockMark.ProtoReflect.Descriptor instead.
+func (*ResetClockMark) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{18}
+}
+
 // ChangeAccess changes the access rules atomically. Requires feature level 2.
 type ChangeAccess struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2325,7 +2452,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[17]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2464,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[17]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2477,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{17}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChangeAccess) GetChanges() []*AccessChange {
@@ -2379,7 +2506,7 @@ type AccessChange struct {
 
 func (x *AccessChange) Reset() {
 	*x = AccessChange{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[18]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2518,7 @@ func (x *AccessChange) String() string {
 func (*AccessChange) ProtoMessage() {}
 
 func (x *AccessChange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[18]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2531,7 @@ func (x *AccessChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessChange.ProtoReflect.Descriptor instead.
 func (*AccessChange) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{18}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AccessChange) GetKind() isAccessChange_Kind {
@@ -2540,7 +2667,7 @@ type Role struct {
 
 func (x *Role) Reset() {
 	*x = Role{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[19]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2679,7 @@ func (x *Role) String() string {
 func (*Role) ProtoMessage() {}
 
 func (x *Role) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[19]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2692,7 @@ func (x *Role) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Role.ProtoReflect.Descriptor instead.
 func (*Role) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{19}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Role) GetName() string {
@@ -2597,7 +2724,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[20]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2736,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[20]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2622,7 +2749,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{20}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Grant) GetRight() Grant_Right {
@@ -2664,7 +2791,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[21]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2803,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[21]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2816,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{21}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *User) GetName() string {
@@ -2720,7 +2847,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[22]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2732,7 +2859,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[22]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2745,7 +2872,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{22}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Token) GetHash() []byte {
@@ -2784,7 +2911,7 @@ type Put struct {
 
 func (x *Put) Reset() {
 	*x = Put{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[23]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2796,7 +2923,7 @@ func (x *Put) String() string {
 func (*Put) ProtoMessage() {}
 
 func (x *Put) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[23]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2809,7 +2936,7 @@ func (x *Put) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Put.ProtoReflect.Descriptor instead.
 func (*Put) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{23}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Put) GetKey() []byte {
@@ -2851,7 +2978,7 @@ type Delete struct {
 
 func (x *Delete) Reset() {
 	*x = Delete{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[24]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2863,7 +2990,7 @@ func (x *Delete) String() string {
 func (*Delete) ProtoMessage() {}
 
 func (x *Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[24]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2876,7 +3003,7 @@ func (x *Delete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delete.ProtoReflect.Descriptor instead.
 func (*Delete) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{24}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Delete) GetKey() []byte {
@@ -2905,7 +3032,7 @@ type DeleteRange struct {
 
 func (x *DeleteRange) Reset() {
 	*x = DeleteRange{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[25]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +3044,7 @@ func (x *DeleteRange) String() string {
 func (*DeleteRange) ProtoMessage() {}
 
 func (x *DeleteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[25]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3057,7 @@ func (x *DeleteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRange.ProtoReflect.Descriptor instead.
 func (*DeleteRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{25}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteRange) GetStart() []byte {
@@ -2958,7 +3085,7 @@ type Increment struct {
 
 func (x *Increment) Reset() {
 	*x = Increment{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[26]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3097,7 @@ func (x *Increment) String() string {
 func (*Increment) ProtoMessage() {}
 
 func (x *Increment) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[26]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3110,7 @@ func (x *Increment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Increment.ProtoReflect.Descriptor instead.
 func (*Increment) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{26}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Increment) GetKey() []byte {
@@ -3013,7 +3140,7 @@ type IncrementWithMin struct {
 
 func (x *IncrementWithMin) Reset() {
 	*x = IncrementWithMin{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[27]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3025,7 +3152,7 @@ func (x *IncrementWithMin) String() string {
 func (*IncrementWithMin) ProtoMessage() {}
 
 func (x *IncrementWithMin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[27]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3038,7 +3165,7 @@ func (x *IncrementWithMin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementWithMin.ProtoReflect.Descriptor instead.
 func (*IncrementWithMin) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{27}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *IncrementWithMin) GetKey() []byte {
@@ -3073,7 +3200,7 @@ type Append struct {
 
 func (x *Append) Reset() {
 	*x = Append{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[28]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3085,7 +3212,7 @@ func (x *Append) String() string {
 func (*Append) ProtoMessage() {}
 
 func (x *Append) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[28]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3098,7 +3225,7 @@ func (x *Append) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Append.ProtoReflect.Descriptor instead.
 func (*Append) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{28}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Append) GetKey() []byte {
@@ -3125,7 +3252,7 @@ type Get struct {
 
 func (x *Get) Reset() {
 	*x = Get{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[29]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +3264,7 @@ func (x *Get) String() string {
 func (*Get) ProtoMessage() {}
 
 func (x *Get) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[29]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,7 +3277,7 @@ func (x *Get) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Get.ProtoReflect.Descriptor instead.
 func (*Get) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{29}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Get) GetKey() []byte {
@@ -3180,7 +3307,7 @@ type JoinLock struct {
 
 func (x *JoinLock) Reset() {
 	*x = JoinLock{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[30]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3192,7 +3319,7 @@ func (x *JoinLock) String() string {
 func (*JoinLock) ProtoMessage() {}
 
 func (x *JoinLock) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[30]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3205,7 +3332,7 @@ func (x *JoinLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinLock.ProtoReflect.Descriptor instead.
 func (*JoinLock) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{30}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *JoinLock) GetName() []byte {
@@ -3240,7 +3367,7 @@ type CheckLock struct {
 
 func (x *CheckLock) Reset() {
 	*x = CheckLock{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3379,7 @@ func (x *CheckLock) String() string {
 func (*CheckLock) ProtoMessage() {}
 
 func (x *CheckLock) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3392,7 @@ func (x *CheckLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckLock.ProtoReflect.Descriptor instead.
 func (*CheckLock) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{31}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CheckLock) GetKey() []byte {
@@ -3292,7 +3419,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3304,7 +3431,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3317,7 +3444,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchRequest) GetHello() *Hello {
@@ -3385,7 +3512,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3524,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3537,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WatchResponse) GetWelcome() *Welcome {
@@ -3475,7 +3602,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3614,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3627,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Event) GetType() Event_Type {
@@ -3530,7 +3657,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3542,7 +3669,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3682,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Txn) GetCompares() []*Compare {
@@ -3602,7 +3729,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +3741,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3754,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Op) GetKind() isOp_Kind {
@@ -3827,7 +3954,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3839,7 +3966,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3852,7 +3979,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -3985,7 +4112,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4124,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4137,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetSettings) GetSettings() []*SetSettings_Setting {
@@ -4040,7 +4167,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4052,7 +4179,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4065,7 +4192,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Read) GetConsistency() Consistency {
@@ -4162,7 +4289,7 @@ type AccessRead struct {
 
 func (x *AccessRead) Reset() {
 	*x = AccessRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4174,7 +4301,7 @@ func (x *AccessRead) String() string {
 func (*AccessRead) ProtoMessage() {}
 
 func (x *AccessRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4187,7 +4314,7 @@ func (x *AccessRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRead.ProtoReflect.Descriptor instead.
 func (*AccessRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
 }
 
 // Access holds the access rules: roles, users, tokens, and whether authentication is enabled.
@@ -4203,7 +4330,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4342,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4355,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Access) GetEnabled() bool {
@@ -4275,7 +4402,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4414,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4427,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Range) GetStart() []byte {
@@ -4373,7 +4500,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4385,7 +4512,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4398,7 +4525,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Response) GetTag() uint64 {
@@ -4573,7 +4700,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4585,7 +4712,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4598,7 +4725,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CommandResult) GetRevision() uint64 {
@@ -4650,7 +4777,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4662,7 +4789,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4675,7 +4802,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OpResult) GetDeleted() uint64 {
@@ -4736,7 +4863,7 @@ type KeyValue struct {
 
 func (x *KeyValue) Reset() {
 	*x = KeyValue{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4748,7 +4875,7 @@ func (x *KeyValue) String() string {
 func (*KeyValue) ProtoMessage() {}
 
 func (x *KeyValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4761,7 +4888,7 @@ func (x *KeyValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyValue.ProtoReflect.Descriptor instead.
 func (*KeyValue) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *KeyValue) GetKey() []byte {
@@ -4822,7 +4949,7 @@ type Registered struct {
 
 func (x *Registered) Reset() {
 	*x = Registered{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +4961,7 @@ func (x *Registered) String() string {
 func (*Registered) ProtoMessage() {}
 
 func (x *Registered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +4974,7 @@ func (x *Registered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registered.ProtoReflect.Descriptor instead.
 func (*Registered) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Registered) GetClientId() uint64 {
@@ -4902,7 +5029,7 @@ type ReadResult struct {
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4914,7 +5041,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4927,7 +5054,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReadResult) GetRevision() uint64 {
@@ -5007,7 +5134,7 @@ type InboxCall struct {
 
 func (x *InboxCall) Reset() {
 	*x = InboxCall{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5019,7 +5146,7 @@ func (x *InboxCall) String() string {
 func (*InboxCall) ProtoMessage() {}
 
 func (x *InboxCall) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5032,7 +5159,7 @@ func (x *InboxCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCall.ProtoReflect.Descriptor instead.
 func (*InboxCall) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *InboxCall) GetConsumer() []byte {
@@ -5294,7 +5421,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5433,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5446,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Delivery) GetFingerprint() []byte {
@@ -5379,7 +5506,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5391,7 +5518,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5404,7 +5531,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Process) GetDelivery() *Delivery {
@@ -5454,7 +5581,7 @@ type Begin struct {
 
 func (x *Begin) Reset() {
 	*x = Begin{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5466,7 +5593,7 @@ func (x *Begin) String() string {
 func (*Begin) ProtoMessage() {}
 
 func (x *Begin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5479,7 +5606,7 @@ func (x *Begin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Begin.ProtoReflect.Descriptor instead.
 func (*Begin) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Begin) GetDelivery() *Delivery {
@@ -5528,7 +5655,7 @@ type Extend struct {
 
 func (x *Extend) Reset() {
 	*x = Extend{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5540,7 +5667,7 @@ func (x *Extend) String() string {
 func (*Extend) ProtoMessage() {}
 
 func (x *Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5553,7 +5680,7 @@ func (x *Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extend.ProtoReflect.Descriptor instead.
 func (*Extend) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Extend) GetFence() uint64 {
@@ -5584,7 +5711,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5596,7 +5723,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5609,7 +5736,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Complete) GetFence() uint64 {
@@ -5660,7 +5787,7 @@ type Abandon struct {
 
 func (x *Abandon) Reset() {
 	*x = Abandon{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5672,7 +5799,7 @@ func (x *Abandon) String() string {
 func (*Abandon) ProtoMessage() {}
 
 func (x *Abandon) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5685,7 +5812,7 @@ func (x *Abandon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abandon.ProtoReflect.Descriptor instead.
 func (*Abandon) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Abandon) GetFence() uint64 {
@@ -5745,7 +5872,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5757,7 +5884,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5770,7 +5897,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Release) GetFence() uint64 {
@@ -5799,7 +5926,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +5938,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +5951,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Resolve) GetVerdict() Resolve_Verdict {
@@ -5864,7 +5991,7 @@ type Spans struct {
 
 func (x *Spans) Reset() {
 	*x = Spans{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5876,7 +6003,7 @@ func (x *Spans) String() string {
 func (*Spans) ProtoMessage() {}
 
 func (x *Spans) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5889,7 +6016,7 @@ func (x *Spans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spans.ProtoReflect.Descriptor instead.
 func (*Spans) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Spans) GetRetentionMs() uint64 {
@@ -5930,7 +6057,7 @@ type SetConsumer struct {
 
 func (x *SetConsumer) Reset() {
 	*x = SetConsumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5942,7 +6069,7 @@ func (x *SetConsumer) String() string {
 func (*SetConsumer) ProtoMessage() {}
 
 func (x *SetConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5955,7 +6082,7 @@ func (x *SetConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConsumer.ProtoReflect.Descriptor instead.
 func (*SetConsumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetConsumer) GetSpans() *Spans {
@@ -5979,7 +6106,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5991,7 +6118,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6004,7 +6131,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Redrive) GetFingerprint() []byte {
@@ -6038,7 +6165,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6050,7 +6177,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6063,7 +6190,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Discard) GetFingerprint() []byte {
@@ -6085,7 +6212,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6224,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6110,7 +6237,7 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Attach) GetFingerprint() []byte {
@@ -6147,7 +6274,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6159,7 +6286,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6172,7 +6299,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Retry) GetFingerprint() []byte {
@@ -6194,7 +6321,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6206,7 +6333,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6219,7 +6346,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Pause) GetAll() bool {
@@ -6240,7 +6367,7 @@ type Resume struct {
 
 func (x *Resume) Reset() {
 	*x = Resume{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6252,7 +6379,7 @@ func (x *Resume) String() string {
 func (*Resume) ProtoMessage() {}
 
 func (x *Resume) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6265,7 +6392,7 @@ func (x *Resume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resume.ProtoReflect.Descriptor instead.
 func (*Resume) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Resume) GetAll() bool {
@@ -6314,7 +6441,7 @@ type InboxResult struct {
 
 func (x *InboxResult) Reset() {
 	*x = InboxResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6326,7 +6453,7 @@ func (x *InboxResult) String() string {
 func (*InboxResult) ProtoMessage() {}
 
 func (x *InboxResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6339,7 +6466,7 @@ func (x *InboxResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxResult.ProtoReflect.Descriptor instead.
 func (*InboxResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *InboxResult) GetStatus() InboxResult_Status {
@@ -6465,7 +6592,7 @@ type InboxRead struct {
 
 func (x *InboxRead) Reset() {
 	*x = InboxRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6477,7 +6604,7 @@ func (x *InboxRead) String() string {
 func (*InboxRead) ProtoMessage() {}
 
 func (x *InboxRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6490,7 +6617,7 @@ func (x *InboxRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxRead.ProtoReflect.Descriptor instead.
 func (*InboxRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *InboxRead) GetConsumer() []byte {
@@ -6598,7 +6725,7 @@ type GetMessage struct {
 
 func (x *GetMessage) Reset() {
 	*x = GetMessage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6610,7 +6737,7 @@ func (x *GetMessage) String() string {
 func (*GetMessage) ProtoMessage() {}
 
 func (x *GetMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +6750,7 @@ func (x *GetMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessage.ProtoReflect.Descriptor instead.
 func (*GetMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GetMessage) GetMessageKey() []byte {
@@ -6650,7 +6777,7 @@ type ListMessages struct {
 
 func (x *ListMessages) Reset() {
 	*x = ListMessages{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6662,7 +6789,7 @@ func (x *ListMessages) String() string {
 func (*ListMessages) ProtoMessage() {}
 
 func (x *ListMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6675,7 +6802,7 @@ func (x *ListMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessages.ProtoReflect.Descriptor instead.
 func (*ListMessages) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListMessages) GetState() MessageRecord_State {
@@ -6730,7 +6857,7 @@ type ListDeadLetters struct {
 
 func (x *ListDeadLetters) Reset() {
 	*x = ListDeadLetters{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6869,7 @@ func (x *ListDeadLetters) String() string {
 func (*ListDeadLetters) ProtoMessage() {}
 
 func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6882,7 @@ func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLetters.ProtoReflect.Descriptor instead.
 func (*ListDeadLetters) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListDeadLetters) GetMessageKey() []byte {
@@ -6805,7 +6932,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6817,7 +6944,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6830,7 +6957,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -6856,7 +6983,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6868,7 +6995,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6881,7 +7008,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 // InboxView is the result of an InboxRead. Only the field for the kind of query is set.
@@ -6899,7 +7026,7 @@ type InboxView struct {
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +7038,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +7051,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -6994,7 +7121,7 @@ type MessageRecord struct {
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7006,7 +7133,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7019,7 +7146,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -7175,7 +7302,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7187,7 +7314,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7200,7 +7327,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -7311,7 +7438,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7323,7 +7450,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7336,7 +7463,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -7391,7 +7518,7 @@ type ConsumerCounts struct {
 
 func (x *ConsumerCounts) Reset() {
 	*x = ConsumerCounts{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7403,7 +7530,7 @@ func (x *ConsumerCounts) String() string {
 func (*ConsumerCounts) ProtoMessage() {}
 
 func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7416,7 +7543,7 @@ func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCounts.ProtoReflect.Descriptor instead.
 func (*ConsumerCounts) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ConsumerCounts) GetRecords() uint64 {
@@ -7482,7 +7609,7 @@ type InboxStats struct {
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7494,7 +7621,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7507,7 +7634,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -7596,7 +7723,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7608,7 +7735,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7621,7 +7748,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 // Member describes a member of the cluster.
@@ -7641,7 +7768,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7780,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7666,7 +7793,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Member) GetId() string {
@@ -7796,7 +7923,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7808,7 +7935,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7821,7 +7948,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -8120,7 +8247,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8132,7 +8259,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8145,7 +8272,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -8180,7 +8307,7 @@ func (x *Storage) GetArchiveRecords() uint64 {
 type Warning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One of: the setting name of a quota, that name followed by "_projected", "consumers_paused",
-	// "disk_space", "memory" or "audit_log".
+	// "clock_mark", "disk_space", "memory" or "audit_log".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// A human-readable description with the remedy.
 	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
@@ -8190,7 +8317,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8202,7 +8329,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8215,7 +8342,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Warning) GetName() string {
@@ -8243,7 +8370,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8255,7 +8382,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8268,7 +8395,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -8296,7 +8423,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8308,7 +8435,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8321,7 +8448,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -8352,7 +8479,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8364,7 +8491,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8377,7 +8504,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -8410,7 +8537,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8422,7 +8549,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8435,7 +8562,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -8448,7 +8575,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8460,7 +8587,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8473,7 +8600,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -8492,7 +8619,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8504,7 +8631,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8517,7 +8644,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -8530,7 +8657,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8542,7 +8669,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8555,7 +8682,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -8574,7 +8701,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +8713,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +8726,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -8614,7 +8741,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8626,7 +8753,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8639,7 +8766,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -8659,7 +8786,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8671,7 +8798,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8684,7 +8811,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -8707,7 +8834,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8719,7 +8846,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8732,7 +8859,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -8759,17 +8886,20 @@ type ClientInfo struct {
 	IdleMs           uint64 `protobuf:"varint,4,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
 	FirstOutstanding uint64 `protobuf:"varint,5,opt,name=first_outstanding,json=firstOutstanding,proto3" json:"first_outstanding,omitempty"`
 	// The number of stored responses, and their total size.
-	Answers       uint64 `protobuf:"varint,6,opt,name=answers,proto3" json:"answers,omitempty"`
-	AnswerBytes   uint64 `protobuf:"varint,7,opt,name=answer_bytes,json=answerBytes,proto3" json:"answer_bytes,omitempty"`
-	Ordered       bool   `protobuf:"varint,8,opt,name=ordered,proto3" json:"ordered,omitempty"`
-	Window        uint64 `protobuf:"varint,9,opt,name=window,proto3" json:"window,omitempty"`
+	Answers     uint64 `protobuf:"varint,6,opt,name=answers,proto3" json:"answers,omitempty"`
+	AnswerBytes uint64 `protobuf:"varint,7,opt,name=answer_bytes,json=answerBytes,proto3" json:"answer_bytes,omitempty"`
+	Ordered     bool   `protobuf:"varint,8,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	Window      uint64 `protobuf:"varint,9,opt,name=window,proto3" json:"window,omitempty"`
+	// The user who registered the client. Empty if it registered without authentication or below
+	// feature level 4.
+	User          string `protobuf:"bytes,10,opt,name=user,proto3" json:"user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8781,7 +8911,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8794,7 +8924,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -8860,6 +8990,13 @@ func (x *ClientInfo) GetWindow() uint64 {
 	return 0
 }
 
+func (x *ClientInfo) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
 // ListClientsResponse is the response of the ListClients RPC.
 type ListClientsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8871,7 +9008,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8883,7 +9020,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8896,7 +9033,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -8922,7 +9059,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8934,7 +9071,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8947,7 +9084,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -8967,7 +9104,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8979,7 +9116,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8992,7 +9129,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -9054,7 +9191,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9066,7 +9203,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9079,7 +9216,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -9100,7 +9237,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9112,7 +9249,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9125,7 +9262,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -9145,7 +9282,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9157,7 +9294,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9170,7 +9307,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -9190,7 +9327,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9202,7 +9339,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9215,7 +9352,7 @@ func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings_Setting.ProtoReflect.Descriptor instead.
 func (*SetSettings_Setting) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40, 0}
 }
 
 func (x *SetSettings_Setting) GetName() string {
@@ -9310,7 +9447,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x11first_outstanding\x18\x01 \x01(\x04R\x10firstOutstanding\x12\x1e\n" +
 	"\n" +
 	"unresolved\x18\x02 \x01(\bR\n" +
-	"unresolved\"\xd5\x04\n" +
+	"unresolved\"\xdf\x05\n" +
 	"\aCommand\x12\"\n" +
 	"\x03put\x18\x01 \x01(\v2\x0e.kvonce.v1.PutH\x00R\x03put\x12+\n" +
 	"\x06delete\x18\x02 \x01(\v2\x11.kvonce.v1.DeleteH\x00R\x06delete\x12;\n" +
@@ -9323,8 +9460,13 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x12increment_with_min\x18\t \x01(\v2\x1b.kvonce.v1.IncrementWithMinH\x00R\x10incrementWithMin\x12>\n" +
 	"\rchange_access\x18\n" +
 	" \x01(\v2\x17.kvonce.v1.ChangeAccessH\x00R\fchangeAccess\x125\n" +
-	"\rput_ephemeral\x18\v \x01(\v2\x0e.kvonce.v1.PutH\x00R\fputEphemeralB\x06\n" +
-	"\x04kind\"A\n" +
+	"\rput_ephemeral\x18\v \x01(\v2\x0e.kvonce.v1.PutH\x00R\fputEphemeral\x12A\n" +
+	"\x0eexpire_clients\x18\f \x01(\v2\x18.kvonce.v1.ExpireClientsH\x00R\rexpireClients\x12E\n" +
+	"\x10reset_clock_mark\x18\r \x01(\v2\x19.kvonce.v1.ResetClockMarkH\x00R\x0eresetClockMarkB\x06\n" +
+	"\x04kind\"!\n" +
+	"\rExpireClients\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\x04R\x03ids\"\x10\n" +
+	"\x0eResetClockMark\"A\n" +
 	"\fChangeAccess\x121\n" +
 	"\achanges\x18\x01 \x03(\v2\x17.kvonce.v1.AccessChangeR\achanges\"\xa8\x02\n" +
 	"\fAccessChange\x12,\n" +
@@ -9881,7 +10023,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"E\n" +
 	"\x12ListClientsRequest\x12\x19\n" +
 	"\bafter_id\x18\x01 \x01(\x04R\aafterId\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x04R\x05limit\"\xfc\x01\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\"\x90\x02\n" +
 	"\n" +
 	"ClientInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -9892,7 +10034,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\aanswers\x18\x06 \x01(\x04R\aanswers\x12!\n" +
 	"\fanswer_bytes\x18\a \x01(\x04R\vanswerBytes\x12\x18\n" +
 	"\aordered\x18\b \x01(\bR\aordered\x12\x16\n" +
-	"\x06window\x18\t \x01(\x04R\x06window\"Z\n" +
+	"\x06window\x18\t \x01(\x04R\x06window\x12\x12\n" +
+	"\x04user\x18\n" +
+	" \x01(\tR\x04user\"Z\n" +
 	"\x13ListClientsResponse\x12/\n" +
 	"\aclients\x18\x01 \x03(\v2\x15.kvonce.v1.ClientInfoR\aclients\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"\x14\n" +
@@ -10008,7 +10152,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -10039,252 +10183,256 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*Register)(nil),               // 26: kvonce.v1.Register
 	(*Close)(nil),                  // 27: kvonce.v1.Close
 	(*Command)(nil),                // 28: kvonce.v1.Command
-	(*ChangeAccess)(nil),           // 29: kvonce.v1.ChangeAccess
-	(*AccessChange)(nil),           // 30: kvonce.v1.AccessChange
-	(*Role)(nil),                   // 31: kvonce.v1.Role
-	(*Grant)(nil),                  // 32: kvonce.v1.Grant
-	(*User)(nil),                   // 33: kvonce.v1.User
-	(*Token)(nil),                  // 34: kvonce.v1.Token
-	(*Put)(nil),                    // 35: kvonce.v1.Put
-	(*Delete)(nil),                 // 36: kvonce.v1.Delete
-	(*DeleteRange)(nil),            // 37: kvonce.v1.DeleteRange
-	(*Increment)(nil),              // 38: kvonce.v1.Increment
-	(*IncrementWithMin)(nil),       // 39: kvonce.v1.IncrementWithMin
-	(*Append)(nil),                 // 40: kvonce.v1.Append
-	(*Get)(nil),                    // 41: kvonce.v1.Get
-	(*JoinLock)(nil),               // 42: kvonce.v1.JoinLock
-	(*CheckLock)(nil),              // 43: kvonce.v1.CheckLock
-	(*WatchRequest)(nil),           // 44: kvonce.v1.WatchRequest
-	(*WatchResponse)(nil),          // 45: kvonce.v1.WatchResponse
-	(*Event)(nil),                  // 46: kvonce.v1.Event
-	(*Txn)(nil),                    // 47: kvonce.v1.Txn
-	(*Op)(nil),                     // 48: kvonce.v1.Op
-	(*Compare)(nil),                // 49: kvonce.v1.Compare
-	(*SetSettings)(nil),            // 50: kvonce.v1.SetSettings
-	(*Read)(nil),                   // 51: kvonce.v1.Read
-	(*AccessRead)(nil),             // 52: kvonce.v1.AccessRead
-	(*Access)(nil),                 // 53: kvonce.v1.Access
-	(*Range)(nil),                  // 54: kvonce.v1.Range
-	(*Response)(nil),               // 55: kvonce.v1.Response
-	(*CommandResult)(nil),          // 56: kvonce.v1.CommandResult
-	(*OpResult)(nil),               // 57: kvonce.v1.OpResult
-	(*KeyValue)(nil),               // 58: kvonce.v1.KeyValue
-	(*Registered)(nil),             // 59: kvonce.v1.Registered
-	(*ReadResult)(nil),             // 60: kvonce.v1.ReadResult
-	(*InboxCall)(nil),              // 61: kvonce.v1.InboxCall
-	(*Delivery)(nil),               // 62: kvonce.v1.Delivery
-	(*Process)(nil),                // 63: kvonce.v1.Process
-	(*Begin)(nil),                  // 64: kvonce.v1.Begin
-	(*Extend)(nil),                 // 65: kvonce.v1.Extend
-	(*Complete)(nil),               // 66: kvonce.v1.Complete
-	(*Abandon)(nil),                // 67: kvonce.v1.Abandon
-	(*Release)(nil),                // 68: kvonce.v1.Release
-	(*Resolve)(nil),                // 69: kvonce.v1.Resolve
-	(*Spans)(nil),                  // 70: kvonce.v1.Spans
-	(*SetConsumer)(nil),            // 71: kvonce.v1.SetConsumer
-	(*Redrive)(nil),                // 72: kvonce.v1.Redrive
-	(*Discard)(nil),                // 73: kvonce.v1.Discard
-	(*Attach)(nil),                 // 74: kvonce.v1.Attach
-	(*Retry)(nil),                  // 75: kvonce.v1.Retry
-	(*Pause)(nil),                  // 76: kvonce.v1.Pause
-	(*Resume)(nil),                 // 77: kvonce.v1.Resume
-	(*InboxResult)(nil),            // 78: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 79: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 80: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 81: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 82: kvonce.v1.ListDeadLetters
-	(*ListConsumers)(nil),          // 83: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 84: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 85: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 86: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 87: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 88: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 89: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 90: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 91: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 92: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 93: kvonce.v1.StatusResponse
-	(*Storage)(nil),                // 94: kvonce.v1.Storage
-	(*Warning)(nil),                // 95: kvonce.v1.Warning
-	(*Times)(nil),                  // 96: kvonce.v1.Times
-	(*TimeBound)(nil),              // 97: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 98: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 99: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 100: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 101: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 102: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 103: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 104: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 105: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 106: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 107: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 108: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 109: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 110: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 111: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 112: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 113: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 114: kvonce.v1.SetSettings.Setting
+	(*ExpireClients)(nil),          // 29: kvonce.v1.ExpireClients
+	(*ResetClockMark)(nil),         // 30: kvonce.v1.ResetClockMark
+	(*ChangeAccess)(nil),           // 31: kvonce.v1.ChangeAccess
+	(*AccessChange)(nil),           // 32: kvonce.v1.AccessChange
+	(*Role)(nil),                   // 33: kvonce.v1.Role
+	(*Grant)(nil),                  // 34: kvonce.v1.Grant
+	(*User)(nil),                   // 35: kvonce.v1.User
+	(*Token)(nil),                  // 36: kvonce.v1.Token
+	(*Put)(nil),                    // 37: kvonce.v1.Put
+	(*Delete)(nil),                 // 38: kvonce.v1.Delete
+	(*DeleteRange)(nil),            // 39: kvonce.v1.DeleteRange
+	(*Increment)(nil),              // 40: kvonce.v1.Increment
+	(*IncrementWithMin)(nil),       // 41: kvonce.v1.IncrementWithMin
+	(*Append)(nil),                 // 42: kvonce.v1.Append
+	(*Get)(nil),                    // 43: kvonce.v1.Get
+	(*JoinLock)(nil),               // 44: kvonce.v1.JoinLock
+	(*CheckLock)(nil),              // 45: kvonce.v1.CheckLock
+	(*WatchRequest)(nil),           // 46: kvonce.v1.WatchRequest
+	(*WatchResponse)(nil),          // 47: kvonce.v1.WatchResponse
+	(*Event)(nil),                  // 48: kvonce.v1.Event
+	(*Txn)(nil),                    // 49: kvonce.v1.Txn
+	(*Op)(nil),                     // 50: kvonce.v1.Op
+	(*Compare)(nil),                // 51: kvonce.v1.Compare
+	(*SetSettings)(nil),            // 52: kvonce.v1.SetSettings
+	(*Read)(nil),                   // 53: kvonce.v1.Read
+	(*AccessRead)(nil),             // 54: kvonce.v1.AccessRead
+	(*Access)(nil),                 // 55: kvonce.v1.Access
+	(*Range)(nil),                  // 56: kvonce.v1.Range
+	(*Response)(nil),               // 57: kvonce.v1.Response
+	(*CommandResult)(nil),          // 58: kvonce.v1.CommandResult
+	(*OpResult)(nil),               // 59: kvonce.v1.OpResult
+	(*KeyValue)(nil),               // 60: kvonce.v1.KeyValue
+	(*Registered)(nil),             // 61: kvonce.v1.Registered
+	(*ReadResult)(nil),             // 62: kvonce.v1.ReadResult
+	(*InboxCall)(nil),              // 63: kvonce.v1.InboxCall
+	(*Delivery)(nil),               // 64: kvonce.v1.Delivery
+	(*Process)(nil),                // 65: kvonce.v1.Process
+	(*Begin)(nil),                  // 66: kvonce.v1.Begin
+	(*Extend)(nil),                 // 67: kvonce.v1.Extend
+	(*Complete)(nil),               // 68: kvonce.v1.Complete
+	(*Abandon)(nil),                // 69: kvonce.v1.Abandon
+	(*Release)(nil),                // 70: kvonce.v1.Release
+	(*Resolve)(nil),                // 71: kvonce.v1.Resolve
+	(*Spans)(nil),                  // 72: kvonce.v1.Spans
+	(*SetConsumer)(nil),            // 73: kvonce.v1.SetConsumer
+	(*Redrive)(nil),                // 74: kvonce.v1.Redrive
+	(*Discard)(nil),                // 75: kvonce.v1.Discard
+	(*Attach)(nil),                 // 76: kvonce.v1.Attach
+	(*Retry)(nil),                  // 77: kvonce.v1.Retry
+	(*Pause)(nil),                  // 78: kvonce.v1.Pause
+	(*Resume)(nil),                 // 79: kvonce.v1.Resume
+	(*InboxResult)(nil),            // 80: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 81: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 82: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 83: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 84: kvonce.v1.ListDeadLetters
+	(*ListConsumers)(nil),          // 85: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 86: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 87: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 88: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 89: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 90: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 91: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 92: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 93: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 94: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 95: kvonce.v1.StatusResponse
+	(*Storage)(nil),                // 96: kvonce.v1.Storage
+	(*Warning)(nil),                // 97: kvonce.v1.Warning
+	(*Times)(nil),                  // 98: kvonce.v1.Times
+	(*TimeBound)(nil),              // 99: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 100: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 101: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 102: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 103: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 104: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 105: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 106: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 107: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 108: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 109: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 110: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 111: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 112: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 113: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 114: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 115: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 116: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	14,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
 	20,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
 	15,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
-	55,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
+	57,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
 	2,   // 4: kvonce.v1.Welcome.code:type_name -> kvonce.v1.Code
 	19,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
 	16,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
 	14,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
 	20,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
 	15,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
-	55,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
+	57,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
 	23,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
 	24,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
 	25,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
 	26,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
 	27,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
 	28,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
-	51,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
+	53,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
 	21,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
 	22,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
 	28,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
 	22,  // 21: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
 	28,  // 22: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
 	22,  // 23: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
-	35,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
-	36,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
-	37,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
-	38,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
-	40,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
-	47,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
-	50,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
-	61,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
-	39,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	29,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
-	35,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
-	30,  // 35: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
-	31,  // 36: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
-	33,  // 37: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
-	34,  // 38: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
-	32,  // 39: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
-	3,   // 40: kvonce.v1.Grant.right:type_name -> kvonce.v1.Grant.Right
-	4,   // 41: kvonce.v1.Grant.space:type_name -> kvonce.v1.Grant.Space
-	14,  // 42: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
-	5,   // 43: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
-	15,  // 44: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
-	46,  // 45: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
-	55,  // 46: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
-	6,   // 47: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
-	58,  // 48: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
-	49,  // 49: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
-	48,  // 50: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
-	48,  // 51: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
-	35,  // 52: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
-	36,  // 53: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
-	37,  // 54: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
-	38,  // 55: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
-	40,  // 56: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
-	41,  // 57: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
-	54,  // 58: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
-	39,  // 59: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	35,  // 60: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
-	42,  // 61: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
-	43,  // 62: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
-	7,   // 63: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	114, // 64: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
-	0,   // 65: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
-	41,  // 66: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
-	54,  // 67: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	79,  // 68: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
-	52,  // 69: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
-	31,  // 70: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
-	33,  // 71: kvonce.v1.Access.users:type_name -> kvonce.v1.User
-	34,  // 72: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
-	2,   // 73: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
-	1,   // 74: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
-	19,  // 75: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
-	56,  // 76: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
-	59,  // 77: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
-	60,  // 78: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
-	57,  // 79: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	78,  // 80: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
-	58,  // 81: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
-	58,  // 82: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
-	58,  // 83: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	85,  // 84: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
-	53,  // 85: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
-	63,  // 86: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
-	64,  // 87: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
-	65,  // 88: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
-	66,  // 89: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
-	67,  // 90: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
-	69,  // 91: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
-	71,  // 92: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
-	72,  // 93: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
-	73,  // 94: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
-	74,  // 95: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
-	68,  // 96: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
-	75,  // 97: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
-	76,  // 98: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
-	77,  // 99: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
-	62,  // 100: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	47,  // 101: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	62,  // 102: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	47,  // 103: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 104: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	70,  // 105: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	9,   // 106: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	80,  // 107: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	81,  // 108: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	82,  // 109: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	83,  // 110: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	84,  // 111: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	10,  // 112: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	86,  // 113: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	87,  // 114: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	88,  // 115: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	90,  // 116: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	10,  // 117: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 118: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	70,  // 119: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	89,  // 120: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	19,  // 121: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	92,  // 122: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	96,  // 123: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	95,  // 124: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	94,  // 125: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	97,  // 126: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 127: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	107, // 128: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	110, // 129: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	19,  // 130: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 131: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	17,  // 132: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	44,  // 133: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	91,  // 134: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	106, // 135: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	109, // 136: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	112, // 137: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	98,  // 138: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	100, // 139: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	102, // 140: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	104, // 141: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	13,  // 142: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	18,  // 143: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	45,  // 144: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	93,  // 145: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	108, // 146: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	111, // 147: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	113, // 148: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	99,  // 149: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	101, // 150: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	103, // 151: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	105, // 152: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	142, // [142:153] is the sub-list for method output_type
-	131, // [131:142] is the sub-list for method input_type
-	131, // [131:131] is the sub-list for extension type_name
-	131, // [131:131] is the sub-list for extension extendee
-	0,   // [0:131] is the sub-list for field type_name
+	37,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
+	38,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
+	39,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
+	40,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
+	42,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
+	49,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
+	52,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
+	63,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
+	41,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	31,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
+	37,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
+	29,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
+	30,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
+	32,  // 37: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
+	33,  // 38: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
+	35,  // 39: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
+	36,  // 40: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
+	34,  // 41: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
+	3,   // 42: kvonce.v1.Grant.right:type_name -> kvonce.v1.Grant.Right
+	4,   // 43: kvonce.v1.Grant.space:type_name -> kvonce.v1.Grant.Space
+	14,  // 44: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
+	5,   // 45: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
+	15,  // 46: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
+	48,  // 47: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
+	57,  // 48: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
+	6,   // 49: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
+	60,  // 50: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
+	51,  // 51: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
+	50,  // 52: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
+	50,  // 53: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
+	37,  // 54: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
+	38,  // 55: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
+	39,  // 56: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
+	40,  // 57: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
+	42,  // 58: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
+	43,  // 59: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
+	56,  // 60: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
+	41,  // 61: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	37,  // 62: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
+	44,  // 63: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
+	45,  // 64: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
+	7,   // 65: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
+	116, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	0,   // 67: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
+	43,  // 68: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
+	56,  // 69: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
+	81,  // 70: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	54,  // 71: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
+	33,  // 72: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
+	35,  // 73: kvonce.v1.Access.users:type_name -> kvonce.v1.User
+	36,  // 74: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
+	2,   // 75: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
+	1,   // 76: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
+	19,  // 77: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
+	58,  // 78: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
+	61,  // 79: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
+	62,  // 80: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
+	59,  // 81: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
+	80,  // 82: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	60,  // 83: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
+	60,  // 84: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
+	60,  // 85: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
+	87,  // 86: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	55,  // 87: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
+	65,  // 88: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
+	66,  // 89: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
+	67,  // 90: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
+	68,  // 91: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
+	69,  // 92: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
+	71,  // 93: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
+	73,  // 94: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
+	74,  // 95: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
+	75,  // 96: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
+	76,  // 97: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
+	70,  // 98: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
+	77,  // 99: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
+	78,  // 100: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
+	79,  // 101: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
+	64,  // 102: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	49,  // 103: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	64,  // 104: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	49,  // 105: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 106: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	72,  // 107: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	9,   // 108: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	82,  // 109: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	83,  // 110: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	84,  // 111: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	85,  // 112: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	86,  // 113: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	10,  // 114: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	88,  // 115: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	89,  // 116: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	90,  // 117: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	92,  // 118: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	10,  // 119: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 120: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	72,  // 121: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	91,  // 122: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	19,  // 123: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	94,  // 124: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	98,  // 125: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	97,  // 126: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	96,  // 127: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	99,  // 128: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 129: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	109, // 130: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	112, // 131: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	19,  // 132: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 133: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	17,  // 134: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	46,  // 135: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	93,  // 136: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	108, // 137: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	111, // 138: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	114, // 139: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	100, // 140: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	102, // 141: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	104, // 142: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	106, // 143: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	13,  // 144: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	18,  // 145: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	47,  // 146: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	95,  // 147: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	110, // 148: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	113, // 149: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	115, // 150: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	101, // 151: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	103, // 152: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	105, // 153: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	107, // 154: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	144, // [144:155] is the sub-list for method output_type
+	133, // [133:144] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -10313,8 +10461,10 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Command_IncrementWithMin)(nil),
 		(*Command_ChangeAccess)(nil),
 		(*Command_PutEphemeral)(nil),
+		(*Command_ExpireClients)(nil),
+		(*Command_ResetClockMark)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[18].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[20].OneofWrappers = []any{
 		(*AccessChange_SetRole)(nil),
 		(*AccessChange_RemoveRole)(nil),
 		(*AccessChange_SetUser)(nil),
@@ -10323,7 +10473,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*AccessChange_RemoveToken)(nil),
 		(*AccessChange_Enable)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[36].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[38].OneofWrappers = []any{
 		(*Op_Put)(nil),
 		(*Op_Delete)(nil),
 		(*Op_DeleteRange)(nil),
@@ -10336,7 +10486,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Op_JoinLock)(nil),
 		(*Op_CheckLock)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[37].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[39].OneofWrappers = []any{
 		(*Compare_Value)(nil),
 		(*Compare_Version)(nil),
 		(*Compare_ModRevision)(nil),
@@ -10344,19 +10494,19 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Compare_Exists)(nil),
 		(*Compare_Number)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[39].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[41].OneofWrappers = []any{
 		(*Read_Get)(nil),
 		(*Read_Range)(nil),
 		(*Read_Inbox)(nil),
 		(*Read_Access)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[43].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[45].OneofWrappers = []any{
 		(*Response_Command)(nil),
 		(*Response_Registered)(nil),
 		(*Response_Read)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[48].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[49].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[50].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[51].OneofWrappers = []any{
 		(*InboxCall_Process)(nil),
 		(*InboxCall_Begin)(nil),
 		(*InboxCall_Extend)(nil),
@@ -10372,8 +10522,8 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*InboxCall_Pause)(nil),
 		(*InboxCall_Resume)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[66].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[67].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[68].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[69].OneofWrappers = []any{
 		(*InboxRead_Message)(nil),
 		(*InboxRead_Messages)(nil),
 		(*InboxRead_DeadLetters)(nil),
@@ -10386,7 +10536,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   103,
+			NumMessages:   105,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -77,5 +77,5 @@ func Member(m *kvoncev1.Member) Object {
 func Client(c *kvoncev1.ClientInfo) Object {
 	return Object{"id": strconv.FormatUint(c.GetId(), 10), "name": c.GetName(), "ttl_ms": c.GetTtlMs(), "idle_ms": c.GetIdleMs(),
 		"first_outstanding": c.GetFirstOutstanding(), "answers": c.GetAnswers(), "answer_bytes": c.GetAnswerBytes(),
-		"ordered": c.GetOrdered()}
+		"ordered": c.GetOrdered(), "user": c.GetUser()}
 }

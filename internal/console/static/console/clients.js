@@ -20,6 +20,7 @@ export const clients = {
         "First outstanding": (c) => String(c.first_outstanding),
         "Stored responses": (c) => count(c.answers),
         Size: (c) => size(c.answer_bytes),
+        User: (c) => preview(c.user),
         Idle: (c) => duration(c.idle_ms),
         "Expires in": (c) => duration(c.ttl_ms - c.idle_ms),
       }),

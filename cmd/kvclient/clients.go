@@ -1,0 +1,137 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/pflag"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/wire/kvjson"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+var clientsCommand = &command{
+	name: "clients", summary: "List the registered clients, or expire some.",
+	details: "-o table adds the USER column. It is - for a client that registered without authentication\n" +
+		"or below feature level 4.",
+	examples: "kvclient clients -o table\nkvclient clients --user batch\n",
+	words:    []string{"expire"}, commands: []*command{clientsExpireCommand},
+	prepare: func(fs *pflag.FlagSet) runner {
+		limit, filter := fs.Uint64("limit", 0, "maximum number of clients to list; 0 for all"), clientFilterFlags(fs)
+		return func(ctx context.Context, a *app, _ []string) error {
+			return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+				all, err := a.listClients(ctx, c, filter, *limit)
+				if err != nil {
+					return err
+				}
+				return a.showClients(all)
+			})
+		}
+	},
+}
+
+var clientsExpireCommand = &command{
+	name: "clients expire", args: "[ID ...]", maxArgs: -1,
+	summary: "Expire clients now, which force-releases their locks.",
+	details: "This deletes their ephemeral keys. Another client can acquire a lock before its holder notices.\n" +
+		"A client that is still running registers again, so stop it or delete its user first.\n" +
+		"The command works while the client registry is full, and is safe to repeat.",
+	examples: "kvclient clients expire 17 18\nkvclient clients expire --user batch\n",
+	prepare: func(fs *pflag.FlagSet) runner {
+		filter := clientFilterFlags(fs)
+		return func(ctx context.Context, a *app, args []string) error { return a.expireClients(ctx, filter, args) }
+	},
+}
+
+// clientFilter selects clients by user and name. An empty field matches every client.
+type clientFilter struct{ user, name string }
+
+func clientFilterFlags(fs *pflag.FlagSet) *clientFilter {
+	f := &clientFilter{}
+	fs.StringVar(&f.user, "user", "", "only the clients of this user")
+	fs.StringVar(&f.name, "name", "", "only the clients with this name")
+	return f
+}
+
+func (f *clientFilter) matches(c *kvoncev1.ClientInfo) bool {
+	return (f.user == "" || f.user == c.GetUser()) && (f.name == "" || f.name == c.GetName())
+}
+
+// listClients returns the matching clients, up to the limit unless that is 0.
+func (a *app) listClients(ctx context.Context, c *client.Client, f *clientFilter, limit uint64) (all []*kvoncev1.ClientInfo, err error) {
+	for after, more := uint64(0), true; more; {
+		page, err := c.ListClients(ctx, after, 0)
+		if err != nil {
+			return nil, err
+		}
+		for _, x := range page.GetClients() {
+			if after = x.GetId(); !f.matches(x) {
+				continue
+			}
+			if all = append(all, x); uint64(len(all)) == limit {
+				return all, nil
+			}
+		}
+		more = page.GetMore() && len(page.GetClients()) > 0
+		a.watchdog.Renew()
+	}
+	return all, nil
+}
+
+// showClients prints the clients. Scripts parse the plain output, so it has no USER column.
+func (a *app) showClients(all []*kvoncev1.ClientInfo) error {
+	heading, withUser := "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", a.output == "table"
+	if withUser {
+		heading += " USER"
+	}
+	list, rows := []fields{}, [][]string{}
+	for _, x := range all {
+		list = append(list, fields(kvjson.Client(x)))
+		row := []string{number(x.GetId()), cmp.Or(quoted(x.GetName()), "-"), ms(x.GetTtlMs()), ms(x.GetIdleMs()),
+			number(x.GetFirstOutstanding()), number(x.GetAnswers()), number(x.GetAnswerBytes())}
+		if withUser {
+			row = append(row, cmp.Or(quoted(x.GetUser()), "-"))
+		}
+		rows = append(rows, row)
+	}
+	return a.printList("clients", list, heading, rows)
+}
+
+// expireClients expires the clients with the given IDs, or those that match the filter. It requires
+// one of the two, so that an unset shell variable cannot select every client.
+func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string) error {
+	if (len(args) == 0) == (*f == clientFilter{}) {
+		return usagef("specify either client IDs, or --user or --name")
+	}
+	var ids []uint64
+	for _, arg := range args {
+		id, err := strconv.ParseUint(arg, 10, 64)
+		if err != nil {
+			return usagef("%q is not a client ID; see 'kvclient clients'", arg)
+		}
+		ids = append(ids, id)
+	}
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+		if len(args) == 0 {
+			matching, err := a.listClients(ctx, c, f, 0)
+			if err != nil {
+				return err
+			}
+			for _, x := range matching {
+				ids = append(ids, x.GetId())
+			}
+		}
+		r, err := c.ExpireClients(ctx, ids...)
+		if r.Keys > 0 {
+			a.hint("any locks of these clients were force-released; their holders may keep working until they notice")
+		}
+		if err != nil {
+			return err
+		}
+		text := fmt.Sprintf("Clients expired: %d. Ephemeral keys deleted: %d.\n", r.Clients, r.Keys)
+		return a.printResult(text, fields{"expired": r.Clients, "keys": r.Keys}, r.Meta)
+	})
+}

@@ -97,8 +97,8 @@ func isGiveUp(reason error) bool {
 //   - Retry with exponential backoff if h or its transaction fails (see [WithMaxAttempts]);
 //   - Retry after the lease expires if another worker holds the lease;
 //   - Retry after 1 minute if the message is uncertain, until an operator resolves it;
-//   - Retry after 1 second if the cluster is unavailable or full, or the consumer is paused or
-//     misconfigured.
+//   - Retry after 1 second if the cluster is unavailable or full, the consumer is paused or
+//     misconfigured, or an [OpCheckLock] fails.
 //
 // The return values are the same as for [Consumer.Process]. An error from h is wrapped in an
 // [*Error].

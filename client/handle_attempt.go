@@ -65,7 +65,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	if isTxnFailure(err) {
 		return t.failWithoutGrant(ctx, commitFailure(err))
 	}
-	if err != nil {
+	if err != nil && !isObsolete(err) {
 		t.unrecorded = w
 	}
 	return t.dispose(r, err)
@@ -118,18 +118,20 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 // cluster can accept the result, because releasing the grant would make the handler run again.
 func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error) {
 	r, err := w.commit(ctx, g.complete)
-	if !t.consumer.holdsMessages || actionFor(err) != actionWait {
+	if !t.consumer.holdsMessages || !mayCommitLater(err) {
 		return r, err
 	}
 	t.consumer.client.config.log.Warn("waiting to record a message's result",
 		"consumer", t.consumer.name, "key", t.message.Key, "err", err)
 	defer g.keepAlive()()
-	for actionFor(err) == actionWait && ctx.Err() == nil {
+	for mayCommitLater(err) && ctx.Err() == nil {
 		t.consumer.client.sleep(ctx, t.waitDelay(err))
 		r, err = w.commit(ctx, g.complete)
 	}
 	return r, err
 }
+
+func mayCommitLater(err error) bool { return actionFor(err) == actionWait && !isObsolete(err) }
 
 // stillHoldsGrant reports whether the cluster rejected a completion without ending the grant.
 func stillHoldsGrant(err error) bool {

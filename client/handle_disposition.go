@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -26,7 +27,7 @@ const (
 	actionAck        nextAction = iota + 1 // processed, duplicate or stale
 	actionDeadLetter                       // conflict, rejected, invalid or out of attempts
 	actionRetry                            // the attempt failed or lost a race, or another worker holds the lease
-	actionWait                             // cancelled, or the cluster is unavailable, full or paused
+	actionWait                             // cancelled, a lock was lost, or the cluster is unavailable, full or paused
 	actionUncertain                        // needs an operator
 	actionStop                             // configuration error: the message must stay in its queue
 )
@@ -64,16 +65,22 @@ func hasCodeOf(err error, targets ...error) bool {
 	return ok && slices.ContainsFunc(targets, e.Is)
 }
 
-// isTxnFailure reports whether the cluster rejected a handler's transaction or result.
+// isTxnFailure reports whether the cluster rejected a handler's transaction or result. That
+// includes a definite failure with an unknown code, so that the attempt limit applies to it.
 func isTxnFailure(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Op == "begin" {
 		return false
 	}
-	return e.Code == wireCode(kvoncev1.Code_INVALID_ARGUMENT) || e.Code == wireCode(kvoncev1.Code_INVALID_COMMAND) ||
+	return e.Outcome == NotApplied && codes.Of(string(e.Code)).Name == "" ||
+		e.Code == wireCode(kvoncev1.Code_INVALID_ARGUMENT) || e.Code == wireCode(kvoncev1.Code_INVALID_COMMAND) ||
 		hasCodeOf(e, ErrCompareFailed, ErrNotANumber, ErrOverflow, ErrBelowMin, ErrKeyEmpty, ErrKeyTooLong,
 			ErrValueTooLarge, ErrTxnTooLarge, ErrTooLarge, ErrResultTooLarge, ErrAnswerTooLarge)
 }
+
+// isObsolete reports whether a handler's transaction can never be committed, because it checks a
+// lock that was lost. The handler must run again, but the message is not at fault.
+func isObsolete(err error) bool { return hasCodeOf(err, ErrLockLost) }
 
 // dispose returns the disposition for the result of a call to the cluster.
 func (t *task) dispose(r Receipt, err error) disposition {

@@ -10,6 +10,9 @@ import (
 // OpCheckLock fails the whole transaction with [ErrLockLost] unless lockKey identifies the current
 // holder of a lock. Get lockKey from [Lock.Key]. Use OpCheckLock to fence a message's transaction;
 // the write methods of a [Lock] add this check automatically.
+//
+// If the check fails in a [Handler]'s transaction, the handler runs again, and the failure does not
+// count towards [WithMaxAttempts]. With [WithExternal], a rerun needs an idempotency window.
 func OpCheckLock(lockKey string) Op {
 	return Op{pb: &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -103,6 +104,8 @@ func (r *runner) retry(p *pendingMessage, try attemptFunc, last disposition) (di
 	switch {
 	// These cases are routine, so they are not logged.
 	case r.interrupted(p), last.rerun, hasCodeOf(last.err, ErrInProgress):
+	case errors.Is(last.err, ErrLockLost):
+		r.log.warn("a handler's lock was lost; retrying", "key", sanitizeText(p.Message.Key), "err", last.err)
 	case last.action == actionWait:
 		r.log.warn("the cluster cannot accept a message; waiting", "key", sanitizeText(p.Message.Key), "err", last.err)
 	default:

@@ -77,6 +77,8 @@ type call struct {
 	reissues int
 
 	attempts attemptTracker
+	// dials is the value of engine.dials when the call was queued.
+	dials uint64
 	// backoffs counts the retries since the backoff delay was last reset.
 	backoffs int
 	// refusal is the response to the last refused attempt.

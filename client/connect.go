@@ -34,6 +34,7 @@ type connector struct {
 func (c *Client) connect(ctx context.Context) (*session, error) {
 	c.mu.Lock()
 	c.engine.verifyCluster = false
+	c.engine.dials++
 	id, hello := c.engine.hello()
 	addrs := c.engine.endpoints.round(time.Now())
 	c.mu.Unlock()

@@ -103,7 +103,11 @@ func (c *Client) install(s *session) bool {
 // monitorSession blocks until the session ends or is retired. It closes the session if the node
 // becomes unresponsive.
 func (c *Client) monitorSession(s *session) {
-	ticker := time.NewTicker(c.config.timing.check)
+	interval := c.config.timing.check
+	if c.config.ttl > 0 {
+		interval = min(interval, max(c.config.ttl/20, minPatience/10))
+	}
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -118,6 +122,7 @@ func (c *Client) monitorSession(s *session) {
 				<-s.done
 				return
 			}
+			s.retireIfTooSlow(now)
 		}
 	}
 }

@@ -22,6 +22,7 @@ const maxReissues = 8
 // can simulate long histories quickly.
 type engine struct {
 	config    *config
+	log       throttledLog
 	endpoints *endpoints
 
 	id          *identity
@@ -60,12 +61,13 @@ type engine struct {
 	// lastEntry is the send time of this client's latest request that reached the Raft log.
 	// nextTouch is the earliest time for the next keepalive (a Touch request).
 	lastEntry, nextTouch time.Time
-	touching             bool
 
 	// reconnects counts the connections made since a request last got a final result. connErr is
 	// the most recent connection error.
 	reconnects int
 	connErr    error
+	// dials counts the rounds of connection attempts. Each round reads the credentials again.
+	dials uint64
 	// fatalRounds counts consecutive rounds in which every endpoint failed permanently.
 	fatalRounds int
 
@@ -81,8 +83,8 @@ type engine struct {
 }
 
 func newEngine(c *config) *engine {
-	return &engine{config: c, endpoints: newEndpoints(c.endpoints, c.pinned), streams: make(map[*stream]struct{}),
-		drained: make(chan struct{}), resends: resendQueue{ordered: c.ordered}, eager: c.eager}
+	return &engine{config: c, log: throttledLog{logger: c.log}, endpoints: newEndpoints(c.endpoints, c.pinned),
+		streams: make(map[*stream]struct{}), drained: make(chan struct{}), resends: resendQueue{ordered: c.ordered}, eager: c.eager}
 }
 
 // add queues a new call, or returns an error if the client cannot accept it.
@@ -98,6 +100,7 @@ func (e *engine) add(c *call) *Error {
 		return c.fail(CodeTooManyWaiting, NotApplied, fmt.Sprintf("%d calls are already queued; retry later", MaxWaiting))
 	}
 	e.open++
+	c.dials = e.dials
 	if c.kind == kindWrite {
 		c.enqueue(&e.writes)
 	} else {
@@ -350,14 +353,17 @@ func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.recorder.record(journal.Registered(r))
 	e.incarnation = r.GetIncarnation()
 	e.registering, e.eager = nil, false
-	e.touching = false
 	e.nextTouch = e.lastEntry.Add(e.touchInterval())
 	e.config.log.Debug("registered", "client", e.id.id, "name", e.config.name)
 }
 
 // touchInterval returns how long the client may go without a log entry before it sends a keepalive.
+// An owner of locks or ephemeral keys renews sooner, to leave more of its TTL for a failover.
 func (e *engine) touchInterval() time.Duration {
-	return time.Duration(e.id.ttlMs) * time.Millisecond / 3
+	if e.id.lifetime != nil {
+		return e.id.ttl() / 6
+	}
+	return e.id.ttl() / 3
 }
 
 // close fails all unsent calls and makes the engine reject new ones.

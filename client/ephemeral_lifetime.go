@@ -38,7 +38,7 @@ type lifetime struct {
 }
 
 func newLifetime(id *identity, code Code) *lifetime {
-	l := &lifetime{code: code, incarnation: id.incarnation, duration: safeDuration(time.Duration(id.ttlMs) * time.Millisecond)}
+	l := &lifetime{code: code, incarnation: id.incarnation, duration: safeDuration(id.ttl())}
 	l.Context, l.cancel = context.WithCancelCause(context.Background())
 	l.mu.Lock()
 	defer l.mu.Unlock()

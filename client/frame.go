@@ -57,7 +57,7 @@ func (e *engine) next(s *stream) time.Time {
 func (e *engine) idle(s *stream) bool {
 	queued := e.writes.Len() + e.others.Len() + e.resends.Len() + e.retries.Len()
 	return queued == 0 && s == e.stream && !s.retired && s.hasCapacity(frameOverhead) &&
-		!e.touching && !e.closing && !e.verifyCluster && !e.needsIdentity() && !e.fromOldCluster(e.id)
+		!s.touching && !e.closing && !e.verifyCluster && !e.needsIdentity() && !e.fromOldCluster(e.id)
 }
 
 func (q *resendQueue) next(s *stream) time.Time {
@@ -71,7 +71,7 @@ func (q *resendQueue) next(s *stream) time.Time {
 // touchDue returns the time at which the next keepalive is due, or the zero time if no keepalive
 // should be sent.
 func (e *engine) touchDue(s *stream) time.Time {
-	if e.id == nil || e.id.ended || e.touching || e.deregistering || s.identity != e.id || !s.hasCapacity(frameOverhead) {
+	if e.id == nil || e.id.ended || s.touching || e.deregistering || s.identity != e.id || !s.hasCapacity(frameOverhead) {
 		return time.Time{}
 	}
 	due := e.lastEntry.Add(e.touchInterval())
@@ -131,7 +131,7 @@ func (f *frame) touch() {
 	if due.IsZero() || due.After(f.now) || !f.hasCapacity(frameOverhead) {
 		return
 	}
-	f.e.touching = true
+	f.s.touching = true
 	f.e.id.window.resetAcks()
 	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: f.nextProgress()}}})
 }

@@ -44,6 +44,8 @@ func newIdentity(secret []byte, r *kvoncev1.Registered) *identity {
 		window: newWindow(r.GetWindow())}
 }
 
+func (id *identity) ttl() time.Duration { return time.Duration(id.ttlMs) * time.Millisecond }
+
 // newSecret generates a random secret for a registration.
 func newSecret() []byte { return random(secretBytes) }
 

@@ -32,7 +32,7 @@ type lockOptions struct {
 }
 
 // LockTTL sets how long a crashed or unreachable holder blocks the lock. The default is
-// [DefaultLockTTL]. The client renews the lock automatically, every third of the TTL.
+// [DefaultLockTTL]. The client renews the lock automatically, every sixth of the TTL.
 func LockTTL(d time.Duration) LockOption { return func(o *lockOptions) { o.ttl = d } }
 
 // LockValue stores a value with the lock, such as the holder's address. See [Election.Leader].

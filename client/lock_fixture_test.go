@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -20,6 +21,8 @@ type faultyLink struct {
 	conns     []net.Conn
 	down      bool
 	dropReads bool
+	// frozen is the number of conns, counted from the oldest, that no longer deliver anything.
+	frozen int
 }
 
 type faultyConn struct {
@@ -31,7 +34,7 @@ func (c faultyConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		c.link.mu.Lock()
-		drop := c.link.dropReads
+		drop := c.link.dropReads || slices.Contains(c.link.conns[:c.link.frozen], c.Conn)
 		c.link.mu.Unlock()
 		if !drop || err != nil {
 			return n, err
@@ -46,7 +49,7 @@ func (l *faultyLink) set(down bool) {
 	for _, conn := range l.conns {
 		_ = conn.Close()
 	}
-	l.conns, l.down, l.dropReads = nil, down, false
+	l.conns, l.down, l.dropReads, l.frozen = nil, down, false, 0
 }
 
 func (l *faultyLink) cut()  { l.set(true) }
@@ -56,6 +59,14 @@ func (l *faultyLink) loseResponses() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropReads = true
+}
+
+// freeze silences the open connections without closing them, as a suspended leader does. New
+// connections work, like those to its successor.
+func (l *faultyLink) freeze() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.frozen = len(l.conns)
 }
 
 func (f *inboxFixture) overFaultyLink(options ...Option) (*Client, *faultyLink) {

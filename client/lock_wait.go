@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"slices"
+	"time"
 )
 
 // watchedPredecessors limits the number of keys that a waiter watches, so that releasing a lock
@@ -41,11 +42,26 @@ func (e *queueEntry) awaitPredecessors(ctx context.Context) error {
 		if errors.Is(err, ErrHistoryGone) {
 			err = e.readPredecessors(ctx)
 		}
+		if isDenied(err) {
+			err = e.awaitAccess(ctx, err)
+		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func isDenied(err error) bool { return hasCodeOf(err, ErrUnauthenticated, ErrNotAllowed) }
+
+// awaitAccess keeps a denied waiter's place for one TTL, in which its token or permission may come
+// back. It returns nil once it has read the queue again.
+func (e *queueEntry) awaitAccess(ctx context.Context, err error) error {
+	for limit := time.Now().Add(e.owner.config.ttl); isDenied(err) && time.Now().Before(limit); {
+		e.owner.sleep(ctx, authRetryDelay)
+		err = e.readPredecessors(ctx)
+	}
+	return err
 }
 
 // watchPredecessors blocks until no keys are ahead of the entry, or until e.ahead contains keys

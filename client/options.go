@@ -73,6 +73,7 @@ type timing struct {
 	drain      time.Duration // how long to wait for the last responses on a retired stream
 	leaderless time.Duration // how long to stay on a node that has no leader
 	check      time.Duration // interval between checks for an unresponsive node
+	probe      time.Duration // timeout for any data on a watch connection after a health check
 	reconnect  backoff.Policy
 	refused    backoff.Policy
 	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
@@ -82,6 +83,7 @@ func defaultTiming() timing {
 	return timing{
 		welcome: 2 * time.Second, stagger: staggerDelay, silence: 2 * time.Second,
 		response: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
+		probe:     1500 * time.Millisecond,
 		reconnect: backoff.New(30*time.Millisecond, 500*time.Millisecond),
 		refused:   backoff.New(10*time.Millisecond, 250*time.Millisecond),
 		maxRetry:  10 * time.Second,

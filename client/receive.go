@@ -14,12 +14,13 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 	if !ok {
 		return
 	}
-	s.checkAuth(r)
+	s.checkAuth(f.call, r)
+	e.checkCode(r)
 	e.checkNode(s, r, now)
 	e.updateIdentity(s, f, r)
 	switch f.kind {
 	case kindTouch:
-		e.handleTouchResponse(r, now)
+		e.handleTouchResponse(s, r, now)
 	case kindRegister:
 		e.handleRegisterResponse(s, f.call, r, now)
 	case kindClose:
@@ -34,20 +35,32 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 	e.updateLifecycle()
 }
 
-// checkAuth makes an authentication failure retryable if the stream's token was valid until now.
-// The client reads the token again for the next stream, and may find a renewed token.
-func (s *stream) checkAuth(r *kvoncev1.Response) {
-	switch {
-	case r.GetCode() == kvoncev1.Code_OK:
+// checkAuth retires a stream whose credentials were rejected, because only a new stream reads them
+// again. It makes the failure retryable if they may have been renewed: they were valid until now,
+// or they were read before the call was made. The call is nil for a keepalive.
+func (s *stream) checkAuth(c *call, r *kvoncev1.Response) {
+	switch r.GetCode() {
+	case kvoncev1.Code_OK:
 		s.authenticated = true
-	case r.GetCode() == kvoncev1.Code_UNAUTHENTICATED && s.authenticated:
-		r.Code = kvoncev1.Code_NOT_READY
+	case kvoncev1.Code_UNAUTHENTICATED:
+		if s.authenticated || c != nil && s.dial <= c.dials {
+			r.Code = kvoncev1.Code_NOT_READY
+		}
 		s.retire()
 	}
 }
 
-// authRetryDelay is the delay between retries of a write with an unknown outcome while
-// authentication or authorization fails.
+// checkCode warns of a code from a later version, which may be retried without an error ever
+// reaching the caller.
+func (e *engine) checkCode(r *kvoncev1.Response) {
+	if code := r.GetCode(); code != kvoncev1.Code_OK && kvoncev1.Code_name[int32(code)] == "" {
+		e.log.warn("the cluster returned an unknown error code; upgrade the client",
+			"code", int32(code), "outcome", r.GetOutcome(), "message", r.GetMessage())
+	}
+}
+
+// authRetryDelay is the delay between background retries while authentication or authorization
+// fails.
 const authRetryDelay = time.Second
 
 // awaitToken makes an authentication or authorization failure retryable if an earlier attempt of
@@ -113,9 +126,15 @@ func (e *engine) updateIdentity(s *stream, f attempt, r *kvoncev1.Response) {
 	}
 }
 
-func (e *engine) handleTouchResponse(r *kvoncev1.Response, now time.Time) {
-	e.touching = false
-	if r.GetCode() != kvoncev1.Code_OK {
+func (e *engine) handleTouchResponse(s *stream, r *kvoncev1.Response, now time.Time) {
+	s.touching = false
+	switch {
+	case isAuthFailure(r.GetCode()) && e.id != nil:
+		e.log.warn("a keepalive was denied; retrying with the current credentials until the client expires",
+			"client", e.id.id, "reason", r.GetMessage())
+		e.nextTouch = now.Add(min(authRetryDelay, e.id.ttl()/10))
+		s.retire()
+	case r.GetCode() != kvoncev1.Code_OK:
 		e.nextTouch = now.Add(e.config.timing.refused.Delay(20))
 	}
 }
@@ -328,11 +347,7 @@ func (e *engine) drop(s *stream, now time.Time) {
 		s.identity.window.resetAcks()
 	}
 	for _, f := range s.takeAll() {
-		if f.kind == kindTouch {
-			e.touching = false
-			continue
-		}
-		if !f.call.finished {
+		if f.kind != kindTouch && !f.call.finished {
 			f.call.attempts.lose()
 			e.lose(f.call, now)
 		}
@@ -372,7 +387,7 @@ func (e *engine) lose(c *call, now time.Time) {
 // install makes s the current stream and lets queued retries be sent without further backoff.
 func (e *engine) install(s *stream, incarnation []byte) {
 	e.stream, e.streams[s] = s, struct{}{}
-	e.connErr, e.fatalRounds = nil, 0
+	e.connErr, e.fatalRounds, s.dial = nil, 0, e.dials
 	if e.incarnation == nil && len(incarnation) > 0 {
 		e.incarnation = incarnation
 	}

@@ -44,13 +44,16 @@ type session struct {
 	done chan struct{}
 }
 
-func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
-	encryption := insecure.NewCredentials()
-	if c.config.tls != nil {
-		encryption = credentials.NewTLS(c.config.tls)
+func (c *Client) encryption() credentials.TransportCredentials {
+	if c.config.tls == nil {
+		return insecure.NewCredentials()
 	}
+	return credentials.NewTLS(c.config.tls)
+}
+
+func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(encryption),
+		grpc.WithTransportCredentials(c.encryption()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithDisableServiceConfig(),
@@ -272,4 +275,15 @@ func (s *session) unresponsive(now time.Time) bool {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	return s.stream.unresponsive(&s.c.config.timing, now)
+}
+
+// retireIfTooSlow moves a client with a short TTL to another node early. The stream is not closed,
+// so a late response still counts.
+func (s *session) retireIfTooSlow(now time.Time) {
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	if s.stream.endangersLifetime(now) {
+		s.c.engine.endpoints.markFailed(s.stream.addr, now)
+		s.stream.retire()
+	}
 }

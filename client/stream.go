@@ -34,6 +34,10 @@ type stream struct {
 
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
+	// dial is the round of connection attempts that opened the stream. See engine.dials.
+	dial uint64
+	// touching reports that a keepalive is in flight.
+	touching bool
 	// retired reports that no more requests are sent on the stream, although responses may still
 	// arrive. retiredCh is closed when retired is set.
 	retired   bool
@@ -105,7 +109,7 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 	if len(s.pending) == 0 {
 		return false
 	}
-	allowed := t.silence + time.Duration(s.bytes)*time.Second/minBandwidth
+	allowed := t.silence + s.transferTime()
 	if now.Sub(s.waitingSince) > allowed {
 		return true
 	}
@@ -115,6 +119,20 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 		}
 	}
 	return false
+}
+
+func (s *stream) transferTime() time.Duration {
+	return time.Duration(s.bytes) * time.Second / minBandwidth
+}
+
+// minPatience is the shortest silence after which a client tries another node.
+const minPatience = time.Second
+
+// endangersLifetime reports whether the node has been silent for so long that the client's locks or
+// ephemeral keys could lapse before the node counts as unresponsive.
+func (s *stream) endangersLifetime(now time.Time) bool {
+	return len(s.pending) > 0 && s.identity != nil && s.identity.lifetime != nil &&
+		now.Sub(s.waitingSince) > max(s.identity.ttl()/5, minPatience)+s.transferTime()
 }
 
 // redirect returns the leader's address if the leader is another node, and "" otherwise.

@@ -53,7 +53,7 @@ func WatchWithoutReset() WatchOption { return func(o *watchOptions) { o.noReset 
 
 // WatchHeartbeat sets how often the node reports progress while nothing changes. The range is 250
 // ms to 1 min, and the default is 10 s. The watch disconnects from a node whose heartbeat is 2 s
-// late.
+// late. A node that stops responding altogether is left within 3 s, whatever the heartbeat.
 func WatchHeartbeat(d time.Duration) WatchOption { return func(o *watchOptions) { o.heartbeat = d } }
 
 // WatchProgress makes the watch also yield empty batches: one for each heartbeat and, if the watch

@@ -1,9 +1,11 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -54,6 +56,11 @@ type watchConn struct {
 	addr   string
 	dialed time.Time
 	linger *time.Timer
+	// reads increases whenever data arrives.
+	reads atomic.Uint64
+	// usable is cancelled when the connection is closed or its node stops responding.
+	usable       context.Context
+	markUnusable context.CancelFunc
 
 	// Guarded by the pool's lock. A retired connection gets no new streams.
 	streams int
@@ -78,11 +85,15 @@ func (p *watchPool) acquire(addr string) (*watchConn, error) {
 			return conn, nil
 		}
 	}
-	dialed, err := p.c.dial(addr, grpc.WithStaticStreamWindowSize(watchWindow)) // does no I/O
+	conn := &watchConn{addr: addr, dialed: time.Now(), streams: 1}
+	var err error
+	conn.ClientConn, err = p.c.dial(addr, grpc.WithStaticStreamWindowSize(watchWindow), // does no I/O
+		grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.reads}))
 	if err != nil {
 		return nil, err
 	}
-	conn := &watchConn{ClientConn: dialed, addr: addr, dialed: time.Now(), streams: 1}
+	conn.usable, conn.markUnusable = context.WithCancel(context.Background())
+	p.c.goroutines.Go(func() { p.probe(conn) })
 	conn.linger = time.AfterFunc(watchLinger, func() { p.closeIfUnused(conn) })
 	p.conns[conn] = struct{}{}
 	return conn, nil
@@ -114,6 +125,7 @@ func (p *watchPool) closeIfUnused(conn *watchConn) {
 
 func (conn *watchConn) close() {
 	conn.linger.Stop()
+	conn.markUnusable()
 	_ = conn.Close() // a close error is irrelevant here
 }
 

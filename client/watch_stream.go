@@ -50,10 +50,11 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	}
 	s := &watchStream{pool: c.watches, conn: conn}
 	ctx, s.cancel = context.WithCancel(ctx)
-	s.silence = time.AfterFunc(c.config.timing.welcome, func() {
-		s.timedOut.Store(true)
-		s.cancel()
-	})
+	s.silence = time.AfterFunc(c.config.timing.welcome, s.timeOut)
+	if r.GetMode() != kvoncev1.WatchRequest_LIST_ONLY { // a listing cannot resume, so it waits longer
+		unlink := context.AfterFunc(conn.usable, s.timeOut)
+		context.AfterFunc(ctx, func() { unlink() })
+	}
 	stop := context.AfterFunc(attempt, s.cancel)
 	welcome, err := s.handshake(ctx, r, c.config.timing.welcome)
 	if err == nil {
@@ -109,6 +110,11 @@ func (s *watchStream) receive(timeout time.Duration) (*watchFrame, error) {
 		return nil, &Error{Code: wireCode(r.GetCode()), Outcome: NotApplied, Message: r.GetMessage(), Limit: r.GetLimit()}
 	}
 	return &s.frame, nil
+}
+
+func (s *watchStream) timeOut() {
+	s.timedOut.Store(true)
+	s.cancel()
 }
 
 func (s *watchStream) explain(err error) error {

@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+
+	"google.golang.org/grpc/credentials"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+)
+
+// probe detects a node that has stopped without closing its connections, long before the
+// heartbeats of its watches are overdue. It costs one health check per second on an idle
+// connection, however many watches share it.
+func (p *watchPool) probe(conn *watchConn) {
+	timing := &p.c.config.timing
+	for seen := uint64(0); conn.usable.Err() == nil && p.c.ctx.Err() == nil; p.c.sleep(conn.usable, timing.check) {
+		// No reads are counted if the caller's dial options have replaced the credentials.
+		if reads := conn.reads.Load(); reads != seen || reads == 0 || !p.inUse(conn) {
+			seen = reads
+			continue
+		}
+		ctx, cancel := context.WithTimeout(conn.usable, timing.probe)
+		// Any data proves that the node is running. On a slow link, the response itself may be
+		// queued behind a large frame.
+		_, _ = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{})
+		if ctx.Err() != nil && conn.reads.Load() == seen {
+			p.abandon(conn)
+		}
+		cancel()
+	}
+}
+
+func (p *watchPool) inUse(conn *watchConn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return conn.streams > 0
+}
+
+// abandon makes the watches on a connection resume elsewhere.
+func (p *watchPool) abandon(conn *watchConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	conn.retired = true
+	conn.markUnusable()
+}
+
+// countingCredentials counts the reads that return data on the connections that it secures.
+type countingCredentials struct {
+	credentials.TransportCredentials
+	reads *atomic.Uint64
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (c countingCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return c.TransportCredentials.ClientHandshake(ctx, authority, countingConn{raw, c.reads})
+}
+
+// Clone implements credentials.TransportCredentials.
+func (c countingCredentials) Clone() credentials.TransportCredentials {
+	return countingCredentials{c.TransportCredentials.Clone(), c.reads}
+}
+
+type countingConn struct {
+	net.Conn
+	reads *atomic.Uint64
+}
+
+// Read implements net.Conn.
+func (c countingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.reads.Add(1)
+	}
+	return n, err
+}

@@ -24,6 +24,8 @@ func TestLockCommands(t *testing.T) {
 		"exit codes":     testLockExitCodes,
 		"forced release": testLockForcedRelease,
 		"suspended":      testLockSuspended,
+		"terminated":     testLockTerminated,
+		"journal":        testLockJournal,
 		"ephemeral":      testPutEphemeral,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,6 +99,23 @@ func testLockSuspended(t *testing.T, f *jobFixture) {
 	require.NoError(t, p.Process.Signal(syscall.SIGCONT))
 	p.requireExit(exitUnknown, "LOCK_LOST")
 	require.Equal(t, "ran\n", f.read("effects"))
+}
+
+func testLockTerminated(t *testing.T, f *jobFixture) {
+	p := f.locked(abandoningScript).start()
+	f.pid("started")
+	successor := f.locked(successorScript).start()
+	f.awaitOutput(&successor.stderr, "waiting for lock")
+	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
+	successor.requireExit(0, "")
+	p.requireExit(143, "left processes running")
+}
+
+func testLockJournal(t *testing.T, f *jobFixture) {
+	for range 2 {
+		p := f.locked(`kvclient incr journaled --journal journal --fence "$KVONCE_LOCK_KEY"`).requireExit(0, "")
+		require.Equal(t, "1\n", p.stdout.String())
+	}
 }
 
 func testPutEphemeral(t *testing.T, f *jobFixture) {

@@ -33,6 +33,7 @@ func TestOnceCommand(t *testing.T) {
 		"long command":          testOnceLongCommand,
 		"background process":    testOnceBackgroundProcess,
 		"terminated shell":      testOnceTerminatedShell,
+		"abandoned worker":      testOnceAbandonedWorker,
 		"killed":                testOnceKilled,
 		"killed process group":  testOnceKilledGroup,
 		"killed supervisor":     testOnceKilledSupervisor,
@@ -117,6 +118,14 @@ func testOnceSignals(t *testing.T, f *jobFixture) {
 	}
 	f.proceed()
 	p.requireExit(0, "")
+	f.requireDoneOnce()
+}
+
+func testOnceAbandonedWorker(t *testing.T, f *jobFixture) {
+	p := f.running(abandoningScript)
+	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
+	p.requireExit(143, "left processes running")
+	f.script(successorScript).requireExit(0, "")
 	f.requireDoneOnce()
 }
 

@@ -31,6 +31,8 @@ const (
 	// treeScript starts a child process, and also leaves an orphaned process in another session.
 	treeScript = `echo $PPID > supervisor; echo $$ >> pids; (setsid sleep 150 & echo $! >> pids)
 sh -c 'echo $$ >> pids; echo $$ > started; exec sleep 150'; ` + effectScript
+	// abandoningScript reports a success on SIGTERM, and leaves its worker running.
+	abandoningScript = `trap 'exit 0' TERM; sleep 150 >/dev/null 2>&1 & echo $! > pids; echo $$ > started; wait`
 	// successorScript fails if a process of an earlier attempt still exists.
 	successorScript = `for p in $(cat pids); do kill -0 $p 2>/dev/null && exit 99; done; ` + effectScript
 )

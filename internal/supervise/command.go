@@ -20,7 +20,9 @@ type Command struct {
 	supervisor *exec.Cmd
 	link       link
 	signals    chan os.Signal
-	tree       tree
+	// terminations holds the terminating signals that have arrived.
+	terminations chan os.Signal
+	tree         tree
 }
 
 // Check reports whether this system can supervise commands.
@@ -39,8 +41,10 @@ func Start(ctx context.Context, config Config) (*Command, error) {
 	// If a shell started this program with exec, the shell's other children are now children of
 	// this process. Exclude them from supervision.
 	c := &Command{tree: tree{unrelated: children[os.Getpid()]}, signals: catchSignals()}
+	c.terminations = catch(terminatingSignals)
 	if err := c.startSupervisor(); err != nil {
 		signal.Stop(c.signals)
+		signal.Stop(c.terminations)
 		return nil, fmt.Errorf("supervisor process: %w", err)
 	}
 	if err := c.configure(ctx, config); err != nil {
@@ -100,14 +104,33 @@ func (c *Command) send(r request) { _ = c.link.Encode(r) }
 // SIGKILL happen sooner. SetDeadline may be called concurrently with Wait.
 func (c *Command) SetDeadline(deadline Instant) { c.send(request{Deadline: deadline}) }
 
-// Wait waits for the command to exit. If the command failed, Wait also stops all its descendants.
-// If the command succeeded, its descendants remain under supervision.
+// Wait waits for the command to exit. If the command failed or was asked to terminate, Wait also
+// stops all its descendants. Otherwise its descendants remain under supervision.
 func (c *Command) Wait() Result {
 	var result Result
 	if err := c.link.Decode(&result); err != nil {
 		_ = c.supervisor.Wait()
 		return Result{Code: exitSignalBase + int(syscall.SIGKILL), Survivors: c.killOrphans(),
 			Failure: fmt.Sprintf("lost its supervisor process (%v)", c.supervisor.ProcessState)}
+	}
+	// Stop waits for signals in flight: the command may have received one from the terminal first.
+	signal.Stop(c.terminations)
+	if result.Failure == "" && len(c.terminations) > 0 {
+		return c.stopRemaining((<-c.terminations).(syscall.Signal))
+	}
+	return result
+}
+
+// stopRemaining stops the descendants of a command that exited with 0 after a terminating signal.
+// If it has any, their work is cut short, so the command did not succeed.
+func (c *Command) stopRemaining(sig syscall.Signal) (result Result) {
+	c.send(request{TerminatedBy: sig})
+	if c.link.Decode(&result) != nil { // The supervisor exits without a report if nothing remains.
+		_ = c.supervisor.Wait()
+		if len(c.tree.scan()) > 0 { // The supervisor was killed.
+			result = cutShort(sig)
+			result.Survivors = c.killOrphans()
+		}
 	}
 	return result
 }
@@ -133,6 +156,7 @@ func (c *Command) Detach() { c.send(request{Detach: true}) }
 func (c *Command) Close() {
 	_ = c.link.file.Close()
 	_ = c.supervisor.Wait() // Ignore the error, because Command.Wait has already reported the result.
+	signal.Stop(c.terminations)
 	signal.Stop(c.signals)
 	close(c.signals)
 }

@@ -25,11 +25,15 @@ func newLink(fd int) link {
 	return link{gob.NewEncoder(file), gob.NewDecoder(file), file}
 }
 
-// request is a message to the supervisor. It sets one of the fields Deadline, Detach and Signal.
+// request is a message to the supervisor. It sets one of the fields Deadline, Detach,
+// TerminatedBy and Signal.
 type request struct {
 	Deadline Instant
 	Detach   bool
-	Signal   syscall.Signal
+	// TerminatedBy follows a successful Result. It asks the supervisor to stop the remaining
+	// processes, and then to send a second Result.
+	TerminatedBy syscall.Signal
+	Signal       syscall.Signal
 	// SignalledGroup is a process group that has already received Signal, or 0.
 	SignalledGroup int
 }

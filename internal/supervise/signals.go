@@ -10,15 +10,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var forwardedSignals = []os.Signal{
-	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
-}
+var (
+	// terminatingSignals ask the command to stop.
+	terminatingSignals = []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
+	forwardedSignals   = append([]os.Signal{syscall.SIGUSR1, syscall.SIGUSR2}, terminatingSignals...)
+)
 
 // catchSignals subscribes to the signals that are forwarded to the command. It skips signals that
 // this process ignores, so that the command inherits the effect of nohup.
-func catchSignals() chan os.Signal {
-	caught := make(chan os.Signal, len(forwardedSignals))
-	for _, sig := range forwardedSignals {
+func catchSignals() chan os.Signal { return catch(forwardedSignals) }
+
+func catch(signals []os.Signal) chan os.Signal {
+	caught := make(chan os.Signal, len(signals))
+	for _, sig := range signals {
 		if !signal.Ignored(sig) {
 			signal.Notify(caught, sig)
 		}

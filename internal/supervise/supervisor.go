@@ -108,6 +108,8 @@ func (s *supervisor) watch() {
 				s.stop()
 			case r.Detach && !s.stopping:
 				return
+			case r.TerminatedBy != 0:
+				s.stopRemaining(r.TerminatedBy)
 			case r.Signal != 0:
 				s.forward(r)
 			case r.Deadline != 0 && (!s.stopping || r.Deadline < s.Deadline):
@@ -170,6 +172,19 @@ func (s *supervisor) commandExited(status syscall.WaitStatus) {
 		return
 	}
 	s.stop()
+}
+
+// stopRemaining stops the processes that a terminated command has left running, if there are any.
+func (s *supervisor) stopRemaining(sig syscall.Signal) {
+	if s.reap(); len(s.tree.scan()) > 0 {
+		s.result = cutShort(sig)
+		s.stop()
+	}
+}
+
+func cutShort(sig syscall.Signal) Result {
+	return Result{Code: exitSignalBase + int(sig),
+		Failure: fmt.Sprintf("exited after signal %d (%[1]v) and left processes running, which were stopped", sig)}
 }
 
 // stop sends SIGTERM and starts the grace period.

@@ -69,7 +69,7 @@ func (c *credentials) load() error {
 		return usagef("the token from %s is malformed: it must be a single line of ASCII text", c.source)
 	}
 	c.option = client.WithToken(c.token)
-	if info, err := os.Stat(c.file); err == nil && info.Mode().IsRegular() {
+	if isRegularFile(c.file) {
 		c.option = client.WithTokenFile(c.file) // this option picks up a rotated token
 	}
 	return nil

@@ -132,6 +132,7 @@ func (a *app) loadTLS() error {
 	if len(config.Certificates) > 0 && config.Certificates[0].Leaf != nil {
 		a.caller.certificate = config.Certificates[0].Leaf.Subject.CommonName
 	}
+	rereadCertificate(config, a.tls)
 	a.tlsOptions = []client.Option{client.WithTLS(config)}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
@@ -131,4 +132,29 @@ func TestLocksAcrossRestartNodeReplacementAndRestore(t *testing.T) {
 	_, err = user.Lock(ctx, "job", ttl)
 	require.ErrorIs(t, err, client.ErrLocksSuspended)
 	require.ErrorIs(t, err, context.Canceled)
+}
+
+// Both commands hold something that a watch guards, and that watch ends when it is denied.
+func TestHoldersDetectADeletionAfterAPermissionIsRestored(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
+	root, f := newJobFixture(t, c), newJobFixture(t, c)
+	root.env = append(root.env, "KVCLIENT_TOKEN="+root.admin("auth", "enable"))
+	permit := func() { root.admin("role", "set", "worker", "--write", f.name+"*") }
+	permit()
+	root.admin("user", "set", "worker", "worker")
+	f.env = append(f.env, "KVCLIENT_TOKEN="+root.admin("token", "create", "worker"))
+	lock := f.locked(treeScript, "--ttl=1m").start()
+	put := f.process(f.path, "put", "--ephemeral", f.name, "up", "--ttl=1m").start()
+	f.pid("started")
+	f.awaitOutput(&put.stdout, "OK")
+
+	root.admin("role", "set", "worker", "--write", "other")
+	f.awaitOutput(&put.stderr, "goes unnoticed")
+	permit()
+	root.admin("delete", f.name)
+	root.admin("delete", strings.Split(root.admin("holder", f.name), "\t")[1])
+	put.requireExit(exitUnavailable, "deleted or overwritten")
+	lock.requireExit(exitUnknown, "the lock's key was deleted")
 }

@@ -53,8 +53,14 @@ func (a *app) holdKey(ctx context.Context, c *client.Client, key string, put cli
 	defer context.AfterFunc(ctx, cancel)()
 	changed, err := awaitChange(holding, c, key, put.Revision)
 	if err != nil && holding.Err() == nil {
-		a.hint("a deletion of the key will go unnoticed: %v", err)
-		<-holding.Done()
+		a.hint("a deletion of the key goes unnoticed until it can be watched again: %v", err)
+	}
+	for err != nil && holding.Err() == nil {
+		select {
+		case <-time.After(time.Second):
+			changed, err = awaitChange(holding, c, key, put.Revision)
+		case <-holding.Done():
+		}
 	}
 	switch {
 	case put.Lifetime.Err() != nil:

@@ -1,0 +1,34 @@
+package main
+
+import (
+	"crypto/tls"
+	"os"
+	"sync/atomic"
+
+	"github.com/kvonce/kvonce/internal/secure"
+)
+
+// rereadCertificate makes each connection present the certificate that is in the files now, because
+// commands such as lock and watch can run for longer than a certificate is valid.
+func rereadCertificate(config *tls.Config, files secure.Files) {
+	if !isRegularFile(files.Certificate) || !isRegularFile(files.Key) {
+		return // a pipe can be read only once
+	}
+	var current atomic.Pointer[tls.Certificate]
+	current.Store(&config.Certificates[0])
+	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		// The files do not match while a renewal has replaced only one of them.
+		if pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key); err == nil {
+			current.Store(&pair)
+		}
+		if pair := current.Load(); request.SupportsCertificate(pair) == nil {
+			return pair, nil
+		}
+		return &tls.Certificate{}, nil // as crypto/tls does, let the node decide whether it needs one
+	}
+}
+
+func isRegularFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
+}

@@ -10,15 +10,15 @@ import (
 )
 
 func testLeaseRenewal(e *env) {
-	// The lease is longer than shortLease, because a renewal takes up to three attempts in this
-	// test.
-	const leaseMs = 15_000
 	each(e, map[string][]fault{"reliable": nil, "lost responses": {dropResponse, leadershipLost}}, func(e *env, faults []fault) {
+		// The renewal has two thirds of the lease. That must be enough for a busy machine to use up
+		// attemptLimit on each lost response, and on several attempts that are only slow.
+		lease := 15*time.Second + time.Duration(len(faults))*(5*attemptLimit/2)
 		c, p := e.proxied()
 		p.next(extendRoute, faults...)
-		delivery := e.deliver(c, object{"lease_ms": leaseMs}, steps("wait", "check", "effect"), returning("done"))
+		delivery := e.deliver(c, object{"lease_ms": lease.Milliseconds()}, steps("wait", "check", "effect"), returning("done"))
 		delivery.started()
-		eventually(e.T, "the first lease is over", func() bool { return e.message().KnownMs > leaseMs })
+		eventually(e.T, "the first lease is over", func() bool { return e.message().KnownMs > lease.Milliseconds() })
 		requireRejected(e, failure{Code: "IN_PROGRESS"}, object{"wait_ms": 0})
 		delivery.proceed()
 		delivery.returns("done")

@@ -3,8 +3,6 @@
 package conformance
 
 import (
-	"flag"
-	"log"
 	"os"
 	"path/filepath"
 	"sync"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/parallel"
 )
 
 const (
@@ -34,9 +33,7 @@ const (
 func TestMain(m *testing.M) {
 	// The cases mostly wait for leases and timeouts, so the default of one parallel test per CPU is
 	// too low.
-	if err := flag.Set("test.parallel", "18"); err != nil {
-		log.Fatal(err)
-	}
+	parallel.SetDefault(18)
 	os.Exit(clustertest.Main(m))
 }
 

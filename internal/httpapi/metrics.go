@@ -72,6 +72,8 @@ func metricsOf(s *service.Stats) []metric {
 		gauge("inbox_dead_letters", s.Inbox.Letters, "Dead letters in the inbox."),
 		gauge("inbox_consumers", s.Inbox.Consumers, "Consumers in the inbox."),
 		gauge("inbox_paused", flag(s.ConsumersPaused), "1 while some or all consumers are paused."),
+		counter("inbox_quota_rejections", s.Deliveries.OverQuota,
+			"Inbox calls and HTTP writes with an Idempotency-Key that an inbox quota rejected."),
 		gauge("inbox_entities", s.Inbox.Entities, "Entities whose last sequence is retained."),
 		gauge("memory_live_bytes", s.Memory.Used, "Live heap at the last garbage collection."),
 		gauge("memory_limit_bytes", s.Memory.Limit, "Lowest of GOMEMLIMIT, the cgroup limit and the machine's memory."),
@@ -86,6 +88,7 @@ func metricsOf(s *service.Stats) []metric {
 func replicationMetrics(s *service.Stats) []metric {
 	return []metric{
 		gauge("leader", flag(s.Leader), "1 while this node is the leader."),
+		gauge("unreachable_members", s.UnreachableMembers, "On the leader, members that have not responded in the last 30 s; otherwise 0."),
 		gauge("term", s.Term, "Current Raft term."),
 		gauge("commit_index", s.CommitIndex, "Index of the last log entry known to be committed."),
 		gauge("applied_index", s.AppliedIndex, "Index of the last command applied to the state machine."),

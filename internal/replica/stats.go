@@ -27,6 +27,8 @@ type Stats struct {
 	DigestsCompared time.Time
 	// LeaderChanges counts how often this node learned of a new leader, including the first leader.
 	LeaderChanges uint64
+	// UnreachableMembers counts the members that do not respond to this node as their leader.
+	UnreachableMembers int
 	// SnapshotAt is when this process last took, received or restored a snapshot, or zero if it
 	// never has. SnapshotTook is how long that took.
 	SnapshotAt   time.Time
@@ -55,7 +57,7 @@ func (r *Replica) Stats() Stats {
 		DigestAlarms: r.digestCheck.alarms.Load(), DigestAlarm: r.digestCheck.alarm(), Restores: r.machine.restores.Load(),
 		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()), ClockMarkAhead: r.ClockMarkAhead(),
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
-		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(),
+		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(), UnreachableMembers: r.unreachableMembers(),
 		Replay: r.machine.replay.cost(), LeaderChanges: r.leaderChanges.Load(), DigestsCompared: r.LastDigestComparison(),
 	}
 }

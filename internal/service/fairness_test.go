@@ -30,6 +30,7 @@ func TestConsumerAtItsShareIsToldHowToFreeIt(t *testing.T) {
 		out := deliver("greedy", 8)
 		require.Equal(t, []any{kvoncev1.Code_INBOX_FULL, kvoncev1.Outcome_NOT_APPLIED}, []any{out.Code, out.Outcome})
 		require.Contains(t, out.GetMessage(), "this consumer's share of inbox_dead_letters is 7")
+		require.EqualValues(t, 1, c.Nodes[0].Service.Stats().Deliveries.OverQuota)
 
 		u.result(`consumer: "greedy" message_key: "m" discard {fingerprint: "1"}`)
 		require.Equal(t, kvoncev1.Code_OK, deliver("greedy", 8).GetCode())

@@ -19,6 +19,8 @@ type Deliveries struct {
 	// sum of their ages.
 	Ages   [len(DuplicateAges)]uint64
 	AgeSum float64
+	// OverQuota counts the calls that an inbox quota rejected.
+	OverQuota uint64
 }
 
 const statuses = kvoncev1.InboxResult_CHANGED + 1
@@ -28,11 +30,17 @@ type deliveryCounters struct {
 	statuses [statuses]atomic.Uint64
 	ages     [len(DuplicateAges)]atomic.Uint64
 	permille atomic.Uint64 // sum of the ages, in thousandths
+	// overQuota omits paused consumers, although their calls fail with the same code.
+	overQuota atomic.Uint64
 }
 
-// count records an inbox result. The now argument is the cluster time at which the result was
-// produced.
-func (d *deliveryCounters) count(r *kvoncev1.InboxResult, now uint64) {
+// count records the response to an inbox call, and ignores other responses. The now argument is the
+// cluster time at which the response was produced.
+func (d *deliveryCounters) count(out *kvoncev1.Response, now uint64) {
+	if out.GetCode() == kvoncev1.Code_INBOX_FULL && !out.GetPaused() {
+		d.overQuota.Add(1)
+	}
+	r := out.GetCommand().GetInbox()
 	s := r.GetStatus()
 	if s <= 0 || s >= statuses {
 		return
@@ -62,5 +70,6 @@ func (d *deliveryCounters) read() (out Deliveries) {
 		out.Ages[i] = d.ages[i].Load()
 	}
 	out.AgeSum = float64(d.permille.Load()) / 1000
+	out.OverQuota = d.overQuota.Load()
 	return out
 }

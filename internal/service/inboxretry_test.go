@@ -112,6 +112,7 @@ func TestPausedConsumerReturnsRetryableCode(t *testing.T) {
 		out := u.call(beginMail)
 		require.Equal(t, []any{kvoncev1.Code_INBOX_FULL, kvoncev1.Outcome_NOT_APPLIED, true}, []any{out.Code, out.Outcome, out.Paused})
 		require.Contains(t, out.GetMessage(), "kvclient inbox resume")
+		require.Zero(t, c.Nodes[0].Service.Stats().Deliveries.OverQuota, "a pause must not page an operator")
 
 		u.result(`consumer: "mail" resume {}`)
 		view := u.read(`consumers {}`).GetRead().GetInbox()

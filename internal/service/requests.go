@@ -111,7 +111,7 @@ func (q *requestHandler) onResult(claim access.Claim, reply func(*kvoncev1.Respo
 			q.duplicates.Add(1)
 		}
 		q.withholdOps(claim, &r, out.GetCommand())
-		q.delivered.count(out.GetCommand().GetInbox(), r.Time)
+		q.delivered.count(out, r.Time)
 		reply(out)
 	}
 }

@@ -31,3 +31,10 @@ func TestStatusShowsWarningsAndAlarms(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusDoesNotAskToUpgradeANodeThatHoldsTheLevel(t *testing.T) {
+	level, ids := laggingMembers([]*kvoncev1.Member{
+		{Id: "held", Version: "0.4.0", FeatureLevel: 3}, {Id: "new", Version: "0.4.0", FeatureLevel: 4}, {Id: "old", Version: "dev", FeatureLevel: 3}})
+	require.EqualValues(t, 4, level)
+	require.Equal(t, []string{"old"}, ids)
+}

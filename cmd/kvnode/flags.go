@@ -60,6 +60,8 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.StringSliceVar(&o.cluster, "initial-cluster", nil,
 		"Raft addresses of all nodes of a new cluster, including this one, as a comma-separated `list` of id=host:port")
 	fs.StringSliceVar(&o.settings, "setting", nil, "cluster setting as `name=value`; repeatable; ignored once the cluster has that setting")
+	fs.Uint64Var(&c.HoldLevel, holdFlag, 0, "keep the cluster's feature level from rising above this `level`, "+
+		"so that a downgrade stays possible; 0 releases the hold")
 	fs.StringVar(&c.LogStore, "log-store", "", "Raft log `store`: wal, or boltdb (usually slower); an existing log is migrated "+
 		"at startup (default: the current store, or wal in a new data directory)")
 	fs.StringVar(&c.ListenClient, "listen-client", "127.0.0.1:4101", "`host:port` to listen on for gRPC clients")

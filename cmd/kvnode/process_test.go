@@ -42,7 +42,12 @@ type program struct {
 // start starts the built kvnode binary. The process is killed when the test finishes.
 func start(t *testing.T, args ...string) *program {
 	t.Helper()
-	p := &program{t: t, cmd: exec.Command(clustertest.Build(t), args...), done: make(chan struct{})}
+	return startBinary(t, clustertest.Build(t), args...)
+}
+
+func startBinary(t *testing.T, binary string, args ...string) *program {
+	t.Helper()
+	p := &program{t: t, cmd: exec.Command(binary, args...), done: make(chan struct{})}
 	p.cmd.Stdout, p.cmd.Stderr = &p.out, &p.out
 	require.NoError(t, p.cmd.Start())
 	go func() {

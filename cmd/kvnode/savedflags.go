@@ -16,6 +16,13 @@ import (
 // flagsFile is the file in the data directory that holds the saved flags.
 const flagsFile = "flags.yaml"
 
+// holdFlag is saved too, because omitting it by accident would raise the feature level permanently.
+// It has its own file, holdFile, because older versions reject a flagsFile with an unknown flag.
+const (
+	holdFlag = "hold-feature-level"
+	holdFile = "hold.yaml"
+)
+
 // networkFlags specify the node's cluster, addresses and TLS.
 var networkFlags = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
 	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
@@ -38,10 +45,18 @@ func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 		err = cli.FillFile(written, o.file)
 	}
 	if err == nil && !slices.ContainsFunc(networkFlags, written.Changed) {
-		err = cli.FillFile(flags, filepath.Join(o.config.DataDir, flagsFile))
+		err = errors.Join(o.fillSaved(flags, flagsFile), o.fillSaved(flags, holdFile))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return &usageError{err}
+	}
+	return nil
+}
+
+// fillSaved fills unset flags from a file in the data directory, if that file exists.
+func (o *nodeOptions) fillSaved(flags *pflag.FlagSet, file string) error {
+	if err := cli.FillFile(flags, filepath.Join(o.config.DataDir, file)); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	return nil
 }
@@ -59,11 +74,27 @@ func (o *nodeOptions) saveFlags(flags *pflag.FlagSet) error {
 			}
 		}
 	}
-	text, err := flagsAsYAML(flags, func(f *pflag.Flag) bool { return f.Changed && slices.Contains(savedFlags, f.Name) }, false)
+	return errors.Join(o.saveHold(flags), o.writeSaved(flags, flagsFile, savedFlags...))
+}
+
+// saveHold writes holdFile, or removes it if the node does not hold the feature level.
+func (o *nodeOptions) saveHold(flags *pflag.FlagSet) error {
+	if o.config.HoldLevel != 0 {
+		return o.writeSaved(flags, holdFile, holdFlag)
+	}
+	if err := os.Remove(filepath.Join(o.config.DataDir, holdFile)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// writeSaved writes those of the named flags that are set to a file in the data directory.
+func (o *nodeOptions) writeSaved(flags *pflag.FlagSet, file string, names ...string) error {
+	text, err := flagsAsYAML(flags, func(f *pflag.Flag) bool { return f.Changed && slices.Contains(names, f.Name) }, false)
 	if err != nil {
 		return err
 	}
-	name := filepath.Join(o.config.DataDir, flagsFile)
+	name := filepath.Join(o.config.DataDir, file)
 	if old, err := os.ReadFile(name); err == nil && string(old) == string(text) {
 		return nil
 	}

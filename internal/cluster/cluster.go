@@ -31,6 +31,7 @@ type Config struct {
 	AdvertiseClient, AdvertiseRaft, AdvertiseHTTP string
 	InitialCluster                                []datadir.Peer // sorted by id
 	Join, HasCertificate                          bool
+	HoldLevel                                     uint64
 
 	Keys    *secure.Keys
 	DialMap func(advertised string) string // returns the address to dial
@@ -93,6 +94,7 @@ func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Re
 	}
 	members := k.Members()
 	p.checkInitialCluster(members.Servers)
+	p.checkHold()
 	p.started(p.dir.Identity, k)
 	p.yieldToSuccessor(ctx, k, p.probeVoters(ctx, members))
 	p.Layer.Open()
@@ -113,6 +115,15 @@ func (p *Peers) checkInitialCluster(members []raft.Server) {
 	slices.Sort(stored)
 	if len(listed) > 0 && len(stored) > 0 && !slices.Equal(listed, stored) {
 		p.config.Log.Warn("--initial-cluster differs from the current membership and does not change it", "listed", listed, "members", stored)
+	}
+}
+
+// checkHold warns if the hold came too late. The node still starts, because a leftover flag must
+// not stop a cluster.
+func (p *Peers) checkHold() {
+	if hold, level := p.config.HoldLevel, p.dir.Identity().FeatureLevel; hold != 0 && hold < level {
+		p.config.Log.Warn("--hold-feature-level has no effect below the level that the data directory has reached",
+			"hold", hold, "feature_level", level)
 	}
 }
 

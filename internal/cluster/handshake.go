@@ -110,6 +110,13 @@ func (hs *handshake) Cluster() fsm.Incarnation {
 	return fsm.Incarnation(hs.identity.Cluster)
 }
 
+// levelLocked returns the feature level that this node advertises. A node that holds the level
+// appears to support nothing newer, so leaders of every version respect the hold. The caller must
+// hold hs.mu.
+func (hs *handshake) levelLocked() uint64 {
+	return max(cmp.Or(hs.config.HoldLevel, fsm.FeatureLevel), hs.identity.FeatureLevel)
+}
+
 // Local implements transport.Hellos.
 func (hs *handshake) Local() *kvoncev1.PeerHello {
 	hs.mu.Lock()
@@ -123,7 +130,7 @@ func (hs *handshake) Local() *kvoncev1.PeerHello {
 		ClientAddress:     hs.config.AdvertiseClient,
 		HttpAddress:       hs.config.AdvertiseHTTP,
 		Version:           hs.config.Version,
-		FeatureLevel:      fsm.FeatureLevel,
+		FeatureLevel:      uint32(hs.levelLocked()),
 		Bootstrapped:      hs.identity.Founded(),
 		Folders:           wireMembers(hs.members),
 		Voters:            wireMembers(hs.voters(members)),
@@ -162,7 +169,8 @@ func (hs *handshake) Check(h *kvoncev1.PeerHello) error {
 	case h.GetNodeId() == hs.config.ID:
 		return fmt.Errorf("duplicate node id %s; each node needs its own --id", h.GetNodeId())
 	case uint64(h.GetFeatureLevel()) < hs.identity.FeatureLevel:
-		return fmt.Errorf("node %s (version %s) supports feature level %d, but the cluster requires %d; upgrade it",
+		return fmt.Errorf("node %s (version %s) supports feature level %d, but the cluster requires %d; "+
+			"upgrade it, or start it with --hold-feature-level 0 if it holds the level",
 			h.GetNodeId(), h.GetVersion(), h.GetFeatureLevel(), hs.identity.FeatureLevel)
 	}
 	if err := hs.checkDirectory(h); err != nil {
@@ -310,7 +318,7 @@ func (hs *handshake) Records() []fsm.Node {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	list := []fsm.Node{{ID: hs.config.ID, Folder: fsm.Incarnation(hs.identity.Directory), RaftAddress: hs.config.AdvertiseRaft,
-		ClientAddress: hs.config.AdvertiseClient, HTTPAddress: hs.config.AdvertiseHTTP, Version: hs.config.Version, FeatureLevel: fsm.FeatureLevel}}
+		ClientAddress: hs.config.AdvertiseClient, HTTPAddress: hs.config.AdvertiseHTTP, Version: hs.config.Version, FeatureLevel: hs.levelLocked()}}
 	for _, n := range hs.known {
 		if pinned, ok := hs.directories.Of(n.ID); !ok || pinned == n.Folder {
 			list = append(list, n)

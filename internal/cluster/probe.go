@@ -58,7 +58,7 @@ func (p *Peers) Verify(ctx context.Context, id, address string) error {
 // FeatureLevel implements replica.Peers.
 func (p *Peers) FeatureLevel(ctx context.Context, s raft.Server) (uint64, error) {
 	if string(s.ID) == p.config.ID {
-		return fsm.FeatureLevel, nil
+		return uint64(p.Local().GetFeatureLevel()), nil
 	}
 	h, err := p.Layer.ProbeNode(ctx, string(s.ID))
 	if err != nil {

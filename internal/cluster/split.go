@@ -132,7 +132,8 @@ func (p *Peers) supersededBy(ctx context.Context, h *kvoncev1.PeerHello) bool {
 
 // hasLeader reports whether the node that sent h knows of a leader in its own cluster.
 func (p *Peers) hasLeader(ctx context.Context, h *kvoncev1.PeerHello) bool {
-	if h.GetFeatureLevel() >= committedSuccessorLevel {
+	// A newer node that holds a lower level reports its leader too.
+	if h.GetFeatureLevel() >= committedSuccessorLevel || h.GetHasLeader() {
 		return h.GetHasLeader()
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

@@ -51,6 +51,8 @@ type Config struct {
 	RequireTLS bool
 	// Settings are the initial replicated settings of a new cluster.
 	Settings fsm.Settings
+	// HoldLevel, unless it is 0, keeps the cluster's feature level from rising above it.
+	HoldLevel uint64
 	// DiskSpace, if set, replaces the measurement of the data directory's file system, in bytes.
 	DiskSpace func() (free, total uint64)
 
@@ -107,6 +109,9 @@ func (c *Config) Validate() error {
 	}
 	if _, err := c.Settings.With(); err != nil {
 		return fmt.Errorf("--setting: %w", err)
+	}
+	if c.HoldLevel > fsm.FeatureLevel {
+		return fmt.Errorf("--hold-feature-level is %d, must be at most %d", c.HoldLevel, fsm.FeatureLevel)
 	}
 	return c.validateLevel()
 }

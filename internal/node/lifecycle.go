@@ -46,7 +46,7 @@ type running struct {
 func (r *running) listen(stop func()) (err error) {
 	c := &r.config
 	r.peers, err = cluster.Listen(c.ListenRaft, r.dir, &cluster.Config{
-		ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, InitialCluster: c.InitialCluster, Join: c.Join,
+		ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, InitialCluster: c.InitialCluster, Join: c.Join, HoldLevel: c.HoldLevel,
 		AdvertiseClient: c.AdvertiseClient, AdvertiseRaft: c.AdvertiseRaft, AdvertiseHTTP: c.AdvertiseHTTP,
 		HasCertificate: c.hasTLS(), Keys: r.keys, DialMap: r.dial, Log: r.log, Fatal: r.guardFailed, Stop: stop})
 	if err != nil {

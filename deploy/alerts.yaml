@@ -165,6 +165,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} applies entries but does not complete digest comparisons."
+      - alert: KvonceClockMarkAlarm
+        expr: max by (job) (kvonce_clock_mark_alarm) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A leader's clock in {{ $labels.job }} was ahead. Correct the clocks, then run 'kvclient clock reset-mark'.
       - alert: KvonceClockAlarm
         expr: kvonce_clock_alarm == 1
         for: 1m

@@ -161,6 +161,18 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "n1 cannot write snapshots, so its log will grow until the disk is full." }
+  - name: a leader's clock was ahead
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_clock_mark_alarm{job="kvonce", instance="n1"}', values: "0x20 1x20" }
+      - { series: 'kvonce_clock_mark_alarm{job="kvonce", instance="n2"}', values: "0x20 1x20" }
+    alert_rule_test:
+      - { alertname: KvonceClockMarkAlarm, eval_time: 5m }
+      - alertname: KvonceClockMarkAlarm
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "A leader's clock in kvonce was ahead. Correct the clocks, then run 'kvclient clock reset-mark'." }
   - name: a clock is wrong
     interval: 15s
     input_series:

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -124,7 +126,7 @@ func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string)
 				ids = append(ids, x.GetId())
 			}
 		}
-		r, err := c.ExpireClients(ctx, ids...)
+		r, err := a.expireInBatches(ctx, c, ids)
 		if r.Keys > 0 {
 			a.hint("any locks of these clients were force-released; their holders may keep working until they notice")
 		}
@@ -134,4 +136,17 @@ func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string)
 		text := fmt.Sprintf("Clients expired: %d. Ephemeral keys deleted: %d.\n", r.Clients, r.Keys)
 		return a.printResult(text, fields{"expired": r.Clients, "keys": r.Keys}, r.Meta)
 	})
+}
+
+// expireInBatches applies --timeout to each batch, because a full registry needs many of them.
+func (a *app) expireInBatches(ctx context.Context, c *client.Client, ids []uint64) (total client.ExpireClientsResult, err error) {
+	for batch := range slices.Chunk(ids, fsm.MaxExpireClients) {
+		r, err := c.ExpireClients(ctx, batch...)
+		total.Meta, total.Clients, total.Keys = r.Meta, total.Clients+r.Clients, total.Keys+r.Keys
+		if err != nil {
+			return total, err
+		}
+		a.watchdog.Renew()
+	}
+	return total, nil
 }

@@ -30,8 +30,8 @@ func (u Usage) percent() uint64 {
 type Warning struct {
 	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
 	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
-	// "unowned_lock_keys", "disk_space", "disk_full", "cluster_disk_full", "memory" and
-	// "audit_log", and those of Identity.OutputWarnings.
+	// "clock_mark", "unowned_lock_keys", "disk_space", "disk_full", "cluster_disk_full", "memory"
+	// and "audit_log", and those of Identity.OutputWarnings.
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.

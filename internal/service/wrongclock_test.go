@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/fsm"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -31,17 +32,52 @@ func TestOneWrongClockDoesNotReachTheLog(t *testing.T) {
 func TestFirstLeaderWithAWrongClockDoesNotRaiseTheMark(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := New(t, 3, func(m *Node) {
-			if m.ID == "n1" {
-				m.Ahead.Store(int64(year))
-			} else {
-				m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 5*time.Second, 5*time.Second
-			}
-		})
+		c := New(t, 3, wrongClockWinsElection)
 		defer c.Close()
 		l := c.Leader()
 		require.Equal(t, "n1", l.ID)
 		require.WithinDuration(t, time.Now(), time.UnixMilli(int64(l.View().Wall())), time.Minute)
+	})
+}
+
+func wrongClockWinsElection(m *Node) {
+	if m.ID == "n1" {
+		m.Ahead.Store(int64(year))
+	} else {
+		m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 5*time.Second, 5*time.Second
+	}
+}
+
+// restoreInPlace replaces the snapshot of a stopped node with the restored form of its state.
+func restoreInPlace(t *testing.T, m *Node) {
+	list, err := m.Snapshots.List()
+	require.NoError(t, err)
+	meta, content, err := m.Snapshots.Open(list[0].ID)
+	require.NoError(t, err)
+	state, err := fsm.ReadSnapshot(content)
+	require.NoError(t, err)
+	state.Restore("test", fsm.Incarnation{1})
+	sink, err := m.Snapshots.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, m.Net)
+	require.NoError(t, err)
+	require.NoError(t, state.WriteSnapshot(sink))
+	require.NoError(t, sink.Close())
+}
+
+func TestWrongClockDoesNotInflateTheCountersOfARestoredCluster(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		time.Sleep(10 * time.Second) // the leader writes its last entries
+		c.SnapshotAll(l)
+		c.Close()
+		for _, m := range c.Nodes {
+			restoreInPlace(t, m)
+			wrongClockWinsElection(m)
+			c.Start(m)
+		}
+		l = c.Leader()
+		require.Equal(t, "n1", l.ID)
+		require.WithinDuration(t, time.Now(), time.UnixMicro(int64(l.View().Revision())), time.Second)
 	})
 }
 

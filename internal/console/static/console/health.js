@@ -62,7 +62,7 @@ function nodeReasons(node) {
     ...reason("critical", remaining <= 0 && "the certificate has expired"),
     ...reason("warning", remaining > 0 && remaining < certificateWarningMs && `the certificate expires in ${duration(remaining)}`),
     ...reason("warning", !node.ready && `not ready: ${node.leaderless || "starting, catching up or waiting for a leader"}`),
-    ...node.warnings.flatMap((warning) => reason("warning", warning.message)),
+    ...node.warnings.flatMap((warning) => reason(warning.name === "clock_mark" ? "critical" : "warning", warning.message)),
   ];
 }
 

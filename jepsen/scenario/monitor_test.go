@@ -21,7 +21,7 @@ func TestMonitorMatchesCurrentLogMessages(t *testing.T) {
 		{"internal/replica/clockskew.go", `Log\.Error\("(.*?)"`, true},
 		{"internal/replica/digest.go", `log\.Error\("(.*?)"`, false},
 		{"internal/replica/machine.go", `log\.Error\("(.*?)"`, false},
-		{"internal/replica/machine.go", `Unrecoverable\("(.*%016x.*?)"`, false},
+		{"internal/replica/machine.go", `NewVerdict\(Diverged, "(.*%016x.*?)"`, false},
 	} {
 		source, err := os.ReadFile(filepath.Join("../..", c.file))
 		require.NoError(t, err)

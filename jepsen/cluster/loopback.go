@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/localcluster"
@@ -196,8 +197,10 @@ func (n *loopback) confirmDirection(ctx context.Context, p pair, d proxy.Directi
 func probeClose(ctx context.Context, address string, timeout time.Duration) (bool, error) {
 	var d net.Dialer
 	raw, err := d.DialContext(ctx, "tcp", address)
-	if err != nil {
-		return true, nil // a reset shows that the probe got through
+	if errors.Is(err, syscall.ECONNRESET) {
+		return true, nil // the peer accepted the connection and closed it at once
+	} else if err != nil {
+		return false, err
 	}
 	c := raw.(*net.TCPConn)
 	defer c.Close()

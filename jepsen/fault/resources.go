@@ -5,16 +5,28 @@ package fault
 import (
 	"context"
 	"fmt"
-	"net"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
+// cleanups holds the functions that undo the current injection of a fault.
+type cleanups []func()
+
+func (c *cleanups) add(undo func()) { *c = append(*c, undo) }
+
+// run calls each function and forgets it, because a fault may be healed or injected again.
+func (c *cleanups) run() {
+	for _, undo := range *c {
+		undo()
+	}
+	*c = nil
+}
+
 // LowCPU limits nodes to a fraction of a CPU, from 0 to 1.
 func LowCPU(who chooser, share float64) Fault {
-	var unthrottles []func()
+	var unthrottles cleanups
 	return Fault{
 		Name: "low-cpu", Choose: who,
 		Inject: func(_ context.Context, _ *Env, nodes []*cluster.Node) error {
@@ -23,7 +35,7 @@ func LowCPU(who chooser, share float64) Fault {
 				if err != nil {
 					return err
 				}
-				unthrottles = append(unthrottles, unthrottle)
+				unthrottles.add(unthrottle)
 			}
 			return nil
 		},
@@ -37,9 +49,7 @@ func LowCPU(who chooser, share float64) Fault {
 			return fmt.Errorf("%s was never throttled", n.ID())
 		}),
 		Heal: func(context.Context, *Env, []*cluster.Node) error {
-			for _, unthrottle := range unthrottles {
-				unthrottle()
-			}
+			unthrottles.run()
 			return nil
 		},
 	}
@@ -56,7 +66,7 @@ const (
 // connections.
 func FewFiles(who chooser) Fault {
 	var limit, oldLimit uint64
-	var idle []net.Conn
+	var idle cleanups
 	return Fault{
 		Name: "few-files", Choose: who,
 		Inject: func(ctx context.Context, _ *Env, nodes []*cluster.Node) error {
@@ -70,7 +80,7 @@ func FewFiles(who chooser) Fault {
 			}
 			for range idleConnections {
 				if c, err := nodes[0].Dial(ctx, nodes[0].ClientAddress()); err == nil {
-					idle = append(idle, c)
+					idle.add(func() { _ = c.Close() }) // Nothing was written, so the error is irrelevant.
 				}
 			}
 			return nil
@@ -85,11 +95,12 @@ func FewFiles(who chooser) Fault {
 			return nil
 		},
 		Heal: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
-			for _, c := range idle {
-				_ = c.Close() // Nothing was written to the connection, so the error is irrelevant.
-			}
-			if _, err := nodes[0].LimitFiles(oldLimit); err != nil && !exits(ctx, e, nodes[0], time.Second) {
-				return err
+			idle.run()
+			if oldLimit != 0 { // 0 if the limit was not lowered, or is already restored
+				if _, err := nodes[0].LimitFiles(oldLimit); err != nil && !exits(ctx, e, nodes[0], time.Second) {
+					return err
+				}
+				oldLimit = 0
 			}
 			return restartIfExited(ctx, e, nodes[0])
 		},

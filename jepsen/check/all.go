@@ -21,6 +21,10 @@ type Basis struct {
 	Heartbeat time.Duration `json:"heartbeat,omitempty"`
 	// Steady requires that memory and disk use stay flat; see the Steady checker function.
 	Steady bool `json:"steady,omitempty"`
+	// Accidents adds the checkers of an accidents round. Excused names the faults during which the
+	// quiet tenant's writes may fail.
+	Accidents bool     `json:"accidents,omitempty"`
+	Excused   []string `json:"excused,omitempty"`
 	// ProcessFailures lists process failures that no client operation reveals, such as a panic in a
 	// node's log.
 	ProcessFailures []string `json:"troubles,omitempty"`
@@ -67,6 +71,9 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	if b.Steady {
 		verdicts = append(verdicts, Steady(events))
 	}
+	if b.Accidents {
+		verdicts = append(verdicts, Accidents(ops, events, b.Excused)...)
+	}
 	if b.Heartbeat > 0 {
 		verdicts = append(verdicts, Succession(events, b.Heartbeat))
 	}
@@ -74,11 +81,13 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	return append(verdicts, Liveness(traffic, b.Windows), Vacuous(traffic, events, b.Expect), Processes(b.ProcessFailures))
 }
 
-// isBackground reports whether an operation belongs to the watch or lock workload. Those operations
-// block or fail on purpose, so they are not used to measure availability.
+// isBackground reports whether an operation belongs to the watch or lock workload, or has its own
+// checker in an accidents round. Those operations block or fail on purpose, so they are not used to
+// measure availability.
 func isBackground(op history.Operation) bool {
 	switch op.Kind {
-	case history.Change, history.Watch, history.Ledger, history.Hold, history.LockedWrite:
+	case history.Change, history.Watch, history.Ledger, history.Hold, history.LockedWrite,
+		history.Administer, history.Probe, history.Tenure, history.Release, history.Orphan:
 		return true
 	}
 	return false

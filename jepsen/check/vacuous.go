@@ -29,6 +29,8 @@ type Expect struct {
 	LateWrites int `json:"late_writes,omitempty"`
 	// Notes lists texts that must each appear in a Note event.
 	Notes []string `json:"notes,omitempty"`
+	// Faults lists faults that must each be confirmed at least once.
+	Faults []string `json:"faults,omitempty"`
 	// FaultWindows requires that every fault was confirmed, and that the cluster made progress
 	// during the faults that left a quorum available:
 	//
@@ -64,6 +66,10 @@ func Vacuous(ops []history.Operation, events []history.Event, expect Expect) his
 	for _, text := range expect.Notes {
 		noted := func(e history.Event) bool { return e.Type == history.Note && e.Text == text }
 		f.needAtLeast("occurrences of "+text, boolToInt(slices.ContainsFunc(events, noted)), 1)
+	}
+	for _, name := range expect.Faults {
+		confirmed := func(e history.Event) bool { return e.Type == history.FaultConfirmed && e.Fault == name }
+		f.needAtLeast("confirmations of "+name, boolToInt(slices.ContainsFunc(events, confirmed)), 1)
 	}
 	if expect.FaultWindows {
 		f.checkFaultWindows(ops, events)

@@ -119,7 +119,7 @@ func (c *Cluster) Prepare(ctx context.Context) (err error) {
 	return nil
 }
 
-// build creates the network, the namespace threads and the proxies.
+// build creates the network, the namespace threads, the proxies and the log pipes.
 func (c *Cluster) build(ctx context.Context) (err error) {
 	running, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
@@ -144,7 +144,7 @@ func (c *Cluster) build(ctx context.Context) (err error) {
 		}
 		c.wg.Go(func() { c.recordFailure(n.proxy.Run(running)) })
 	}
-	return nil
+	return c.pipeLogs()
 }
 
 // recordFailure saves an error from a background goroutine, so that Close can return it.
@@ -178,6 +178,9 @@ func (c *Cluster) close() error {
 	for _, n := range c.nodes {
 		if n.thread != nil {
 			n.thread.stop()
+		}
+		if n.log != nil {
+			err = errors.Join(err, n.log.close())
 		}
 	}
 	if c.thread != nil {

@@ -81,6 +81,8 @@ type Config struct {
 	// default thresholds are tiny and differ between nodes, so that even a short run archives
 	// records and no two members archive the same set of records.
 	ArchiveRecords []int
+	// LogPipes makes the nodes log to pipes instead of files; see (*Node).StallLog.
+	LogPipes bool
 }
 
 // DefaultFlags returns kvnode flags that make elections and snapshots frequent.

@@ -25,6 +25,7 @@ type Node struct {
 	number     int // starts at 1
 	thread     *thread
 	proxy      *proxy.Proxy
+	log        *logPipe     // nil unless Config.LogPipes is set
 	binary     atomic.Value // holds a string
 	standalone atomic.Bool
 	joins      atomic.Bool
@@ -55,6 +56,10 @@ func (n *Node) ClockFile() string { return filepath.Join(n.Dir(), "clock-offset"
 // PointFile returns the path of the file that selects the fault point at which the node crashes.
 // The file has an effect only if kvnode was built with the "faults" tag.
 func (n *Node) PointFile() string { return filepath.Join(n.Dir(), "fault-point") }
+
+// FreeSpaceFile returns the path of the file that caps the free disk space that the node measures.
+// The file has an effect only if kvnode was built with the "faults" tag.
+func (n *Node) FreeSpaceFile() string { return filepath.Join(n.Dir(), "free-space") }
 
 // Binary returns the path of the kvnode binary that Start runs.
 func (n *Node) Binary() string { return n.binary.Load().(string) }

@@ -109,7 +109,7 @@ func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 
 // Metric returns the value of a metric without labels.
 func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
-	metrics, err := n.get(ctx, "/metrics")
+	_, metrics, err := n.get(ctx, "/metrics")
 	if err != nil {
 		return 0, err
 	}
@@ -126,19 +126,25 @@ func (n *Node) Transport() http.RoundTripper {
 	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return n.Dial(ctx, address) }}
 }
 
-// get sends a GET request to the node's HTTP port, bypassing all network faults, and returns the
-// response body.
-func (n *Node) get(ctx context.Context, path string) (string, error) {
+// Passes reports whether a health check, such as /readyz, passes. An error means that the node did
+// not respond.
+func (n *Node) Passes(ctx context.Context, path string) (bool, error) {
+	status, _, err := n.get(ctx, path)
+	return status == http.StatusOK, err
+}
+
+// get sends a GET request to the node's HTTP port, bypassing all network faults.
+func (n *Node) get(ctx context.Context, path string) (status int, body string, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTPAddress()+path, nil)
 	if err != nil {
-		return "", err
+		return 0, "", err
 	}
 	r, err := n.Transport().RoundTrip(request)
 	if err != nil {
-		return "", err
+		return 0, "", err
 	}
-	body, err := io.ReadAll(r.Body)
-	return string(body), errors.Join(err, r.Body.Close())
+	b, err := io.ReadAll(r.Body)
+	return r.StatusCode, string(b), errors.Join(err, r.Body.Close())
 }
 
 var (

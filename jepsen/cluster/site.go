@@ -31,7 +31,10 @@ func (s site) Start(id string, cmd *exec.Cmd) error {
 	cmd.Env = append(cmd.Env, "KVNODE_CLOCK_OFFSET_FILE="+n.ClockFile(), "KVNODE_FAULT_POINT_FILE="+n.PointFile(), s.cluster.run.envMarker())
 	cmd.Env = append(cmd.Env, s.cluster.network.environment(n.number)...)
 	cmd.Env = append(cmd.Env, s.cluster.config.Env...)
-	cmd.Env = append(cmd.Env, n.archiveThreshold())
+	cmd.Env = append(cmd.Env, n.archiveThreshold(), "KVNODE_DISK_FREE_FILE="+n.FreeSpaceFile())
+	if n.log != nil {
+		cmd.Stdout, cmd.Stderr = n.log.in, n.log.in
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	return n.thread.do(cmd.Start)
 }

@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/cluster"
@@ -73,6 +74,8 @@ type Fault struct {
 	Inject Action
 	// Confirm returns nil once the fault has taken effect. It is polled until then.
 	Confirm Action
+	// Prolong, if not nil, runs after the fault's duration has elapsed, and delays its healing.
+	Prolong func(context.Context)
 	// Heal may be called more than once.
 	Heal Action
 }
@@ -92,7 +95,22 @@ func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 	if err := waitReady(ctx, e); err != nil {
 		return err
 	}
-	e = e.seeded(step.Seed)
+	return f.run(ctx, e.seeded(step.Seed), step, d)
+}
+
+// Overlap is like For, but it runs the fault in the background and does not wait for the nodes to
+// be ready. The returned function waits until the fault is healed, and may be called repeatedly.
+func (f Fault) Overlap(ctx context.Context, e *Env, d time.Duration) (wait func() error) {
+	step, wanted, err := e.next(f.Name)
+	if err != nil || !wanted {
+		return func() error { return err }
+	}
+	own, done := e.seeded(step.Seed), make(chan error, 1)
+	go func() { done <- f.run(ctx, own, step, d) }()
+	return sync.OnceValue(func() error { return <-done })
+}
+
+func (f Fault) run(ctx context.Context, e *Env, step Step, d time.Duration) error {
 	targets, err := f.Choose(ctx, e)
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
@@ -112,6 +130,9 @@ func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 	}
 	if err == nil {
 		workload.Sleep(ctx, time.Until(minEnd))
+	}
+	if err == nil && f.Prolong != nil {
+		f.Prolong(ctx)
 	}
 	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healTimeout)
 	defer cancel()

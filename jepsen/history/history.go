@@ -39,7 +39,7 @@ const Declare Kind = "declare"
 // Writes reports whether operations of this kind modify state.
 func (k Kind) Writes() bool {
 	switch k {
-	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold:
+	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold, Tenure, Orphan:
 		return false
 	}
 	return true
@@ -87,7 +87,7 @@ type Operation struct {
 	//
 	//   - Edits lists the edits of a Change operation.
 	//   - Watch records what a Watch operation requested and received.
-	//   - Lock describes a Hold or LockedWrite operation.
+	//   - Lock describes an operation on a lock.
 	//   - Revisions is the result of a Ledger read.
 	Edits     []Edit            `json:"edits,omitempty"`
 	Watch     *WatchRecord      `json:"watch,omitempty"`
@@ -182,6 +182,9 @@ type Event struct {
 	Since int64 `json:"since,omitempty"`
 	// Quorum is set on a FaultInjected event if the fault leaves a working quorum.
 	Quorum bool `json:"quorum,omitempty"`
+	// Health is set on a Surveyed event, and Footprint on a Measured event.
+	Health    []Health   `json:"health,omitempty"`
+	Footprint *Footprint `json:"footprint,omitempty"`
 }
 
 // Write writes records as JSON, one per line.

@@ -1,5 +1,7 @@
 package history
 
+import "time"
+
 // The operations of the lock workload.
 const (
 	// Hold is an attempt to acquire the lock. Its outcome is Applied if the lock was granted.
@@ -13,7 +15,7 @@ const (
 // read of this prefix records the final value of the counter in its Number field.
 const LockLedger = "ledger/lock/"
 
-// LockRecord describes a Hold or LockedWrite operation. Times are on the run's clock.
+// LockRecord describes an operation on a lock. Times are on the run's clock.
 type LockRecord struct {
 	Token uint64 `json:"token,omitempty"`
 	// LiveUntil is the last time at which the lock's context was seen to be live during a Hold
@@ -22,6 +24,11 @@ type LockRecord struct {
 	// DelayedUntil is the time until which the harness blocked the client from sending any part of
 	// a LockedWrite.
 	DelayedUntil int64 `json:"delayed_until,omitempty"`
+	// TTL is set in Tenure and Orphan operations.
+	TTL time.Duration `json:"ttl,omitempty"`
+	// Orphaned is the cluster time for which the lock of an Orphan operation was at least held
+	// after its holder had died.
+	Orphaned time.Duration `json:"orphaned,omitempty"`
 }
 
 // ExcessiveDrift names the fault that makes a clock run faster than locks tolerate. While it is

@@ -52,7 +52,7 @@ func All() []*Scenario {
 
 // Named returns the scenario with the given name, or nil if there is none.
 func Named(name string) *Scenario {
-	for _, s := range append(All(), Swarm(time.Minute, 3, cluster.Auto), Retention(30*time.Minute, 3)) {
+	for _, s := range append(All(), Swarm(time.Minute, 3, cluster.Auto), Retention(30*time.Minute, 3), Accidents(time.Minute, 3)) {
 		if s.Name == name {
 			return s
 		}

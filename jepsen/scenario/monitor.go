@@ -139,7 +139,8 @@ func (m *harness) usage(ctx context.Context) (map[string]cluster.Usage, error) {
 // traffic began. It records a violation if the wait times out.
 func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usage) {
 	base := before[m.cluster.Nodes()[0].ID()]
-	err := fault.Until(ctx, leakTimeout, func(ctx context.Context) error {
+	// A query uses the outer context, so that the last attempt reports the leak and not a timeout.
+	err := fault.Until(ctx, leakTimeout, func(context.Context) error {
 		after, err := m.usage(ctx)
 		for id, u := range after {
 			if u.Files > base.Files+moreFiles || u.Goroutines > base.Goroutines+moreGoroutines {

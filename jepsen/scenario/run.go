@@ -234,7 +234,7 @@ func (m *harness) start(ctx context.Context) (err error) {
 	}
 	m.cluster, err = cluster.New(cluster.Config{Nodes: m.scenario.Nodes, Joining: m.scenario.Joining, Dir: m.options.Dir, Binary: first,
 		Backend: m.scenario.Backend, Flags: flags, NodeFlags: nodeFlags, Env: m.scenario.memoryLimit(),
-		ArchiveRecords: m.scenario.ArchiveRecords})
+		ArchiveRecords: m.scenario.ArchiveRecords, LogPipes: m.scenario.Accidents})
 	if err != nil {
 		return err
 	}
@@ -391,6 +391,10 @@ func (m *harness) basis() check.Basis {
 	if m.scenario.Gap > 0 {
 		windows = append(windows, check.Window{Name: "the whole run", From: m.trafficStart, To: m.trafficEnd, Gap: m.scenario.Gap, NoErrors: m.scenario.NoErrors})
 	}
-	return check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, ProcessFailures: m.violations,
+	b := check.Basis{Windows: windows, Expect: m.scenario.Expect, Heartbeat: m.scenario.Heartbeat, ProcessFailures: m.violations,
 		Steady: m.scenario.Steady}
+	if m.scenario.Accidents {
+		b.Accidents, b.Excused = true, excusedActions
+	}
+	return b
 }

@@ -36,6 +36,8 @@ type Scenario struct {
 	ArchiveRecords []int
 	// Steady requires that memory and disk use are flat after a warm-up.
 	Steady bool
+	// Accidents makes the nodes log to pipes, and adds the checkers of an accidents round.
+	Accidents bool
 	// Unpinned lets every worker use all nodes. Set it for runs in which any node may leave the
 	// cluster.
 	Unpinned bool

@@ -25,6 +25,10 @@ import (
 // drawTimeout limits the linearizability search for a register visualization.
 const drawTimeout = 10 * time.Second
 
+// raceTags replaces the build tags when the race detector is on. The detector requires cgo, with
+// which Pebble would otherwise use a C library that released binaries do not contain.
+const raceTags = "faults,pebblegozstd"
+
 // runner runs scenarios sequentially and collects their results.
 type runner struct {
 	o          *options
@@ -58,6 +62,9 @@ func (o *options) runner(ctx context.Context) (*runner, error) {
 			return nil, err
 		}
 		r.flags = []string{overlay}
+		if err := o.plantInHarness(ctx, overlay); err != nil {
+			return nil, err
+		}
 	}
 	r.binary, err = build(ctx, filepath.Join(dir, "kvnode"), r.flags...)
 	fmt.Printf("seed %d, results in %s\n", o.seed, dir)
@@ -144,7 +151,7 @@ func (r *runner) binaryFor(ctx context.Context, s *scenario.Scenario) (string, e
 	}
 	var err error
 	if r.raceBinary == "" {
-		r.raceBinary, err = build(ctx, r.binary+"-race", append(r.flags, "-race")...)
+		r.raceBinary, err = build(ctx, r.binary+"-race", append(r.flags, "-race", "-tags", raceTags)...)
 	}
 	return r.raceBinary, err
 }

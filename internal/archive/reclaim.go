@@ -42,13 +42,16 @@ func (s *pebbleStore) room() uint64 {
 // reclaim rewrites the tables that hold garbage, if there is enough of it. If the disk has no room
 // for a step, it leaves the rest to the next cleanup.
 func (s *pebbleStore) reclaim(ctx context.Context) error {
-	hidden := s.metadata.Load().hidden
+	room, hidden := s.room(), s.metadata.Load().hidden
+	if room < minStepBytes {
+		return nil
+	}
 	var found garbage
 	err := s.read(func(db *database) (err error) {
 		found, err = s.findGarbage(db)
 		return err
 	})
-	if err != nil || hidden+found.excised < max(minGarbageBytes, min(found.total/garbageShare, s.room())) {
+	if err != nil || hidden+found.excised < max(minGarbageBytes, min(found.total/garbageShare, room)) {
 		return err
 	}
 	for _, span := range found.spans {

@@ -200,6 +200,24 @@ func TestCleanupFreesSpaceOnANearlyFullDisk(t *testing.T) {
 	f.requireCompact(live * batches)
 }
 
+// Reclaiming is optional, so it must not be the write that stops the node.
+func TestReclaimingWaitsForRoomOnAFullDisk(t *testing.T) {
+	t.Parallel()
+	disk := newSmallDisk(t)
+	f := newFixture(t, disk)
+	f.fill(0, 10)
+	require.NoError(t, f.store.write(func(w *writer) error {
+		w.hidden = unknownHidden
+		return w.commit()
+	}))
+	require.NoError(t, f.store.db.Load().Compact(t.Context(), []byte{0}, []byte{rowTag + 1}, false))
+	disk.size.Store(0)
+	f.clean()
+	disk.size.Store(1 << 30)
+	f.clean()
+	require.Zero(t, f.store.metadata.Load().hidden)
+}
+
 func TestReadersSeeEveryRowWhileSpaceIsReclaimed(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -99,6 +99,7 @@ func TestStalledBackupDoesNotPinTheArchive(t *testing.T) {
 	})
 	err := (&Replica{machine: m.machine}).CopyArchive(m.View(), stalled, (*fsm.State).WriteSnapshot)
 	require.ErrorIs(t, err, errBackupStalled)
+	require.NoError(t, (&Replica{machine: m.machine}).CopyArchive(m.View(), io.Discard, (*fsm.State).WriteSnapshot))
 	require.Empty(t, m.fatals)
 }
 

@@ -151,6 +151,9 @@ func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 	case <-ctx.Done():
 		c.mu.Lock()
 		err := earlier.noResponseError("an earlier request with this label is still unresolved")
+		if e := c.engine; e.stream == nil && e.connErr != nil {
+			err.Message += "; no connection: " + describeConnError(e.connErr.Error())
+		}
 		c.mu.Unlock()
 		err.Cause = contextError(ctx)
 		return &UnknownError{err: err, client: c, call: earlier}

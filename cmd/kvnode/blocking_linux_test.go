@@ -144,6 +144,11 @@ var hungDependencies = map[string]func(t *testing.T, l *lone){
 		l.awaitWarning("log_output", true)
 		awaitPage(t, l.base, 0, "/metrics", "\nkvonce_log_lines_dropped_total 0\n", false)
 		l.requireCleanStop()
+
+		restarted := start(t, l.cmd.Args[1:]...)
+		awaitWrite(t, l.base, 0)
+		l.awaitWarning("log_output", false)
+		restarted.awaitOutput("msg=starting")
 	},
 	"standard output of kvnode local": func(t *testing.T, l *lone) {
 		l.cmd.Stdout = fullPipe(t)

@@ -97,7 +97,8 @@ func awaitWrite(t *testing.T, base, i int) {
 	})
 }
 
-// awaitPage waits until a path on the HTTP port of the node with index i does or does not show text.
+// awaitPage waits until a path on the HTTP port of the node with index i does or does not show
+// text.
 func awaitPage(t *testing.T, base, i int, path, text string, shown bool) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s showing %s must be %v", path, text, shown), func() bool {

@@ -57,7 +57,8 @@ type Monitor struct {
 	limit time.Duration
 }
 
-// Begin records that an operation has started or made progress, and how long its next step may take.
+// Begin records that an operation has started or made progress, and how long its next step may
+// take.
 func (m *Monitor) Begin(limit time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

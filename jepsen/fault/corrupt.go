@@ -87,7 +87,9 @@ func damage(name string, who chooser, pick func(*Env, []File) File, corrupt func
 				return nil
 			}
 			e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: "rejected its corrupt " + filepath.Base(file.name)})
-			return errors.Join(write(file.name, file.contents), start(ctx, e, n))
+			// Damage at the end of the log looks like a rollback, and the node stores that verdict.
+			verdict := filepath.Join(n.DataDir(), "raft", "rolled-back")
+			return errors.Join(write(file.name, file.contents), os.RemoveAll(verdict), start(ctx, e, n))
 		}),
 	}
 }

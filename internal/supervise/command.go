@@ -104,6 +104,10 @@ func (c *Command) send(r request) { _ = c.link.Encode(r) }
 // SIGKILL happen sooner. SetDeadline may be called concurrently with Wait.
 func (c *Command) SetDeadline(deadline Instant) { c.send(request{Deadline: deadline}) }
 
+// signalDelay is how long to wait for a signal that was sent to the whole process group, as Ctrl-C
+// is. The command can handle such a signal and exit before this process has been scheduled.
+const signalDelay = 250 * time.Millisecond
+
 // Wait waits for the command to exit. If the command failed or was asked to terminate, Wait also
 // stops all its descendants. Otherwise its descendants remain under supervision.
 func (c *Command) Wait() Result {
@@ -113,10 +117,12 @@ func (c *Command) Wait() Result {
 		return Result{Code: exitSignalBase + int(syscall.SIGKILL), Survivors: c.killOrphans(),
 			Failure: fmt.Sprintf("lost its supervisor process (%v)", c.supervisor.ProcessState)}
 	}
-	// Stop waits for signals in flight: the command may have received one from the terminal first.
-	signal.Stop(c.terminations)
-	if result.Failure == "" && len(c.terminations) > 0 {
-		return c.stopRemaining((<-c.terminations).(syscall.Signal))
+	if result.Background {
+		select {
+		case sig := <-c.terminations:
+			return c.stopRemaining(sig.(syscall.Signal))
+		case <-time.After(signalDelay):
+		}
 	}
 	return result
 }

@@ -50,6 +50,8 @@ type Result struct {
 	// Expired reports that the command was interrupted by the deadline, regardless of its exit
 	// code.
 	Expired bool
+	// Background reports that a successful command left processes running.
+	Background bool
 	// Survivors lists the processes that SIGKILL did not terminate, such as processes that belong
 	// to another user.
 	Survivors []int

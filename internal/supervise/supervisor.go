@@ -168,6 +168,7 @@ func (s *supervisor) commandExited(status syscall.WaitStatus) {
 		s.result.Code = status.ExitStatus()
 		s.result.Failure = fmt.Sprint("exited with code ", status.ExitStatus())
 	default:
+		s.result.Background = len(s.tree.scan()) > 0
 		s.report()
 		return
 	}

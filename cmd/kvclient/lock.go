@@ -23,6 +23,7 @@ var lockCommand = &command{
 	summary: "Run a command while holding a lock.",
 	details: `Waits for the lock in arrival order, runs the command, releases the lock and exits with the command's
 code. The command and its descendants are stopped if the lock is lost (exit code 6) or kvclient dies.
+If the command exits after a signal such as SIGTERM, its remaining descendants are stopped too.
 --timeout limits neither the wait in the queue nor the command.
 
 The command gets the fencing token in KVONCE_LOCK_TOKEN, and the lock's key in KVONCE_LOCK_KEY.

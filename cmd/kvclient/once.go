@@ -19,6 +19,8 @@ var onceCommand = &command{
 skips it and exits with 0. If it is in progress elsewhere, kvclient exits with 5. Otherwise kvclient
 runs the command under a lease and exits with the command's code. The command and its descendants
 are stopped if the lease is lost or kvclient dies. --timeout does not limit the command.
+If the command exits after a signal such as SIGTERM and leaves descendants, they are stopped, and
+the run has failed.
 
 The next invocation retries a failed or crashed run, unless it had --at-most-once.
 A retry repeats any partial effects of the earlier attempt.
@@ -34,7 +36,8 @@ kvclient once migrate v42 --at-most-once -- psql -v ON_ERROR_STOP=1 -f v42.sql
 		fs.BoolVar(&j.atMostOnce, "at-most-once", false,
 			"never retry a run that has started, unless an operator allows it with 'kvclient inbox resolve'")
 		fs.DurationVar(&j.lease, "lease", time.Minute,
-			"how long a crashed run blocks a retry; the command tolerates a cluster outage of half this time")
+			"how long a crashed run blocks a retry; the command tolerates a cluster outage of half this time, "+
+				"and an unresponsive leader counts as at least 3s")
 		fs.BoolVar(&j.quiet, "quiet", false, "print nothing if the run has already succeeded or is in progress elsewhere")
 		return func(ctx context.Context, a *app, args []string) error {
 			if fs.ArgsLenAtDash() != 2 || len(args) == 2 {

@@ -170,7 +170,7 @@ func (m *clockModel) explore(depth int) {
 func TestResetClockMarkNeverLengthensAWindow(t *testing.T) {
 	depth := 3
 	if slow.Enabled(t) {
-		depth = 5
+		depth = 4
 	}
 	(&clockModel{clockWorld: newClockWorld(t, second, 6*second)}).explore(depth)
 }

@@ -16,6 +16,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} rejects new data, because too few voters have free disk space."
+      # A leader whose Raft loop has stalled still reports that it leads.
+      - alert: KvonceNoReadyNode
+        expr: max by (job) (kvonce_ready) == 0 and max by (job) (kvonce_leader) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Cluster {{ $labels.job }} has a leader, but no node is ready.
       - alert: KvonceDigestAlarm
         expr: max by (job) (kvonce_digest_alarm) == 1
         labels: { severity: critical }
@@ -34,6 +41,19 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Prometheus has no targets for {{ or $labels.job "kvonce" }}, so no other alert can fire.
+      # The leader reports this, so it also fires when a dead member is no longer a target.
+      - alert: KvonceMemberUnreachable
+        expr: max by (job) (kvonce_unreachable_members) > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: The leader of {{ $labels.job }} cannot reach {{ $value }} of its members. Another failure may stop the cluster.
+      - alert: KvonceInboxFull
+        expr: sum by (job) (rate(kvonce_inbox_quota_rejections_total[2m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} keeps rejecting messages, because an inbox quota is full."
       - alert: KvonceNodeDown
         expr: up{job=~"kvonce(-.+)?"} == 0
         for: 5m
@@ -104,6 +124,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space, and exits when the disk is full."
+      - alert: KvonceArchivePinned
+        expr: kvonce_archive_oldest_pin_seconds > 6 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has been unable to delete expired messages for {{ $value | humanizeDuration }}."
       - alert: KvonceMemoryHigh
         expr: kvonce_memory_live_bytes / kvonce_memory_limit_bytes >= 0.7
         for: 1m
@@ -156,6 +181,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log."
+      - alert: KvonceLogLinesDropped
+        expr: increase(kvonce_log_lines_dropped_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped log lines, because its standard error is blocked or too slow."
       # Digests are compared only after new entries.
       - alert: KvonceDigestComparisonStale
         expr: |

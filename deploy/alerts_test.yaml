@@ -477,3 +477,69 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, severity: critical }
             exp_annotations: { summary: "kvonce rejects new data, because too few voters have free disk space." }
+  - name: a member restarts, and later dies and leaves service discovery
+    interval: 15s
+    input_series:
+      - { series: 'up{job="kvonce", instance="n1"}', values: "1x160" }
+      - { series: 'up{job="kvonce", instance="n2"}', values: "1x160" }
+      - { series: 'up{job="kvonce", instance="n3"}', values: "1x80 stale" }
+      # Leadership moves from n1 to n2 at 25m.
+      - { series: 'kvonce_unreachable_members{job="kvonce", instance="n1"}', values: "0x8 1x19 0x51 1x18 0x60" }
+      - { series: 'kvonce_unreachable_members{job="kvonce", instance="n2"}', values: "0x99 1x60" }
+    alert_rule_test:
+      - { alertname: KvonceMemberUnreachable, eval_time: 7m }
+      - { alertname: KvonceMemberUnreachable, eval_time: 29m }
+      - { alertname: KvonceNodeDown, eval_time: 31m }
+      - alertname: KvonceMemberUnreachable
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "The leader of kvonce cannot reach 1 of its members. Another failure may stop the cluster." }
+  - name: the inbox rejects one message, and later every message
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_inbox_quota_rejections_total{job="kvonce", instance="n1"}', values: "0x4 1x55 2+10x40" }
+    alert_rule_test:
+      - { alertname: KvonceInboxFull, eval_time: 7m }
+      - { alertname: KvonceInboxFull, eval_time: 19m }
+      - alertname: KvonceInboxFull
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "kvonce keeps rejecting messages, because an inbox quota is full." }
+  - name: a follower is unready, and later the leader stalls
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_leader{job="kvonce", instance="n1"}', values: "1x40" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n1"}', values: "1x20 0x20" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n2"}', values: "0x40" }
+    alert_rule_test:
+      - { alertname: KvonceNoReadyNode, eval_time: 6m }
+      - alertname: KvonceNoReadyNode
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "Cluster kvonce has a leader, but no node is ready." }
+  - name: a scrub pins the archive for an hour, and a transfer for much longer
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_archive_oldest_pin_seconds{job="kvonce", instance="n1"}', values: "3600x10 25200x10" }
+    alert_rule_test:
+      - { alertname: KvonceArchivePinned, eval_time: 2m }
+      - alertname: KvonceArchivePinned
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 has been unable to delete expired messages for 7h 0m 0s." }
+  - name: the log reader stalls
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_log_lines_dropped_total{job="kvonce", instance="n1"}', values: "0x20 5x80" }
+    alert_rule_test:
+      - { alertname: KvonceLogLinesDropped, eval_time: 4m }
+      - alertname: KvonceLogLinesDropped
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 has dropped log lines, because its standard error is blocked or too slow." }
+      - { alertname: KvonceLogLinesDropped, eval_time: 22m }

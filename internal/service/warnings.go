@@ -30,8 +30,8 @@ func (u Usage) percent() uint64 {
 type Warning struct {
 	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
 	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
-	// "clock_mark", "unowned_lock_keys", "disk_space", "disk_full", "cluster_disk_full", "memory"
-	// and "audit_log", and those of Identity.OutputWarnings.
+	// "clock_mark", "unowned_lock_keys", "feature_level_held", "disk_space", "disk_full",
+	// "cluster_disk_full", "memory" and "audit_log", and those of Identity.OutputWarnings.
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.
@@ -45,7 +45,8 @@ func (s *Service) Warnings() (list []Warning) {
 		view := q.replica.View()
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
 			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view),
-			clockMarkWarnings(view, q.replica.ClockMarkAhead()), lockWarnings(view))
+			clockMarkWarnings(view, q.replica.ClockMarkAhead()), lockWarnings(view),
+			holdWarnings(view, q.replica.Members(), s.self.Version))
 	}
 	if q := s.started.Load(); q != nil {
 		list = append(list, q.diskWarnings()...)

@@ -1,0 +1,122 @@
+//go:build unix
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+)
+
+// trial is a one-node cluster on which an operator tries this version, with 0.3.0 as the way back.
+type trial struct {
+	hosts
+	old      released.Programs
+	messages int // how many messages have been processed
+}
+
+func (r *trial) run(binary string, args ...string) *program {
+	args = append([]string{"--id=n1", "--data-dir=" + r.dataDir(1), "--archive-records=1"}, args...)
+	p := startBinary(r.t, binary, withFastElection(args)...)
+	require.Eventually(r.t, func() bool { return p.exited() || readyz(r.base) == 200 }, clustertest.ReadyTimeout, 20*time.Millisecond)
+	return p
+}
+
+// awaitMetric waits until the node reports a metric's value.
+func (r *trial) awaitMetric(name string, value int) {
+	r.t.Helper()
+	want := fmt.Sprintf("\nkvonce_%s %d\n", name, value)
+	require.Eventually(r.t, func() bool { return strings.Contains(r.metrics(r.t), want) },
+		clustertest.ReadyTimeout, 20*time.Millisecond, "no metric %q", want)
+}
+
+// use checks all earlier data. It then adds some that is in a snapshot and the archive, and some
+// that is only in the log.
+func (r *trial) use(p *program, level int) {
+	r.t.Helper()
+	require.False(r.t, p.exited(), "%s", &p.out)
+	r.awaitMetric("feature_level", level)
+	for i := range r.messages {
+		require.Contains(r.t, strings.ToLower(r.kvclient(1, "inbox", "process", "payments", fmt.Sprint(i))), "duplicate")
+		require.Equal(r.t, "v", string(r.call(r.t, get(fmt.Sprint(i))).GetRead().Kvs[0].Value))
+	}
+	for _, snapshot := range []bool{true, false} {
+		key := fmt.Sprint(r.messages)
+		r.messages++
+		r.kvclient(1, "inbox", "process", "payments", key)
+		r.call(r.t, put(key, "v"))
+		r.awaitMetric("archive_records", r.messages)
+		if snapshot {
+			code, _, errs := runMain(nil, "admin", "snapshot", "--data-dir", r.dataDir(1))
+			require.Zero(r.t, code, errs)
+		}
+	}
+}
+
+func (r *trial) oldClientSavesBackup() error {
+	return exec.Command(r.old.Client, "--endpoints="+r.address(1, 0), "snapshot", "save", filepath.Join(r.dir, "backup")).Run()
+}
+
+func TestHeldFeatureLevelKeepsTheWayBack(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	old, err := released.Build(t.Context(), released.V030, clustertest.TempDir(t))
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	known, err := exec.Command(old.Node, "config", "show", "--id=n1", "--join", "--data-dir="+t.TempDir()).CombinedOutput()
+	require.NoError(t, err, "%s", known)
+	for _, name := range savedFlags {
+		require.Contains(t, string(known), "\n"+name+":", "0.3.0 rejects a flags.yaml with an unknown flag")
+	}
+	for name, upgraded := range map[string]bool{"upgraded cluster": true, "new cluster": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, current := &trial{hosts: newHosts(t, 1), old: old}, clustertest.Build(t)
+			if upgraded {
+				p := r.run(old.Node, r.args(1)...)
+				r.use(p, 3)
+				p.kill()
+			}
+			p := r.run(current, append(r.args(1), "--hold-feature-level=3")...)
+			r.use(p, 3)
+			require.Contains(t, r.kvclient(1, "status"), "the feature level is held at 3 by n1")
+			require.NoError(t, r.oldClientSavesBackup())
+			p.signal(os.Interrupt)
+			p.requireExit(0)
+
+			// The addresses come from flags.yaml, and the hold outlasts a start without its flag.
+			for _, binary := range []string{old.Node, current, old.Node} {
+				p = r.run(binary)
+				r.use(p, 3)
+				p.kill()
+			}
+
+			p = r.run(current, "--hold-feature-level=0")
+			r.use(p, fsm.FeatureLevel)
+			require.NotContains(t, r.kvclient(1, "status"), "held")
+			require.ErrorContains(t, r.oldClientSavesBackup(), "exit status 10", "the upgrade guide says to upgrade kvclient first")
+			r.kvclient(1, "snapshot", "save", filepath.Join(r.dir, "backup"))
+			p.kill()
+			r.run(old.Node).requireExit(node.ExitDoNotRestart)
+
+			p = r.run(current, "--hold-feature-level=3")
+			r.use(p, fsm.FeatureLevel)
+			p.awaitOutput("--hold-feature-level has no effect")
+		})
+	}
+}

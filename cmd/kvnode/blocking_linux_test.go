@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -244,5 +245,9 @@ func connectSilently(t *testing.T, network, address string) {
 func TestHungDependencyDoesNotBlockTheNode(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	runAtOnce(t, hungDependencies, newLone)
+	var wg sync.WaitGroup // The cases mostly wait, and t.Parallel would run only one per CPU.
+	for name, test := range hungDependencies {
+		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, newLone(t)) }) })
+	}
+	wg.Wait()
 }

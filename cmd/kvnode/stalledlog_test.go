@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,10 +26,13 @@ import (
 // logPipe is a log destination whose reader can stop, like a pipe that has filled up.
 type logPipe struct {
 	stopped sync.RWMutex
+	writing atomic.Bool
 	text    lockedbuffer.Buffer
 }
 
 func (p *logPipe) Write(b []byte) (int, error) {
+	p.writing.Store(true)
+	defer p.writing.Store(false)
 	p.stopped.RLock()
 	defer p.stopped.RUnlock()
 	return p.text.Write(b)
@@ -132,6 +135,7 @@ func TestStalledLogDoesNotStopWrites(t *testing.T) {
 	before := logs[leader].text.String()
 	for _, follower := range []int{(leader + 1) % 3, (leader + 2) % 3} {
 		require.Zero(t, stops[follower]())
+		eventually(t, "the leader logs nothing", logs[leader].writing.Load)
 		awaitWrite(t, base, leader)
 		run(follower)
 		awaitPage(t, base, follower, "/readyz", "ok", true)
@@ -158,16 +162,7 @@ func TestExitReasonIsFlushed(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	var log slowPipe
-	m := &Main{Args: memberArgs(file, freeport.Block(t), 0, 1), Stdout: new(bytes.Buffer), Stderr: &log}
+	m := &Main{Args: memberArgs(file, freeport.Block(t), 0, 1), Stdout: io.Discard, Stderr: &log}
 	require.NotZero(t, m.Run(t.Context()))
 	require.Contains(t, log.String(), "not a directory")
-}
-
-// runAtOnce runs subtests that mostly wait. Unlike t.Parallel, it is not limited to one per CPU.
-func runAtOnce[T any](t *testing.T, tests map[string]func(*testing.T, T), prepare func(*testing.T) T) {
-	var wg sync.WaitGroup
-	for name, test := range tests {
-		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, prepare(t)) }) })
-	}
-	wg.Wait()
 }

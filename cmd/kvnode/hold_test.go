@@ -13,12 +13,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/prototext"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // trial is a one-node cluster on which an operator tries this version, with 0.3.0 as the way back.
@@ -43,6 +45,13 @@ func (r *trial) awaitMetric(name string, value int) {
 		clustertest.ReadyTimeout, 20*time.Millisecond, "no metric %q", want)
 }
 
+func (r *trial) process(key string) kvoncev1.InboxResult_Status {
+	request := &kvoncev1.Request{}
+	text := fmt.Sprintf(`unregistered {inbox {consumer: "payments" message_key: %q process {}}}`, key)
+	require.NoError(r.t, prototext.Unmarshal([]byte(text), request))
+	return r.call(r.t, request).GetCommand().GetInbox().GetStatus()
+}
+
 // use checks all earlier data. It then adds some that is in a snapshot and the archive, and some
 // that is only in the log.
 func (r *trial) use(p *program, level int) {
@@ -50,13 +59,13 @@ func (r *trial) use(p *program, level int) {
 	require.False(r.t, p.exited(), "%s", &p.out)
 	r.awaitMetric("feature_level", level)
 	for i := range r.messages {
-		require.Contains(r.t, strings.ToLower(r.kvclient(1, "inbox", "process", "payments", fmt.Sprint(i))), "duplicate")
+		require.Equal(r.t, kvoncev1.InboxResult_DUPLICATE, r.process(fmt.Sprint(i)))
 		require.Equal(r.t, "v", string(r.call(r.t, get(fmt.Sprint(i))).GetRead().Kvs[0].Value))
 	}
 	for _, snapshot := range []bool{true, false} {
 		key := fmt.Sprint(r.messages)
 		r.messages++
-		r.kvclient(1, "inbox", "process", "payments", key)
+		r.process(key)
 		r.call(r.t, put(key, "v"))
 		r.awaitMetric("archive_records", r.messages)
 		if snapshot {
@@ -67,7 +76,8 @@ func (r *trial) use(p *program, level int) {
 }
 
 func (r *trial) oldClientSavesBackup() error {
-	return exec.Command(r.old.Client, "--endpoints="+r.address(1, 0), "snapshot", "save", filepath.Join(r.dir, "backup")).Run()
+	file := filepath.Join(r.dir, "backup")
+	return exec.Command(r.old.Client, "--endpoints="+r.address(1, 0), "--timeout=1m", "snapshot", "save", file).Run()
 }
 
 func TestHeldFeatureLevelKeepsTheWayBack(t *testing.T) {

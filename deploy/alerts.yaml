@@ -89,7 +89,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write snapshots, so its log will grow until the disk is full."
       - alert: KvonceBusy
-        expr: sum by (job) (rate(kvonce_request_seconds_count{code="BUSY"}[5m])) > 0
+        expr: |
+          sum by (job) (rate(kvonce_request_seconds_count{code="BUSY"}[5m])) > 0
+            or sum by (job) (rate(kvonce_rejections_total{resource!="invalid_grpc_requests"}[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

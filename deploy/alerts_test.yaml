@@ -70,6 +70,16 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "The p99 disk sync latency of n1 is 497ms." }
+  - name: a user has used up a share of the HTTP requests
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_rejections_total{job="kvonce", instance="n1", resource="http_requests"}', values: "0x20 1+1x60" }
+    alert_rule_test:
+      - alertname: KvonceBusy
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: warning }
+            exp_annotations: { summary: "kvonce is overloaded and is rejecting requests with BUSY." }
   - name: too many requests
     interval: 15s
     input_series:

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -19,7 +20,7 @@ const (
 	smallResponseBytes   = 256
 	smallResponseReserve = 8 << 20
 
-	backlogFull = "the connection's response buffer is full; read pending responses first"
+	backlogFull = "the response buffer of this connection or user is full; read pending responses first"
 )
 
 var errOverflow = status.Error(codes.ResourceExhausted, "response buffer limit exceeded: the client reads responses too slowly")
@@ -58,20 +59,38 @@ func (r sizedResponse) charge() int {
 // size is unknown until it is produced, and the producer must not block.
 type backlog struct{ bytes atomic.Int64 }
 
-// add counts a response's memory against the backlog. If the backlog is full, a read response is
-// replaced with a BUSY rejection, and any other response causes errOverflow.
-func (b *backlog) add(r sizedResponse, l *limits) (sizedResponse, error) {
-	limit := l.heldBytes
-	if r.size <= smallResponseBytes {
-		limit += smallResponseReserve
-	}
+// add counts a response's memory against the backlog and the given account of the node's budget. If
+// either is full, a read response is replaced with a BUSY rejection, and any other response causes
+// errOverflow.
+func (b *backlog) add(r sizedResponse, l *limits, node budget.Account) (sizedResponse, error) {
 	switch {
-	case b.take(int64(r.charge()), int64(limit)):
+	case b.admit(r.size, r.charge(), l, node):
 		return r, nil
 	case r.response.GetRead() == nil:
 		return sizedResponse{}, errOverflow
 	}
-	return b.add(l.sizeResponse(r.response.GetTag(), reject(kvoncev1.Code_BUSY, backlogFull)), l)
+	return b.add(l.sizeResponse(r.response.GetTag(), reject(kvoncev1.Code_BUSY, backlogFull)), l, node)
+}
+
+// admit takes the charge for a response of the given size, and reports whether it fits. The node's
+// budget never rejects a small response, so that a client always learns the outcome of a plain
+// write.
+func (b *backlog) admit(size, charge int, l *limits, node budget.Account) bool {
+	limit := l.heldBytes
+	if size <= smallResponseBytes {
+		limit += smallResponseReserve
+	}
+	switch {
+	case !b.take(int64(charge), int64(limit)):
+		node.Reject()
+		return false
+	case size <= smallResponseBytes:
+		node.Charge(int64(charge))
+	case !node.Take(int64(charge)):
+		b.bytes.Add(-int64(charge))
+		return false
+	}
+	return true
 }
 
 func (b *backlog) take(charge, limit int64) bool {
@@ -84,10 +103,13 @@ func (b *backlog) take(charge, limit int64) bool {
 }
 
 // release subtracts a response's estimated memory from the backlog.
-func (b *backlog) release(charge int) { b.bytes.Add(-int64(charge)) }
+func (b *backlog) release(charge int, node budget.Account) {
+	b.bytes.Add(-int64(charge))
+	node.Give(int64(charge))
+}
 
 // releaseAfter subtracts a response's estimated memory from the backlog when the call ends, which
 // is right after the response is encoded.
-func (b *backlog) releaseAfter(call context.Context, charge int) {
-	context.AfterFunc(call, func() { b.release(charge) })
+func (b *backlog) releaseAfter(call context.Context, charge int, node budget.Account) {
+	context.AfterFunc(call, func() { b.release(charge, node) })
 }

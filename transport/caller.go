@@ -33,6 +33,7 @@ type Caller struct {
 // The returned Caller is valid only if the code in the Welcome message is OK.
 func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev1.Welcome) {
 	if err := checkHello(h); err != nil {
+		s.pools.InvalidRequests.Add(1)
 		return Caller{}, rejectHello(err.Error())
 	}
 	c := Caller{Registrar: registrar(ctx), Claim: ClaimOf(ctx)}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
@@ -40,6 +41,7 @@ func (p *clientConns) limit(lis net.Listener) net.Listener {
 // immediately, because the client cannot have sent a request yet.
 func (p *clientConns) add(c net.Conn) *clientConn {
 	_ = BoundSilence(c, StallTimeout) // If this call fails, a dead client is still detected, only later.
+	budget.LimitUnsent(c)
 	cc := &clientConn{Conn: c, conns: p, budget: newMemoryBudget()}
 	p.mu.Lock()
 	p.conns[cc] = struct{}{}

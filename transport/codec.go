@@ -28,20 +28,22 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
+	if m, ok := out.message.(*encodedFrame); ok {
+		return m.pieces(), nil
+	}
 	m, ok := out.message.(proto.Message)
 	if !ok {
 		return nil, fmt.Errorf("transport: %T is not a protobuf message", out.message)
 	}
 	size := protocodec.Size(m)
-	if size <= windowBytes {
+	if size <= unchargedBytes {
 		b, err := protocodec.Encode(m, size)
 		return mem.BufferSlice{mem.SliceBuffer(b)}, err
 	}
-	if err := out.conn.reserveLarge(out.ctx, int64(size), out.limits.stallTimeout); err != nil {
+	release, err := out.reserveEncoded(size)
+	if err != nil {
 		return nil, err
 	}
-	budget := out.conn.budget.large
-	release := func() { budget.Release(int64(size)) }
 	// Avoid gRPC's buffer pool, which allocates 1 MiB for any message above 32 KiB.
 	b, err := protocodec.Encode(m, size)
 	if err != nil {
@@ -49,6 +51,22 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		return nil, err
 	}
 	return mem.BufferSlice{mem.NewBuffer(&b, newReleasePool(&b, release))}, nil
+}
+
+// reserveEncoded reserves memory for a message until gRPC has written it. It does not wait for the
+// node's budget, which admitted the message before it was encoded.
+func (in *streamReader) reserveEncoded(size int) (release func(), err error) {
+	if size > windowBytes {
+		if err := in.conn.reserveLarge(in.ctx, int64(size), in.limits.stallTimeout); err != nil {
+			return nil, err
+		}
+	}
+	large, give := in.conn.budget.large, chargeUntilSent(in.responses, size, in.conn.evictIfIdle(&in.conn.sent))
+	return func() {
+		if give(); size > windowBytes {
+			large.Release(int64(size))
+		}
+	}, nil
 }
 
 // releasePool is a pool with a single buffer. It calls its release function when gRPC returns the

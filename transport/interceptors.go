@@ -51,10 +51,10 @@ func (in *streamReader) chargeLarge(response proto.Message) error {
 		return nil
 	}
 	if size, b := protocodec.Size(response), &in.conn.budget.backlog; size > windowBytes {
-		if !b.take(int64(size), int64(in.limits.heldBytes)) {
+		if !b.admit(size, size, in.limits, in.responses) {
 			return errOverflow
 		}
-		b.releaseAfter(in.ctx, size)
+		b.releaseAfter(in.ctx, size, in.responses)
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/kvonce/kvonce/internal/budget"
 )
 
 // memoryBudget limits a connection's memory to MaxConnectionBytes, excluding per-stream memory.
@@ -35,9 +37,10 @@ func newMemoryBudget() *memoryBudget {
 		parts: semaphore.NewWeighted(MaxParts)}
 }
 
-// reserve waits until the budget can hold an incoming message.
-func (c *clientConn) reserve(ctx context.Context, size int64, limit time.Duration) (*messageReservation, error) {
-	h := &messageReservation{budget: c.budget, size: size}
+// reserve waits until the budget can hold an incoming message. A large message must also fit the
+// given account of the node's budget.
+func (c *clientConn) reserve(ctx context.Context, node budget.Account, size int64, limit time.Duration) (*messageReservation, error) {
+	h := &messageReservation{budget: c.budget, node: node, size: size}
 	h.refs.Store(1)
 	if size <= windowBytes {
 		return h, c.budget.small.Acquire(ctx, size)
@@ -47,6 +50,11 @@ func (c *clientConn) reserve(ctx context.Context, size int64, limit time.Duratio
 	}
 	if err := c.reserveLarge(ctx, size, limit); err != nil {
 		c.budget.uploads.Release(size)
+		return nil, err
+	}
+	if err := node.Wait(ctx, size); err != nil {
+		c.budget.uploads.Release(size)
+		c.budget.large.Release(size)
 		return nil, err
 	}
 	return h, nil
@@ -80,6 +88,7 @@ func (c *clientConn) reserveLarge(ctx context.Context, size int64, limit time.Du
 // pointer is valid.
 type messageReservation struct {
 	budget *memoryBudget
+	node   budget.Account
 	size   int64
 	refs   atomic.Int32
 }
@@ -100,6 +109,7 @@ func (h *messageReservation) release() {
 	}
 	h.budget.uploads.Release(h.size)
 	h.budget.large.Release(h.size)
+	h.node.Give(h.size)
 }
 
 // reservation is the memory reserved for one request: a reference to the request's message, and the

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -21,7 +22,8 @@ var (
 // responses that await the sender goroutine. Adding a response never blocks.
 type outbox struct {
 	limits  limits
-	backlog *backlog // shared by the whole connection
+	backlog *backlog       // shared by the whole connection
+	node    budget.Account // the caller's share of the node's memory
 	// The ready channel wakes the sender goroutine.
 	ready chan struct{}
 	// The freed channel wakes the receiver goroutine when it is waiting for capacity.
@@ -94,7 +96,7 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	if _, ok := o.pending[tag]; !ok || o.closed {
 		return nil
 	}
-	a, err := o.backlog.add(a, &o.limits)
+	a, err := o.backlog.add(a, &o.limits, o.node)
 	if err != nil {
 		return err // The tag stays pending, so that the session cannot end with status OK.
 	}
@@ -126,7 +128,7 @@ func (o *outbox) sent(responses []sizedResponse) {
 	if o.closed {
 		return
 	}
-	o.backlog.release(charged)
+	o.backlog.release(charged, o.node)
 	o.held -= len(responses)
 	o.bytes -= charged
 	signal(o.freed)
@@ -136,7 +138,7 @@ func (o *outbox) sent(responses []sizedResponse) {
 func (o *outbox) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.backlog.release(o.bytes)
+	o.backlog.release(o.bytes, o.node)
 	o.closed, o.bytes = true, 0
 	o.waiting = nil
 	o.pending = nil

@@ -50,6 +50,7 @@ func (s *Server) limitRegistration(c Caller, m *kvoncev1.Register) *kvoncev1.Res
 	if s.registrations.allow(key, time.Now()) {
 		return nil
 	}
+	s.pools.Registrations.Add(1)
 	out := reject(kvoncev1.Code_BUSY, "client registration rate limit exceeded for "+key+"; reuse clients or retry later")
 	out.RetryAfterMs = uint64(registrationRetryAfter.Milliseconds())
 	return out

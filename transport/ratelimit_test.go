@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -72,7 +73,7 @@ type certUserBackend struct{ Backend }
 func (certUserBackend) UserOf(c Caller) string { return c.Claim.Name }
 
 func TestUsersHaveSeparateRateLimits(t *testing.T) {
-	s := &Server{backend: certUserBackend{}}
+	s := &Server{pools: budget.NewNode(0, nil), backend: certUserBackend{}}
 	refused := func(user, address string) bool {
 		return s.limitRegistration(Caller{Registrar: address, Claim: access.Claim{Name: user}}, &kvoncev1.Register{}) != nil
 	}
@@ -85,7 +86,7 @@ func TestUsersHaveSeparateRateLimits(t *testing.T) {
 }
 
 func TestKvclientHasItsOwnRateLimit(t *testing.T) {
-	s, caller := &Server{}, Caller{Registrar: "host"}
+	s, caller := &Server{pools: budget.NewNode(0, nil)}, Caller{Registrar: "host"}
 	oneShot := &kvoncev1.Register{Name: "kvclient", TtlMs: 30_000}
 	later := time.Now().Add(time.Hour)
 	for s.registrations.allow("host", later) {

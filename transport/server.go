@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -59,6 +60,7 @@ type ServerOptions struct {
 type Server struct {
 	backend Backend
 	limits  limits
+	pools   *budget.Node
 	conns   *clientConns
 	log     *slog.Logger
 	grpc    *grpc.Server
@@ -91,6 +93,7 @@ func NewServer(b Backend, o ServerOptions) *Server {
 	s := &Server{
 		backend: b,
 		limits:  defaultLimits(),
+		pools:   budget.Of(b),
 		conns:   newClientConns(o.MaxConnections, o.Logger),
 		log:     o.Logger,
 		health:  health.NewServer(),

@@ -53,11 +53,11 @@ func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1
 
 // chargeResponse counts a call's response against the connection's backlog until the call ends.
 func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvoncev1.Response) (*kvoncev1.Response, error) {
-	b := &connOf(ctx).budget.backlog
-	a, err := b.add(s.limits.sizeResponse(q.GetTag(), r), &s.limits)
+	b, node := &connOf(ctx).budget.backlog, readerOf(ctx).responses
+	a, err := b.add(s.limits.sizeResponse(q.GetTag(), r), &s.limits, node)
 	switch {
 	case err == nil:
-		b.releaseAfter(ctx, a.charge())
+		b.releaseAfter(ctx, a.charge(), node)
 	// A retry cannot recover the outcome of an unregistered write, so report the outcome now.
 	case q.GetUnregistered() != nil:
 		r = withoutResult(r, s.limits.heldBytes)
@@ -70,6 +70,9 @@ func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvo
 // start rejects a request or passes it to the backend.
 func (s *Server) start(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	if refused := s.precheck(c, r); refused != nil {
+		if refused.GetCode() == kvoncev1.Code_INVALID_ARGUMENT {
+			s.pools.InvalidRequests.Add(1)
+		}
 		reply(refused)
 		return
 	}

@@ -40,7 +40,7 @@ type session struct {
 }
 
 func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
-	return &session{
+	ss := &session{
 		server:   s,
 		stream:   stream,
 		in:       readerOf(stream.Context()),
@@ -48,6 +48,8 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 		greeting: make(chan *kvoncev1.Welcome, 1),
 		done:     make(chan struct{}),
 	}
+	ss.out.node = ss.in.responses
+	return ss
 }
 
 // run serves the stream until it ends and returns its status.
@@ -183,8 +185,10 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 	case codes.OK:
 		ss.server.start(caller, r, reply)
 	case codes.ResourceExhausted:
+		ss.server.pools.InvalidRequests.Add(1)
 		reply(reject(kvoncev1.Code_REQUEST_TOO_LARGE, status.Convert(err).Message()))
 	case codes.Internal:
+		ss.server.pools.InvalidRequests.Add(1)
 		reply(reject(kvoncev1.Code_INVALID_ARGUMENT, status.Convert(err).Message()))
 	default:
 		reserved.release()
@@ -242,7 +246,9 @@ func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 			frame.Responses[i] = a.response
 		}
 		watch.start()
+		end := ss.out.node.Stall(ss.in.conn.evictIfIdle(&ss.in.conn.sent))
 		err := ss.stream.Send(frame)
+		end()
 		watch.stop()
 		if err != nil {
 			return err

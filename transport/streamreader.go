@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 )
 
@@ -38,10 +39,14 @@ type streamReader struct {
 	last   *messageReservation // memory of the last message received
 	parts  int64               // parts reserved for the last decoded request
 	timer  *time.Timer         // closes the stream on timeout; nil until first used
+	// requests and responses are the caller's shares of the node's memory.
+	requests, responses budget.Account
 }
 
 func (s *Server) newStreamReader(ctx context.Context, receive func(any) error) *streamReader {
-	return &streamReader{ctx: ctx, stream: s.rawStreamOf(ctx, receive), conn: connOf(ctx), limits: &s.limits}
+	user := s.pools.UserOf(ClaimOf(ctx))
+	return &streamReader{ctx: ctx, stream: s.rawStreamOf(ctx, receive), conn: connOf(ctx), limits: &s.limits,
+		requests: s.pools.RequestBytes.For(user), responses: s.pools.ResponseBytes.For(user)}
 }
 
 func connOf(ctx context.Context) *clientConn {
@@ -85,14 +90,12 @@ func (in *streamReader) receive(m any) error {
 		return status.Errorf(codes.ResourceExhausted, "a message of %d bytes exceeds the limit of %d bytes", size, MaxMessageBytes)
 	}
 	in.clearTimeout()
-	h, err := in.conn.reserve(in.ctx, int64(size), in.limits.stallTimeout)
+	h, err := in.conn.reserve(in.ctx, in.requests, int64(size), in.limits.stallTimeout)
 	if err != nil {
 		return status.FromContextError(err).Err()
 	}
 	in.last = h
-	in.setTimeout(in.limits.frameTimeout + time.Duration(size)*time.Second/minClientRate)
-	data, err := in.stream.Read(int(size))
-	in.clearTimeout()
+	data, err := in.readBody(int(size))
 	if err != nil {
 		return in.failed(err)
 	}
@@ -103,6 +106,15 @@ func (in *streamReader) receive(m any) error {
 	}
 	message := m.(proto.Message) // all services use protobuf messages
 	return in.decode(b, protocodec.ShapeOf(message), message)
+}
+
+func (in *streamReader) readBody(size int) (mem.BufferSlice, error) {
+	in.setTimeout(in.limits.frameTimeout + time.Duration(size)*time.Second/minClientRate)
+	defer in.clearTimeout()
+	if size > windowBytes {
+		defer in.requests.Stall(in.conn.evictIfIdle(&in.conn.received))()
+	}
+	return in.stream.Read(size)
 }
 
 // decode reserves memory for a message and decodes it. Call takeReservation or close afterwards.

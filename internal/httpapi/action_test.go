@@ -18,7 +18,8 @@ import (
 // client covers the responses from the cluster.
 
 func TestActionIsRetryForRequestsThatNeverReachTheCluster(t *testing.T) {
-	open, saturated := checkOrigin(newAPI(stubNode{})), &api{node: stubNode{}}
+	open, saturated := checkOrigin(newAPI(stubNode{})), newAPI(stubNode{})
+	saturated.pools.HTTPRequests.SetLimit(0)
 	for _, call := range workerCalls {
 		for _, c := range []struct {
 			code, method, target, body, origin string

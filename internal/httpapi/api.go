@@ -9,9 +9,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/wire/accept"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 	"github.com/kvonce/kvonce/internal/wire/problem"
@@ -19,26 +21,18 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxRequests limits the API requests in flight, each of which may hold a request body and a
-// response in memory. Health checks and metrics are exempt, so they stay available when the API is
-// at the limit.
-const maxRequests = 256
-
 // api serves the paths under /v1/.
 type api struct {
-	node  Node
-	slots chan struct{}
-	// streams counts the open watches, which do not count against maxRequests.
-	streams    atomic.Int64
-	maxStreams int64
+	node   Node
+	pools  *budget.Node
+	errors *prometheus.CounterVec // by code
 	// running is a context that is cancelled when the server shuts down.
 	running context.Context
 	stop    context.CancelFunc
 }
 
 func newAPI(n Node) *api {
-	a := &api{node: n, slots: make(chan struct{}, maxRequests)}
-	WithConnectionLimit(transport.DefaultMaxConnections)(a)
+	a := &api{node: n, pools: budget.Of(n), errors: newErrorCounter()}
 	a.running, a.stop = context.WithCancel(context.Background())
 	return a
 }
@@ -123,8 +117,9 @@ func (r *request) findOperation() *problem.Details {
 func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-cache")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	in := &request{Request: r, asJSON: prefersJSON(r.Header)}
+	in := &request{Request: r, asJSON: prefersJSON(r.Header), user: a.pools.UserOf(transport.ClaimOf(r.Context()))}
 	if p := a.serve(w, in); p != nil {
+		a.errors.WithLabelValues(p.Code).Inc()
 		in.fail(w, p)
 	}
 }
@@ -142,17 +137,24 @@ func (r *request) fail(w http.ResponseWriter, p *problem.Details) {
 	problem.Write(w, *p)
 }
 
-// serve handles a request, or rejects it if maxRequests requests are already in flight.
+// serve handles a request, or rejects it if its user has too many in flight.
 func (a *api) serve(w http.ResponseWriter, r *request) *problem.Details {
 	if idempotencykey.SentPath(r.URL) == watchPath {
 		return a.serveStream(w, r)
 	}
-	select {
-	case a.slots <- struct{}{}:
-		defer func() { <-a.slots }()
-	default:
-		return reject(kvoncev1.Code_BUSY, "too many HTTP requests in flight (limit %d); retry later", maxRequests)
+	r.user.Control = r.isControl()
+	slots := a.pools.HTTPRequests.For(r.user)
+	if !slots.Take(1) {
+		return reject(kvoncev1.Code_BUSY, "too many HTTP requests in flight for this user (at most %d); retry later", budget.MaxHTTPRequests)
 	}
+	defer slots.Give(1)
+	r.incoming.account, r.outgoing.account = a.pools.RequestBytes.For(r.user), a.pools.ResponseBytes.For(r.user)
+	defer r.incoming.resize(0)
+	defer r.outgoing.resize(0)
+	return a.serveAdmitted(w, r)
+}
+
+func (a *api) serveAdmitted(w http.ResponseWriter, r *request) *problem.Details {
 	if p := r.findOperation(); p != nil {
 		return p
 	}
@@ -173,11 +175,11 @@ func (a *api) serve(w http.ResponseWriter, r *request) *problem.Details {
 	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
 	defer cancel()
 	r.Request = r.WithContext(ctx)
-	return r.operation.run(a, w, r)
+	return r.operation.run(a, chargedWriter{w, &r.outgoing}, r)
 }
 
-// serveStream serves a streaming response, which has no deadline and does not count against
-// maxRequests.
+// serveStream serves a streaming response, which has no deadline and does not count as a request in
+// flight.
 func (a *api) serveStream(w http.ResponseWriter, r *request) *problem.Details {
 	if p := r.findOperation(); p != nil {
 		return p
@@ -200,6 +202,9 @@ type request struct {
 	query     url.Values
 	body      []byte
 	asJSON    bool
+	user      budget.User
+	// incoming and outgoing are the memory of the request's body and of its response.
+	incoming, outgoing charge
 	// invalid is the error for the first invalid query parameter.
 	invalid *problem.Details
 	// recorded is true if the response is stored for retries of the request. It is also true if the
@@ -288,9 +293,14 @@ func (r *request) readBody(w http.ResponseWriter, limit uint64) *problem.Details
 	if r.ContentLength > int64(limit) {
 		return tooLarge
 	}
+	body, p := r.reserveBody(w, int64(limit))
+	if p != nil {
+		return p
+	}
 	var err error
 	var over *http.MaxBytesError
-	r.body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, int64(limit)))
+	r.body, err = io.ReadAll(http.MaxBytesReader(w, body, int64(limit)))
+	r.incoming.resize(min(r.incoming.size, int64(len(r.body))))
 	switch {
 	case errors.As(err, &over):
 		return tooLarge

@@ -6,7 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"sync/atomic"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/budget"
 )
 
 const (
@@ -20,7 +24,11 @@ const (
 // eventStream writes server-sent events. The event data is JSON without line breaks, so keys and
 // values cannot inject event fields.
 type eventStream struct {
-	w http.ResponseWriter
+	w   http.ResponseWriter
+	out *budget.Stream
+	// abort cancels the stream's context and calls the interrupt method.
+	abort   func()
+	written atomic.Int64 // number of pieces
 	// started reports that the HTTP status has been sent.
 	started bool
 	// unfinished is true while an event is partly written. Clients discard that event if the stream
@@ -53,35 +61,57 @@ func (s *eventStream) send(ctx context.Context, name, id string, data any) error
 	return s.sendLast(ctx, name, id, text)
 }
 
-// sendPart writes a line of an event's data. Clients join the lines.
-func (s *eventStream) sendPart(ctx context.Context, name string, data []byte) error {
-	lines := s.lines(name, data)
+// sendPart writes the concatenated data as a line of an event's data. Clients join the lines.
+func (s *eventStream) sendPart(ctx context.Context, name string, data ...[]byte) error {
+	start := s.lineStart(name)
 	s.unfinished = true
-	return s.write(ctx, lines)
+	return s.write(ctx, start, data, []byte("\n"))
 }
 
 // sendLast writes the last line of an event's data, and ends the event.
-func (s *eventStream) sendLast(ctx context.Context, name, id string, data []byte) error {
-	lines := s.lines(name, data)
+func (s *eventStream) sendLast(ctx context.Context, name, id string, data ...[]byte) error {
+	start, end := s.lineStart(name), []byte("\n")
 	if id != "" {
-		lines = fmt.Appendf(lines, "id: %s\n", id)
+		end = fmt.Appendf(end, "id: %s\n", id)
 	}
 	s.unfinished = false
-	return s.write(ctx, append(lines, '\n'))
+	return s.write(ctx, start, data, append(end, '\n'))
 }
 
-func (s *eventStream) lines(name string, data []byte) (lines []byte) {
+// lineStart returns what precedes a line's data.
+func (s *eventStream) lineStart(name string) (b []byte) {
 	if !s.started {
 		s.start()
-		lines = fmt.Appendf(lines, "retry: %d\n", reconnectMs)
+		b = fmt.Appendf(b, "retry: %d\n", reconnectMs)
 	}
 	if !s.unfinished {
-		lines = fmt.Appendf(lines, "event: %s\n", name)
+		b = fmt.Appendf(b, "event: %s\n", name)
 	}
-	return append(append(append(lines, "data: "...), data...), '\n')
+	return append(b, "data: "...)
 }
 
-func (s *eventStream) write(ctx context.Context, b []byte) error {
+// write writes its arguments in order. It does not copy large data, which other streams may share.
+func (s *eventStream) write(ctx context.Context, start []byte, data [][]byte, end []byte) error {
+	defer s.out.Sending(&s.written, s.abort)()
+	var pieces [][]byte
+	for _, b := range data {
+		if len(b) < smallBodyBytes {
+			start = append(start, b...)
+		} else {
+			pieces, start = append(pieces, start, b), nil
+		}
+	}
+	for _, b := range append(pieces, append(start, end...)) {
+		for piece := range slices.Chunk(b, writePieceBytes) {
+			if err := s.writePiece(ctx, piece); err != nil {
+				return err
+			}
+		}
+	}
+	return http.NewResponseController(s.w).Flush()
+}
+
+func (s *eventStream) writePiece(ctx context.Context, b []byte) error {
 	if err := s.setDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return err
 	}
@@ -89,10 +119,9 @@ func (s *eventStream) write(ctx context.Context, b []byte) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if _, err := s.w.Write(b); err != nil {
-		return err
-	}
-	return http.NewResponseController(s.w).Flush()
+	defer s.written.Add(1)
+	_, err := s.w.Write(b)
+	return err
 }
 
 // interrupt makes a blocked write fail. Any goroutine may call it.

@@ -66,10 +66,10 @@ type Node interface {
 // Option configures the server.
 type Option func(*api)
 
-// WithConnectionLimit specifies how many connections the listener accepts. Watches may use half of
-// them, so that requests and health checks still get through.
+// WithConnectionLimit specifies how many connections the listener accepts. One user's watches may
+// use half of them, so that requests and health checks still get through.
 func WithConnectionLimit(connections int) Option {
-	return func(a *api) { a.maxStreams = int64(connections / 2) }
+	return func(a *api) { a.pools.HTTPWatches.SetLimit(int64(connections / 2)) }
 }
 
 // These limits protect against slow clients and oversized requests. Once a request has been read,
@@ -97,6 +97,7 @@ const (
 func NewServer(n Node, metrics *prometheus.Registry, options ...Option) *http.Server {
 	metrics.MustRegister(collector{n})
 	a := newAPI(n)
+	metrics.MustRegister(budgetCollector{a.pools, a.errors})
 	for _, option := range options {
 		option(a)
 	}

@@ -18,10 +18,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
+
+const maxRequests = budget.MaxHTTPRequests
 
 // stubNode is a Node that returns fixed responses.
 type stubNode struct {

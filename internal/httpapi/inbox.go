@@ -100,7 +100,7 @@ func (a *api) resetConsumer(w http.ResponseWriter, r *request) *problem.Details 
 func (a *api) submit(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
 	call.Consumer, call.MessageKey = r.consumer, r.key
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: call}}
-	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
+	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
 	r.recorded = true
 	if out.GetCode() != kvoncev1.Code_OK {
 		return problemOf(out)

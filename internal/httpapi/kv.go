@@ -71,7 +71,10 @@ func (a *api) read(w http.ResponseWriter, r *request, m *kvoncev1.Read) (*kvonce
 	if r.invalid != nil {
 		return nil, r.invalid
 	}
-	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: m}})
+	out, p := a.callRead(r, m)
+	if p != nil {
+		return nil, p
+	}
 	if out.GetCode() != kvoncev1.Code_OK {
 		p := problemOf(out)
 		p.Outcome = problem.NotApplied // a read has no effect

@@ -48,7 +48,7 @@ func TestReferenceMetrics(t *testing.T) {
 func gatherOwnMetrics(t *testing.T) (families []*dto.MetricFamily) {
 	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		node, registry := c.Leader().Service, prometheus.NewRegistry()
-		registry.MustRegister(collector{node}, consumerCollector{}, node.Times())
+		registry.MustRegister(collector{node}, consumerCollector{}, node.Times(), budgetCollector{node.Budgets(), newErrorCounter()})
 		var err error
 		families, err = registry.Gather()
 		require.NoError(t, err)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/wire/accept"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
@@ -27,18 +28,22 @@ func (a *api) watch(w http.ResponseWriter, r *request) *problem.Details {
 	if p != nil {
 		return p
 	}
-	ctx, cancel := context.WithCancel(r.Context())
+	out := &budget.Stream{Format: "json", EncodedSize: jsonSize}
+	ctx, cancel := context.WithCancel(budget.WithStream(r.Context(), out))
 	defer cancel()
-	s := &watchStream{node: a.node, request: r, query: query, events: eventStream{w: w}}
-	defer context.AfterFunc(a.running, func() { cancel(); s.events.interrupt() })()
+	s := &watchStream{node: a.node, request: r, query: query, events: eventStream{w: w, out: out}}
+	s.events.abort = func() { cancel(); s.events.interrupt() }
+	defer context.AfterFunc(a.running, s.events.abort)()
 	return s.report(ctx, a.admitWatch(ctx, s))
 }
 
 func (a *api) admitWatch(ctx context.Context, s *watchStream) *problem.Details {
-	defer a.streams.Add(-1)
-	if a.streams.Add(1) > a.maxStreams {
-		return reject(kvoncev1.Code_BUSY, "too many HTTP watches (limit %d); retry later or on another node", a.maxStreams)
+	slots := a.pools.HTTPWatches.For(s.request.user)
+	if !slots.Take(1) {
+		return reject(kvoncev1.Code_BUSY, "too many HTTP watches for this user (at most %d); retry later or on another node",
+			a.pools.HTTPWatches.Stats().Limit)
 	}
+	defer slots.Give(1)
 	for {
 		p := s.run(ctx)
 		if p == nil || p.Status != http.StatusGone || !s.query.reset || s.events.unfinished {
@@ -128,25 +133,43 @@ func (s *watchStream) relay(ctx context.Context, frame *kvoncev1.WatchResponse) 
 // relayChanges writes each frame as one data line. A revision that spans several frames therefore
 // arrives as one event, although the node never buffers the whole revision for this client.
 func (s *watchStream) relayChanges(ctx context.Context, frame *kvoncev1.WatchResponse) error {
-	var data []byte
-	if !s.events.unfinished {
-		data, s.hasChanges = []byte(`{"events":[`), false
+	changes, err := s.encodeChanges(frame)
+	if err != nil {
+		return err
 	}
-	for _, e := range frame.GetEvents() {
-		text, err := json.Marshal(kvjson.Event(e))
-		if err != nil {
-			return err
-		}
+	var start []byte
+	if !s.events.unfinished {
+		start, s.hasChanges = []byte(`{"events":[`), false
+	}
+	if len(changes) > 0 {
 		if s.hasChanges {
-			data = append(data, ',')
+			start = append(start, ',')
 		}
-		data, s.hasChanges = append(data, text...), true
+		s.hasChanges = true
 	}
 	if frame.GetPartial() {
-		return s.events.sendPart(ctx, "changes", data)
+		return s.events.sendPart(ctx, "changes", start, changes)
 	}
-	data = fmt.Appendf(data, `],"revision":%d}`, frame.GetRevision())
-	return s.events.sendLast(ctx, "changes", resumeID(s.clusterID, frame.GetRevision()), data)
+	end := fmt.Appendf(nil, `],"revision":%d}`, frame.GetRevision())
+	return s.events.sendLast(ctx, "changes", resumeID(s.clusterID, frame.GetRevision()), start, changes, end)
+}
+
+// encodeChanges returns a frame's events in JSON, separated by commas.
+func (s *watchStream) encodeChanges(frame *kvoncev1.WatchResponse) ([]byte, error) {
+	encode := func() ([]byte, error) {
+		if len(frame.GetEvents()) == 0 {
+			return nil, nil
+		}
+		list, err := json.Marshal(objects(frame.GetEvents(), kvjson.Event))
+		if err != nil {
+			return nil, err
+		}
+		return list[1 : len(list)-1], nil // without the brackets
+	}
+	if shared := s.events.out.Shared; shared != nil {
+		return shared.Bytes(encode)
+	}
+	return encode()
 }
 
 // report sends a failure as an event. If the failure should be sent as an HTTP error status

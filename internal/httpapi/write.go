@@ -145,12 +145,12 @@ func (a *api) send(r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.De
 	case err != nil:
 		return nil, badRequest("%v", err)
 	case key != "":
-		return a.node.Process(r.Context(), r.keyedRequest(key, t)), nil
+		return r.reserveForWrite(a.node.Process(r.Context(), r.keyedRequest(key, t))), nil
 	case r.Method == http.MethodPost:
 		return nil, reject(keyRequired, "%s requires an Idempotency-Key header so that retries are safe", r.operation.path)
 	}
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: t}}
-	out := a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
+	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED {
 		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // without an Idempotency-Key, this attempt is the only one
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/kvonce/kvonce/internal/audit"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/faultpoint"
 	"github.com/kvonce/kvonce/internal/nonblock"
@@ -81,7 +82,7 @@ func New(c Config) (*Node, error) {
 // ServeHTTP serves the HTTP port, with TLS if configured. Once the connection limit is reached, new
 // connections wait.
 func (n *Node) ServeHTTP(s *http.Server, l net.Listener) error {
-	return n.keys.ServeHTTP(s, netutil.LimitListener(l, MaxConnections()))
+	return n.keys.ServeHTTP(s, netutil.LimitListener(budget.Listener{Listener: l}, MaxConnections()))
 }
 
 // MaxConnections returns how many connections the HTTP port accepts.

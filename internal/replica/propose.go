@@ -22,9 +22,10 @@ import (
 // Limits of the proposer.
 const (
 	// maxQueue and maxQueueBytes limit the number and total size of queued proposals. Further
-	// proposals fail with ErrBusy.
-	maxQueue      = 16384
-	maxQueueBytes = 64 << 20
+	// proposals fail with ErrBusy. Package budget admits less from clients, so that the node's own
+	// proposals always fit.
+	maxQueue      = 32768
+	maxQueueBytes = 128 << 20
 	// maxEntries is the maximum number of entries in flight. Two entries are enough to keep the
 	// disk busy while the next batch fills. A higher limit would make the batches smaller.
 	maxEntries = 2

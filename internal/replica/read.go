@@ -12,8 +12,9 @@ import (
 
 // Limits of the reader.
 const (
-	// maxReads limits the number of queued reads. Further reads fail with ErrBusy.
-	maxReads = 65536
+	// maxReads limits the number of queued reads. Further reads fail with ErrBusy. Package budget
+	// admits fewer from clients, so that the reads of other nodes always fit.
+	maxReads = 131072
 	// readTimeout is the timeout for one round of reads. If a quorum does not respond in time, all
 	// reads in the round are rejected.
 	readTimeout = 2 * time.Second

@@ -105,7 +105,13 @@ func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRe
 	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}}
 	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
 	return await(ctx, func(reply func(*kvoncev1.Response)) {
-		q.startIdempotent(r, q.traced("write", &r.Trace, q.timed("write", q.audited(claimFrom(r.GetCaller()), auditRequest, reply))))
+		claim := claimFrom(r.GetCaller())
+		reply, err := q.takeShare(claim, auditRequest, q.traced("write", &r.Trace, q.timed("write", q.audited(claim, auditRequest, reply))))
+		if err != nil {
+			reply(q.rejection(err))
+			return
+		}
+		q.startIdempotent(r, reply)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/audit"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport"
@@ -36,15 +37,16 @@ type requestHandler struct {
 	// the reason is unknown.
 	leaderless atomic.Pointer[string]
 	// delivered counts inbox results by status.
-	delivered         deliveryCounters
-	consumerCalls     consumerCalls
-	backlogs          backlogCache
-	latency           *latencyHistogram
-	tracer            trace.Tracer              // nil if tracing is disabled
-	keepsTLS          bool                      // see Identity.KeepsTLS
-	watches, listings atomic.Int64              // number currently in progress
-	removing          atomic.Bool               // see admitExclusively
-	disk              atomic.Pointer[DiskSpace] // see sampleDisk
+	delivered     deliveryCounters
+	consumerCalls consumerCalls
+	backlogs      backlogCache
+	latency       *latencyHistogram
+	tracer        trace.Tracer // nil if tracing is disabled
+	keepsTLS      bool         // see Identity.KeepsTLS
+	budgets       *budget.Node
+	sharedFrames  sharedFrames
+	removing      atomic.Bool               // see admitExclusively
+	disk          atomic.Pointer[DiskSpace] // see sampleDisk
 	// diskFull is set while the cluster must reject commands that add data.
 	diskFull atomic.Pointer[diskFullError]
 }
@@ -53,7 +55,11 @@ type requestHandler struct {
 func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	method := methodOf(r)
 	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c.Claim, r, reply)))
-	var err error
+	reply, err := q.takeShare(c.Claim, r, reply)
+	if err != nil {
+		reply(q.rejection(err))
+		return
+	}
 	switch k := r.GetKind().(type) {
 	case *kvoncev1.Request_Write:
 		err = q.write(c, r, reply)

@@ -28,6 +28,7 @@ var errAlarm = status.Error(codes.Aborted,
 func (s *Service) SaveSnapshot(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w io.Writer) error {
 	defer s.saves.Add(-1)
 	if s.saves.Add(1) > maxSaves {
+		s.budgets.Backups.Add(1)
 		return status.Errorf(codes.ResourceExhausted, "too many concurrent backups (the limit is %d per node); retry later", maxSaves)
 	}
 	err := s.save(ctx, r, w)

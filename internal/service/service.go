@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/audit"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/protection"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -59,6 +60,7 @@ type Identity struct {
 type Service struct {
 	self    Identity
 	audit   *audit.Log
+	budgets *budget.Node
 	started atomic.Pointer[requestHandler]
 	saves   atomic.Int64 // backups in progress
 	// backedUp is the time of the newest scheduled backup.
@@ -67,12 +69,17 @@ type Service struct {
 }
 
 // New returns a Service that records events in the given audit log, which may be nil.
-func New(self Identity, log *audit.Log) *Service { return &Service{self: self, audit: log} }
+func New(self Identity, log *audit.Log) *Service {
+	s := &Service{self: self, audit: log}
+	s.budgets = budget.NewNode(s.memory().Limit, s.identify)
+	return s
+}
 
 // Start begins serving requests from the replica r. Requests that need another node are sent
 // through the given Remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
-	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
+	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, budgets: s.budgets,
+		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
 }
 
 // Leaderless records why this node does not know of a leader. Pass an empty string once a leader is

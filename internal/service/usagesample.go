@@ -16,7 +16,7 @@ type usageSample struct {
 	projected projection
 }
 
-// WatchUsage samples disk space and the inbox's growth until ctx is cancelled. Call it after Start.
+// WatchUsage samples disk space, memory and the inbox's growth until ctx is cancelled. Call it after Start.
 func (s *Service) WatchUsage(ctx context.Context) {
 	q := s.started.Load()
 	survey := diskSurvey{service: s}
@@ -24,7 +24,7 @@ func (s *Service) WatchUsage(ctx context.Context) {
 	// Separate goroutines keep an unresponsive member or a long scan from delaying a measurement.
 	var loops sync.WaitGroup
 	defer loops.Wait()
-	loops.Go(func() { q.repeatWhileFilling(ctx, func() { s.sampleDisk(q) }) })
+	loops.Go(func() { q.repeatWhileFilling(ctx, func() { s.sampleDisk(q); s.adaptToMemory() }) })
 	loops.Go(func() { q.repeatWhileFilling(ctx, func() { survey.check(ctx, q) }) })
 	var rates projector
 	for {

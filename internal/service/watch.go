@@ -3,12 +3,12 @@ package service
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/watch"
 	"github.com/kvonce/kvonce/transport"
@@ -16,15 +16,14 @@ import (
 )
 
 const (
-	// maxWatches limits the number of watches on one node.
-	maxWatches = 100_000
-	// maxListings limits the number of concurrent listings that span more than one frame. Each such
-	// listing retains a version of the key space.
-	maxListings = 64
-
 	defaultHeartbeat = 10 * time.Second
 	minHeartbeat     = 250 * time.Millisecond
 	maxHeartbeat     = time.Minute
+)
+
+var (
+	errTooManyWatches  = &busyError{"concurrent watches"}
+	errTooManyListings = &busyError{"concurrent large listings"}
 )
 
 var _ transport.WatchServer = (*Service)(nil)
@@ -36,7 +35,11 @@ func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func
 		return send(&kvoncev1.WatchResponse{Error: responseToError(replica.ErrNotReady)})
 	}
 	w := &watchStream{requestHandler: q, request: r, claim: transport.ClaimOf(ctx), send: send,
-		need: needOfRange(access.Read, r.GetStart(), r.GetEnd())}
+		need: needOfRange(access.Read, r.GetStart(), r.GetEnd()), stream: budget.StreamOf(ctx)}
+	w.user = q.budgets.UserOf(w.claim)
+	following := w.user
+	following.Control = true // changes must not queue behind the user's listings
+	w.slots, w.changes = q.budgets.Watches.For(w.user), q.budgets.WatchBytes.For(following)
 	err := w.run(ctx)
 	if _, denied := errors.AsType[*permissionError](err); denied || errors.Is(err, errUnauthenticated) {
 		s.recordAudit(ctx, statusOf(err), "watch", string(r.GetStart()))
@@ -58,13 +61,20 @@ type watchStream struct {
 	need       access.Need
 	send       func(*kvoncev1.WatchResponse) error
 	sendFailed bool
+
+	stream *budget.Stream
+	user   budget.User
+	// slots is charged for the watch itself, and changes for its frames of changes.
+	slots, changes budget.Account
+	// credit has been taken from the changes account for the next frame.
+	credit int64
 }
 
 func (w *watchStream) run(ctx context.Context) error {
-	defer w.watches.Add(-1)
-	if w.watches.Add(1) > maxWatches {
-		return &watchLimitError{"watches", maxWatches}
+	if !w.slots.Take(1) {
+		return errTooManyWatches
 	}
+	defer w.slots.Give(1)
 	watcher, listing, revision, err := w.open(ctx)
 	if err != nil {
 		return err
@@ -77,7 +87,7 @@ func (w *watchStream) run(ctx context.Context) error {
 		return err
 	}
 	if listing != nil {
-		if err := w.list(listing, revision); err != nil || watcher == nil {
+		if err := w.list(ctx, listing, revision); err != nil || watcher == nil {
 			return err
 		}
 	}
@@ -146,24 +156,6 @@ func (w *watchStream) deliver(frame *kvoncev1.WatchResponse) error {
 
 func (w *watchStream) authorized() error { return authorize(w.replica.View(), w.claim, w.need) }
 
-func (w *watchStream) list(listing iter.Seq[fsm.KeyValue], revision uint64) error {
-	admitted := false
-	for frame := range listingFrames(listing) {
-		if frame.Partial && !admitted {
-			admitted = true
-			defer w.listings.Add(-1)
-			if w.listings.Add(1) > maxListings {
-				return &watchLimitError{"large listings", maxListings}
-			}
-		}
-		frame.Listing, frame.Revision = true, revision
-		if err := w.deliver(frame); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // follow sends changes as they happen, and a heartbeat when there are none.
 func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error {
 	interval := heartbeatOf(w.request)
@@ -178,7 +170,11 @@ func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error 
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		sent, err := w.sendNext(watcher, due)
+		if due && w.slots.Overdrawn() {
+			w.slots.Reject()
+			return errTooManyWatches
+		}
+		sent, err := w.sendNext(ctx, watcher, due)
 		if err != nil {
 			return err
 		}
@@ -188,36 +184,9 @@ func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error 
 	}
 }
 
-// sendNext sends the watcher's next batch. It skips an empty batch unless a heartbeat is due.
-func (w *watchStream) sendNext(watcher *watch.Watcher, heartbeat bool) (sent bool, err error) {
-	memory := frameMemories.Get().(*frameMemory)
-	defer memory.release()
-	batch, err := watcher.Next(memory.events)
-	if err != nil {
-		return false, err
-	}
-	if len(batch.Events) == 0 && !heartbeat && !batch.Continued {
-		return false, w.authorized()
-	}
-	memory.events = batch.Events
-	return true, w.deliver(&kvoncev1.WatchResponse{Events: memory.convert(), Revision: batch.Revision, Partial: batch.Partial})
-}
-
 func heartbeatOf(r *kvoncev1.WatchRequest) time.Duration {
 	if r.GetHeartbeatMs() == 0 {
 		return defaultHeartbeat
 	}
 	return min(max(time.Duration(r.GetHeartbeatMs())*time.Millisecond, minHeartbeat), maxHeartbeat)
 }
-
-// watchLimitError reports that a node has reached its limit for watches or for large listings.
-type watchLimitError struct {
-	what  string
-	limit int
-}
-
-func (e *watchLimitError) Error() string {
-	return fmt.Sprintf("too many concurrent %s (the limit is %d per node); retry later or on another node", e.what, e.limit)
-}
-
-func (e *watchLimitError) Unwrap() error { return replica.ErrBusy }

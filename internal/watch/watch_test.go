@@ -88,6 +88,8 @@ type follower struct {
 	revision uint64
 	partial  []fsm.Event
 	gone     bool
+	// hesitates makes the follower return every other batch unread, as when memory is short.
+	hesitates bool
 }
 
 func (f *follower) step(s *source) {
@@ -96,6 +98,11 @@ func (f *follower) step(s *source) {
 		return
 	}
 	require.NoError(s.t, err)
+	require.True(s.t, b.Large == EventID{} || len(b.Events) == 1, "a large event must have its own batch")
+	if f.hesitates = !f.hesitates; f.hesitates && len(b.Events) > 0 {
+		f.Unread()
+		return
+	}
 	if f.partial = append(f.partial, b.Events...); !b.Partial {
 		require.GreaterOrEqual(s.t, b.Revision, f.revision)
 		require.True(s.t, slices.Equal(s.expected(f.keys, f.revision, b.Revision), f.partial), "revisions %d to %d", f.revision, b.Revision)

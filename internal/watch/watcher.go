@@ -7,8 +7,13 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// batchBytes is the size at which a batch is full.
-const batchBytes = 48 << 10
+const (
+	// batchBytes is the size at which a batch is full.
+	batchBytes = 48 << 10
+	// largeEventBytes is the size from which an event gets its own batch. That batch is the same for
+	// all watchers, so they can share its encoding.
+	largeEventBytes = 16 << 10
+)
 
 // Watcher reads the events of a key range in order. It is not safe for concurrent use.
 type Watcher struct {
@@ -16,6 +21,8 @@ type Watcher struct {
 	keys   Range
 	prefix string
 	ready  chan struct{}
+	// batchStart is the position at which the last batch with events began.
+	batchStart position
 
 	// While the waiting field is set, the hub advances the position, so the position is then
 	// guarded by hub.mu.
@@ -32,6 +39,9 @@ type position struct {
 	events   int
 }
 
+// EventID identifies an event of a hub. The zero value identifies none.
+type EventID position
+
 // Batch is a sequence of consecutive events.
 type Batch struct {
 	Events []fsm.Event
@@ -43,6 +53,8 @@ type Batch struct {
 	// Continued reports that the previous batch was partial, so this one must be sent even if it is
 	// empty.
 	Continued bool
+	// Large is set if the batch consists of one large event.
+	Large EventID
 }
 
 // Watch starts a watcher for the events after the given revision. The hub does not need to have
@@ -101,6 +113,19 @@ func (w *Watcher) Next(buffer []fsm.Event) (Batch, error) {
 	}
 }
 
+// Unread makes the next call of Next start with the events that the last call returned. That call
+// must have returned at least one.
+func (w *Watcher) Unread() {
+	w.hub.mu.Lock()
+	defer w.hub.mu.Unlock()
+	if w.waiting {
+		w.waiting = false
+		w.hub.waiting.remove(w)
+	}
+	w.position = w.batchStart
+	signal(w.ready)
+}
+
 // nextChunk returns the next chunk to read. At the end of the history, it marks the watcher as
 // waiting and returns the revision that the watcher has reached.
 func (w *Watcher) nextChunk() (c *chunk, revision uint64, err error) {
@@ -137,16 +162,25 @@ func (b *batchBuilder) read(w *Watcher, c *chunk) (full bool) {
 	// The receiver buffers partial batches, so a batch that continues a revision must end as soon
 	// as that revision is complete.
 	b.Continued = w.events > 0
+	if len(b.Events) == 0 {
+		w.batchStart = w.position
+	}
 	for i := start + w.events; i < len(c.events); i++ {
 		e := &c.events[i]
 		if w.keys.contains(e.Key()) {
+			if e.Size() >= largeEventBytes {
+				if len(b.Events) > 0 {
+					return true
+				}
+				b.Large = EventID{e.Revision, w.events}
+			}
 			b.Events, b.bytes = append(b.Events, *e), b.bytes+e.Size()
 		}
 		w.events++
 		if i+1 == len(c.events) || c.events[i+1].Revision != e.Revision {
 			w.position = position{revision: e.Revision}
 		}
-		if b.bytes >= batchBytes || b.Continued && w.events == 0 {
+		if b.bytes >= batchBytes || b.Large != (EventID{}) || b.Continued && w.events == 0 {
 			return true
 		}
 	}

@@ -1,0 +1,141 @@
+package transport
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/kvonce/kvonce/internal/budget"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// budgetedBackend is a backend that shares its pools with the test.
+type budgetedBackend struct {
+	*fakeBackend
+	pools *budget.Node
+}
+
+func (b budgetedBackend) Budgets() *budget.Node { return b.pools }
+
+// serveBudgeted starts a server whose buffers are limited to 4 MiB each. The returned function opens
+// another connection to it.
+func serveBudgeted(t *testing.T, b Backend, pools *budget.Node) func() kvoncev1.KVClient {
+	for _, p := range []*budget.Pool{pools.RequestBytes, pools.ResponseBytes, pools.WatchBytes} {
+		p.SetLimit(4 << 20)
+	}
+	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	startServer(t, NewServer(b, ServerOptions{Logger: discardLogger()}), lis, lis.Addr().String())
+	return func() kvoncev1.KVClient {
+		conn, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithStaticStreamWindowSize(64<<10))
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, conn.Close()) })
+		return kvoncev1.NewKVClient(conn)
+	}
+}
+
+func keyRead(key []byte) *kvoncev1.Request {
+	return &kvoncev1.Request{Tag: 1, Kind: &kvoncev1.Request_Read{Read: &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: key}}}}}
+}
+
+func requireUnused(t *testing.T, p *budget.Pool) {
+	t.Helper()
+	require.Eventually(t, func() bool { return p.Stats().Used == 0 }, testTimeout, time.Millisecond)
+}
+
+func TestUnreadResponsesOfAllConnectionsShareOneBudget(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	b := budgetedBackend{newFakeBackend(), budget.NewNode(0, nil)}
+	connect, pool := serveBudgeted(t, b, b.pools), b.pools.ResponseBytes
+	for range 12 {
+		stream, err := connect().Session(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{}, Requests: []*kvoncev1.Request{keyRead(nil)}}))
+	}
+	for _, call := range b.waitFor(t, 12) {
+		call.ok(1 << 20)
+	}
+	require.Positive(t, pool.Stats().Rejected)
+	require.Less(t, pool.Stats().Used, int64(9<<20))
+
+	// A client that reads gets the memory of those that do not.
+	healthy := connect()
+	for n := 13; ; n++ {
+		require.Less(t, n, 1000)
+		done := make(chan *kvoncev1.CallResponse, 1)
+		go func() {
+			out, _ := healthy.Call(t.Context(), &kvoncev1.CallRequest{Request: keyRead(nil)}) // nil fails below
+			done <- out
+		}()
+		b.waitFor(t, n)[n-1].ok(3 << 20)
+		code := (<-done).GetResponse().GetCode()
+		if code == kvoncev1.Code_OK {
+			break
+		}
+		require.Equal(t, kvoncev1.Code_BUSY, code)
+		time.Sleep(100 * time.Millisecond)
+	}
+	require.Positive(t, pool.Stats().Evicted)
+}
+
+func TestLargeRequestsOfAllConnectionsShareOneBudget(t *testing.T) {
+	b := budgetedBackend{newFakeBackend(), budget.NewNode(0, nil)}
+	connect, pool := serveBudgeted(t, b, b.pools), b.pools.RequestBytes
+	const calls = 6
+	done := make(chan error, calls)
+	for range calls {
+		client := connect()
+		go func() {
+			_, err := client.Call(t.Context(), &kvoncev1.CallRequest{Request: keyRead(make([]byte, 1<<20))})
+			done <- err
+		}()
+	}
+	b.waitFor(t, 3)
+	require.Greater(t, pool.Stats().Used, int64(3<<20))
+	for i := range calls {
+		received := b.waitFor(t, i+1)
+		require.LessOrEqual(t, len(received), i+3, "only three requests fit")
+		received[i].ok(1)
+	}
+	for range calls {
+		require.NoError(t, <-done)
+	}
+	requireUnused(t, pool)
+}
+
+// chargingBackend serves watches that charge for each frame until it has been sent.
+type chargingBackend struct {
+	budgetedBackend
+	ended chan int // the number of frames sent
+}
+
+func (b chargingBackend) Watch(ctx context.Context, _ *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error {
+	budget.StreamOf(ctx).Account = b.pools.WatchBytes.For(budget.User{})
+	for sent := 0; ; sent++ {
+		if err := send(&kvoncev1.WatchResponse{Incarnation: make([]byte, 1<<20)}); err != nil {
+			b.ended <- sent
+			return err
+		}
+	}
+}
+
+func TestStalledWatchLeavesNothingInSendBuffersAndIsEvicted(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	b := chargingBackend{budgetedBackend{newFakeBackend(), budget.NewNode(0, nil)}, make(chan int, 1)}
+	_, err := serveBudgeted(t, b, b.pools)().Watch(t.Context(), &kvoncev1.WatchRequest{})
+	require.NoError(t, err)
+	require.Eventually(t, func() bool {
+		b.pools.WatchBytes.EvictStalled()
+		return len(b.ended) > 0
+	}, 20*time.Second, 10*time.Millisecond)
+	require.Zero(t, <-b.ended, "a frame is not sent while gRPC holds it")
+}

@@ -89,21 +89,20 @@ func TestUnreadResponsesOfAllConnectionsShareOneBudget(t *testing.T) {
 func TestLargeRequestsOfAllConnectionsShareOneBudget(t *testing.T) {
 	b := budgetedBackend{newFakeBackend(), budget.NewNode(0, nil)}
 	connect, pool := serveBudgeted(t, b, b.pools), b.pools.RequestBytes
-	const calls = 6
+	const calls = 4
 	done := make(chan error, calls)
-	for range calls {
+	for i := range calls {
+		b.waitFor(t, i) // so that no upload is in progress while the last one waits
 		client := connect()
 		go func() {
 			_, err := client.Call(t.Context(), &kvoncev1.CallRequest{Request: keyRead(make([]byte, 1<<20))})
 			done <- err
 		}()
 	}
-	b.waitFor(t, 3)
+	require.Never(t, func() bool { return len(b.recorded()) == calls }, 50*time.Millisecond, time.Millisecond, "only three requests fit")
 	require.Greater(t, pool.Stats().Used, int64(3<<20))
 	for i := range calls {
-		received := b.waitFor(t, i+1)
-		require.LessOrEqual(t, len(received), i+3, "only three requests fit")
-		received[i].ok(1)
+		b.waitFor(t, i+1)[i].ok(1)
 	}
 	for range calls {
 		require.NoError(t, <-done)

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"io"
 	"testing"
 	"time"
 
@@ -63,4 +64,32 @@ func TestGracefulStopClosesIdleWatch(t *testing.T) {
 	s.server.GracefulStop(t.Context())
 	require.Equal(t, codes.Unavailable, endOf(stream))
 	require.ErrorIs(t, <-b.ended, context.Canceled)
+}
+
+// sizesBackend sends one watch frame with each of the given payload sizes.
+type sizesBackend struct {
+	*fakeBackend
+	sizes []int
+}
+
+func (b sizesBackend) Watch(_ context.Context, _ *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error {
+	for _, size := range b.sizes {
+		if err := send(&kvoncev1.WatchResponse{Incarnation: make([]byte, size)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A watch continues only if gRPC returns each frame's buffers, which depends on their size.
+func TestWatchFramesOfEverySizeAreDelivered(t *testing.T) {
+	b := sizesBackend{newFakeBackend(), []int{0, 0, 1, 1024, 2045, 2046, 65_531, 65_532, 65_533, 100_000, 0}}
+	stream := serveTest(t, b, nil).watch(t)
+	for _, size := range b.sizes {
+		frame, err := stream.Recv()
+		require.NoError(t, err)
+		require.Len(t, frame.GetIncarnation(), size)
+	}
+	_, err := stream.Recv()
+	require.ErrorIs(t, err, io.EOF)
 }

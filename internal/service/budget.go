@@ -84,8 +84,9 @@ func isControl(r *kvoncev1.Request) bool {
 	return c == nil || c.GetSetSettings() != nil || c.GetChangeAccess() != nil
 }
 
-// adaptToMemory permits as many watches as fit in memory. If memory is short, it also disconnects
-// stalled watchers, because a listing retains values that have since been overwritten.
+// adaptToMemory permits as many watches as fit in memory. If memory is short during a listing, it
+// also disconnects stalled watchers, because a listing retains values that have since been
+// overwritten.
 func (s *Service) adaptToMemory() {
 	m := s.memory()
 	if m.Limit == 0 {
@@ -94,7 +95,7 @@ func (s *Service) adaptToMemory() {
 	watches := s.budgets.Watches.Stats().Used
 	spare := int64(m.Limit/100*watchMemoryPercent) - int64(m.Used) - watches*watchStackBytes
 	s.budgets.Watches.SetLimit(min(max(watches+spare/(watchStackBytes+watchHeapBytes), guaranteedWatches), budget.MaxWatches))
-	if spare < 0 {
+	if spare < 0 && s.budgets.Listings.Stats().Used > 0 {
 		s.budgets.WatchBytes.EvictStalled()
 	}
 }

@@ -13,11 +13,14 @@ import (
 	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/service"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 func TestGreedyWriterLeavesQueueSpaceForOthers(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
 	Replay(t, 1, Slowly, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		l := enableAuth(t, c)

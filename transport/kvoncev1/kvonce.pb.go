@@ -8307,7 +8307,7 @@ func (x *Storage) GetArchiveRecords() uint64 {
 type Warning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One of: the setting name of a quota, that name followed by "_projected", "consumers_paused",
-	// "clock_mark", "disk_space", "memory" or "audit_log".
+	// "clock_mark", "disk_space", "disk_full", "cluster_disk_full", "memory" or "audit_log".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// A human-readable description with the remedy.
 	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -80,7 +81,7 @@ func (l *Lock) verify() time.Duration {
 	defer cancel()
 	page, err := owner.page(ctx, l.entry.key, l.entry.key+"\x00", []ReadOption{KeysOnly()})
 	switch {
-	case err == nil && len(page.KeyValues) == 0:
+	case err == nil && !slices.ContainsFunc(page.KeyValues, l.entry.is):
 		l.cancel(keyDeleted())
 	case err == nil:
 		l.verified.set(sent.Add(l.ttl()), nil)
@@ -103,10 +104,19 @@ func (l *Lock) watchKey() {
 		for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing()) {
 			if err != nil {
 				owner.config.log.Debug("the watch of a lock ended", "err", err)
-			} else if batch.Reset && len(batch.Events) == 0 || l.entry.removedIn(batch) {
+			} else if batch.Reset && len(batch.Events) == 0 || slices.ContainsFunc(batch.Events, l.entry.endedBy) {
 				l.cancel(keyDeleted())
 				return
 			}
 		}
 	}
+}
+
+// is reports whether a key is this entry. After a forced release, a put can create another key with
+// the same name.
+func (e *queueEntry) is(kv KeyValue) bool { return kv.Key == e.key && kv.CreateRevision == e.token }
+
+// endedBy reports whether an event for the entry's key shows that the entry has left the queue.
+func (e *queueEntry) endedBy(event Event) bool {
+	return event.Type != EventPut || !e.is(event.KeyValue)
 }

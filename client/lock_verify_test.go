@@ -56,3 +56,16 @@ func TestHolderGivesUpALockThatItCannotVerify(t *testing.T) {
 		require.NoError(t, receiveSoon(t, waiter).err, "the lock is freed even without Unlock")
 	})
 }
+
+// A put after a forced release creates a key that has the same name but is not in the queue.
+func TestHolderIsNotMisledByARecreatedKey(t *testing.T) {
+	t.Parallel()
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		holder := f.mustLock(f.Client)
+		f.forceRelease(holder)
+		_, err := f.Put(t.Context(), holder.Key(), []byte("new address"))
+		require.NoError(t, err)
+		<-time.After(2 * monitorDelay)
+		require.ErrorIs(t, context.Cause(holder.Context()), ErrLockLost)
+	})
+}

@@ -73,10 +73,16 @@ func (c *Client) ResetClockMark(ctx context.Context) (ResetClockMarkResult, erro
 	return ResetClockMarkResult{r.Meta, lowered, uint64(r.Ops[1].Number)}, nil
 }
 
-// remedy sends a command that must work without a client slot. On success, the result has two
-// operations.
+// remedy sends an idempotent command that must work without a client slot, and repeats it while its
+// outcome is unknown. On success, the result has two operations.
 func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
 	r, err := c.writeUnregistered(ctx, cmd)
+	for unknown := err; err != nil && OutcomeOf(err) == Unknown; {
+		c.sleep(ctx, c.config.timing.check)
+		if r, err = c.writeUnregistered(ctx, cmd); err != nil && OutcomeOf(err) != Unknown {
+			return Result{}, unknown // An earlier attempt may still have been applied.
+		}
+	}
 	if err == nil && len(r.Ops) < 2 {
 		r.Ops = append(r.Ops, make([]OpResult, 2)...)
 	}

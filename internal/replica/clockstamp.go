@@ -69,7 +69,9 @@ func (r *Replica) readClocks(ctx context.Context) (clocks, *clockReading) {
 func (r *Replica) entryWall(ctx context.Context) uint64 {
 	own, reading := r.config.Now(), r.skew.reading.Load()
 	if !reading.current(own) || !reading.confirmed && reading.ledTerm != r.raft.CurrentTerm() {
-		_, reading = r.readClocks(ctx)
+		if _, reading = r.readClocks(ctx); !reading.current(r.config.Now()) { // it has stepped again
+			_, reading = r.readClocks(ctx)
+		}
 		own = reading.own
 	}
 	return uint64(own.Add(reading.correction).UnixMilli())

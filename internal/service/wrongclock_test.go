@@ -29,6 +29,18 @@ func TestOneWrongClockDoesNotReachTheLog(t *testing.T) {
 	}
 }
 
+func TestClockThatIsCorrectedDuringAComparisonDoesNotReachTheLog(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		time.Sleep(time.Minute)
+		c.OnClockQuery.Store(new(func() { l.Ahead.Store(0) }))
+		l.Ahead.Store(int64(year))
+		mustCall(t, l, "", Put("k", "v"))
+		require.WithinDuration(t, time.Now(), time.UnixMilli(int64(l.View().Wall())), time.Second)
+	})
+}
+
 func TestFirstLeaderWithAWrongClockDoesNotRaiseTheMark(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

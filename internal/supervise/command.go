@@ -105,7 +105,8 @@ func (c *Command) send(r request) { _ = c.link.Encode(r) }
 func (c *Command) SetDeadline(deadline Instant) { c.send(request{Deadline: deadline}) }
 
 // signalDelay is how long to wait for a signal that was sent to the whole process group, as Ctrl-C
-// is. The command can handle such a signal and exit before this process has been scheduled.
+// is. The command can handle such a signal and exit before this process has been scheduled. The
+// delay also lets a process that only copies the command's output, such as tee, finish by itself.
 const signalDelay = 250 * time.Millisecond
 
 // Wait waits for the command to exit. If the command failed or was asked to terminate, Wait also
@@ -118,10 +119,11 @@ func (c *Command) Wait() Result {
 			Failure: fmt.Sprintf("lost its supervisor process (%v)", c.supervisor.ProcessState)}
 	}
 	if result.Background {
+		time.Sleep(signalDelay)
 		select {
 		case sig := <-c.terminations:
 			return c.stopRemaining(sig.(syscall.Signal))
-		case <-time.After(signalDelay):
+		default:
 		}
 	}
 	return result

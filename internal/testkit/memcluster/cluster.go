@@ -27,6 +27,8 @@ type Cluster struct {
 	// Starting simulates a restarted node that is still replaying its log. While Starting is set, a
 	// node fails Succession requests about its own leadership, but handles other peer requests.
 	Starting atomic.Bool
+	// OnClockQuery, if set, is called while a node queries the clock of another.
+	OnClockQuery atomic.Pointer[func()]
 	t        testing.TB
 	level    atomic.Uint64 // feature level that the nodes advertise
 	mu       sync.Mutex    // Guards each node's Replica field, which the methods of the remotes type read concurrently.

@@ -61,6 +61,9 @@ func (r *remotes) Clock(_ context.Context, id string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
+	if hook := r.c.OnClockQuery.Load(); hook != nil {
+		(*hook)()
+	}
 	wall, _ := k.Clock()
 	return wall, nil
 }

@@ -70,7 +70,7 @@ func (p *logPipe) copy(file io.Writer, out io.Reader) error {
 func (p *logPipe) stall(ctx context.Context) (resume func(), err error) {
 	resumed := make(chan struct{})
 	for stalled := false; !stalled; {
-		p.fillUp() // wakes the reader
+		_, _ = unix.Write(p.fill, []byte(filler)) // If the pipe is full, the reader wakes anyway.
 		select {
 		case p.stalls <- resumed:
 			stalled = true
@@ -83,7 +83,7 @@ func (p *logPipe) stall(ctx context.Context) (resume func(), err error) {
 	return sync.OnceFunc(func() { close(resumed) }), nil
 }
 
-// fillUp writes until not even one byte fits.
+// fillUp writes until not even one byte fits. The reader must be stalled, or that may never happen.
 func (p *logPipe) fillUp() {
 	for _, size := range []int{os.Getpagesize(), 1} {
 		chunk := bytes.Repeat([]byte(filler), size)

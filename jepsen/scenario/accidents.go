@@ -64,6 +64,7 @@ func runAccidents(ctx context.Context, r *Run, d time.Duration) error {
 	if err := t.start(ctx); err != nil {
 		return err
 	}
+	t.awaitProbes(ctx, 0)
 	if err := t.deal(ctx, d); err != nil {
 		return err
 	}
@@ -75,6 +76,9 @@ func runAccidents(ctx context.Context, r *Run, d time.Duration) error {
 	if err := errors.Join(t.set(ctx, "removals_per_entry", 1000), t.shortenRetentions(ctx, random)); err != nil {
 		return err
 	}
+	// Only a forced release shows whether the last holders can still notice one. If it fails, an
+	// earlier one must do.
+	_ = t.keepers.ForceReleases(ctx)
 	if err := t.longOutage(ctx, random); err != nil {
 		return err
 	}
@@ -96,8 +100,8 @@ func (t *tenants) deal(ctx context.Context, d time.Duration) (err error) {
 		if wait := running[a.group()]; wait != nil && wait() != nil || !t.awaitProbes(ctx, stuckAfter) {
 			break
 		}
-		running[a.group()] = a.fault(t).Overlap(ctx, t.Env, between(t.Random, a.longest/3, a.longest))
 		workload.Sleep(ctx, between(t.Random, 500*time.Millisecond, 2500*time.Millisecond))
+		running[a.group()] = a.fault(t).Overlap(ctx, t.Env, between(t.Random, a.longest/3, a.longest))
 	}
 	for _, wait := range running {
 		err = errors.Join(err, wait())

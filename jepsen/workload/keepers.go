@@ -22,7 +22,8 @@ const (
 	// like its lock.
 	idleLock, journalLock, inboxLock = WorkerPrefix + "idle", WorkerPrefix + "journal", WorkerPrefix + "inbox"
 
-	keeperTTL  = 5 * time.Second
+	// keeperTTL lets a holder survive a paused leader, so that one grant meets several actions.
+	keeperTTL  = 8 * time.Second
 	contenders = 2
 	// A keeper crashes after one in crashOneIn increments, before it has noted the result.
 	crashOneIn = 25

@@ -139,6 +139,10 @@ func (m *harness) usage(ctx context.Context) (map[string]cluster.Usage, error) {
 // traffic began. It records a violation if the wait times out.
 func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usage) {
 	base := before[m.cluster.Nodes()[0].ID()]
+	if m.scenario.Accidents {
+		// For each peer, a node keeps as many idle workers as that peer has forwarded calls at once.
+		base.Goroutines += writers * (len(before) - 1)
+	}
 	// A query uses the outer context, so that the last attempt reports the leak and not a timeout.
 	err := fault.Until(ctx, leakTimeout, func(context.Context) error {
 		after, err := m.usage(ctx)

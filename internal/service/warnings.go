@@ -29,9 +29,8 @@ func (u Usage) percent() uint64 {
 // Warning is a condition that needs an operator's attention, although the node may be ready.
 type Warning struct {
 	// Name identifies the warning. For a quota, it is the setting's name, with the suffix
-	// "_projected" if the warning is about projected usage. The other names are "consumers_paused",
-	// "clock_mark", "unowned_lock_keys", "feature_level_held", "disk_space", "disk_full",
-	// "cluster_disk_full", "memory" and "audit_log", and those of Identity.OutputWarnings.
+	// "_projected" if the warning is about projected usage. docs/operations/monitoring.md lists all
+	// names.
 	Name    string
 	Message string
 	// Exhausted reports that a limit has been reached, not just approached.

@@ -8306,8 +8306,8 @@ func (x *Storage) GetArchiveRecords() uint64 {
 // Warning reports a resource that is nearly exhausted or unavailable.
 type Warning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of: the setting name of a quota, that name followed by "_projected", "consumers_paused",
-	// "clock_mark", "disk_space", "disk_full", "cluster_disk_full", "memory" or "audit_log".
+	// A stable name, such as "disk_space" or the setting name of a quota. The names are listed in
+	// docs/operations/monitoring.md, and later versions may add more.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// A human-readable description with the remedy.
 	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`

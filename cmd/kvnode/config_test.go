@@ -52,6 +52,16 @@ func TestConfigFile(t *testing.T) {
 	require.Contains(t, errs, "kvnode.yaml, line 2, data_dri: unknown option; did you mean data-dir?")
 }
 
+func TestHoldOutlastsAStartWithAConfigFile(t *testing.T) {
+	dir := t.TempDir()
+	config := filepath.Join(dir, "kvnode.yaml")
+	require.NoError(t, os.WriteFile(config, []byte("id: n1\ninitial-cluster: n1=127.0.0.1:4201\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, holdFile), []byte("hold-feature-level: 3\n"), 0o600))
+	code, out, errs := runMain(nil, "config", "show", "--config", config, "--data-dir", dir)
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "\nhold-feature-level: 3 # ")
+}
+
 // A node with existing data can restart without its address and cluster flags, because their values
 // are saved. Passing one of these flags overrides the saved value of only that flag.
 func TestNetworkFlagsAreSavedInDataDir(t *testing.T) {

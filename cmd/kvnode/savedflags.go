@@ -37,7 +37,7 @@ var savedFlags = slices.Concat(networkFlags, safeguards)
 
 // loadSavedFlags fills unset flags with the values saved at the previous start. If the --config
 // file contains any network flag, the saved values are ignored, so that deleting a line from that
-// file takes effect.
+// file takes effect. The exception is holdFlag, because releasing it cannot be undone.
 func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 	written := new(nodeOptions).flags()
 	var err error
@@ -45,7 +45,10 @@ func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 		err = cli.FillFile(written, o.file)
 	}
 	if err == nil && !slices.ContainsFunc(networkFlags, written.Changed) {
-		err = errors.Join(o.fillSaved(flags, flagsFile), o.fillSaved(flags, holdFile))
+		err = o.fillSaved(flags, flagsFile)
+	}
+	if err == nil {
+		err = o.fillSaved(flags, holdFile)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return &usageError{err}

@@ -65,14 +65,17 @@ func (f *fixture) expireAfter(ms uint64) {
 // is too small to reclaim, and that no live record is lost.
 func (f *fixture) requireCompact(results int) {
 	f.t.Helper()
-	live := f.state.Inbox().Extent()
-	limit := (int64(live.Len())*160+int64(results)*largeResult)*5/4 + 1<<20
+	live, limit := f.state.Inbox().Extent(), f.compactSize(results)
 	for deadline := time.Now().Add(20 * time.Second); fileBytes(f.fs, parent) > limit && time.Now().Before(deadline); {
 		f.store.Maintain(live.Len())
 		time.Sleep(time.Millisecond)
 	}
 	require.LessOrEqual(f.t, fileBytes(f.fs, parent), limit)
 	require.NoError(f.t, f.store.Scrub(live, noPause))
+}
+
+func (f *fixture) compactSize(results int) int64 {
+	return (int64(f.state.Inbox().Extent().Len())*160+int64(results)*largeResult)*5/4 + 1<<20
 }
 
 func TestDroppedResultsLeaveTheDisk(t *testing.T) {
@@ -196,7 +199,13 @@ func TestCleanupFreesSpaceOnANearlyFullDisk(t *testing.T) {
 	require.NoError(t, f.store.db.Load().Compact(t.Context(), []byte{indexTag}, []byte{indexTag + 1}, false))
 	require.NoError(t, f.reopen())
 	disk.size.Store(fileBytes(disk, parent) + 4<<20)
-	f.clean()
+	// Pebble deletes files in the background, so one cleanup can run out of room and leave the rest.
+	limit := f.compactSize(live * batches)
+	for deadline := time.Now().Add(time.Minute); fileBytes(disk, parent) > limit && time.Now().Before(deadline); {
+		f.clean()
+		f.store.Maintain(f.state.Inbox().Extent().Len())
+		time.Sleep(10 * time.Millisecond)
+	}
 	f.requireCompact(live * batches)
 }
 

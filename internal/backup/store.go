@@ -32,8 +32,7 @@ const (
 
 func (s *Store) prefix() string { return fmt.Sprintf("kvonce-%x-", s.Cluster[:4]) }
 
-// list returns the matching file names, the oldest first. It also removes the files of backups
-// that a crash interrupted, because a node that no longer leads never calls Add.
+// list returns the matching file names, the oldest first.
 func (s *Store) list(match func(name string) bool) ([]string, error) {
 	entries, err := os.ReadDir(s.Dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -43,11 +42,21 @@ func (s *Store) list(match func(name string) bool) ([]string, error) {
 	for _, e := range entries { // os.ReadDir sorts by name
 		if match(e.Name()) {
 			names = append(names, e.Name())
-		} else if s.unfinished(e.Name()) {
-			durable.RemoveIfAbandoned(s.Dir, e)
 		}
 	}
 	return names, err
+}
+
+// RemoveAbandoned removes the files of backups that a crash interrupted, which a node that no longer
+// leads would otherwise keep. Do not call it while the clock is ahead: in a shared directory, the
+// leader's running backup would then look abandoned.
+func (s *Store) RemoveAbandoned() {
+	entries, _ := os.ReadDir(s.Dir) // Newest reports this error
+	for _, e := range entries {
+		if s.unfinished(e.Name()) {
+			durable.RemoveIfAbandoned(s.Dir, e)
+		}
+	}
 }
 
 func (s *Store) complete(name string) bool {

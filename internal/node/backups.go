@@ -61,7 +61,7 @@ func (n *Node) trimBackups(cluster fsm.Incarnation) {
 		return
 	}
 	store := &backup.Store{Dir: c.Dir, Cluster: cluster, Keep: c.Keep}
-	if err := nonblock.Try(func() error { return store.Trim(time.Now()) }); err != nil {
+	if err := nonblock.Try(func() error { store.RemoveAbandoned(); return store.Trim(time.Now()) }); err != nil {
 		n.log.Warn("cannot remove the backups above --backup-keep", "folder", c.Dir, "error", err)
 	}
 }
@@ -86,6 +86,9 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 		}
 		store := &backup.Store{Dir: c.Dir, Cluster: k.View().Incarnation(), Keep: c.Keep}
 		n.backupIO.Begin(nonblock.Patience)
+		if !k.Stats().ClockAlarm {
+			store.RemoveAbandoned()
+		}
 		newest, err := store.Newest(now)
 		n.backupIO.End()
 		n.service.BackedUp(newest)

@@ -24,8 +24,9 @@ func TestNodeStartsAgainOnceItsDiskWorks(t *testing.T) {
 	require.NoError(t, k.Close(t.Context()))
 	c.snapshot(m)
 	require.NoError(t, c.halt(m))
+	snapshots := m.snapshots(t)
 	for _, file := range []string{filepath.Join(datadir.RaftPath(m.config.DataDir), "archive.serial"),
-		filepath.Join(datadir.RaftPath(m.config.DataDir), "members.json"), filepath.Join(m.snapshots(t)[0], "state.bin")} {
+		filepath.Join(datadir.RaftPath(m.config.DataDir), "members.json"), filepath.Join(snapshots[len(snapshots)-1], "state.bin")} {
 		require.NoError(t, os.Rename(file, file+".intact"))
 		require.NoError(t, os.Mkdir(file, 0o700))
 		c.start(m)

@@ -93,11 +93,12 @@ func TestFullDiskIsRemediedByDeletingKeys(t *testing.T) {
 		putSized(t, k, "old/"+strconv.Itoa(i), 1<<20)
 	}
 	v.fill(c, c.nodes[0])
-	before := v.used()
+	before, took := v.used(), c.nodes[0].node.replica.Load().Stats().SnapshotTook
 	_, err := k.DeletePrefix(testContext(t), "old/")
 	require.NoError(t, err)
 	requireWritable(t, k)
-	require.Eventually(t, func() bool { return v.used() < before-40<<20 }, 2*testTimeout, poll, "both snapshots must be replaced")
+	timeout := 2*testTimeout + 40*took // slow snapshots are rarer
+	require.Eventually(t, func() bool { return v.used() < before-40<<20 }, timeout, poll, "both snapshots must be replaced")
 }
 
 func TestFullDiskIsRemediedByShorteningARetention(t *testing.T) {

@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -63,20 +61,17 @@ func TestG6DivergedNodeStaysOutButCanBeRecovered(t *testing.T) {
 }
 
 func TestNodeDoesNotExitUntilItsVerdictIsStored(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, repaired := &Node{log: slog.New(slog.DiscardHandler)}, time.Now().Add(time.Hour)
-		reason := &datadir.UnstoredError{Retry: func() error {
-			if time.Now().Before(repaired) {
-				return syscall.EIO
-			}
-			return nil
-		}}
-		stopped, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		n.awaitStoredVerdict(stopped, reason)
-		require.Error(t, stopped.Err())
-		require.True(t, time.Now().Before(repaired), "an operator can still stop the node")
-		n.awaitStoredVerdict(t.Context(), reason)
-		require.False(t, time.Now().Before(repaired))
-	})
+	t.Parallel()
+	n, failures := &Node{log: slog.New(slog.DiscardHandler)}, 1
+	reason := &datadir.UnstoredError{Retry: func() error {
+		if failures--; failures >= 0 {
+			return syscall.EIO
+		}
+		return nil
+	}}
+	stopped, cancel := context.WithCancel(t.Context())
+	cancel()
+	n.awaitStoredVerdict(stopped, &datadir.UnstoredError{Retry: func() error { return syscall.EIO }}) // must return
+	n.awaitStoredVerdict(t.Context(), reason)
+	require.Negative(t, failures)
 }

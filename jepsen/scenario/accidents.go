@@ -71,15 +71,7 @@ func runAccidents(ctx context.Context, r *Run, d time.Duration) error {
 	if t.violated() {
 		return t.finish(ctx)
 	}
-	// Let the remaining imports expire during the outage, at the default rate.
-	random := rand.New(rand.NewPCG(r.Seed, 13))
-	if err := errors.Join(t.set(ctx, "removals_per_entry", 1000), t.shortenRetentions(ctx, random)); err != nil {
-		return err
-	}
-	// Only a forced release shows whether the last holders can still notice one. If it fails, an
-	// earlier one must do.
-	_ = t.keepers.ForceReleases(ctx)
-	if err := t.longOutage(ctx, random); err != nil {
+	if err := t.conclude(ctx); err != nil {
 		return err
 	}
 	t.awaitFootprints(ctx)
@@ -145,13 +137,23 @@ func (t *tenants) awaitProbes(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// longOutage stops the quiet tenant's writes for long enough that health or status must show why.
-// Consecutive seeds cover all causes. It is not a step of the schedule, so it is never skipped.
-func (t *tenants) longOutage(ctx context.Context, random *rand.Rand) error {
-	causes := []action{lowerQuota, fillAllDisks, pauseConsumers, loseQuorum}
+// conclude runs the actions that end every round, so that each checker has something to check. They
+// are not steps of the schedule, and so are never skipped.
+func (t *tenants) conclude(ctx context.Context) error {
 	e := *t.Env
-	e.Again, e.Schedule, e.Random = nil, nil, random
-	err := causes[t.Seed%uint64(len(causes))].fault(t).For(ctx, &e, check.LongOutage+2*time.Second)
+	e.Again, e.Schedule, e.Random = nil, nil, rand.New(rand.NewPCG(t.Seed, 13))
+	// The remaining imports expire during the outage, at the default rate.
+	err := t.set(ctx, "removals_per_entry", 1000)
+	if t.hasImports() {
+		err = errors.Join(err, changeRetention.fault(t).For(ctx, &e, 0))
+	}
+	// Only a forced release shows whether the last holders can still notice one.
+	if err := errors.Join(err, forceReleases.fault(t).For(ctx, &e, 0)); err != nil {
+		return err
+	}
+	// Consecutive seeds cover all causes of an outage.
+	causes := []action{lowerQuota, fillAllDisks, pauseConsumers, loseQuorum}
+	err = causes[t.Seed%uint64(len(causes))].fault(t).For(ctx, &e, check.LongOutage+2*time.Second)
 	t.awaitProbes(ctx, 0)
 	return err
 }

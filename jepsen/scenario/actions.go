@@ -40,13 +40,17 @@ var (
 	excusedActions = []string{lowerQuota.name, pauseConsumers.name, fillAllDisks.name, wrongClock.name}
 )
 
+var (
+	changeRetention = action{name: "retention", build: (*tenants).changeRetention}
+	forceReleases   = action{name: "forced-release", build: func(t *tenants) fault.Fault { return once(t.keepers.ForceReleases) }}
+)
+
 // actions is the deck from which a round draws.
 var actions = []action{
 	lowerQuota, pauseConsumers, fillAllDisks, wrongClock,
 	{name: "role-edit", longest: 3 * time.Second, build: (*tenants).editRole},
 	{name: "token-rotation", longest: 3 * time.Second, build: (*tenants).rotateTokens},
-	{name: "retention", build: (*tenants).changeRetention},
-	{name: "forced-release", build: func(t *tenants) fault.Fault { return once(t.keepers.ForceReleases) }},
+	changeRetention, forceReleases,
 	{name: "kill", resource: "processes", longest: 3 * time.Second, build: plain(fault.Kill, fault.Anyone)},
 	{name: "pause", resource: "processes", longest: 3 * time.Second, build: plain(fault.Pause, fault.Anyone)},
 	{name: "stalled-log", longest: 24 * time.Second, harmless: true, build: plain(fault.StalledLog, leaderOrEveryone)},
@@ -168,14 +172,17 @@ func (t *tenants) rotate(ctx context.Context, user, token string, save bool) err
 // changeRetention waits for an import to finish, if none has, and shortens the retentions.
 func (t *tenants) changeRetention() fault.Fault {
 	return fault.Fault{Confirm: func(ctx context.Context, e *fault.Env, _ []*cluster.Node) error {
-		t.mu.Lock()
-		none := len(t.imports) == 0
-		t.mu.Unlock()
-		if none {
+		if !t.hasImports() {
 			return errors.New("no import has finished")
 		}
 		return t.shortenRetentions(context.WithoutCancel(ctx), e.Random)
 	}}
+}
+
+func (t *tenants) hasImports() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.imports) > 0
 }
 
 // shortenRetentions makes either the results or the whole records of each finished import expire.

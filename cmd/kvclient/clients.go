@@ -133,6 +133,9 @@ func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string)
 		if err != nil {
 			return err
 		}
+		if r.Clients == 0 {
+			a.hint("no registered client matches; see 'kvclient clients -o table', where users appear from feature level 4")
+		}
 		text := fmt.Sprintf("Clients expired: %d. Ephemeral keys deleted: %d.\n", r.Clients, r.Keys)
 		return a.printResult(text, fields{"expired": r.Clients, "keys": r.Keys}, r.Meta)
 	})

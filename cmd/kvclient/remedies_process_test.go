@@ -67,6 +67,7 @@ func TestRemediesForAFullClientRegistry(t *testing.T) {
 	require.Regexp(t, `BYTES\n`, u.monitor.cli(exitOK, "clients").stdout, "plain output keeps its released columns")
 	u.monitor.cli(exitNotAllowed, "clients expire --user batch")
 	u.root.cli(exitUsage, "clients expire --user=")
+	require.Contains(t, u.root.cli(exitOK, "clients expire --user btach").stderr, "no registered client matches")
 
 	out := u.root.remedy("clients-full").stdout
 	require.Regexp(t, `USER\n\d+ +importer .* batch\n`, out)

@@ -34,7 +34,7 @@ func warningsOf(s *kvoncev1.StatusResponse) (list []string) {
 		list = append(list, "clock alarm: the wall clock is off by more than max_clock_skew_ms")
 	}
 	for _, w := range s.GetWarnings() {
-		list = append(list, w.GetMessage())
+		list = append(list, w.GetMessage()+" ["+w.GetName()+"]")
 	}
 	return list
 }

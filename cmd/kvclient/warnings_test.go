@@ -21,7 +21,7 @@ func TestStatusShowsWarningsAndAlarms(t *testing.T) {
 	require.ErrorContains(t, checkHealth(all), "split-cluster alarm on n2")
 
 	for format, expected := range map[string][]string{
-		"plain": {"n1, n2: the inbox is full.", "n1: digest alarm", "n2: clock alarm", "n2: split-cluster alarm: n3 leads"},
+		"plain": {"n1, n2: the inbox is full [inbox_records].", "n1: digest alarm", "n2: clock alarm", "n2: split-cluster alarm: n3 leads"},
 		"json":  {`"name":"inbox_records"`, `"digest_alarm":true`, `"clock_alarm":true`, `"conflicting_cluster":"n3 leads`},
 	} {
 		var out strings.Builder

@@ -31,6 +31,9 @@ func (m *Main) adminProfile(ctx context.Context, o *adminOptions, name string) e
 		return err
 	}
 	response, err := localadmin.HTTPClient(o.dataDir).Do(request)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("no profile arrived within --timeout %v; a CPU profile takes 10 s (%w)", o.timeout, err)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot get a profile from a node in data directory %s; check --data-dir and that the node is running (%w)",
 			o.dataDir, err)

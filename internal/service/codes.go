@@ -243,12 +243,12 @@ func detail(a *fsm.Answer) string {
 	case a.Failure == fsm.InvalidCommand && a.Detail == "ephemeral":
 		return ": an ephemeral key or a lock requires a registered client"
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTTL:
-		return ": a key in a lock's queue ends with its holder, so it cannot have a TTL"
+		return ": a key in a lock's queue is deleted when its owner ends, so it cannot have a TTL"
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTaken:
 		return ": data keys named NAME#NUMBER are in the way of this lock's queue; choose another lock name"
 	case a.Failure == inboxFailure(inbox.Full) && strings.HasPrefix(a.Detail, inbox.DetailShareOf):
 		return fmt.Sprintf(" (this consumer's %s is %d, and the rest is reserved for other consumers); "+
-			"finish its open messages, discard its dead letters or raise the limit with 'kvclient settings set'", a.Detail, a.Limit)
+			"discard its dead letters, finish its open messages or raise the limit with 'kvclient settings set'", a.Detail, a.Limit)
 	case a.Failure == fsm.InvalidCommand && a.Limit > 0:
 		return fmt.Sprintf(": %s is above %d", a.Detail, a.Limit)
 	case a.Failure == inboxFailure(inbox.Full) && a.Detail == settingInfos[fsm.InboxMemoryBytes].Name:

@@ -11,7 +11,7 @@ type levelError struct{ needs, has uint64 }
 
 func (e *levelError) Error() string {
 	return fmt.Sprintf("the command requires feature level %d, but the cluster is at %d; "+
-		"upgrade all members ('kvclient status' shows their versions)",
+		"upgrade all members and release --hold-feature-level ('kvclient status' shows what is missing)",
 		e.needs, e.has)
 }
 

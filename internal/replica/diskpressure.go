@@ -27,6 +27,11 @@ const (
 	lowDiskLogBytes = 16 << 20
 	// fullDiskSnapshotInterval is the minimum time between two snapshots at DiskFull.
 	fullDiskSnapshotInterval = 2 * time.Second
+	// maxReclaimPause limits the pause after a slow snapshot, as long as snapshots remain a fifth
+	// of the work.
+	maxReclaimPause = 30 * time.Second
+	// maxReclaimDelay is how long followers that are catching up can keep deleted data on the disk.
+	maxReclaimDelay = 10 * time.Minute
 	// fullDiskTrailingEntries limits the entries that remain after a snapshot at DiskFull. The
 	// usual number can take 1 GiB.
 	fullDiskTrailingEntries = 16
@@ -39,11 +44,15 @@ type diskReclaimer struct {
 	snapshots atomic.Int32 // number in progress
 	// owed is the number of snapshots still needed to replace those that may hold deleted data.
 	owed atomic.Int32
+
+	// Only the caller of due uses these fields.
+	delayedSince time.Time // when an owed snapshot was first delayed for a follower, or zero
+	overdue      int       // the snapshots taken since that delay reached its limit
 }
 
 // due reports whether to take a snapshot, given the log bytes written since the last one, and that
-// snapshot's age and duration.
-func (d *diskReclaimer) due(written uint64, age, took time.Duration) bool {
+// snapshot's age and duration. The last argument reports whether a follower is catching up.
+func (d *diskReclaimer) due(written uint64, age, took time.Duration, catchingUp bool) bool {
 	pressure := DiskPressure(d.pressure.Load())
 	if pressure == DiskTooFull {
 		return false
@@ -51,11 +60,30 @@ func (d *diskReclaimer) due(written uint64, age, took time.Duration) bool {
 	if pressure == DiskFull && written > 0 {
 		d.owed.Store(retainedSnapshots)
 	}
-	if d.owed.Load() > 0 && age >= max(fullDiskSnapshotInterval, cleanupSnapshots*took) {
+	pause := max(fullDiskSnapshotInterval, replaySnapshots*took, min(cleanupSnapshots*took, maxReclaimPause))
+	if d.owed.Load() > 0 && age >= pause && !d.delays(catchingUp) {
 		d.owed.Add(-1)
 		return true
 	}
 	return pressure != DiskOK && written >= lowDiskLogBytes && age >= replaySnapshots*took
+}
+
+// delays reports whether an owed snapshot waits for a follower, which would otherwise have to start
+// over. After maxReclaimDelay, it lets the node replace all its snapshots before it waits again.
+func (d *diskReclaimer) delays(catchingUp bool) bool {
+	if catchingUp {
+		if d.delayedSince.IsZero() {
+			d.delayedSince = time.Now()
+		}
+		if time.Since(d.delayedSince) < maxReclaimDelay {
+			return true
+		}
+		d.overdue++
+	}
+	if !catchingUp || d.overdue == retainedSnapshots {
+		d.delayedSince, d.overdue = time.Time{}, 0
+	}
+	return false
 }
 
 // SetDiskPressure reports the state of the data directory's disk.

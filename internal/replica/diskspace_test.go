@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport"
@@ -117,6 +118,30 @@ func TestSlowFollowersCatchUpWithOneSnapshot(t *testing.T) {
 		for _, m := range followers {
 			c.Applied(m, l)
 		}
+	})
+}
+
+func TestFollowerOfAFullLeaderCatchesUpWithOneSnapshot(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		load := func(d time.Duration) {
+			for range d / (200 * time.Millisecond) {
+				require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
+				<-time.After(200 * time.Millisecond)
+			}
+		}
+		m := c.Others(l)[0]
+		c.Crash(m)
+		m.Snapshots = delayedStore{m.Snapshots, 7 * time.Second}
+		l.SetDiskPressure(replica.DiskFull)
+		load(8 * time.Second)
+		c.Start(m)
+		load(35 * time.Second)
+		c.Applied(m, l)
+		require.EqualValues(t, 1, m.Stats().Restores)
+		require.Less(t, l.View().Index()-snapshotIndex(t, l), uint64(32), "the leader takes snapshots again")
 	})
 }
 

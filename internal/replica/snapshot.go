@@ -77,10 +77,11 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 // disk space. While a follower is catching up, only the byte limit and low disk space apply.
 func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
+	catchingUp := r.laggards.catchingUp()
 	switch {
-	case written >= r.config.Tuning.SnapshotBytes, r.reclaimer.due(written, time.Since(at), took):
+	case written >= r.config.Tuning.SnapshotBytes, r.reclaimer.due(written, time.Since(at), took, catchingUp):
 		return true
-	case r.laggards.catchingUp():
+	case catchingUp:
 		return false
 	case time.Since(at) >= max(minSnapshotInterval, cleanupSnapshots*took) && r.snapshotFreesSpace(last):
 		return true

@@ -91,7 +91,7 @@ groups:
       - alert: KvonceBusy
         expr: |
           sum by (job) (rate(kvonce_request_seconds_count{code="BUSY"}[5m])) > 0
-            or sum by (job) (rate(kvonce_rejections_total{resource!="invalid_grpc_requests"}[5m])) > 0
+            or sum by (job) (rate(kvonce_rejections_total{resource!~"disk|invalid_grpc_requests"}[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -54,17 +54,27 @@ func (r sizedResponse) charge() int {
 	return r.size + responseOverhead + min(parts, MaxParts)*partBytes
 }
 
+// needsNodeBudget reports whether the response is queued only if the node's budget admits it. The
+// result of a write cannot be produced again, so other clients must not be able to displace it.
+func (r sizedResponse) needsNodeBudget() bool {
+	return r.size > smallResponseBytes && r.response.GetRead() != nil
+}
+
 // backlog counts the bytes of responses that are waiting to be encoded, across all sessions and
 // calls of a connection. Memory for responses cannot be reserved in advance, because a response's
 // size is unknown until it is produced, and the producer must not block.
 type backlog struct{ bytes atomic.Int64 }
 
-// add counts a response's memory against the backlog and the given account of the node's budget. If
-// either is full, a read response is replaced with a BUSY rejection, and any other response causes
-// errOverflow.
+// add counts a response's memory against the backlog, and against the given account if it needs the
+// node's budget. A read response that does not fit is replaced with a BUSY rejection, and any other
+// response causes errOverflow.
 func (b *backlog) add(r sizedResponse, l *limits, node budget.Account) (sizedResponse, error) {
+	limit := l.heldBytes
+	if r.size <= smallResponseBytes {
+		limit += smallResponseReserve
+	}
 	switch {
-	case b.admit(r.size, r.charge(), l, node):
+	case b.admit(r.charge(), limit, node, r.needsNodeBudget()):
 		return r, nil
 	case r.response.GetRead() == nil:
 		return sizedResponse{}, errOverflow
@@ -72,22 +82,15 @@ func (b *backlog) add(r sizedResponse, l *limits, node budget.Account) (sizedRes
 	return b.add(l.sizeResponse(r.response.GetTag(), reject(kvoncev1.Code_BUSY, backlogFull)), l, node)
 }
 
-// admit takes the charge for a response of the given size, and reports whether it fits. The node's
-// budget never rejects a small response, so that a client always learns the outcome of a plain
-// write.
-func (b *backlog) admit(size, charge int, l *limits, node budget.Account) bool {
-	limit := l.heldBytes
-	if size <= smallResponseBytes {
-		limit += smallResponseReserve
-	}
+// admit takes a charge from the backlog, and optionally from the account. It reports whether the
+// charge fits.
+func (b *backlog) admit(charge, limit int, node budget.Account, fromNode bool) bool {
 	switch {
 	case !b.take(int64(charge), int64(limit)):
 		node.Reject()
 		return false
-	case size <= smallResponseBytes:
-		node.Charge(int64(charge))
-	case !node.Take(int64(charge)):
-		b.bytes.Add(-int64(charge))
+	case fromNode && !node.Take(int64(charge)):
+		b.release(charge)
 		return false
 	}
 	return true
@@ -103,13 +106,13 @@ func (b *backlog) take(charge, limit int64) bool {
 }
 
 // release subtracts a response's estimated memory from the backlog.
-func (b *backlog) release(charge int, node budget.Account) {
-	b.bytes.Add(-int64(charge))
-	node.Give(int64(charge))
-}
+func (b *backlog) release(charge int) { b.bytes.Add(-int64(charge)) }
 
-// releaseAfter subtracts a response's estimated memory from the backlog when the call ends, which
-// is right after the response is encoded.
+// releaseAfter subtracts a response's estimated memory from the backlog and the account when the
+// call ends, which is right after the response is encoded.
 func (b *backlog) releaseAfter(call context.Context, charge int, node budget.Account) {
-	context.AfterFunc(call, func() { b.release(charge, node) })
+	context.AfterFunc(call, func() {
+		b.release(charge)
+		node.Give(int64(charge))
+	})
 }

@@ -51,7 +51,7 @@ func (in *streamReader) chargeLarge(response proto.Message) error {
 		return nil
 	}
 	if size, b := protocodec.Size(response), &in.conn.budget.backlog; size > windowBytes {
-		if !b.admit(size, size, in.limits, in.responses) {
+		if !b.admit(size, in.limits.heldBytes, in.responses, true) {
 			return errOverflow
 		}
 		b.releaseAfter(in.ctx, size, in.responses)

@@ -23,8 +23,8 @@ type budgetedBackend struct {
 
 func (b budgetedBackend) Budgets() *budget.Node { return b.pools }
 
-// serveBudgeted starts a server whose buffers are limited to 4 MiB each. The returned function opens
-// another connection to it.
+// serveBudgeted starts a server whose buffers are limited to 4 MiB each. The returned function
+// opens another connection to it.
 func serveBudgeted(t *testing.T, b Backend, pools *budget.Node) func() kvoncev1.KVClient {
 	for _, p := range []*budget.Pool{pools.RequestBytes, pools.ResponseBytes, pools.WatchBytes} {
 		p.SetLimit(4 << 20)
@@ -137,4 +137,51 @@ func TestStalledWatchLeavesNothingInSendBuffersAndIsEvicted(t *testing.T) {
 		return len(b.ended) > 0
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Zero(t, <-b.ended, "a frame is not sent while gRPC holds it")
+}
+
+func TestWriteResultSurvivesABudgetThatOthersHaveFilled(t *testing.T) {
+	b := budgetedBackend{newFakeBackend(), budget.NewNode(0, nil)}
+	b.do = func(c backendCall) {
+		c.reply(&kvoncev1.Response{Code: kvoncev1.Code_OK, Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{
+			Ops: []*kvoncev1.OpResult{{Previous: &kvoncev1.KeyValue{Value: make([]byte, 1000)}}}}}})
+	}
+	client, pool := serveBudgeted(t, b, b.pools)(), b.pools.ResponseBytes
+	others := pool.For(budget.User{Name: "others"})
+	others.Charge(8 << 20)
+	put := &kvoncev1.Request{Tag: 1, Kind: &kvoncev1.Request_Unregistered{Unregistered: write(1).GetWrite().GetCommand()}}
+
+	out, err := client.Call(t.Context(), &kvoncev1.CallRequest{Request: put})
+	require.NoError(t, err)
+	require.Len(t, out.GetResponse().GetCommand().GetOps(), 1, out.GetResponse().GetCode())
+
+	stream, err := client.Session(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{}, Requests: []*kvoncev1.Request{put}}))
+	_, err = stream.Recv() // the welcome
+	require.NoError(t, err)
+	require.Len(t, recvResponses(t, stream, 1)[0].GetCommand().GetOps(), 1)
+	others.Give(8 << 20)
+	requireUnused(t, pool)
+}
+
+func TestOutboxChargesTheNodeOnlyOnceSmallResponsesAccumulate(t *testing.T) {
+	pool, stalls := budget.NewPool("test", 1<<20), 0
+	o := newOutbox(defaultLimits(), &backlog{})
+	o.node = pool.For(budget.User{})
+	o.stall = func() func() { stalls++; return func() { stalls-- } }
+	respond := func(n uint64) {
+		for tag := range n {
+			require.NoError(t, o.admit(tag))
+			require.NoError(t, o.respond(tag, &kvoncev1.Response{}))
+		}
+	}
+	respond(10)
+	require.Zero(t, pool.Stats().Used)
+	require.Zero(t, stalls)
+	respond(1000)
+	require.InDelta(t, o.bytes, pool.Stats().Used, unchargedOutboxBytes)
+	require.Equal(t, 1, stalls)
+	o.sent(o.take(nil))
+	require.Zero(t, pool.Stats().Used)
+	require.Zero(t, stalls)
 }

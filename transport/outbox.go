@@ -18,12 +18,18 @@ var (
 	errDuplicateTag = status.Error(codes.InvalidArgument, "two requests in flight have the same tag")
 )
 
+// unchargedOutboxBytes is the memory that an outbox may hold in addition to what it has charged to
+// the node's budget. Most responses therefore never take the budget's node-wide lock.
+const unchargedOutboxBytes = 16 << 10
+
 // outbox tracks a session's outstanding work: the tags of requests that await a response, and the
 // responses that await the sender goroutine. Adding a response never blocks.
 type outbox struct {
 	limits  limits
 	backlog *backlog       // shared by the whole connection
 	node    budget.Account // the caller's share of the node's memory
+	// stall makes the client evictable until the returned function is called.
+	stall func() (end func())
 	// The ready channel wakes the sender goroutine.
 	ready chan struct{}
 	// The freed channel wakes the receiver goroutine when it is waiting for capacity.
@@ -35,13 +41,18 @@ type outbox struct {
 	// held is the number of responses that have not been sent yet. The bytes field is their total
 	// estimated memory.
 	held, bytes int
-	closed      bool
+	// charged is the part of the bytes that counts against the node's budget. While it is positive,
+	// endStall is set.
+	charged  int
+	endStall func()
+	closed   bool
 }
 
 func newOutbox(l limits, b *backlog) *outbox {
 	return &outbox{
 		limits:  l,
 		backlog: b,
+		stall:   func() func() { return func() {} },
 		ready:   make(chan struct{}, 1),
 		freed:   make(chan struct{}, 1),
 		pending: make(map[uint64]struct{}),
@@ -104,8 +115,31 @@ func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
 	o.waiting = append(o.waiting, a)
 	o.held++
 	o.bytes += a.charge()
+	if a.needsNodeBudget() {
+		o.charged += a.charge()
+	}
+	o.settle()
 	signal(o.ready)
 	return nil
+}
+
+// settle adjusts the node's budget to the memory that the outbox holds.
+func (o *outbox) settle() {
+	switch owed := o.bytes - o.charged; {
+	case owed < 0:
+		o.node.Give(int64(-owed))
+		o.charged = o.bytes
+	case owed > unchargedOutboxBytes:
+		o.node.Charge(int64(owed))
+		o.charged = o.bytes
+	}
+	switch {
+	case o.charged > 0 && o.endStall == nil:
+		o.endStall = o.stall()
+	case o.charged == 0 && o.endStall != nil:
+		o.endStall()
+		o.endStall = nil
+	}
 }
 
 // take returns all queued responses. The spare slice is reused as the buffer for later responses.
@@ -128,9 +162,10 @@ func (o *outbox) sent(responses []sizedResponse) {
 	if o.closed {
 		return
 	}
-	o.backlog.release(charged, o.node)
+	o.backlog.release(charged)
 	o.held -= len(responses)
 	o.bytes -= charged
+	o.settle()
 	signal(o.freed)
 }
 
@@ -138,8 +173,9 @@ func (o *outbox) sent(responses []sizedResponse) {
 func (o *outbox) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.backlog.release(o.bytes, o.node)
+	o.backlog.release(o.bytes)
 	o.closed, o.bytes = true, 0
+	o.settle()
 	o.waiting = nil
 	o.pending = nil
 }

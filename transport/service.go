@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -56,8 +57,13 @@ func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvo
 	b, node := &connOf(ctx).budget.backlog, readerOf(ctx).responses
 	a, err := b.add(s.limits.sizeResponse(q.GetTag(), r), &s.limits, node)
 	switch {
-	case err == nil:
+	case err == nil && a.needsNodeBudget():
 		b.releaseAfter(ctx, a.charge(), node)
+	case err == nil && a.size > unchargedBytes:
+		node.Charge(int64(a.charge()))
+		b.releaseAfter(ctx, a.charge(), node)
+	case err == nil:
+		b.releaseAfter(ctx, a.charge(), budget.Account{})
 	// A retry cannot recover the outcome of an unregistered write, so report the outcome now.
 	case q.GetUnregistered() != nil:
 		r = withoutResult(r, s.limits.heldBytes)

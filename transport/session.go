@@ -49,6 +49,7 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 		done:     make(chan struct{}),
 	}
 	ss.out.node = ss.in.responses
+	ss.out.stall = func() func() { return ss.out.node.Stall(ss.in.conn.evictIfIdle(&ss.in.conn.sent)) }
 	return ss
 }
 
@@ -246,9 +247,7 @@ func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 			frame.Responses[i] = a.response
 		}
 		watch.start()
-		end := ss.out.node.Stall(ss.in.conn.evictIfIdle(&ss.in.conn.sent))
 		err := ss.stream.Send(frame)
-		end()
 		watch.stop()
 		if err != nil {
 			return err

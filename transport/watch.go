@@ -73,7 +73,9 @@ func (w *watchSender) send(frame *kvoncev1.WatchResponse) error {
 		return err
 	}
 	conn := connOf(ctx)
-	defer w.out.Sending(&m.unwritten, func() { conn.evict() })()
+	// The traffic of other streams counts as progress, because an eviction would end them too.
+	progress := func() int64 { return conn.sent.Load()/minProgressBytes - m.unwritten.Load() }
+	defer w.out.Sending(progress, func() { conn.evict() })()
 	timeout := time.NewTimer(w.limit)
 	defer timeout.Stop()
 	select {

@@ -37,7 +37,7 @@ type Node struct {
 	Reads, WriteBytes, HTTPRequests         *Pool
 	Watches, HTTPWatches, Listings          *Pool
 	// These count the requests that were rejected by a limit that is not a pool.
-	Backups, Registrations, InvalidRequests atomic.Uint64
+	Backups, Registrations, Disk, InvalidRequests atomic.Uint64
 
 	identify func(access.Claim) (User, bool)
 }
@@ -85,5 +85,6 @@ func (n *Node) Stats() (all []Stats) {
 	}
 	return append(all, Stats{Name: "backups", Rejected: n.Backups.Load()},
 		Stats{Name: "registrations", Rejected: n.Registrations.Load()},
+		Stats{Name: "disk", Rejected: n.Disk.Load()},
 		Stats{Name: "invalid_grpc_requests", Rejected: n.InvalidRequests.Load()})
 }

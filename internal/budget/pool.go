@@ -29,6 +29,7 @@ type User struct {
 type Pool struct {
 	name              string
 	rejected, evicted atomic.Uint64
+	overfull          atomic.Bool // whether more than 150% of the limit is used
 
 	mu          sync.Mutex
 	limit, used int64
@@ -54,6 +55,7 @@ func (p *Pool) SetLimit(limit int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.limit = limit
+	p.overfull.Store(p.used > p.limit*3/2)
 	p.grant()
 }
 
@@ -85,6 +87,7 @@ func (p *Pool) fits(u User, size int64) bool {
 
 func (p *Pool) add(u User, size int64) {
 	p.used += size
+	p.overfull.Store(p.used > p.limit*3/2)
 	if own := p.users[u] + size; own != 0 {
 		p.users[u] = own
 	} else {
@@ -225,5 +228,24 @@ func (a Account) Overdrawn() bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.used > p.limit*3/2 && p.users[a.user]*int64(len(p.users)) >= p.used
+	return p.overfull.Load() && p.users[a.user]*int64(len(p.users)) >= p.used
+}
+
+// MayIncur reports whether the user may start work whose memory is charged afterwards, whether or
+// not it fits. That is denied while the pool is above 150% of its limit and the user holds more
+// than a sixteenth of the limit. A denial counts as a rejection, and evicts stalled clients.
+func (a Account) MayIncur() bool {
+	p := a.pool
+	if p == nil || !p.overfull.Load() {
+		return true
+	}
+	p.mu.Lock()
+	own, little := p.users[a.user], p.limit/16
+	p.mu.Unlock()
+	if own <= little {
+		return true
+	}
+	a.Reject()
+	p.evict(own)
+	return false
 }

@@ -113,8 +113,8 @@ func TestSlowReaderOfAFrameIsEvictedLaterThanAStalledOne(t *testing.T) {
 		s := Stream{Account: p.For(User{})}
 		var slow, stalled atomic.Int64
 		var evicted []string
-		defer s.Sending(&slow, func() { evicted = append(evicted, "slow") })()
-		defer s.Sending(&stalled, func() { evicted = append(evicted, "stalled") })()
+		defer s.Sending(slow.Load, func() { evicted = append(evicted, "slow") })()
+		defer s.Sending(stalled.Load, func() { evicted = append(evicted, "stalled") })()
 		for range 7 {
 			time.Sleep(time.Second)
 			slow.Add(1)

@@ -48,13 +48,17 @@ func (a Account) Stall(evict func() bool) (end func()) {
 	}
 }
 
-// EvictStalled disconnects every client that has stalled for the grace period.
-func (p *Pool) EvictStalled() { p.evict(0) }
+// EvictStalled disconnects every client that has stalled for the grace period, except those that
+// are charged to a Control share.
+func (p *Pool) EvictStalled() { p.evictIf(func(u User) bool { return !u.Control }) }
 
 // evict disconnects the stalled clients of the users who hold at least the given amount. A user's
 // requests therefore never evict the clients of a user who holds less.
-func (p *Pool) evict(atLeast int64) {
-	for _, s := range p.overdue(atLeast) {
+func (p *Pool) evict(atLeast int64) { p.evictIf(func(u User) bool { return p.users[u] >= atLeast }) }
+
+// evictIf disconnects the stalled clients of the matching users. It calls match with p.mu held.
+func (p *Pool) evictIf(match func(User) bool) {
+	for _, s := range p.overdue(match) {
 		s.mu.Lock()
 		if s.evict != nil && s.evict() {
 			s.evict = nil
@@ -65,13 +69,13 @@ func (p *Pool) evict(atLeast int64) {
 }
 
 // overdue returns the stalls to evict, and restarts their grace period.
-func (p *Pool) overdue(atLeast int64) (found []*stall) {
+func (p *Pool) overdue(match func(User) bool) (found []*stall) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	grace := max(minGrace, time.Duration(float64(maxGrace)*float64(p.limit)/float64(p.limit+p.wanted+1)))
 	for e := p.stalls.Front(); e != nil && now.Sub(e.Value.(*stall).since) >= grace; e = e.Next() {
-		if s := e.Value.(*stall); p.users[s.user] >= atLeast {
+		if s := e.Value.(*stall); match(s.user) {
 			found = append(found, s)
 		}
 	}

@@ -3,7 +3,6 @@ package budget
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -27,11 +26,11 @@ type Stream struct {
 }
 
 // Sending declares that the current frame waits for the client, until the returned function is
-// called. The progress counter must change whenever the client accepts a part of the frame.
-func (s *Stream) Sending(progress *atomic.Int64, disconnect func()) (end func()) {
-	began, before := time.Now(), progress.Load()
+// called. The result of progress must change whenever the client accepts a part of the frame.
+func (s *Stream) Sending(progress func() int64, disconnect func()) (end func()) {
+	began, before := time.Now(), progress()
 	return s.Account.Stall(func() bool {
-		now := progress.Load()
+		now := progress()
 		if now != before && time.Since(began) < slowFrameTimeout {
 			before = now
 			return false

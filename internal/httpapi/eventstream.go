@@ -92,7 +92,7 @@ func (s *eventStream) lineStart(name string) (b []byte) {
 
 // write writes its arguments in order. It does not copy large data, which other streams may share.
 func (s *eventStream) write(ctx context.Context, start []byte, data [][]byte, end []byte) error {
-	defer s.out.Sending(&s.written, s.abort)()
+	defer s.out.Sending(s.written.Load, s.abort)()
 	var pieces [][]byte
 	for _, b := range data {
 		if len(b) < smallBodyBytes {

@@ -17,11 +17,15 @@ const (
 	watchHeapBytes  = 12 << 10
 	// watchMemoryPercent is the part of the memory limit that further watches may fill.
 	watchMemoryPercent = 70
+	// listingMemoryPercent is the part of the memory limit above which stalled listings are
+	// evicted.
+	listingMemoryPercent = 90
 )
 
 var (
 	errTooManyReads  = &busyError{"reads in flight"}
 	errTooManyWrites = &busyError{"writes in flight"}
+	errTooManyUnread = &busyError{"unread responses"}
 )
 
 // busyError reports that a caller has used up its share of a node's resource.
@@ -50,23 +54,32 @@ func (s *Service) identify(c access.Claim) (budget.User, bool) {
 	return budget.User{Name: u.Name, Operator: view.Access().May(u, access.Need{Right: access.Operate})}, true
 }
 
-// accountFor returns the account that is charged while a request is in flight, the amount, and the
-// error for a request that does not fit.
-func (q *requestHandler) accountFor(claim access.Claim, r *kvoncev1.Request) (budget.Account, int64, error) {
+// take charges a request to its caller, and returns the account and the amount.
+func (q *requestHandler) take(claim access.Claim, r *kvoncev1.Request) (budget.Account, int64, error) {
 	user := q.budgets.UserOf(claim)
-	if r.GetRead() != nil {
-		return q.budgets.Reads.For(user), 1, errTooManyReads
+	account, size, busy := q.budgets.Reads.For(user), int64(1), errTooManyReads
+	if r.GetRead() == nil {
+		// The result of a write is never dropped for lack of node memory, so the limit applies
+		// here.
+		control := isControl(r)
+		if !control && !q.budgets.ResponseBytes.For(user).MayIncur() {
+			return budget.Account{}, 0, errTooManyUnread
+		}
+		user.Control = control
+		account, size, busy = q.budgets.WriteBytes.For(user), int64(max(r.SizeVT(), budget.MinWriteBytes)), errTooManyWrites
 	}
-	user.Control = isControl(r)
-	return q.budgets.WriteBytes.For(user), int64(max(r.SizeVT(), budget.MinWriteBytes)), errTooManyWrites
+	if !account.Take(size) {
+		return budget.Account{}, 0, busy
+	}
+	return account, size, nil
 }
 
 // takeShare charges a request to its caller until the returned reply function is called. If the
 // request does not fit, it returns an error and the unchanged function.
 func (q *requestHandler) takeShare(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
-	account, size, busy := q.accountFor(claim, r)
-	if !account.Take(size) {
-		return reply, busy
+	account, size, err := q.take(claim, r)
+	if err != nil {
+		return reply, err
 	}
 	return func(out *kvoncev1.Response) { account.Give(size); reply(out) }, nil
 }
@@ -84,8 +97,8 @@ func isControl(r *kvoncev1.Request) bool {
 	return c == nil || c.GetSetSettings() != nil || c.GetChangeAccess() != nil
 }
 
-// adaptToMemory permits as many watches as fit in memory. If memory is short during a listing, it
-// also disconnects stalled watchers, because a listing retains values that have since been
+// adaptToMemory permits as many watches as fit in memory. If memory is nearly exhausted, it also
+// disconnects stalled listings, because a listing retains values that have since been
 // overwritten.
 func (s *Service) adaptToMemory() {
 	m := s.memory()
@@ -95,7 +108,7 @@ func (s *Service) adaptToMemory() {
 	watches := s.budgets.Watches.Stats().Used
 	spare := int64(m.Limit/100*watchMemoryPercent) - int64(m.Used) - watches*watchStackBytes
 	s.budgets.Watches.SetLimit(min(max(watches+spare/(watchStackBytes+watchHeapBytes), guaranteedWatches), budget.MaxWatches))
-	if spare < 0 && s.budgets.Listings.Stats().Used > 0 {
+	if m.Used > m.Limit/100*listingMemoryPercent && s.budgets.Listings.Stats().Used > 0 {
 		s.budgets.WatchBytes.EvictStalled()
 	}
 }

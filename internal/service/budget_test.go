@@ -1,6 +1,7 @@
 package service_test
 
 import (
+	"context"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/service"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -90,5 +92,85 @@ func TestPermittedWatchesFollowFreeMemory(t *testing.T) {
 		live.Store(gib)
 		time.Sleep(2 * time.Second)
 		require.EqualValues(t, 100_000, watches.Stats().Limit)
+	})
+}
+
+func TestUnreadResponsesStopTheirUsersWritesBeforeTheyRun(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.Leader()
+		l := enableAuth(t, c)
+		put := func(token string) *kvoncev1.Response {
+			return l.Do(transport.Caller{Claim: bearer(token)}, Put("a/k", token))
+		}
+		pools := l.Service.Budgets()
+		unread, limit := pools.ResponseBytes.For(pools.UserOf(bearer("writer"))), pools.ResponseBytes.Stats().Limit
+		unread.Charge(limit)
+		require.Equal(t, kvoncev1.Code_OK, put("writer").GetCode())
+
+		unread.Charge(limit)
+		defer unread.Stall(func() bool { unread.Give(2 * limit); return true })()
+		require.Equal(t, kvoncev1.Code_OK, put("chief").GetCode())
+		require.Equal(t, kvoncev1.Code_BUSY, put("writer").GetCode())
+		require.Equal(t, "chief", string(l.Do(transport.Caller{Claim: bearer("chief")}, Get("a/k")).GetRead().GetKvs()[0].GetValue()))
+
+		time.Sleep(3 * time.Second)
+		put("writer") // evicts the stalled client
+		require.Equal(t, kvoncev1.Code_OK, put("writer").GetCode())
+	})
+}
+
+func TestOnlyStalledListingsAreEvictedAndOnlyNearTheMemoryLimit(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.Settled(transport.Caller{}, Put("a/1", strings.Repeat("v", 50_000)))
+		c.Settled(transport.Caller{}, Put("a/2", "v"))
+		var live atomic.Uint64
+		s, stop := watchedService(t, c, service.Identity{Memory: func() service.Usage { return service.Usage{Used: live.Load(), Limit: 100 * mib} }})
+		defer stop()
+		stall := func(r *kvoncev1.WatchRequest) context.Context {
+			stream := &budget.Stream{}
+			ctx, disconnect := context.WithCancel(budget.WithStream(t.Context(), stream))
+			go func() {
+				defer disconnect()
+				_ = s.Watch(ctx, r, func(f *kvoncev1.WatchResponse) error {
+					if len(f.GetEvents()) > 0 {
+						defer stream.Account.Stall(func() bool { disconnect(); return true })()
+						<-ctx.Done()
+					}
+					return ctx.Err()
+				})
+			}()
+			synctest.Wait()
+			return ctx
+		}
+		list := prefixA()
+		list.Mode = kvoncev1.WatchRequest_LIST_ONLY
+		listing, following := stall(list), stall(prefixA())
+		c.Settled(transport.Caller{}, Put("a/2", "w"))
+
+		live.Store(75 * mib)
+		time.Sleep(10 * time.Second)
+		require.NoError(t, listing.Err())
+		live.Store(95 * mib)
+		time.Sleep(10 * time.Second)
+		require.Error(t, listing.Err())
+		require.NoError(t, following.Err(), "a watch that is not listing retains no old values")
+	})
+}
+
+func TestListingThatWaitsForMemoryRetainsNoOldValues(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.Settled(transport.Caller{}, Put("a/1", "old"))
+		pool := c.Leader().Service.Budgets().WatchBytes
+		others := pool.For(budget.User{Name: "others"})
+		others.Charge(gib)
+		list := prefixA()
+		list.Mode = kvoncev1.WatchRequest_LIST_ONLY
+		w := watchAs(t, c.Leader(), "", list)
+		time.Sleep(time.Second)
+		c.Settled(transport.Caller{}, Put("a/1", "new"))
+		others.Give(gib)
+		require.Equal(t, "new", string((<-w.started(t)).GetEvents()[0].GetKv().GetValue()))
+		w.end()
+		require.Zero(t, pool.Stats().Used)
 	})
 }

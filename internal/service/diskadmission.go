@@ -67,6 +67,7 @@ func (q *requestHandler) rejectGrowth(out *kvoncev1.Response, p replica.Proposal
 			out.Outcome = kvoncev1.Outcome_REFUSED // another attempt with the same key may still take effect
 		}
 		out.ClusterTimeMs = q.replica.View().Time()
+		q.budgets.Disk.Add(1)
 		reply(out)
 		return
 	}
@@ -80,6 +81,7 @@ func (q *requestHandler) rejectGrowth(out *kvoncev1.Response, p replica.Proposal
 				return
 			}
 			out.Index, out.Term, out.ClusterTimeMs = result.Index, result.Term, result.Time
+			q.budgets.Disk.Add(1)
 			reply(out)
 		},
 	})

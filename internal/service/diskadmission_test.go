@@ -2,12 +2,14 @@ package service_test
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/service"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport"
@@ -27,6 +29,7 @@ type diskNode struct {
 	free, total atomic.Uint64
 	// release changes the node's status to what an older release reports.
 	release atomic.Pointer[func(*kvoncev1.StatusResponse)]
+	frozen  atomic.Bool
 }
 
 func withDisks(t *testing.T, nodes int, test func(*testing.T, *Cluster, *disks)) {
@@ -52,7 +55,11 @@ func withDisks(t *testing.T, nodes int, test func(*testing.T, *Cluster, *disks))
 	})
 }
 
-func (d *disks) PeerStatus(_ context.Context, id string) (*kvoncev1.StatusResponse, error) {
+func (d *disks) PeerStatus(ctx context.Context, id string) (*kvoncev1.StatusResponse, error) {
+	if d.nodes[id].frozen.Load() {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	out := d.nodes[id].Describe()
 	if change := d.nodes[id].release.Load(); change != nil {
 		(*change)(out)
@@ -114,6 +121,7 @@ func TestFullDisksRejectOnlyGrowth(t *testing.T) {
 			requireResponse(t, kvoncev1.Code_INBOX_FULL, kvoncev1.Outcome_REFUSED, out)
 			require.Contains(t, out.GetMessage(), "n1, n2, n3")
 		}
+		require.Contains(t, d.nodes[c.Leader().ID].Budgets().Stats(), budget.Stats{Name: "disk", Rejected: 4})
 		for _, n := range d.nodes {
 			require.Contains(t, warningsByName(n.Service), "disk_full")
 			require.Contains(t, warningsByName(n.Service), "cluster_disk_full")
@@ -228,5 +236,29 @@ func TestDiskThresholdSuitsSmallAndSharedVolumes(t *testing.T) {
 			d.setFree(x.free, c.Nodes...)
 			require.Equal(t, x.want, d.put(c), "%+v", x)
 		}
+	})
+}
+
+func TestFrozenVoterDoesNotDelayTheRejection(t *testing.T) {
+	withDisks(t, 3, func(t *testing.T, c *Cluster, d *disks) {
+		followers := c.Others(c.Leader())
+		d.nodes[followers[0].ID].frozen.Store(true)
+		d.setFree(150*mib, c.Nodes...)
+		require.Equal(t, kvoncev1.Code_OK, d.put(c))
+		d.nodes[followers[1].ID].free.Store(mib)
+		time.Sleep(600 * time.Millisecond)
+		require.Equal(t, kvoncev1.Code_KEY_SPACE_FULL, d.put(c))
+	})
+}
+
+func TestDiskMinimumIncludesStoredResponses(t *testing.T) {
+	withDisks(t, 1, func(t *testing.T, c *Cluster, d *disks) {
+		l := c.Leader()
+		c.Settled(transport.Caller{}, Put("large", strings.Repeat("v", 100_000)))
+		get := &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{{Kind: &kvoncev1.Op_Get{Get: &kvoncev1.Get{Key: []byte("large")}}}}}
+		out := l.Do(Register(t, l, "a", 60_000).Caller, registered(1, &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: get}}))
+		require.Equal(t, kvoncev1.Code_OK, out.GetCode(), out.GetMessage())
+		d.setFree(128*mib+150_000, l)
+		require.Equal(t, kvoncev1.Code_KEY_SPACE_FULL, d.put(c))
 	})
 }

@@ -2,8 +2,10 @@ package service
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -13,6 +15,8 @@ const (
 	// diskReportAge is how long a member's last status counts while the member does not respond, so
 	// that one slow response does not make the cluster reject writes.
 	diskReportAge = 5 * time.Second
+	// diskPollWait is how long a check waits for the members. A later check uses a late response.
+	diskPollWait = 100 * time.Millisecond
 	// diskTransferInterval is the timeout of a leadership transfer away from a full disk, and the
 	// pause after it. Raft rejects writes during each attempt.
 	diskTransferInterval = 3 * time.Second
@@ -26,6 +30,19 @@ type diskSurvey struct {
 	service      *Service
 	reports      map[string]diskReport
 	nextTransfer time.Time
+
+	polls   sync.WaitGroup
+	asked   map[string]bool // the members whose response is outstanding
+	replies chan diskReply
+}
+
+func newDiskSurvey(s *Service) *diskSurvey {
+	return &diskSurvey{service: s, reports: map[string]diskReport{}, asked: map[string]bool{}, replies: make(chan diskReply)}
+}
+
+type diskReply struct {
+	id     string
+	status *kvoncev1.StatusResponse
 }
 
 type diskReport struct {
@@ -46,7 +63,10 @@ func reportsFullDisk(s *kvoncev1.StatusResponse) bool {
 func (d *diskSurvey) check(ctx context.Context, q *requestHandler) {
 	self := d.service.Describe()
 	self.Members = slices.DeleteFunc(self.Members, func(m *kvoncev1.Member) bool { return !m.GetVoter() })
-	d.record(d.service.Survey(ctx, self))
+	d.reports[self.GetNodeId()] = diskReport{self, time.Now()}
+	d.ask(ctx, q, self)
+	d.collect(ctx)
+	maps.DeleteFunc(d.reports, func(_ string, r diskReport) bool { return time.Since(r.at) >= diskReportAge })
 	var full []string
 	var spacious []*kvoncev1.Member
 	for _, m := range self.GetMembers() {
@@ -66,16 +86,39 @@ func (d *diskSurvey) check(ctx context.Context, q *requestHandler) {
 	}
 }
 
-func (d *diskSurvey) record(statuses []*kvoncev1.StatusResponse) {
-	recent := map[string]diskReport{}
-	for _, s := range statuses {
-		if s.GetRole() != "" {
-			recent[s.GetNodeId()] = diskReport{s, time.Now()}
-		} else if r, ok := d.reports[s.GetNodeId()]; ok && time.Since(r.at) < diskReportAge {
-			recent[s.GetNodeId()] = r
+// ask requests the status of each other member separately, so that one that does not respond does
+// not delay the news of the others.
+func (d *diskSurvey) ask(ctx context.Context, q *requestHandler, self *kvoncev1.StatusResponse) {
+	for _, m := range self.GetMembers() {
+		if m.GetId() == self.GetNodeId() || d.asked[m.GetId()] {
+			continue
+		}
+		d.asked[m.GetId()] = true
+		d.polls.Go(func() {
+			call, cancel := context.WithTimeout(ctx, memberStatusTimeout)
+			defer cancel()
+			select {
+			case d.replies <- diskReply{m.GetId(), q.memberStatus(call, m)}:
+			case <-ctx.Done():
+			}
+		})
+	}
+}
+
+// collect records the responses that arrive within diskPollWait.
+func (d *diskSurvey) collect(ctx context.Context) {
+	for timeout := time.After(diskPollWait); len(d.asked) > 0; {
+		select {
+		case r := <-d.replies:
+			if delete(d.asked, r.id); r.status.GetRole() != "" {
+				d.reports[r.status.GetNodeId()] = diskReport{r.status, time.Now()}
+			}
+		case <-timeout:
+			return
+		case <-ctx.Done():
+			return
 		}
 	}
-	d.reports = recent
 }
 
 // resign transfers leadership to the voter with the most free space. It skips a voter that would

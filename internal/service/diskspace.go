@@ -51,7 +51,8 @@ func workingSpaceOn(total uint64) uint64 { return min(workingSpace, total/4) }
 // snapshot, it drops as soon as data is deleted.
 func snapshotBytes(view *fsm.State) uint64 {
 	_, unarchived := view.Inbox().Unarchived()
-	return view.KeySpaceBytes() - uint64(view.Keys())*keyMemoryOverhead + view.Inbox().MemoryBytes() + unarchived
+	keys := view.KeySpaceBytes() - uint64(view.Keys())*keyMemoryOverhead
+	return keys + view.Registry().AnswerBytes() + view.Inbox().MemoryBytes() + unarchived
 }
 
 // sampleDisk measures the free space, and passes the result on to the replica, which reclaims space

@@ -16,10 +16,12 @@ type usageSample struct {
 	projected projection
 }
 
-// WatchUsage samples disk space, memory and the inbox's growth until ctx is cancelled. Call it after Start.
+// WatchUsage samples disk space, memory and the inbox's growth until ctx is cancelled. Call it
+// after Start.
 func (s *Service) WatchUsage(ctx context.Context) {
 	q := s.started.Load()
-	survey := diskSurvey{service: s}
+	survey := newDiskSurvey(s)
+	defer survey.polls.Wait()
 	s.sampleDisk(q)
 	// Separate goroutines keep an unresponsive member or a long scan from delaying a measurement.
 	var loops sync.WaitGroup

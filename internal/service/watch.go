@@ -68,6 +68,10 @@ type watchStream struct {
 	slots, changes budget.Account
 	// credit has been taken from the changes account for the next frame.
 	credit int64
+	// listing is the account for the listing's frames, if there is one. It has been charged the
+	// held amount.
+	listing budget.Account
+	held    int64
 }
 
 func (w *watchStream) run(ctx context.Context) error {
@@ -75,6 +79,7 @@ func (w *watchStream) run(ctx context.Context) error {
 		return errTooManyWatches
 	}
 	defer w.slots.Give(1)
+	defer w.holdForListing(0)
 	watcher, listing, revision, err := w.open(ctx)
 	if err != nil {
 		return err
@@ -83,7 +88,7 @@ func (w *watchStream) run(ctx context.Context) error {
 		defer watcher.Close()
 	}
 	id := w.replica.View().Incarnation()
-	if err := w.deliver(&kvoncev1.WatchResponse{Incarnation: id[:], Revision: revision}); err != nil {
+	if err := w.deliverCharged(&kvoncev1.WatchResponse{Incarnation: id[:], Revision: revision}, w.listing, nil); err != nil {
 		return err
 	}
 	if listing != nil {
@@ -108,6 +113,12 @@ func (w *watchStream) open(ctx context.Context) (watcher *watch.Watcher, listing
 	}
 	if err == nil {
 		err = validateWatch(r, view)
+	}
+	if mode := r.GetMode(); err == nil && (mode == kvoncev1.WatchRequest_LIST_AND_FOLLOW || mode == kvoncev1.WatchRequest_LIST_ONLY) {
+		// Take the state after the wait, so that a waiting listing retains no overwritten values.
+		w.listing = w.budgets.WatchBytes.For(w.user)
+		err = w.reserveForListing(ctx)
+		view = w.replica.View()
 	}
 	if err != nil {
 		return nil, nil, 0, err

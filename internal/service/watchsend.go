@@ -119,16 +119,29 @@ func (w *watchStream) returnCredit() {
 	w.credit = 0
 }
 
-// list sends a listing. The size of a frame is unknown until it is built, so list first reserves
-// memory for the largest value, and then corrects the amount.
-func (w *watchStream) list(ctx context.Context, listing iter.Seq[fsm.KeyValue], revision uint64) error {
-	account, slots := w.budgets.WatchBytes.For(w.user), w.budgets.Listings.For(w.user)
+// reserveForListing waits for the memory of the listing's next frame. Its size is unknown until it
+// is built, so the amount is that of the largest value.
+func (w *watchStream) reserveForListing(ctx context.Context) error {
+	w.holdForListing(0)
 	reserve := int64(2 * (listingFrameBytes + w.replica.View().Settings()[fsm.MaxValueBytes]))
-	if err := account.Wait(ctx, reserve); err != nil {
+	if err := w.listing.Wait(ctx, reserve); err != nil {
 		return err
 	}
-	held, admitted := reserve, false
-	defer func() { account.Give(held) }()
+	w.held = reserve
+	return nil
+}
+
+// holdForListing changes the reservation to the memory that is in use.
+func (w *watchStream) holdForListing(size int64) {
+	w.listing.Charge(size)
+	w.listing.Give(w.held)
+	w.held = size
+}
+
+// list sends a listing. The memory for its first frame must have been reserved.
+func (w *watchStream) list(ctx context.Context, listing iter.Seq[fsm.KeyValue], revision uint64) error {
+	defer w.holdForListing(0)
+	slots, admitted := w.budgets.Listings.For(w.user), false
 	for frame := range listingFrames(listing) {
 		if frame.Partial && !admitted {
 			if admitted = slots.Take(1); !admitted {
@@ -136,19 +149,15 @@ func (w *watchStream) list(ctx context.Context, listing iter.Seq[fsm.KeyValue], 
 			}
 			defer slots.Give(1)
 		}
-		cost := w.costOfListing(frame)
-		account.Charge(cost)
-		account.Give(held)
-		held, frame.Listing, frame.Revision = cost, true, revision
-		if err := w.deliverCharged(frame, account, nil); err != nil || !frame.Partial {
+		w.holdForListing(w.costOfListing(frame))
+		frame.Listing, frame.Revision = true, revision
+		if err := w.deliverCharged(frame, w.listing, nil); err != nil || !frame.Partial {
 			return err
 		}
-		account.Give(held)
-		held, frame.Events = 0, nil
-		if err := account.Wait(ctx, reserve); err != nil {
+		frame.Events = nil
+		if err := w.reserveForListing(ctx); err != nil {
 			return err
 		}
-		held = reserve
 	}
 	return nil
 }

@@ -20,12 +20,13 @@ install_python() {
 		pip=26.2.1 fastapi=0.136.3 uvicorn=0.48.0
 }
 
-# failures LOG shows the output of go test -v without the tests that passed, which would bury the cause. A panic may follow any test's line.
+# failures LOG shows the output of go test -v without the tests that passed or were skipped, which
+# would bury the cause. A panic may follow any test's line.
 failures() {
-	awk 'NR == FNR { if ($1 == "---" && $2 == "PASS:") passed[$3]; if ($1 == "---" && $2 == "FAIL:") failed[$3]; next }
+	awk 'NR == FNR { if ($1 == "---" && $2 ~ /PASS|SKIP/) passed[$3]; if ($1 == "---" && $2 == "FAIL:") failed[$3]; next }
 		$1 == "===" { quiet = $3 in passed && !($3 in failed); next }
 		/^[^ ]/ { quiet = 0 }
-		!quiet && !($1 == "---" && $2 == "PASS:")' "$1" "$1"
+		!quiet && !($1 == "---" && $2 ~ /PASS|SKIP/)' "$1" "$1"
 }
 
 # packages PATTERN FILES... lists the packages that have a matching line.

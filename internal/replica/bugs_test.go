@@ -214,7 +214,7 @@ func TestBugC7KeepaliveDoesNotReviveExpiredClient(t *testing.T) {
 
 // A disk error made a snapshot fail, but the log was truncated anyway (braft #462, lxd #7101).
 func TestBugS8FailedSnapshotKeepsTheLog(t *testing.T) {
-	full := &fullStore{SnapshotStore: raft.NewInmemSnapshotStore()}
+	full := &fullStore{SnapshotStore: NewSnapshots()}
 	Replay(t, 1, func(m *Node) { m.Snapshots, m.Tuning.TrailingEntries = full, 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 50 {

@@ -128,7 +128,7 @@ func TestLivenessSurvivesSnapshotInstall(t *testing.T) {
 		}
 		c.SnapshotAll(l)
 		slow, finish := context.WithCancel(t.Context())
-		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: slowSnapshots{raft.NewInmemSnapshotStore(), slow.Done()}, Tuning: Tuning()}
+		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: slowSnapshots{NewSnapshots(), slow.Done()}, Tuning: Tuning()}
 		c.Start(m)
 		defer c.Crash(m)
 		defer finish()

@@ -22,7 +22,7 @@ func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 		for i := range 1000 {
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), "v")).Code)
 		}
-		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore(), Tuning: Tuning(),
+		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: NewSnapshots(), Tuning: Tuning(),
 			Slow: 500 * time.Millisecond}
 		c.Start(m)
 		defer c.Crash(m)

@@ -39,7 +39,7 @@ type Cluster struct {
 func New(t testing.TB, n int, change func(*Node)) *Cluster {
 	c := &Cluster{t: t}
 	for i := range n {
-		m := &Node{ID: fmt.Sprintf("n%d", i+1), Disk: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore(), Tuning: Tuning()}
+		m := &Node{ID: fmt.Sprintf("n%d", i+1), Disk: raft.NewInmemStore(), Snapshots: NewSnapshots(), Tuning: Tuning()}
 		if change != nil {
 			change(m)
 		}
@@ -77,7 +77,7 @@ func (c *Cluster) bootstrap(m *Node) {
 // Wipe resets the disk of a stopped node to its bootstrap state, so that the node is as far behind
 // as possible.
 func (c *Cluster) Wipe(m *Node) {
-	m.Disk, m.Snapshots = raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+	m.Disk, m.Snapshots = raft.NewInmemStore(), NewSnapshots()
 	c.bootstrap(m)
 }
 

@@ -29,9 +29,9 @@ type Cluster struct {
 	Starting atomic.Bool
 	// OnClockQuery, if set, is called while a node queries the clock of another.
 	OnClockQuery atomic.Pointer[func()]
-	t        testing.TB
-	level    atomic.Uint64 // feature level that the nodes advertise
-	mu       sync.Mutex    // Guards each node's Replica field, which the methods of the remotes type read concurrently.
+	t            testing.TB
+	level        atomic.Uint64 // feature level that the nodes advertise
+	mu           sync.Mutex    // Guards each node's Replica field, which the methods of the remotes type read concurrently.
 }
 
 // New starts a cluster of n nodes. If the change function is not nil, it is called to configure

@@ -54,6 +54,10 @@ func TestRemovalChecksQuorumAfterConcurrentPromotion(t *testing.T) {
 			c.Isolate(unreachable)
 			return nil
 		}))
+		// Raft sends the new configuration just before it starts to count the new voter. If that
+		// voter responds in between, the promotion commits only with the next entry.
+		synctest.Wait()
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("next", "entry")).Code)
 		require.NoError(t, <-promotion)
 		require.ErrorContains(t, <-removal, "would lose quorum")
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)

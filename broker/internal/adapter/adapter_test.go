@@ -36,6 +36,15 @@ func TestNewEnvelopeMarksInvalidMessages(t *testing.T) {
 	require.ErrorContains(t, NewEnvelope("", nil, identity, nil).Invalid, "no key")
 }
 
+func TestExtractorSetsTheOrderKey(t *testing.T) {
+	x := Extractor[string]{Key: identity, OrderKey: func(native string) string { return native[:5] }}
+	envelope := x.Envelope("alice/1", client.Message{CorrelationID: "trace"})
+	require.Equal(t, client.Envelope{
+		Message: client.Message{Key: "alice/1", CorrelationID: "trace"}, OrderKey: "alice",
+	}, envelope)
+	require.ErrorContains(t, x.Envelope("bob", client.Message{}).Invalid, "panicked")
+}
+
 func TestHeaderValueSanitizesAndTruncatesText(t *testing.T) {
 	require.Equal(t, "café  Name: x", HeaderValue("café\r\nName: x\x00"))
 	require.Equal(t, "\uFFFD", HeaderValue("\xff"))

@@ -9,32 +9,39 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// NewEnvelope converts a broker's message into an envelope by calling the user's key and prepare
-// functions; prepare may be nil. It always sets the Message field. It also sets the Invalid field
-// if either function fails or panics, or if the key is empty.
-func NewEnvelope[M any](
-	native M, body []byte, key func(M) (string, error), prepare func(M, *client.Message) error,
-) (envelope client.Envelope) {
+// Extractor holds the user's functions that describe a broker's message. Only Key is required.
+type Extractor[M any] struct {
+	Key      func(M) (string, error)
+	Prepare  func(M, *client.Message) error
+	OrderKey func(M) string
+}
+
+// Envelope converts a broker's message into an envelope. message holds the fields that the adapter
+// knows, such as the body, and Prepare may change them. The envelope is invalid if a function fails
+// or panics, or if the key is empty.
+func (x Extractor[M]) Envelope(native M, message client.Message) (envelope client.Envelope) {
 	defer func() {
 		if value := recover(); value != nil {
-			envelope.Invalid = fmt.Errorf("the Key or Prepare function panicked: %v", value)
+			envelope.Invalid = fmt.Errorf("the Key, Prepare or OrderKey function panicked: %v", value)
 		}
 	}()
+	envelope.Message = message
 	// Handlers must not modify the body. Copy it anyway, so that the dead letter stays intact if a
 	// handler breaks that rule or the prepare function rewrites the body.
-	envelope.Message.Body = bytes.Clone(body)
-	envelope.Invalid = describe(native, &envelope.Message, key, prepare)
+	envelope.Message.Body = bytes.Clone(message.Body)
+	if x.OrderKey != nil {
+		envelope.OrderKey = x.OrderKey(native)
+	}
+	envelope.Invalid = x.describe(native, &envelope.Message)
 	return envelope
 }
 
-func describe[M any](
-	native M, message *client.Message, key func(M) (string, error), prepare func(M, *client.Message) error,
-) (err error) {
-	if message.Key, err = key(native); err != nil {
+func (x Extractor[M]) describe(native M, message *client.Message) (err error) {
+	if message.Key, err = x.Key(native); err != nil {
 		return fmt.Errorf("extract the message key: %w", err)
 	}
-	if prepare != nil {
-		if err := prepare(native, message); err != nil {
+	if x.Prepare != nil {
+		if err := x.Prepare(native, message); err != nil {
 			return fmt.Errorf("prepare the message: %w", err)
 		}
 	}
@@ -42,4 +49,11 @@ func describe[M any](
 		return errors.New("the message has no key")
 	}
 	return nil
+}
+
+// NewEnvelope is [Extractor.Envelope] for a message that has only a body.
+func NewEnvelope[M any](
+	native M, body []byte, key func(M) (string, error), prepare func(M, *client.Message) error,
+) client.Envelope {
+	return Extractor[M]{Key: key, Prepare: prepare}.Envelope(native, client.Message{Body: body})
 }

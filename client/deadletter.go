@@ -31,6 +31,14 @@ type DeadLetter struct {
 	// Retried reports that [Inbox.Retry] has allowed the message to run again, and that the message
 	// has not completed yet.
 	Retried bool
+	// ReplacedBy is the fingerprint that [Inbox.RetryCorrected] admitted in place of this message.
+	// If it is set, the dead letter cannot be retried or redriven.
+	ReplacedBy []byte
+	// NeverSent reports that an operator stopped and rejected a message that cannot have had a side
+	// effect. Unlike other resolved messages, it can be retried.
+	NeverSent bool
+	// Version is the argument for [Inbox.IfVersion]. It is empty below feature level 4.
+	Version string
 }
 
 // DeadLetters iterates over a consumer's dead letters in key order, without payloads. It reads in
@@ -62,7 +70,7 @@ func deadLetterOf(consumer string, d *kvoncev1.DeadLetter, now uint64) DeadLette
 		Reason: strings.ToLower(d.GetReason().String()), Text: d.GetText(), CorrelationID: d.GetCorrelationId(),
 		Count: d.GetCount(), First: between(d.GetFirstMs(), now), Last: between(d.GetLastMs(), now),
 		Payload: d.GetPayload(), PayloadBytes: d.GetPayloadBytes(), RedrivenAs: string(d.GetRedrivenAs()),
-		Retried: d.GetRetried(),
+		Retried: d.GetRetried(), ReplacedBy: d.GetReplacedBy(), NeverSent: d.GetNeverSent(), Version: d.GetVersion(),
 	}
 }
 
@@ -87,9 +95,13 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	}
 	m := d.call()
 	m.Kind = &kvoncev1.InboxCall_Redrive{Redrive: &kvoncev1.Redrive{Fingerprint: d.Fingerprint, NewMessageKey: []byte(newKey), RedriveKey: requestKey}}
-	resp, err := x.client.Consumer(d.Consumer).submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}})
+	cmd, err := x.verdict(op, m)
 	if err != nil {
 		return Redriven{}, err
+	}
+	resp, failure := x.client.Consumer(d.Consumer).submit(ctx, cmd)
+	if failure != nil {
+		return Redriven{}, explainUnknownCall(failure, levelOfCall(m))
 	}
 	return Redriven{metaOf(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
 }
@@ -99,11 +111,22 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 // until the message completes, and cannot be redriven in the meantime. Retry is idempotent and
 // requires feature level 3.
 //
-// It returns [ErrRefused] if the dead letter was redriven or its reason is not "rejected", and
-// [ErrNotFound] if the dead letter does not exist.
+// It returns [ErrRefused] if the dead letter was redriven or replaced, or if its reason is not
+// "rejected" and NeverSent is false. It returns [ErrNotFound] if the dead letter does not exist.
 func (x Inbox) Retry(ctx context.Context, d DeadLetter) (Meta, error) {
 	m := d.call()
 	m.Kind = &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: d.Fingerprint}}
+	return x.change(ctx, "retry", m)
+}
+
+// RetryCorrected is like [Inbox.Retry], but admits a corrected body with the given fingerprint in
+// place of the rejected one, which can then never be retried or redriven. If the corrected body has
+// already been delivered, its fingerprint is that of the key's "key_conflict" dead letter, which is
+// deleted when the message completes. RetryCorrected is idempotent and requires feature level 4.
+func (x Inbox) RetryCorrected(ctx context.Context, d DeadLetter, fingerprint []byte) (Meta, error) {
+	m := d.call()
+	m.Kind = &kvoncev1.InboxCall_RetryCorrected{
+		RetryCorrected: &kvoncev1.RetryCorrected{Fingerprint: d.Fingerprint, NewFingerprint: fingerprint}}
 	return x.change(ctx, "retry", m)
 }
 

@@ -118,6 +118,9 @@ var (
 	ErrUnavailable = named("ErrUnavailable", "cluster unavailable")
 	// ErrRefused means that the cluster's current state does not allow the change.
 	ErrRefused = named("ErrRefused", "operation rejected")
+	// ErrVersionChanged means that the message or dead letter has changed since it was read. See
+	// [Inbox.IfVersion].
+	ErrVersionChanged = named("ErrVersionChanged", "version has changed")
 	// ErrTooOld means that the node's state is too stale for the read. See [MaxAge].
 	ErrTooOld = named("ErrTooOld", "node state is too stale")
 	// ErrCancelled means that the request was cancelled before it was applied.
@@ -166,7 +169,8 @@ type Error struct {
 	Meta       Meta          // the log entry that decided the failure, if any
 	Cause      error         // the underlying error, such as the context's cause, or nil
 
-	paused bool // see ErrPaused, which shares its code with ErrInboxFull
+	paused  bool // see ErrPaused, which shares its code with ErrInboxFull
+	stopped bool // see ErrStopped
 }
 
 // Error returns the operation, code, message, cause and outcome as text.
@@ -215,6 +219,9 @@ func (e *Error) Is(target error) bool {
 	}
 	if target == ErrPaused {
 		return e.paused
+	}
+	if target == ErrStopped {
+		return e.stopped
 	}
 	c, ok := target.(*sentinelError)
 	return ok && c.name == codes.Of(string(e.Code)).Err

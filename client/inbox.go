@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -14,10 +15,15 @@ import (
 
 // Inbox lets operators inspect and resolve messages and manage dead letters and consumers. Its
 // reads accept any [ReadOption] and are linearizable by default.
-type Inbox struct{ client *Client }
+type Inbox struct {
+	client *Client
+	// If conditional is set, verdicts require this version; see IfVersion.
+	version     string
+	conditional bool
+}
 
 // Inbox returns the inbox administration API.
-func (c *Client) Inbox() Inbox { return Inbox{c} }
+func (c *Client) Inbox() Inbox { return Inbox{client: c} }
 
 // MessageState is the processing state of a message.
 type MessageState string
@@ -31,6 +37,9 @@ const (
 	MessageStale      MessageState = "stale"       // skipped: its entity has a later message
 	MessageDead       MessageState = "dead"        // permanently rejected
 )
+
+// MessageUnrecorded is reported as the state of a stopped message that has no record.
+const MessageUnrecorded MessageState = "unrecorded"
 
 // MessageStates returns all message states.
 func MessageStates() []MessageState {
@@ -67,9 +76,20 @@ type MessageRecord struct {
 	// expired.
 	Result     []byte
 	ResultGone bool
+	// LostGrants counts the grants that expired without a release and were taken over. Crashes
+	// counts those during which the worker ran no other message.
+	LostGrants, Crashes uint64
+	// Stopped reports that [Inbox.Stop] holds the message. StopReason is the operator's note, and
+	// StopAge is the time since the stop.
+	Stopped    bool
+	StopReason string
+	StopAge    time.Duration
+	// Version is the argument for [Inbox.IfVersion]. It is empty below feature level 4.
+	Version string
 }
 
-// Message returns a message's record, or [ErrNotFound] if there is none.
+// Message returns a message's record, or [ErrNotFound] if there is none and the message is not
+// stopped.
 func (x Inbox) Message(ctx context.Context, consumer, key string, options ...ReadOption) (MessageRecord, error) {
 	const op = "inbox message"
 	r, err := x.query(ctx, op, options, &kvoncev1.InboxRead{Consumer: []byte(consumer),
@@ -77,7 +97,7 @@ func (x Inbox) Message(ctx context.Context, consumer, key string, options ...Rea
 	if err != nil {
 		return MessageRecord{}, err
 	}
-	found := r.GetRead().GetInbox().GetMessages()
+	found := slices.Concat(r.GetRead().GetInbox().GetMessages(), r.GetRead().GetInbox().GetStopped())
 	if len(found) == 0 {
 		return MessageRecord{}, notFound(op, "message not found")
 	}
@@ -109,14 +129,22 @@ func (x Inbox) Messages(ctx context.Context, consumer string, s MessageState, mi
 }
 
 func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
-	return MessageRecord{
+	r := MessageRecord{
 		Key: string(m.GetMessageKey()), State: MessageState(strings.ToLower(m.GetState().String())),
 		Age: between(m.GetSinceMs(), now), Known: between(m.GetCreatedMs(), now), Lease: between(now, m.GetLeaseUntilMs()),
 		Fence: m.GetFence(), Attempts: m.GetAttempts(), External: m.GetExternal(), DownstreamKey: m.GetDownstreamKey(),
 		Failures: m.GetFailures(), LastError: m.GetLastError(), MaybeSent: m.GetMaybeSent(),
 		Fingerprint: m.GetFingerprint(), Entity: string(m.GetEntity()), Sequence: m.GetSequence(),
 		CorrelationID: m.GetCorrelationId(), Result: m.GetResult(), ResultGone: m.GetResultGone(),
+		LostGrants: m.GetLostGrants(), Crashes: m.GetCrashes(), Version: m.GetVersion(),
 	}
+	if m.GetStopped() {
+		r.Stopped, r.StopReason, r.StopAge = true, m.GetStopReason(), between(m.GetStoppedMs(), now)
+	}
+	if m.GetState() == kvoncev1.MessageRecord_STATE_UNSPECIFIED {
+		r.State = MessageUnrecorded
+	}
+	return r
 }
 
 // between returns the duration between two cluster times, which are given in milliseconds. It
@@ -128,9 +156,10 @@ func between(from, to uint64) time.Duration {
 // ResolveApplied records that an uncertain message's side effect happened. Later deliveries receive
 // the given result, and a worker that still has a grant can no longer complete the message.
 //
-// It returns [ErrRefused] if the message is not uncertain or is still leased, and [ErrNotFound] if
-// the message has no record. A message cannot be resolved twice, so if the outcome of this call is
-// unknown, check the message's state with [Inbox.Message].
+// A message that is held by [Inbox.Stop] can be resolved in any unfinished state, or without a
+// record. Otherwise the call returns [ErrRefused] if the message is not uncertain, and [ErrNotFound]
+// if it has no record. It also returns ErrRefused while the message is leased. A message cannot be
+// resolved twice, so if the outcome of this call is unknown, check its state with [Inbox.Message].
 func (x Inbox) ResolveApplied(ctx context.Context, consumer, key string, result []byte) (Meta, error) {
 	return x.resolve(ctx, consumer, key, &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_WAS_APPLIED, Result: result})
 }
@@ -163,8 +192,12 @@ func (x Inbox) Stats(ctx context.Context, options ...ReadOption) (*kvoncev1.Inbo
 
 // change sends an inbox call that modifies state, as an ordinary exactly-once write.
 func (x Inbox) change(ctx context.Context, op string, m *kvoncev1.InboxCall) (Meta, error) {
-	r, err := x.client.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}})
-	return r.Meta, explainUnknownCall(err, 3)
+	cmd, err := x.verdict(op, m)
+	if err != nil {
+		return Meta{}, err
+	}
+	r, err := x.client.submit(ctx, cmd)
+	return r.Meta, explainUnknownCall(err, levelOfCall(m))
 }
 
 // explainUnknownCall adds upgrade advice to the error when a node of an older version rejects a

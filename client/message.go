@@ -105,6 +105,9 @@ var (
 	// ErrPaused means that an operator has paused the consumer. The error also matches
 	// ErrInboxFull, because clients from earlier releases retry on that error.
 	ErrPaused = errors.New("consumer is paused")
+	// ErrStopped means that an operator holds the message with [Inbox.Stop]. The error also matches
+	// ErrInProgress or, when a lease was not renewed, ErrNotExtended.
+	ErrStopped = errors.New("message is stopped")
 	// ErrAttemptsExhausted means that the message has just reached the limit of [WithMaxAttempts].
 	// The error also matches ErrDead.
 	ErrAttemptsExhausted = errors.New("attempts exhausted")
@@ -161,6 +164,9 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 	}
 	e := &MessageError{Key: m.Key, Fence: i.GetFence(), Attempts: i.GetAttempts(), err: &Error{Op: op, Code: statusCode(i.GetStatus()),
 		Outcome: outcomeOf(standing.Outcome), Message: standing.Message, Meta: metaOf(r.node, r.response)}}
+	if i.GetStopped() {
+		e.err.stopped, e.err.Message = true, kvoncev1.StoppedMessage
+	}
 	now := time.Now()
 	switch i.GetStatus() {
 	case kvoncev1.InboxResult_IN_PROGRESS:

@@ -78,8 +78,10 @@ const (
 	// KeyTaken means that the new message key of a redrive is already in use, or that the dead
 	// letter was already redriven.
 	KeyTaken
+	// VersionChanged means that the target of a call does not have the version in Call.IfVersion.
+	VersionChanged
 	// MaxCode is the highest valid Code.
-	MaxCode = KeyTaken
+	MaxCode = VersionChanged
 )
 
 // Values of [Problem.Detail] that give a code a more specific meaning. These problems reuse codes

@@ -68,6 +68,7 @@ var failureCodes = map[fsm.Failure]kvoncev1.Code{
 	inboxFailure(inbox.NotFound):          kvoncev1.Code_MESSAGE_NOT_FOUND,
 	inboxFailure(inbox.NotResolvable):     kvoncev1.Code_NOT_RESOLVABLE,
 	inboxFailure(inbox.KeyTaken):          kvoncev1.Code_KEY_TAKEN,
+	inboxFailure(inbox.VersionChanged):    kvoncev1.Code_VERSION_CHANGED,
 }
 
 func inboxFailure(c inbox.Code) fsm.Failure { return fsm.InboxFailure + fsm.Failure(c) }
@@ -118,6 +119,7 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_MESSAGE_NOT_FOUND:   "message or dead letter not found",
 	kvoncev1.Code_NOT_RESOLVABLE:      "the message cannot be resolved: it is not uncertain, or a worker still holds its lease",
 	kvoncev1.Code_KEY_TAKEN:           "the new message key is in use, or the dead letter was already redriven",
+	kvoncev1.Code_VERSION_CHANGED:     "the message or dead letter has changed since it was read; read it again",
 }
 
 // inboxMessages holds the error messages for inbox failures that share a code, keyed by the

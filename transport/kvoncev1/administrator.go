@@ -18,7 +18,8 @@ func (x *Command) Privileged() bool {
 	case *Command_Inbox:
 		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil ||
 			k.Inbox.GetSetConsumer() != nil || k.Inbox.GetRetry() != nil ||
-			k.Inbox.GetPause() != nil || k.Inbox.GetResume() != nil
+			k.Inbox.GetPause() != nil || k.Inbox.GetResume() != nil || k.Inbox.GetStop() != nil ||
+			k.Inbox.GetUnstop() != nil || k.Inbox.GetRetryCorrected() != nil || k.Inbox.GetIfVersion() != nil
 	}
 	return false
 }

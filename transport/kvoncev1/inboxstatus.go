@@ -25,3 +25,6 @@ func (x InboxResult_Status) Standing() (Standing, bool) {
 	s, bad := standings[x]
 	return s, bad
 }
+
+// StoppedMessage replaces the explanation of a status if [InboxResult.Stopped] is set.
+const StoppedMessage = "an operator has stopped the message; it waits for 'kvclient inbox resolve' or 'kvclient inbox unstop'"

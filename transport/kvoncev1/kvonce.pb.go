@@ -141,7 +141,7 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 //
 // Codes 10-20 reject a request before it is proposed (REFUSED). Codes 30-31 report a failure after
 // the proposal (UNKNOWN). Codes 40-53 come from the client registry. Codes 70-88 report a failed
-// command and are stored as its response (NOT_APPLIED). Code 89 ends a watch (REFUSED). Codes 90-97
+// command and are stored as its response (NOT_APPLIED). Code 89 ends a watch (REFUSED). Codes 90-98
 // come from the inbox, which records nothing (NOT_APPLIED).
 type Code int32
 
@@ -265,6 +265,8 @@ const (
 	// The message key for a redrive or retry is in use, or the dead letter was already redriven or
 	// retried.
 	Code_KEY_TAKEN Code = 97
+	// The record or dead letter has changed since the caller read it; see IfVersion.
+	Code_VERSION_CHANGED Code = 98
 )
 
 // Enum value maps for Code.
@@ -327,6 +329,7 @@ var (
 		95: "MESSAGE_NOT_FOUND",
 		96: "NOT_RESOLVABLE",
 		97: "KEY_TAKEN",
+		98: "VERSION_CHANGED",
 	}
 	Code_value = map[string]int32{
 		"CODE_UNSPECIFIED":    0,
@@ -386,6 +389,7 @@ var (
 		"MESSAGE_NOT_FOUND":   95,
 		"NOT_RESOLVABLE":      96,
 		"KEY_TAKEN":           97,
+		"VERSION_CHANGED":     98,
 	}
 )
 
@@ -762,7 +766,8 @@ const (
 	InboxResult_DUPLICATE_RESULT_GONE InboxResult_Status = 3
 	// A different message has the same key. This one was dead-lettered.
 	InboxResult_CONFLICT InboxResult_Status = 4
-	// Another worker holds the grant until until_ms.
+	// Another worker holds the grant until until_ms. From feature level 4, that grant may be for
+	// another message of the same entity, or the message may be stopped; see stopped.
 	InboxResult_IN_PROGRESS InboxResult_Status = 5
 	// A message with an equal or higher sequence number was already applied for the entity. This
 	// one is never processed.
@@ -775,7 +780,8 @@ const (
 	InboxResult_GRANTED InboxResult_Status = 9
 	// The caller's fencing token is stale. Nothing changed.
 	InboxResult_FENCED InboxResult_Status = 10
-	// The lease was not renewed, because it would outlast the downstream idempotency window.
+	// The lease was not renewed, because it would outlast the downstream idempotency window, the
+	// message is stopped, or the lease has expired and another message of the entity has started.
 	InboxResult_NOT_EXTENDED InboxResult_Status = 11
 	// The grant was released, and the message can be processed again.
 	InboxResult_ABANDONED InboxResult_Status = 12
@@ -847,7 +853,7 @@ func (x InboxResult_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxResult_Status.Descriptor instead.
 func (InboxResult_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72, 0}
 }
 
 // State is the processing state of a message.
@@ -915,7 +921,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81, 0}
 }
 
 type DeadLetter_Reason int32
@@ -926,7 +932,7 @@ const (
 	DeadLetter_KEY_CONFLICT DeadLetter_Reason = 1
 	// A worker rejected the message permanently.
 	DeadLetter_REJECTED DeadLetter_Reason = 2
-	// An operator rejected an uncertain message permanently.
+	// An operator rejected an uncertain or stopped message permanently.
 	DeadLetter_RESOLVED DeadLetter_Reason = 3
 )
 
@@ -970,7 +976,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -5127,6 +5133,10 @@ type InboxCall struct {
 	//	*InboxCall_Retry
 	//	*InboxCall_Pause
 	//	*InboxCall_Resume
+	//	*InboxCall_Stop
+	//	*InboxCall_Unstop
+	//	*InboxCall_RetryCorrected
+	//	*InboxCall_IfVersion
 	Kind          isInboxCall_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5309,6 +5319,42 @@ func (x *InboxCall) GetResume() *Resume {
 	return nil
 }
 
+func (x *InboxCall) GetStop() *Stop {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxCall_Stop); ok {
+			return x.Stop
+		}
+	}
+	return nil
+}
+
+func (x *InboxCall) GetUnstop() *Unstop {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxCall_Unstop); ok {
+			return x.Unstop
+		}
+	}
+	return nil
+}
+
+func (x *InboxCall) GetRetryCorrected() *RetryCorrected {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxCall_RetryCorrected); ok {
+			return x.RetryCorrected
+		}
+	}
+	return nil
+}
+
+func (x *InboxCall) GetIfVersion() *IfVersion {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxCall_IfVersion); ok {
+			return x.IfVersion
+		}
+	}
+	return nil
+}
+
 type isInboxCall_Kind interface {
 	isInboxCall_Kind()
 }
@@ -5371,6 +5417,23 @@ type InboxCall_Resume struct {
 	Resume *Resume `protobuf:"bytes,16,opt,name=resume,proto3,oneof"`
 }
 
+type InboxCall_Stop struct {
+	// The calls below require feature level 4, and are rejected in the same way.
+	Stop *Stop `protobuf:"bytes,17,opt,name=stop,proto3,oneof"`
+}
+
+type InboxCall_Unstop struct {
+	Unstop *Unstop `protobuf:"bytes,18,opt,name=unstop,proto3,oneof"`
+}
+
+type InboxCall_RetryCorrected struct {
+	RetryCorrected *RetryCorrected `protobuf:"bytes,19,opt,name=retry_corrected,json=retryCorrected,proto3,oneof"`
+}
+
+type InboxCall_IfVersion struct {
+	IfVersion *IfVersion `protobuf:"bytes,20,opt,name=if_version,json=ifVersion,proto3,oneof"`
+}
+
 func (*InboxCall_Process) isInboxCall_Kind() {}
 
 func (*InboxCall_Begin) isInboxCall_Kind() {}
@@ -5398,6 +5461,14 @@ func (*InboxCall_Retry) isInboxCall_Kind() {}
 func (*InboxCall_Pause) isInboxCall_Kind() {}
 
 func (*InboxCall_Resume) isInboxCall_Kind() {}
+
+func (*InboxCall_Stop) isInboxCall_Kind() {}
+
+func (*InboxCall_Unstop) isInboxCall_Kind() {}
+
+func (*InboxCall_RetryCorrected) isInboxCall_Kind() {}
+
+func (*InboxCall_IfVersion) isInboxCall_Kind() {}
 
 // Delivery describes the message that a worker received.
 type Delivery struct {
@@ -5573,8 +5644,12 @@ type Begin struct {
 	LeaseMs uint64 `protobuf:"varint,3,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	// The work has an external side effect. span_ms is the idempotency window: how long the
 	// downstream system retains idempotency keys.
-	External      bool   `protobuf:"varint,4,opt,name=external,proto3" json:"external,omitempty"`
-	SpanMs        uint64 `protobuf:"varint,5,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
+	External bool   `protobuf:"varint,4,opt,name=external,proto3" json:"external,omitempty"`
+	SpanMs   uint64 `protobuf:"varint,5,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
+	// The worker runs no other message during this grant, so if the grant is lost, this message is
+	// the likely cause; see MessageRecord.crashes. Set it only after a grant has reported
+	// lost_grants. It is ignored below feature level 4.
+	Alone         bool `protobuf:"varint,6,opt,name=alone,proto3" json:"alone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5642,6 +5717,13 @@ func (x *Begin) GetSpanMs() uint64 {
 		return x.SpanMs
 	}
 	return 0
+}
+
+func (x *Begin) GetAlone() bool {
+	if x != nil {
+		return x.Alone
+	}
+	return false
 }
 
 // Extend renews the lease of the grant that has the given fencing token.
@@ -5914,7 +5996,9 @@ func (x *Release) GetReason() string {
 	return ""
 }
 
-// Resolve records an operator's decision on an uncertain message that has no active lease.
+// Resolve records an operator's decision on an uncertain or stopped message that has no active
+// lease, and ends its stop. If a stopped message has no record, the decision applies to whichever
+// fingerprint is delivered.
 type Resolve struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Verdict       Resolve_Verdict        `protobuf:"varint,1,opt,name=verdict,proto3,enum=kvonce.v1.Resolve_Verdict" json:"verdict,omitempty"`
@@ -6402,6 +6486,322 @@ func (x *Resume) GetAll() bool {
 	return false
 }
 
+// Stop holds a message, which need not have a record, whatever its fingerprint. Process and Begin
+// respond with IN_PROGRESS and InboxResult.stopped, and Extend with NOT_EXTENDED. The current lease
+// is not shortened, and its holder can still finish. The stop lasts until Unstop or Resolve, or
+// until the message completes or becomes stale. Stopping a stopped message changes nothing.
+type Stop struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A note for other operators; at most 1,024 bytes.
+	Reason        string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stop) Reset() {
+	*x = Stop{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stop) ProtoMessage() {}
+
+func (x *Stop) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stop.ProtoReflect.Descriptor instead.
+func (*Stop) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *Stop) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// Unstop ends the stop of a message. It succeeds if the message is not stopped.
+type Unstop struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unstop) Reset() {
+	*x = Unstop{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unstop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unstop) ProtoMessage() {}
+
+func (x *Unstop) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unstop.ProtoReflect.Descriptor instead.
+func (*Unstop) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
+}
+
+// RetryCorrected is like Retry, but admits a corrected body in place of the rejected one. The old
+// dead letter can then never be retried or redriven. If the corrected body has a KEY_CONFLICT dead
+// letter, that one is marked as retried, and is deleted when the message completes.
+type RetryCorrected struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The fingerprints of the dead letter and of the corrected body.
+	Fingerprint    []byte `protobuf:"bytes,1,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	NewFingerprint []byte `protobuf:"bytes,2,opt,name=new_fingerprint,json=newFingerprint,proto3" json:"new_fingerprint,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *RetryCorrected) Reset() {
+	*x = RetryCorrected{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryCorrected) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryCorrected) ProtoMessage() {}
+
+func (x *RetryCorrected) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryCorrected.ProtoReflect.Descriptor instead.
+func (*RetryCorrected) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *RetryCorrected) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *RetryCorrected) GetNewFingerprint() []byte {
+	if x != nil {
+		return x.NewFingerprint
+	}
+	return nil
+}
+
+// IfVersion applies a call only if its target still has the version that the caller read, and fails
+// with VERSION_CHANGED otherwise. The target of resolve, stop and unstop is the MessageRecord; that
+// of the others is the DeadLetter. The condition wraps the call, because an older node would ignore
+// a new field, but rejects a new kind.
+type IfVersion struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*IfVersion_Resolve
+	//	*IfVersion_Redrive
+	//	*IfVersion_Discard
+	//	*IfVersion_Retry
+	//	*IfVersion_Stop
+	//	*IfVersion_Unstop
+	//	*IfVersion_RetryCorrected
+	Kind          isIfVersion_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IfVersion) Reset() {
+	*x = IfVersion{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IfVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IfVersion) ProtoMessage() {}
+
+func (x *IfVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IfVersion.ProtoReflect.Descriptor instead.
+func (*IfVersion) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *IfVersion) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *IfVersion) GetKind() isIfVersion_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *IfVersion) GetResolve() *Resolve {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_Resolve); ok {
+			return x.Resolve
+		}
+	}
+	return nil
+}
+
+func (x *IfVersion) GetRedrive() *Redrive {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_Redrive); ok {
+			return x.Redrive
+		}
+	}
+	return nil
+}
+
+func (x *IfVersion) GetDiscard() *Discard {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_Discard); ok {
+			return x.Discard
+		}
+	}
+	return nil
+}
+
+func (x *IfVersion) GetRetry() *Retry {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_Retry); ok {
+			return x.Retry
+		}
+	}
+	return nil
+}
+
+func (x *IfVersion) GetStop() *Stop {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_Stop); ok {
+			return x.Stop
+		}
+	}
+	return nil
+}
+
+func (x *IfVersion) GetUnstop() *Unstop {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_Unstop); ok {
+			return x.Unstop
+		}
+	}
+	return nil
+}
+
+func (x *IfVersion) GetRetryCorrected() *RetryCorrected {
+	if x != nil {
+		if x, ok := x.Kind.(*IfVersion_RetryCorrected); ok {
+			return x.RetryCorrected
+		}
+	}
+	return nil
+}
+
+type isIfVersion_Kind interface {
+	isIfVersion_Kind()
+}
+
+type IfVersion_Resolve struct {
+	Resolve *Resolve `protobuf:"bytes,8,opt,name=resolve,proto3,oneof"`
+}
+
+type IfVersion_Redrive struct {
+	Redrive *Redrive `protobuf:"bytes,10,opt,name=redrive,proto3,oneof"`
+}
+
+type IfVersion_Discard struct {
+	Discard *Discard `protobuf:"bytes,11,opt,name=discard,proto3,oneof"`
+}
+
+type IfVersion_Retry struct {
+	Retry *Retry `protobuf:"bytes,14,opt,name=retry,proto3,oneof"`
+}
+
+type IfVersion_Stop struct {
+	Stop *Stop `protobuf:"bytes,17,opt,name=stop,proto3,oneof"`
+}
+
+type IfVersion_Unstop struct {
+	Unstop *Unstop `protobuf:"bytes,18,opt,name=unstop,proto3,oneof"`
+}
+
+type IfVersion_RetryCorrected struct {
+	RetryCorrected *RetryCorrected `protobuf:"bytes,19,opt,name=retry_corrected,json=retryCorrected,proto3,oneof"`
+}
+
+func (*IfVersion_Resolve) isIfVersion_Kind() {}
+
+func (*IfVersion_Redrive) isIfVersion_Kind() {}
+
+func (*IfVersion_Discard) isIfVersion_Kind() {}
+
+func (*IfVersion_Retry) isIfVersion_Kind() {}
+
+func (*IfVersion_Stop) isIfVersion_Kind() {}
+
+func (*IfVersion_Unstop) isIfVersion_Kind() {}
+
+func (*IfVersion_RetryCorrected) isIfVersion_Kind() {}
+
 // InboxResult is the result of an inbox call.
 type InboxResult struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -6433,15 +6833,23 @@ type InboxResult struct {
 	SameSequence bool `protobuf:"varint,13,opt,name=same_sequence,json=sameSequence,proto3" json:"same_sequence,omitempty"`
 	// With GRANTED or wants_payload: the cluster's feature level and its inbox_payload_bytes setting.
 	// Nodes running 0.2.0 or older omit them.
-	FeatureLevel  uint32  `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	PayloadLimit  *uint64 `protobuf:"varint,15,opt,name=payload_limit,json=payloadLimit,proto3,oneof" json:"payload_limit,omitempty"`
+	FeatureLevel uint32  `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	PayloadLimit *uint64 `protobuf:"varint,15,opt,name=payload_limit,json=payloadLimit,proto3,oneof" json:"payload_limit,omitempty"`
+	// With GRANTED: see the fields of the same names in MessageRecord. They include the grant that
+	// this one took over.
+	LostGrants uint64 `protobuf:"varint,16,opt,name=lost_grants,json=lostGrants,proto3" json:"lost_grants,omitempty"`
+	Crashes    uint64 `protobuf:"varint,17,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	// With IN_PROGRESS or NOT_EXTENDED: an operator has stopped the message. With IN_PROGRESS,
+	// until_ms is then only a suggested time for the next attempt. A stop has no status of its own,
+	// so that older clients also wait.
+	Stopped       bool `protobuf:"varint,18,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InboxResult) Reset() {
 	*x = InboxResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6453,7 +6861,7 @@ func (x *InboxResult) String() string {
 func (*InboxResult) ProtoMessage() {}
 
 func (x *InboxResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6466,7 +6874,7 @@ func (x *InboxResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxResult.ProtoReflect.Descriptor instead.
 func (*InboxResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *InboxResult) GetStatus() InboxResult_Status {
@@ -6574,6 +6982,27 @@ func (x *InboxResult) GetPayloadLimit() uint64 {
 	return 0
 }
 
+func (x *InboxResult) GetLostGrants() uint64 {
+	if x != nil {
+		return x.LostGrants
+	}
+	return 0
+}
+
+func (x *InboxResult) GetCrashes() uint64 {
+	if x != nil {
+		return x.Crashes
+	}
+	return 0
+}
+
+func (x *InboxResult) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
 // InboxRead queries the inbox.
 type InboxRead struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -6585,6 +7014,7 @@ type InboxRead struct {
 	//	*InboxRead_DeadLetters
 	//	*InboxRead_Consumers
 	//	*InboxRead_Stats
+	//	*InboxRead_Stopped
 	Kind          isInboxRead_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6592,7 +7022,7 @@ type InboxRead struct {
 
 func (x *InboxRead) Reset() {
 	*x = InboxRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6604,7 +7034,7 @@ func (x *InboxRead) String() string {
 func (*InboxRead) ProtoMessage() {}
 
 func (x *InboxRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6617,7 +7047,7 @@ func (x *InboxRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxRead.ProtoReflect.Descriptor instead.
 func (*InboxRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *InboxRead) GetConsumer() []byte {
@@ -6679,6 +7109,15 @@ func (x *InboxRead) GetStats() *GetInboxStats {
 	return nil
 }
 
+func (x *InboxRead) GetStopped() *ListStopped {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxRead_Stopped); ok {
+			return x.Stopped
+		}
+	}
+	return nil
+}
+
 type isInboxRead_Kind interface {
 	isInboxRead_Kind()
 }
@@ -6705,6 +7144,11 @@ type InboxRead_Stats struct {
 	Stats *GetInboxStats `protobuf:"bytes,6,opt,name=stats,proto3,oneof"`
 }
 
+type InboxRead_Stopped struct {
+	// Nodes running 0.3.0 or older reject this query with INVALID_ARGUMENT.
+	Stopped *ListStopped `protobuf:"bytes,7,opt,name=stopped,proto3,oneof"`
+}
+
 func (*InboxRead_Message) isInboxRead_Kind() {}
 
 func (*InboxRead_Messages) isInboxRead_Kind() {}
@@ -6714,6 +7158,8 @@ func (*InboxRead_DeadLetters) isInboxRead_Kind() {}
 func (*InboxRead_Consumers) isInboxRead_Kind() {}
 
 func (*InboxRead_Stats) isInboxRead_Kind() {}
+
+func (*InboxRead_Stopped) isInboxRead_Kind() {}
 
 // GetMessage reads the record of one message.
 type GetMessage struct {
@@ -6725,7 +7171,7 @@ type GetMessage struct {
 
 func (x *GetMessage) Reset() {
 	*x = GetMessage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6737,7 +7183,7 @@ func (x *GetMessage) String() string {
 func (*GetMessage) ProtoMessage() {}
 
 func (x *GetMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6750,7 +7196,7 @@ func (x *GetMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessage.ProtoReflect.Descriptor instead.
 func (*GetMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetMessage) GetMessageKey() []byte {
@@ -6777,7 +7223,7 @@ type ListMessages struct {
 
 func (x *ListMessages) Reset() {
 	*x = ListMessages{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6789,7 +7235,7 @@ func (x *ListMessages) String() string {
 func (*ListMessages) ProtoMessage() {}
 
 func (x *ListMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6802,7 +7248,7 @@ func (x *ListMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessages.ProtoReflect.Descriptor instead.
 func (*ListMessages) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListMessages) GetState() MessageRecord_State {
@@ -6857,7 +7303,7 @@ type ListDeadLetters struct {
 
 func (x *ListDeadLetters) Reset() {
 	*x = ListDeadLetters{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6869,7 +7315,7 @@ func (x *ListDeadLetters) String() string {
 func (*ListDeadLetters) ProtoMessage() {}
 
 func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6882,7 +7328,7 @@ func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLetters.ProtoReflect.Descriptor instead.
 func (*ListDeadLetters) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListDeadLetters) GetMessageKey() []byte {
@@ -6920,6 +7366,60 @@ func (x *ListDeadLetters) GetPayloads() bool {
 	return false
 }
 
+// ListStopped returns a page of the stopped messages, sorted by message key.
+type ListStopped struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cursor: the last message of the previous page.
+	AfterMessageKey []byte `protobuf:"bytes,1,opt,name=after_message_key,json=afterMessageKey,proto3" json:"after_message_key,omitempty"`
+	Limit           uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ListStopped) Reset() {
+	*x = ListStopped{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStopped) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStopped) ProtoMessage() {}
+
+func (x *ListStopped) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStopped.ProtoReflect.Descriptor instead.
+func (*ListStopped) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *ListStopped) GetAfterMessageKey() []byte {
+	if x != nil {
+		return x.AfterMessageKey
+	}
+	return nil
+}
+
+func (x *ListStopped) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 // ListConsumers returns a page of consumers, sorted by name.
 type ListConsumers struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6932,7 +7432,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6944,7 +7444,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6957,7 +7457,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -6983,7 +7483,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7495,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7508,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 // InboxView is the result of an InboxRead. Only the field for the kind of query is set.
@@ -7019,14 +7519,17 @@ type InboxView struct {
 	Consumers   []*Consumer            `protobuf:"bytes,3,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	Stats       *InboxStats            `protobuf:"bytes,4,opt,name=stats,proto3" json:"stats,omitempty"`
 	// Set with consumers and stats: all consumers are paused, except those resumed by name.
-	AllPaused     bool `protobuf:"varint,5,opt,name=all_paused,json=allPaused,proto3" json:"all_paused,omitempty"`
+	AllPaused bool `protobuf:"varint,5,opt,name=all_paused,json=allPaused,proto3" json:"all_paused,omitempty"`
+	// The result of ListStopped, and of GetMessage for a stopped message that has no record. Such a
+	// message has the state STATE_UNSPECIFIED, which older clients do not expect in messages.
+	Stopped       []*MessageRecord `protobuf:"bytes,6,rep,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7038,7 +7541,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7051,7 +7554,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -7089,6 +7592,13 @@ func (x *InboxView) GetAllPaused() bool {
 	return false
 }
 
+func (x *InboxView) GetStopped() []*MessageRecord {
+	if x != nil {
+		return x.Stopped
+	}
+	return nil
+}
+
 // MessageRecord is the inbox's record of one message.
 type MessageRecord struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -7114,14 +7624,28 @@ type MessageRecord struct {
 	// The latest of those reasons. It is dropped when the message completes or becomes stale.
 	LastError string `protobuf:"bytes,17,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// The message is unfinished, and a previous attempt may have had an external side effect.
-	MaybeSent     bool `protobuf:"varint,18,opt,name=maybe_sent,json=maybeSent,proto3" json:"maybe_sent,omitempty"`
+	MaybeSent bool `protobuf:"varint,18,opt,name=maybe_sent,json=maybeSent,proto3" json:"maybe_sent,omitempty"`
+	// The fields below are set from feature level 4.
+	//
+	// The number of grants that expired without a release and were taken over, and how many of those
+	// were requested with Begin.alone. Both restart at 0 when the message completes, becomes stale,
+	// is retried or is resolved as not applied.
+	LostGrants uint64 `protobuf:"varint,19,opt,name=lost_grants,json=lostGrants,proto3" json:"lost_grants,omitempty"`
+	Crashes    uint64 `protobuf:"varint,20,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	// An operator has stopped the message, at the given cluster time; see Stop.
+	Stopped    bool   `protobuf:"varint,21,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	StopReason string `protobuf:"bytes,22,opt,name=stop_reason,json=stopReason,proto3" json:"stop_reason,omitempty"`
+	StoppedMs  uint64 `protobuf:"varint,23,opt,name=stopped_ms,json=stoppedMs,proto3" json:"stopped_ms,omitempty"`
+	// An opaque value for IfVersion. It changes with every grant, change of state, stop and unstop,
+	// but not when a lease is renewed.
+	Version       string `protobuf:"bytes,24,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7657,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7146,7 +7670,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -7275,6 +7799,48 @@ func (x *MessageRecord) GetMaybeSent() bool {
 	return false
 }
 
+func (x *MessageRecord) GetLostGrants() uint64 {
+	if x != nil {
+		return x.LostGrants
+	}
+	return 0
+}
+
+func (x *MessageRecord) GetCrashes() uint64 {
+	if x != nil {
+		return x.Crashes
+	}
+	return 0
+}
+
+func (x *MessageRecord) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *MessageRecord) GetStopReason() string {
+	if x != nil {
+		return x.StopReason
+	}
+	return ""
+}
+
+func (x *MessageRecord) GetStoppedMs() uint64 {
+	if x != nil {
+		return x.StoppedMs
+	}
+	return 0
+}
+
+func (x *MessageRecord) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
 // DeadLetter is a message that was not processed and is retained for an operator.
 type DeadLetter struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -7295,14 +7861,21 @@ type DeadLetter struct {
 	// The message key it was redriven under.
 	RedrivenAs []byte `protobuf:"bytes,12,opt,name=redriven_as,json=redrivenAs,proto3" json:"redriven_as,omitempty"`
 	// The message was readmitted with Retry and has not finished yet.
-	Retried       bool `protobuf:"varint,13,opt,name=retried,proto3" json:"retried,omitempty"`
+	Retried bool `protobuf:"varint,13,opt,name=retried,proto3" json:"retried,omitempty"`
+	// An opaque value for IfVersion, set from feature level 4. It changes when the message is
+	// rejected again, retried or redriven, but not on a redelivery or when a payload is attached.
+	Version string `protobuf:"bytes,14,opt,name=version,proto3" json:"version,omitempty"`
+	// The fingerprint of the corrected body that RetryCorrected admitted in place of this one.
+	ReplacedBy []byte `protobuf:"bytes,15,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
+	// With RESOLVED: the message was stopped and cannot have had a side effect, so Retry accepts it.
+	NeverSent     bool `protobuf:"varint,16,opt,name=never_sent,json=neverSent,proto3" json:"never_sent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7314,7 +7887,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7327,7 +7900,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -7421,6 +7994,27 @@ func (x *DeadLetter) GetRetried() bool {
 	return false
 }
 
+func (x *DeadLetter) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *DeadLetter) GetReplacedBy() []byte {
+	if x != nil {
+		return x.ReplacedBy
+	}
+	return nil
+}
+
+func (x *DeadLetter) GetNeverSent() bool {
+	if x != nil {
+		return x.NeverSent
+	}
+	return false
+}
+
 // Consumer describes a consumer and its retention periods.
 type Consumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7438,7 +8032,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7450,7 +8044,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7463,7 +8057,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -7508,17 +8102,19 @@ type ConsumerCounts struct {
 	Records uint64 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
 	Bytes   uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// Unfinished records by state.
-	InProgress    uint64 `protobuf:"varint,3,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
-	Released      uint64 `protobuf:"varint,4,opt,name=released,proto3" json:"released,omitempty"`
-	Uncertain     uint64 `protobuf:"varint,5,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
-	DeadLetters   uint64 `protobuf:"varint,6,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
+	InProgress  uint64 `protobuf:"varint,3,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
+	Released    uint64 `protobuf:"varint,4,opt,name=released,proto3" json:"released,omitempty"`
+	Uncertain   uint64 `protobuf:"varint,5,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
+	DeadLetters uint64 `protobuf:"varint,6,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
+	// Stopped messages, with or without a record.
+	Stopped       uint64 `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerCounts) Reset() {
 	*x = ConsumerCounts{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7530,7 +8126,7 @@ func (x *ConsumerCounts) String() string {
 func (*ConsumerCounts) ProtoMessage() {}
 
 func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7543,7 +8139,7 @@ func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCounts.ProtoReflect.Descriptor instead.
 func (*ConsumerCounts) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ConsumerCounts) GetRecords() uint64 {
@@ -7588,6 +8184,13 @@ func (x *ConsumerCounts) GetDeadLetters() uint64 {
 	return 0
 }
 
+func (x *ConsumerCounts) GetStopped() uint64 {
+	if x != nil {
+		return x.Stopped
+	}
+	return 0
+}
+
 // InboxStats holds the totals for all consumers.
 type InboxStats struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -7597,19 +8200,21 @@ type InboxStats struct {
 	Entities    uint64                 `protobuf:"varint,4,opt,name=entities,proto3" json:"entities,omitempty"`
 	DeadLetters uint64                 `protobuf:"varint,5,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// Records by state.
-	InProgress    uint64 `protobuf:"varint,6,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
-	Completed     uint64 `protobuf:"varint,7,opt,name=completed,proto3" json:"completed,omitempty"`
-	Released      uint64 `protobuf:"varint,8,opt,name=released,proto3" json:"released,omitempty"`
-	Uncertain     uint64 `protobuf:"varint,9,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
-	Stale         uint64 `protobuf:"varint,10,opt,name=stale,proto3" json:"stale,omitempty"`
-	Dead          uint64 `protobuf:"varint,11,opt,name=dead,proto3" json:"dead,omitempty"`
+	InProgress uint64 `protobuf:"varint,6,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
+	Completed  uint64 `protobuf:"varint,7,opt,name=completed,proto3" json:"completed,omitempty"`
+	Released   uint64 `protobuf:"varint,8,opt,name=released,proto3" json:"released,omitempty"`
+	Uncertain  uint64 `protobuf:"varint,9,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
+	Stale      uint64 `protobuf:"varint,10,opt,name=stale,proto3" json:"stale,omitempty"`
+	Dead       uint64 `protobuf:"varint,11,opt,name=dead,proto3" json:"dead,omitempty"`
+	// Stopped messages, with or without a record.
+	Stopped       uint64 `protobuf:"varint,12,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7621,7 +8226,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7634,7 +8239,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -7714,6 +8319,13 @@ func (x *InboxStats) GetDead() uint64 {
 	return 0
 }
 
+func (x *InboxStats) GetStopped() uint64 {
+	if x != nil {
+		return x.Stopped
+	}
+	return 0
+}
+
 // StatusRequest is the request of the Status RPC.
 type StatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7723,7 +8335,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7735,7 +8347,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7748,7 +8360,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 // Member describes a member of the cluster.
@@ -7768,7 +8380,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7780,7 +8392,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7793,7 +8405,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Member) GetId() string {
@@ -7923,7 +8535,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7935,7 +8547,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7948,7 +8560,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -8247,7 +8859,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8259,7 +8871,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8272,7 +8884,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -8317,7 +8929,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8941,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8954,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Warning) GetName() string {
@@ -8370,7 +8982,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8382,7 +8994,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8395,7 +9007,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -8423,7 +9035,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8435,7 +9047,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8448,7 +9060,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -8479,7 +9091,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8491,7 +9103,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8504,7 +9116,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -8537,7 +9149,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +9161,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +9174,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -8575,7 +9187,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8587,7 +9199,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8600,7 +9212,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -8619,7 +9231,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8631,7 +9243,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8644,7 +9256,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -8657,7 +9269,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8669,7 +9281,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8682,7 +9294,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -8701,7 +9313,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8713,7 +9325,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8726,7 +9338,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -8741,7 +9353,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8753,7 +9365,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8766,7 +9378,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -8786,7 +9398,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8798,7 +9410,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8811,7 +9423,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -8834,7 +9446,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8846,7 +9458,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8859,7 +9471,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -8899,7 +9511,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8911,7 +9523,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8924,7 +9536,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -9008,7 +9620,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9020,7 +9632,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9033,7 +9645,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -9059,7 +9671,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9071,7 +9683,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9084,7 +9696,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -9104,7 +9716,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9116,7 +9728,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9129,7 +9741,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -9191,7 +9803,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9203,7 +9815,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9216,7 +9828,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -9237,7 +9849,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9249,7 +9861,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9262,7 +9874,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -9282,7 +9894,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9294,7 +9906,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9307,7 +9919,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -9327,7 +9939,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9339,7 +9951,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9683,7 +10295,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06age_ms\x18\x04 \x01(\x04H\x00R\x05ageMs\x88\x01\x01\x12*\n" +
 	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxViewR\x05inbox\x12)\n" +
 	"\x06access\x18\x06 \x01(\v2\x11.kvonce.v1.AccessR\x06accessB\t\n" +
-	"\a_age_ms\"\xe5\x05\n" +
+	"\a_age_ms\"\xb6\a\n" +
 	"\tInboxCall\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x12\x1f\n" +
 	"\vmessage_key\x18\x02 \x01(\fR\n" +
@@ -9702,7 +10314,12 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\arelease\x18\r \x01(\v2\x12.kvonce.v1.ReleaseH\x00R\arelease\x12(\n" +
 	"\x05retry\x18\x0e \x01(\v2\x10.kvonce.v1.RetryH\x00R\x05retry\x12(\n" +
 	"\x05pause\x18\x0f \x01(\v2\x10.kvonce.v1.PauseH\x00R\x05pause\x12+\n" +
-	"\x06resume\x18\x10 \x01(\v2\x11.kvonce.v1.ResumeH\x00R\x06resumeB\x06\n" +
+	"\x06resume\x18\x10 \x01(\v2\x11.kvonce.v1.ResumeH\x00R\x06resume\x12%\n" +
+	"\x04stop\x18\x11 \x01(\v2\x0f.kvonce.v1.StopH\x00R\x04stop\x12+\n" +
+	"\x06unstop\x18\x12 \x01(\v2\x11.kvonce.v1.UnstopH\x00R\x06unstop\x12D\n" +
+	"\x0fretry_corrected\x18\x13 \x01(\v2\x19.kvonce.v1.RetryCorrectedH\x00R\x0eretryCorrected\x125\n" +
+	"\n" +
+	"if_version\x18\x14 \x01(\v2\x14.kvonce.v1.IfVersionH\x00R\tifVersionB\x06\n" +
 	"\x04kind\"\xc6\x01\n" +
 	"\bDelivery\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\fR\vfingerprint\x12\x16\n" +
@@ -9715,13 +10332,14 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bdelivery\x18\x01 \x01(\v2\x13.kvonce.v1.DeliveryR\bdelivery\x12 \n" +
 	"\x03txn\x18\x02 \x01(\v2\x0e.kvonce.v1.TxnR\x03txn\x12\x16\n" +
 	"\x06result\x18\x03 \x01(\fR\x06result\x12#\n" +
-	"\rrecord_failed\x18\x04 \x01(\bR\frecordFailed\"\x9e\x01\n" +
+	"\rrecord_failed\x18\x04 \x01(\bR\frecordFailed\"\xb4\x01\n" +
 	"\x05Begin\x12/\n" +
 	"\bdelivery\x18\x01 \x01(\v2\x13.kvonce.v1.DeliveryR\bdelivery\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\fR\x05owner\x12\x19\n" +
 	"\blease_ms\x18\x03 \x01(\x04R\aleaseMs\x12\x1a\n" +
 	"\bexternal\x18\x04 \x01(\bR\bexternal\x12\x17\n" +
-	"\aspan_ms\x18\x05 \x01(\x04R\x06spanMs\"9\n" +
+	"\aspan_ms\x18\x05 \x01(\x04R\x06spanMs\x12\x14\n" +
+	"\x05alone\x18\x06 \x01(\bR\x05alone\"9\n" +
 	"\x06Extend\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x19\n" +
 	"\blease_ms\x18\x02 \x01(\x04R\aleaseMs\"\x7f\n" +
@@ -9772,7 +10390,24 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05Pause\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\"\x1a\n" +
 	"\x06Resume\x12\x10\n" +
-	"\x03all\x18\x01 \x01(\bR\x03all\"\x8a\x06\n" +
+	"\x03all\x18\x01 \x01(\bR\x03all\"\x1e\n" +
+	"\x04Stop\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\"\b\n" +
+	"\x06Unstop\"[\n" +
+	"\x0eRetryCorrected\x12 \n" +
+	"\vfingerprint\x18\x01 \x01(\fR\vfingerprint\x12'\n" +
+	"\x0fnew_fingerprint\x18\x02 \x01(\fR\x0enewFingerprint\"\x81\x03\n" +
+	"\tIfVersion\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12.\n" +
+	"\aresolve\x18\b \x01(\v2\x12.kvonce.v1.ResolveH\x00R\aresolve\x12.\n" +
+	"\aredrive\x18\n" +
+	" \x01(\v2\x12.kvonce.v1.RedriveH\x00R\aredrive\x12.\n" +
+	"\adiscard\x18\v \x01(\v2\x12.kvonce.v1.DiscardH\x00R\adiscard\x12(\n" +
+	"\x05retry\x18\x0e \x01(\v2\x10.kvonce.v1.RetryH\x00R\x05retry\x12%\n" +
+	"\x04stop\x18\x11 \x01(\v2\x0f.kvonce.v1.StopH\x00R\x04stop\x12+\n" +
+	"\x06unstop\x18\x12 \x01(\v2\x11.kvonce.v1.UnstopH\x00R\x06unstop\x12D\n" +
+	"\x0fretry_corrected\x18\x13 \x01(\v2\x19.kvonce.v1.RetryCorrectedH\x00R\x0eretryCorrectedB\x06\n" +
+	"\x04kind\"\xdf\x06\n" +
 	"\vInboxResult\x125\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1d.kvonce.v1.InboxResult.StatusR\x06status\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x19\n" +
@@ -9790,7 +10425,11 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"maybe_sent\x18\f \x01(\bR\tmaybeSent\x12#\n" +
 	"\rsame_sequence\x18\r \x01(\bR\fsameSequence\x12#\n" +
 	"\rfeature_level\x18\x0e \x01(\rR\ffeatureLevel\x12(\n" +
-	"\rpayload_limit\x18\x0f \x01(\x04H\x00R\fpayloadLimit\x88\x01\x01\"\xf7\x01\n" +
+	"\rpayload_limit\x18\x0f \x01(\x04H\x00R\fpayloadLimit\x88\x01\x01\x12\x1f\n" +
+	"\vlost_grants\x18\x10 \x01(\x04R\n" +
+	"lostGrants\x12\x18\n" +
+	"\acrashes\x18\x11 \x01(\x04R\acrashes\x12\x18\n" +
+	"\astopped\x18\x12 \x01(\bR\astopped\"\xf7\x01\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tPROCESSED\x10\x01\x12\r\n" +
@@ -9809,14 +10448,15 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\tABANDONED\x10\f\x12\b\n" +
 	"\x04DEAD\x10\r\x12\v\n" +
 	"\aCHANGED\x10\x0eB\x10\n" +
-	"\x0e_payload_limit\"\xc6\x02\n" +
+	"\x0e_payload_limit\"\xfa\x02\n" +
 	"\tInboxRead\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x121\n" +
 	"\amessage\x18\x02 \x01(\v2\x15.kvonce.v1.GetMessageH\x00R\amessage\x125\n" +
 	"\bmessages\x18\x03 \x01(\v2\x17.kvonce.v1.ListMessagesH\x00R\bmessages\x12?\n" +
 	"\fdead_letters\x18\x04 \x01(\v2\x1a.kvonce.v1.ListDeadLettersH\x00R\vdeadLetters\x128\n" +
 	"\tconsumers\x18\x05 \x01(\v2\x18.kvonce.v1.ListConsumersH\x00R\tconsumers\x120\n" +
-	"\x05stats\x18\x06 \x01(\v2\x18.kvonce.v1.GetInboxStatsH\x00R\x05statsB\x06\n" +
+	"\x05stats\x18\x06 \x01(\v2\x18.kvonce.v1.GetInboxStatsH\x00R\x05stats\x122\n" +
+	"\astopped\x18\a \x01(\v2\x16.kvonce.v1.ListStoppedH\x00R\astoppedB\x06\n" +
 	"\x04kind\"-\n" +
 	"\n" +
 	"GetMessage\x12\x1f\n" +
@@ -9835,18 +10475,22 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x11after_message_key\x18\x02 \x01(\fR\x0fafterMessageKey\x12+\n" +
 	"\x11after_fingerprint\x18\x03 \x01(\fR\x10afterFingerprint\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\x04R\x05limit\x12\x1a\n" +
-	"\bpayloads\x18\x05 \x01(\bR\bpayloads\"9\n" +
+	"\bpayloads\x18\x05 \x01(\bR\bpayloads\"O\n" +
+	"\vListStopped\x12*\n" +
+	"\x11after_message_key\x18\x01 \x01(\fR\x0fafterMessageKey\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\"9\n" +
 	"\rListConsumers\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x12\n" +
 	"\x04only\x18\x02 \x01(\bR\x04only\"\x0f\n" +
-	"\rGetInboxStats\"\xfa\x01\n" +
+	"\rGetInboxStats\"\xae\x02\n" +
 	"\tInboxView\x124\n" +
 	"\bmessages\x18\x01 \x03(\v2\x18.kvonce.v1.MessageRecordR\bmessages\x128\n" +
 	"\fdead_letters\x18\x02 \x03(\v2\x15.kvonce.v1.DeadLetterR\vdeadLetters\x121\n" +
 	"\tconsumers\x18\x03 \x03(\v2\x13.kvonce.v1.ConsumerR\tconsumers\x12+\n" +
 	"\x05stats\x18\x04 \x01(\v2\x15.kvonce.v1.InboxStatsR\x05stats\x12\x1d\n" +
 	"\n" +
-	"all_paused\x18\x05 \x01(\bR\tallPaused\"\xbd\x05\n" +
+	"all_paused\x18\x05 \x01(\bR\tallPaused\x122\n" +
+	"\astopped\x18\x06 \x03(\v2\x18.kvonce.v1.MessageRecordR\astopped\"\xec\x06\n" +
 	"\rMessageRecord\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x124\n" +
@@ -9871,7 +10515,16 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\n" +
 	"last_error\x18\x11 \x01(\tR\tlastError\x12\x1d\n" +
 	"\n" +
-	"maybe_sent\x18\x12 \x01(\bR\tmaybeSent\"p\n" +
+	"maybe_sent\x18\x12 \x01(\bR\tmaybeSent\x12\x1f\n" +
+	"\vlost_grants\x18\x13 \x01(\x04R\n" +
+	"lostGrants\x12\x18\n" +
+	"\acrashes\x18\x14 \x01(\x04R\acrashes\x12\x18\n" +
+	"\astopped\x18\x15 \x01(\bR\astopped\x12\x1f\n" +
+	"\vstop_reason\x18\x16 \x01(\tR\n" +
+	"stopReason\x12\x1d\n" +
+	"\n" +
+	"stopped_ms\x18\x17 \x01(\x04R\tstoppedMs\x12\x18\n" +
+	"\aversion\x18\x18 \x01(\tR\aversion\"p\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vIN_PROGRESS\x10\x01\x12\r\n" +
@@ -9879,7 +10532,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bRELEASED\x10\x03\x12\r\n" +
 	"\tUNCERTAIN\x10\x04\x12\t\n" +
 	"\x05STALE\x10\x05\x12\b\n" +
-	"\x04DEAD\x10\x06\"\x87\x04\n" +
+	"\x04DEAD\x10\x06\"\xe1\x04\n" +
 	"\n" +
 	"DeadLetter\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
@@ -9897,7 +10550,12 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\rpayload_bytes\x18\v \x01(\x04R\fpayloadBytes\x12\x1f\n" +
 	"\vredriven_as\x18\f \x01(\fR\n" +
 	"redrivenAs\x12\x18\n" +
-	"\aretried\x18\r \x01(\bR\aretried\"N\n" +
+	"\aretried\x18\r \x01(\bR\aretried\x12\x18\n" +
+	"\aversion\x18\x0e \x01(\tR\aversion\x12\x1f\n" +
+	"\vreplaced_by\x18\x0f \x01(\fR\n" +
+	"replacedBy\x12\x1d\n" +
+	"\n" +
+	"never_sent\x18\x10 \x01(\bR\tneverSent\"N\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKEY_CONFLICT\x10\x01\x12\f\n" +
@@ -9908,7 +10566,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05spans\x18\x02 \x01(\v2\x10.kvonce.v1.SpansR\x05spans\x12\x1a\n" +
 	"\bdeclared\x18\x03 \x01(\bR\bdeclared\x12\x16\n" +
 	"\x06paused\x18\x04 \x01(\bR\x06paused\x121\n" +
-	"\x06counts\x18\x05 \x01(\v2\x19.kvonce.v1.ConsumerCountsR\x06counts\"\xbe\x01\n" +
+	"\x06counts\x18\x05 \x01(\v2\x19.kvonce.v1.ConsumerCountsR\x06counts\"\xd8\x01\n" +
 	"\x0eConsumerCounts\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1f\n" +
@@ -9916,7 +10574,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"inProgress\x12\x1a\n" +
 	"\breleased\x18\x04 \x01(\x04R\breleased\x12\x1c\n" +
 	"\tuncertain\x18\x05 \x01(\x04R\tuncertain\x12!\n" +
-	"\fdead_letters\x18\x06 \x01(\x04R\vdeadLetters\"\xbc\x02\n" +
+	"\fdead_letters\x18\x06 \x01(\x04R\vdeadLetters\x12\x18\n" +
+	"\astopped\x18\a \x01(\x04R\astopped\"\xd6\x02\n" +
 	"\n" +
 	"InboxStats\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
@@ -9931,7 +10590,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\tuncertain\x18\t \x01(\x04R\tuncertain\x12\x14\n" +
 	"\x05stale\x18\n" +
 	" \x01(\x04R\x05stale\x12\x12\n" +
-	"\x04dead\x18\v \x01(\x04R\x04dead\"\x0f\n" +
+	"\x04dead\x18\v \x01(\x04R\x04dead\x12\x18\n" +
+	"\astopped\x18\f \x01(\x04R\astopped\"\x0f\n" +
 	"\rStatusRequest\"\xda\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12!\n" +
@@ -10063,7 +10723,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\aAPPLIED\x10\x01\x12\x0f\n" +
 	"\vNOT_APPLIED\x10\x02\x12\v\n" +
 	"\aREFUSED\x10\x03\x12\v\n" +
-	"\aUNKNOWN\x10\x04*\x9e\b\n" +
+	"\aUNKNOWN\x10\x04*\xb3\b\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x06\n" +
 	"\x02OK\x10\x01\x12\x0e\n" +
@@ -10124,7 +10784,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\fCLOCK_BEHIND\x10^\x12\x15\n" +
 	"\x11MESSAGE_NOT_FOUND\x10_\x12\x12\n" +
 	"\x0eNOT_RESOLVABLE\x10`\x12\r\n" +
-	"\tKEY_TAKEN\x10a2\xc1\x01\n" +
+	"\tKEY_TAKEN\x10a\x12\x13\n" +
+	"\x0fVERSION_CHANGED\x10b2\xc1\x01\n" +
 	"\x02KV\x12D\n" +
 	"\aSession\x12\x19.kvonce.v1.SessionRequest\x1a\x1a.kvonce.v1.SessionResponse(\x010\x01\x127\n" +
 	"\x04Call\x12\x16.kvonce.v1.CallRequest\x1a\x17.kvonce.v1.CallResponse\x12<\n" +
@@ -10152,7 +10813,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -10234,43 +10895,48 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*Retry)(nil),                  // 77: kvonce.v1.Retry
 	(*Pause)(nil),                  // 78: kvonce.v1.Pause
 	(*Resume)(nil),                 // 79: kvonce.v1.Resume
-	(*InboxResult)(nil),            // 80: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 81: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 82: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 83: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 84: kvonce.v1.ListDeadLetters
-	(*ListConsumers)(nil),          // 85: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 86: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 87: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 88: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 89: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 90: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 91: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 92: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 93: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 94: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 95: kvonce.v1.StatusResponse
-	(*Storage)(nil),                // 96: kvonce.v1.Storage
-	(*Warning)(nil),                // 97: kvonce.v1.Warning
-	(*Times)(nil),                  // 98: kvonce.v1.Times
-	(*TimeBound)(nil),              // 99: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 100: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 101: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 102: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 103: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 104: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 105: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 106: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 107: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 108: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 109: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 110: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 111: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 112: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 113: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 114: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 115: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 116: kvonce.v1.SetSettings.Setting
+	(*Stop)(nil),                   // 80: kvonce.v1.Stop
+	(*Unstop)(nil),                 // 81: kvonce.v1.Unstop
+	(*RetryCorrected)(nil),         // 82: kvonce.v1.RetryCorrected
+	(*IfVersion)(nil),              // 83: kvonce.v1.IfVersion
+	(*InboxResult)(nil),            // 84: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 85: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 86: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 87: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 88: kvonce.v1.ListDeadLetters
+	(*ListStopped)(nil),            // 89: kvonce.v1.ListStopped
+	(*ListConsumers)(nil),          // 90: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 91: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 92: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 93: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 94: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 95: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 96: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 97: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 98: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 99: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 100: kvonce.v1.StatusResponse
+	(*Storage)(nil),                // 101: kvonce.v1.Storage
+	(*Warning)(nil),                // 102: kvonce.v1.Warning
+	(*Times)(nil),                  // 103: kvonce.v1.Times
+	(*TimeBound)(nil),              // 104: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 105: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 106: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 107: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 108: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 109: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 110: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 111: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 112: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 113: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 114: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 115: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 116: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 117: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 118: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 119: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 120: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 121: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	14,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
@@ -10339,11 +11005,11 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	44,  // 63: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
 	45,  // 64: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
 	7,   // 65: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	116, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	121, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
 	0,   // 67: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
 	43,  // 68: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
 	56,  // 69: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	81,  // 70: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	85,  // 70: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
 	54,  // 71: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
 	33,  // 72: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
 	35,  // 73: kvonce.v1.Access.users:type_name -> kvonce.v1.User
@@ -10355,11 +11021,11 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	61,  // 79: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
 	62,  // 80: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
 	59,  // 81: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	80,  // 82: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	84,  // 82: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
 	60,  // 83: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
 	60,  // 84: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
 	60,  // 85: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	87,  // 86: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	92,  // 86: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
 	55,  // 87: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
 	65,  // 88: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
 	66,  // 89: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
@@ -10375,64 +11041,77 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	77,  // 99: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
 	78,  // 100: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
 	79,  // 101: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
-	64,  // 102: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	49,  // 103: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	64,  // 104: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	49,  // 105: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 106: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	72,  // 107: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	9,   // 108: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	82,  // 109: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	83,  // 110: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	84,  // 111: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	85,  // 112: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	86,  // 113: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	10,  // 114: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	88,  // 115: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	89,  // 116: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	90,  // 117: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	92,  // 118: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	10,  // 119: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 120: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	72,  // 121: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	91,  // 122: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	19,  // 123: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	94,  // 124: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	98,  // 125: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	97,  // 126: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	96,  // 127: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	99,  // 128: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 129: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	109, // 130: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	112, // 131: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	19,  // 132: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 133: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	17,  // 134: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	46,  // 135: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	93,  // 136: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	108, // 137: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	111, // 138: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	114, // 139: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	100, // 140: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	102, // 141: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	104, // 142: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	106, // 143: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	13,  // 144: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	18,  // 145: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	47,  // 146: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	95,  // 147: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	110, // 148: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	113, // 149: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	115, // 150: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	101, // 151: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	103, // 152: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	105, // 153: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	107, // 154: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	144, // [144:155] is the sub-list for method output_type
-	133, // [133:144] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	80,  // 102: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
+	81,  // 103: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
+	82,  // 104: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	83,  // 105: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
+	64,  // 106: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	49,  // 107: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	64,  // 108: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	49,  // 109: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 110: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	72,  // 111: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	71,  // 112: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
+	74,  // 113: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
+	75,  // 114: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
+	77,  // 115: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
+	80,  // 116: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
+	81,  // 117: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
+	82,  // 118: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	9,   // 119: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	86,  // 120: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	87,  // 121: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	88,  // 122: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	90,  // 123: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	91,  // 124: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	89,  // 125: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	10,  // 126: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	93,  // 127: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	94,  // 128: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	95,  // 129: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	97,  // 130: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	93,  // 131: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	10,  // 132: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 133: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	72,  // 134: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	96,  // 135: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	19,  // 136: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	99,  // 137: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	103, // 138: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	102, // 139: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	101, // 140: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	104, // 141: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 142: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	114, // 143: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	117, // 144: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	19,  // 145: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 146: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	17,  // 147: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	46,  // 148: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	98,  // 149: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	113, // 150: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	116, // 151: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	119, // 152: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	105, // 153: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	107, // 154: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	109, // 155: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	111, // 156: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	13,  // 157: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	18,  // 158: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	47,  // 159: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	100, // 160: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	115, // 161: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	118, // 162: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	120, // 163: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	106, // 164: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	108, // 165: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	110, // 166: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	112, // 167: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	157, // [157:168] is the sub-list for method output_type
+	146, // [146:157] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -10521,14 +11200,28 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*InboxCall_Retry)(nil),
 		(*InboxCall_Pause)(nil),
 		(*InboxCall_Resume)(nil),
+		(*InboxCall_Stop)(nil),
+		(*InboxCall_Unstop)(nil),
+		(*InboxCall_RetryCorrected)(nil),
+		(*InboxCall_IfVersion)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[68].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[69].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[71].OneofWrappers = []any{
+		(*IfVersion_Resolve)(nil),
+		(*IfVersion_Redrive)(nil),
+		(*IfVersion_Discard)(nil),
+		(*IfVersion_Retry)(nil),
+		(*IfVersion_Stop)(nil),
+		(*IfVersion_Unstop)(nil),
+		(*IfVersion_RetryCorrected)(nil),
+	}
+	file_kvonce_v1_kvonce_proto_msgTypes[72].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[73].OneofWrappers = []any{
 		(*InboxRead_Message)(nil),
 		(*InboxRead_Messages)(nil),
 		(*InboxRead_DeadLetters)(nil),
 		(*InboxRead_Consumers)(nil),
 		(*InboxRead_Stats)(nil),
+		(*InboxRead_Stopped)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -10536,7 +11229,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   105,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

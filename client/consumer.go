@@ -36,6 +36,7 @@ type Consumer struct {
 	// started.
 	invalid error
 	observe func(Decision) // set by WithObserver, or nil
+	calls   *clusterCalls  // nil unless holdsMessages is set
 }
 
 // Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
@@ -99,7 +100,9 @@ func RecordFailed() RecordOption { return func(r *record) { r.failed = true } }
 func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.InboxCall) (inboxResponse, error) {
 	k.Consumer, k.MessageKey = []byte(c.name), []byte(m.Key)
 	start := time.Now()
+	c.calls.begin()
 	resp, failure := c.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}}})
+	c.calls.end(ctx.Err() == nil)
 	var err error
 	if failure != nil {
 		err = failure
@@ -119,7 +122,7 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 // logStale logs that a stale message was dropped. It uses the warning level if the producer is
 // probably at fault.
 func (c *Consumer) logStale(m *Message, sameSequence bool) {
-	log := c.client.config.log.With("consumer", c.name, "key", m.Key, "entity", m.Entity, "sequence", m.Sequence)
+	log := c.logger().With(m.logArgs("entity", m.Entity, "sequence", m.Sequence)...)
 	switch {
 	case m.Sequence == 0:
 		log.Warn("stale message has sequence 0; set Message.Sequence whenever Entity is set")
@@ -136,7 +139,7 @@ func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	_, err := c.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
 		Fingerprint: m.fingerprint(), Payload: m.payload(limit), PayloadBytes: uint64(len(m.Body))}}})
 	if err != nil {
-		c.client.config.log.Warn("failed to attach the payload to a dead letter", "consumer", c.name, "key", m.Key, "err", err)
+		c.logger().Warn("failed to attach the payload to a dead letter", m.logArgs("err", err)...)
 	}
 }
 

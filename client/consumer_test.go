@@ -123,7 +123,7 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 		c := f.open().Consumer("payments")
 		responses := make(chan inboxResponse, 1)
 		go func() {
-			a, err := c.begin(testCtx(t), &payment)
+			a, err := c.begin(testCtx(t), &payment, false)
 			if err != nil {
 				t.Error(err)
 			}

@@ -74,7 +74,7 @@ func (c *Consumer) forRun(ctx context.Context) (*Consumer, error) {
 		return nil, err
 	}
 	held := *c
-	held.holdsMessages, held.extended = true, c.exclusive
+	held.holdsMessages, held.extended, held.calls = true, c.exclusive, &clusterCalls{}
 	if !c.maxAttemptsSet {
 		held.maxAttempts = DefaultMaxAttempts
 	}
@@ -103,11 +103,16 @@ func (c *Consumer) preflight(ctx context.Context) error {
 	return c.checkSettings(settings)
 }
 
-func (c *Consumer) checkSettings(settings []*kvoncev1.SettingInfo) error {
+func settingValues(settings []*kvoncev1.SettingInfo) map[string]uint64 {
 	values := make(map[string]uint64, len(settings))
 	for _, s := range settings {
 		values[s.GetName()] = s.GetValue()
 	}
+	return values
+}
+
+func (c *Consumer) checkSettings(settings []*kvoncev1.SettingInfo) error {
+	values := settingValues(settings)
 	if limit, ok := values["inbox_lease_max_ms"]; ok && c.lease > limit {
 		return invalidOption("run", c.leaseTooLong(limit))
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/store"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -35,6 +36,7 @@ type Grant struct {
 	// tracked field is true.
 	tracked, maybeSent bool
 	failures           uint64
+	history            store.History // zero below feature level 4
 
 	parent   context.Context
 	mu       sync.Mutex
@@ -54,8 +56,13 @@ type Grant struct {
 // The grant's context is derived from ctx. Finish with [Grant.Complete] or [Grant.Abandon]; if the
 // worker crashes, the lease expires.
 func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, error) {
+	return c.acquire(ctx, m, false)
+}
+
+// acquire is Begin for a worker that may declare that no other handler is active.
+func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, *Receipt, error) {
 	for {
-		resp, err := c.begin(ctx, &m)
+		resp, err := c.begin(ctx, &m, alone)
 		if err != nil {
 			return nil, nil, c.explainLimit(err)
 		}
@@ -68,7 +75,7 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 		if time.Now().Before(end) {
 			return g, nil, nil
 		}
-		c.client.config.log.Warn("lease expired before the grant arrived; retrying", "consumer", c.name, "key", m.Key, "lease", resp.leaseRemaining())
+		c.logger().Warn("lease expired before the grant arrived; retrying", m.logArgs("lease", resp.leaseRemaining())...)
 		// If this call fails, the next Begin call reports the message's state.
 		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 	}
@@ -76,13 +83,13 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 
 // begin sends one Begin call. All of its retries carry the same random owner ID, so they receive
 // the same grant.
-func (c *Consumer) begin(ctx context.Context, m *Message) (inboxResponse, error) {
+func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResponse, error) {
 	if c.invalid != nil { // a configuration error: the message must be redelivered
 		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
 	}
 	return c.call(ctx, "begin", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{
 		Delivery: m.delivery(), Owner: random(ownerBytes), LeaseMs: c.lease,
-		External: c.external, SpanMs: c.idempotencyWindow}}})
+		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}}})
 }
 
 // disown cancels a Begin call whose caller has stopped waiting, and releases the grant if one was
@@ -118,6 +125,7 @@ func (c *Consumer) grant(ctx context.Context, m *Message, resp *inboxResponse, e
 	i := resp.result()
 	return &Grant{consumer: c, message: *m, lease: resp.leaseRemaining(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
 		tracked: i.GetFeatureLevel() >= failureTrackingLevel, maybeSent: i.GetMaybeSent(), failures: i.GetFailures(),
+		history:      store.History{Lost: i.GetLostGrants(), Crashes: i.GetCrashes()},
 		payloadLimit: resp.payloadLimit(), parent: ctx, deadline: end}
 }
 
@@ -176,28 +184,6 @@ func (g *Grant) maybeSentExcept(unsentGrants uint64) bool {
 		return g.maybeSent
 	}
 	return g.consumer.idempotencyWindow > 0 && g.attempt > unsentGrants+1
-}
-
-// IdempotencyKey returns the key to send with every downstream request, for example in an
-// Idempotency-Key header or a unique column. It depends only on the consumer name and message key,
-// so it is the same for every attempt. It is empty without [WithExternal]. For several different
-// requests to one system, use [Grant.StepKey].
-func (g *Grant) IdempotencyKey() string {
-	if g == nil {
-		panic("Grant.IdempotencyKey requires a consumer with the WithExternal option")
-	}
-	return g.key
-}
-
-// StepKey returns the idempotency key for one of several downstream requests. The key is
-// [Grant.IdempotencyKey] followed by a hyphen and the step name. Give each request a short step
-// name, such as "capture", and never change the name while messages are unfinished. StepKey panics
-// without [WithExternal].
-func (g *Grant) StepKey(step string) string {
-	if g == nil || g.key == "" {
-		panic("Grant.StepKey requires a consumer with the WithExternal option")
-	}
-	return g.key + "-" + step
 }
 
 // Extend renews the lease for its full duration. It returns [ErrNotExtended] if the lease would

@@ -1,10 +1,8 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 )
 
@@ -28,57 +26,9 @@ type Delivery interface {
 // atomically with the message's completion, and result is stored and returned for duplicates.
 //
 // An error or panic leaves the message incomplete; wrap errors with [NotSent] or [GiveUp] as for
-// [Grant.Abandon]. Return a definitive failure, such as a declined payment, as a result instead.
-// The first 1,024 bytes of an error's text are stored in the message's record.
+// [Grant.Abandon], or with [RetryLater]. Return a definitive failure, such as a declined payment,
+// as a result instead. The first 1,024 bytes of an error's text are stored in the message's record.
 type Handler func(ctx context.Context, w *Work) (result []byte, err error)
-
-var errNotSent, errGiveUp = errors.New("nothing was sent"), errors.New("message is permanently rejected")
-
-// markedError wraps a handler's error with errNotSent or errGiveUp.
-type markedError struct{ reason, mark error }
-
-func (i *markedError) Error() string   { return i.reason.Error() }
-func (i *markedError) Unwrap() []error { return []error{i.reason, i.mark} }
-
-// NotSent wraps a non-nil error to declare that this attempt had no external side effect, so the
-// message is safe to retry. Never use it after a timeout: the request may have arrived.
-//
-// An error that wraps several errors, such as the result of [errors.Join], counts as not sent only
-// if every wrapped error does.
-func NotSent(reason error) error { return &markedError{cmp.Or(reason, errNotSent), errNotSent} }
-
-// GiveUp wraps a non-nil error to reject the message permanently. See [Grant.Abandon].
-func GiveUp(reason error) error { return &markedError{cmp.Or(reason, errGiveUp), errGiveUp} }
-
-// isNotSent reports whether every branch of a handler's error tree is wrapped with NotSent. It
-// ignores a NotSent wrapper inside an *Error, because that wrapper refers to another message.
-func isNotSent(reason error) bool {
-	switch x := reason.(type) {
-	case *Error:
-		return false
-	case *markedError:
-		return x.mark == errNotSent || isNotSent(x.reason)
-	case interface{ Unwrap() error }:
-		return isNotSent(x.Unwrap())
-	case interface{ Unwrap() []error }:
-		branches := x.Unwrap()
-		return len(branches) > 0 && !slices.ContainsFunc(branches, func(err error) bool { return !isNotSent(err) })
-	}
-	return false
-}
-
-// isGiveUp is like isNotSent, but looks for GiveUp, and a single matching branch is enough.
-func isGiveUp(reason error) bool {
-	switch x := reason.(type) {
-	case *Error:
-		return false
-	case interface{ Unwrap() error }:
-		return isGiveUp(x.Unwrap())
-	case interface{ Unwrap() []error }:
-		return slices.ContainsFunc(x.Unwrap(), isGiveUp)
-	}
-	return reason == errGiveUp
-}
 
 // Handle runs h for a message and commits its transaction exactly once.
 //
@@ -106,12 +56,12 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 	d := c.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
 		c.client.config.log.Error("consumer is misconfigured; the message was not consumed",
-			"consumer", c.name, "key", m.Key, "err", d.err)
+			m.logArgs("consumer", c.name, "err", d.err)...)
 	}
 	if m.Delivery != nil {
 		if err := d.reportTo(m.Delivery); err != nil {
 			c.client.config.log.Warn("failed to report the delivery result to the queue",
-				"consumer", c.name, "key", m.Key, "err", err)
+				m.logArgs("consumer", c.name, "err", err)...)
 		}
 	}
 	return d.receipt, d.err

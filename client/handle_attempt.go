@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/store"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -18,10 +19,11 @@ type task struct {
 	// No handler may start once any of these contexts is done. A handler that is already running
 	// continues.
 	interrupts []context.Context
+	supervisor store.Supervisor // nil unless the task belongs to Run or Replay
 	// unrecorded holds a result that the cluster could not accept yet, from a handler that
 	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
-	unrecorded   *Work
-	waits, races int
+	unrecorded            *Work
+	waits, races, excused int
 	// Below feature level 3 the cluster does not count failures, so the task counts locally.
 	failures, grants, unsentGrants uint64
 }
@@ -39,7 +41,7 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 	if ctx.Err() != nil {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: contextError(ctx)})
 	}
-	if t.consumer.exclusive {
+	if t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
 		return t.attemptWithGrant(ctx, h)
 	}
 	return t.attemptWithoutGrant(ctx, h)
@@ -53,7 +55,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	t.unrecorded = nil
 	var f *attemptFailure
 	if w == nil {
-		w = t.consumer.newWork(&t.message, nil)
+		w = t.consumer.newWork(&t.message)
 		f = t.runHandler(ctx, w, h)
 	}
 	ctx, cancel := withGrace(ctx)
@@ -84,11 +86,16 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 		return t.dispose(Receipt{}, err)
 	}
 	defer g.end(context.Canceled)
-	if err := t.interruption(g); err != nil {
+	if err := t.admit(g); err != nil {
 		return t.returnUnused(ctx, g, err)
 	}
-	w := t.consumer.newWork(&t.message, g)
+	w := t.consumer.newWork(&t.message)
+	if t.consumer.exclusive { // Otherwise the grant only records the attempt, and the handler may outlive it.
+		w.Grant = g
+	}
+	stopRenewing := g.keepAlive()
 	f := t.runHandler(ctx, w, h)
+	stopRenewing()
 	ctx, cancel := withGrace(ctx)
 	defer cancel()
 	if f != nil {
@@ -106,7 +113,6 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 	handlerCtx := ctx
 	if w.Grant != nil {
 		handlerCtx = w.Grant.Context()
-		defer w.Grant.keepAlive()()
 	}
 	if err := w.run(handlerCtx, t.consumer, h); err != nil {
 		return t.handlerFailure(ctx, handlerCtx, w, err)
@@ -122,7 +128,7 @@ func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error)
 		return r, err
 	}
 	t.consumer.client.config.log.Warn("waiting to record a message's result",
-		"consumer", t.consumer.name, "key", t.message.Key, "err", err)
+		t.message.logArgs("consumer", t.consumer.name, "err", err)...)
 	defer g.keepAlive()()
 	for mayCommitLater(err) && ctx.Err() == nil {
 		t.consumer.client.sleep(ctx, t.waitDelay(err))

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 )
 
@@ -9,17 +10,50 @@ import (
 func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	waiting, cancel := t.beginContext(ctx)
 	defer cancel()
-	g, done, err := t.consumer.Begin(waiting, t.message)
+	g, done, err := t.requestGrant(waiting)
 	if g == nil {
 		return nil, done, err
 	}
 	g.parent = ctx // an interruption does not cancel a running handler
-	if t.consumer.extended && g.untilRenewal() <= 0 {
+	if g.consumer.extended && g.untilRenewal() <= 0 {
 		renewing, cancel := context.WithTimeout(waiting, g.remaining())
 		defer cancel()
 		_ = g.Extend(renewing) // Ignore the error, because the grant's context shows whether the grant is still usable.
 	}
 	return g, nil, nil
+}
+
+func (t *task) requestGrant(ctx context.Context) (*Grant, *Receipt, error) {
+	alone := t.supervisor != nil && t.supervisor.Alone()
+	if t.consumer.exclusive {
+		return t.consumer.acquire(ctx, t.message, alone)
+	}
+	return t.beginBriefly(ctx, alone)
+}
+
+// beginBriefly requests a grant for a consumer that has no lease of its own. The lease is short, so
+// that a worker crash does not block the message for long.
+func (t *task) beginBriefly(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
+	brief := *t.consumer
+	brief.lease, brief.extended = uint64(gracePeriod.Milliseconds()), true
+	g, done, err := brief.acquire(ctx, t.message, alone)
+	if hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
+		brief.lease = 0
+		return brief.acquire(ctx, t.message, alone)
+	}
+	return g, done, err
+}
+
+// admit returns the reason why the handler must not start with the grant g, or nil.
+func (t *task) admit(g *Grant) error {
+	if err := t.interruption(g); err != nil || t.supervisor == nil {
+		return err
+	}
+	err := t.supervisor.Admit(g.history)
+	if errors.Is(err, ErrCrashesExhausted) {
+		return GiveUp(err)
+	}
+	return err
 }
 
 // beginContext returns a context that limits the wait for a grant. After an interruption, Run keeps
@@ -55,12 +89,13 @@ func (t *task) interruption(g *Grant) error {
 	return nil
 }
 
-// returnUnused ends a grant whose handler never started, without counting a failure.
+// returnUnused ends a grant whose handler never started, without counting a failure. It rejects
+// the message if the reason is wrapped with GiveUp.
 func (t *task) returnUnused(ctx context.Context, g *Grant, reason error) disposition {
 	ctx, cancel := withGrace(ctx)
 	defer cancel()
 	d := t.fail(ctx, g, &attemptFailure{err: NotSent(reason), action: actionWait})
-	if d.action == actionWait {
+	if d.action == actionWait && !isGiveUp(reason) {
 		d.err = reason // Report the original reason, because the handler itself did not fail.
 	}
 	return d

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/store"
 	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -21,15 +22,15 @@ const (
 var pollBackoff = backoff.New(50*time.Millisecond, 5*time.Second)
 
 // nextAction is what must happen to a message after an attempt.
-type nextAction uint8
+type nextAction = store.Action
 
 const (
-	actionAck        nextAction = iota + 1 // processed, duplicate or stale
-	actionDeadLetter                       // conflict, rejected, invalid or out of attempts
-	actionRetry                            // the attempt failed or lost a race, or another worker holds the lease
-	actionWait                             // cancelled, a lock was lost, or the cluster is unavailable, full or paused
-	actionUncertain                        // needs an operator
-	actionStop                             // configuration error: the message must stay in its queue
+	actionAck        = store.Ack
+	actionDeadLetter = store.DeadLetter
+	actionRetry      = store.Retry
+	actionWait       = store.Wait
+	actionUncertain  = store.Uncertain
+	actionStop       = store.Stop
 )
 
 // disposition is the result of one attempt.
@@ -39,6 +40,13 @@ type disposition struct {
 	receipt Receipt
 	err     error
 	rerun   bool // the attempt lost a race, so Handle, like Run, retries without a redelivery
+}
+
+// result converts d for the consumer loop.
+func (d disposition) result() store.Result {
+	return store.Result{Action: d.action, Delay: d.delay, Err: d.err,
+		Applied: d.action == actionAck && d.err == nil && !d.receipt.Duplicate,
+		Routine: d.rerun || hasCodeOf(d.err, ErrInProgress)}
 }
 
 // actionFor classifies the error of a call to the cluster. Never pass it a handler's error, because

@@ -18,12 +18,10 @@ func TestNestedErrorsShowOneOutcome(t *testing.T) {
 
 func TestStepKeyPanicMentionsTheMissingOption(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		for mode, options := range localModes {
-			_, err := f.Consumer(mode, options...).Handle(t.Context(), payment, func(_ context.Context, w *Work) ([]byte, error) {
-				return []byte(w.Grant.StepKey("capture")), nil
-			})
-			require.ErrorContains(t, err, "WithExternal")
-		}
+		_, err := f.Consumer("c").Handle(t.Context(), payment, func(_ context.Context, w *Work) ([]byte, error) {
+			return []byte(w.Grant.StepKey("capture")), nil
+		})
+		require.ErrorContains(t, err, "WithExternal")
 	})
 }
 

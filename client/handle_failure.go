@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/client/internal/store"
 	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -26,10 +28,12 @@ type attemptFailure struct {
 	// as after a crash.
 	interrupted        bool
 	inCommit, lostRace bool
+	// excused marks a failure that is attributed to an outage.
+	excused bool
 }
 
 // counts reports whether the failure is recorded and counts towards the attempt limit.
-func (f *attemptFailure) counts() bool { return f.action == actionRetry && !f.lostRace }
+func (f *attemptFailure) counts() bool { return f.action == actionRetry && !f.lostRace && !f.excused }
 
 func commitFailure(err error) *attemptFailure {
 	return &attemptFailure{err: err, action: actionFor(err), inCommit: true, lostRace: errors.Is(err, errLostRace)}
@@ -69,7 +73,7 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 	if !f.counts() {
 		return t.retryAfterFailure(f, handlerFailed(NotApplied, f.err, nil))
 	}
-	g, done, err := t.beginBriefly(ctx)
+	g, done, err := t.beginBriefly(ctx, false)
 	if done != nil {
 		return t.dispose(*done, nil)
 	}
@@ -89,18 +93,6 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 	return d
 }
 
-// beginBriefly requests a short lease, so that a worker crash does not block the message for long.
-func (t *task) beginBriefly(ctx context.Context) (*Grant, *Receipt, error) {
-	brief := *t.consumer
-	brief.lease = uint64(gracePeriod.Milliseconds())
-	g, done, err := brief.Begin(ctx, t.message)
-	// The short lease exceeds the cluster's maximum, so use the consumer's normal lease.
-	if hasCodeOf(err, ErrInvalid) {
-		return t.consumer.Begin(ctx, t.message)
-	}
-	return g, done, err
-}
-
 // fail ends a grant after a failure.
 func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) disposition {
 	c := t.consumer
@@ -109,11 +101,12 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 		ctx, cancel = context.WithTimeout(ctx, gracePeriod)
 		defer cancel()
 	}
+	f.excused = f.counts() && t.excuses(f.err)
 	t.count(g, f)
 	if !c.external || isNotSent(f.err) {
 		return t.failUnsent(ctx, g, f)
 	}
-	retryable := c.holdsMessages || f.interrupted || f.lostRace
+	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused
 	switch {
 	case c.idempotencyWindow == 0 || !retryable || isGiveUp(f.err):
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
@@ -129,6 +122,14 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 	return d
 }
 
+// excuses reports whether a failure is attributed to an outage instead of the message.
+func (t *task) excuses(err error) bool {
+	if t.supervisor == nil {
+		return isRetryLater(err)
+	}
+	return t.supervisor.Judge(err) == store.Excuse
+}
+
 func (f *attemptFailure) recordedText() string {
 	if !f.counts() {
 		return ""
@@ -139,6 +140,9 @@ func (f *attemptFailure) recordedText() string {
 // count updates the message's failure count.
 func (t *task) count(g *Grant, f *attemptFailure) {
 	t.grants++
+	if f.excused && !t.consumer.holdsMessages { // Handle has no memory of earlier deliveries.
+		t.excused = int(min(g.attempt-1, math.MaxInt32))
+	}
 	switch {
 	case g.tracked:
 		t.failures = g.failures
@@ -206,6 +210,9 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 		t.races++
 	case f.counts():
 		d.delay = t.consumer.backoff.Delay(int(t.failures) - 1)
+	case f.excused:
+		d.delay = t.consumer.backoff.Delay(t.excused)
+		t.excused++
 	default:
 		d.delay = t.waitDelay(err)
 	}

@@ -188,9 +188,21 @@ func TestStepKeyIsDerivedFromTheIdempotencyKey(t *testing.T) {
 			require.Equal(t, g.IdempotencyKey()+"-capture", g.StepKey("capture"))
 			require.NoError(t, g.Abandon(t.Context(), NotSent(errBankDown)))
 		}
-		g, _, err := f.Consumer("local").Begin(t.Context(), payment)
-		require.NoError(t, err)
-		require.Panics(t, func() { g.StepKey("capture") }, "a bare suffix would be shared by all messages")
+	})
+}
+
+func TestLeaseHasTheIdempotencyKeyOfExternalWork(t *testing.T) {
+	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+		for _, key := range []string{"k", "\x00\xff", strings.Repeat("long", 1000)} {
+			external, _, err := f.Consumer("c", externalMode...).Begin(t.Context(), Message{Key: key})
+			require.NoError(t, err)
+			require.NoError(t, external.Abandon(t.Context(), NotSent(errBankDown)))
+			leased, _, err := f.Consumer("c", WithLease(shortLease)).Begin(t.Context(), Message{Key: key})
+			require.NoError(t, err)
+			require.NotEmpty(t, external.key)
+			require.Equal(t, external.key, leased.IdempotencyKey())
+			require.Equal(t, external.key+"-capture", leased.StepKey("capture"))
+		}
 	})
 }
 
@@ -223,7 +235,7 @@ func TestHandleLogsIgnoredOptionsAndStaleMessages(t *testing.T) {
 		for _, key := range []string{"first", "second"} {
 			require.True(t, handleOnce(t.Context(), c, Message{Key: key, Entity: "alice", Sequence: 7}, returning(nil)).acked)
 		}
-		require.Regexp(t, "dropped a stale message.*key=second entity=alice sequence=7", f.log.String())
+		require.Regexp(t, "dropped a stale message.*key=second .*entity=alice sequence=7", f.log.String())
 		require.Equal(t, f.level3, strings.Contains(f.log.String(), "the same sequence"))
 	})
 }

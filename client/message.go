@@ -36,6 +36,12 @@ type Message struct {
 	Sequence uint64
 	// CorrelationID appears in logs and dead letters. The cluster stores its first 1,024 bytes.
 	CorrelationID string
+	// Topic is where the message was published: a Kafka topic, a NATS subject, a RabbitMQ routing
+	// key or the name of an SQS queue. Headers holds its headers or attributes, and may be nil. The
+	// broker adapters set both for the handler. Neither is part of the fingerprint or sent to the
+	// cluster.
+	Topic   string
+	Headers Headers
 	// Delivery, if not nil, is how [Consumer.Handle] responds to the queue. Other calls ignore it.
 	Delivery Delivery
 }
@@ -56,6 +62,11 @@ func (m *Message) delivery() *kvoncev1.Delivery {
 // cluster accept it.
 func sanitizeText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), inboxlimits.LabelBytes)], "")
+}
+
+// logArgs returns the attributes that identify the message in a log, followed by args.
+func (m *Message) logArgs(args ...any) []any {
+	return append([]any{"key", sanitizeText(m.Key), "correlation", sanitizeText(m.CorrelationID)}, args...)
 }
 
 // payload returns the prefix of the body that is stored in a dead letter.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"io"
 	"sync"
 	"time"
+
+	"github.com/kvonce/kvonce/client/internal/store"
 )
 
 const (
@@ -18,63 +20,25 @@ const (
 	minBrokerCalls = 128
 )
 
-// Run consumes messages from source until ctx is cancelled. It acknowledges a message only when the
-// inbox has recorded it, or when the broker has confirmed a copy in the dead-letter target.
-//
-// As with [Consumer.Handle], h also runs for duplicates by default, and must have no side effects
-// unless the consumer uses [WithExternal]. It must not modify the message's body. Handlers run
-// concurrently, but messages with the same [Envelope.OrderKey] or [Message.Entity] run one at a
-// time, in the order in which this call received them.
-//
-// Run retries a failed message in process, with backoff, and sends heartbeats so that the broker
-// does not redeliver it. A message is dead-lettered if it is invalid, conflicting, permanently
-// rejected or uncertain, or if it reaches the limit of [WithMaxAttempts].
-//
-// When ctx is cancelled, Run stops receiving and returns the waiting messages to the broker. It
-// cancels handlers that outlast [WithDrainTimeout], waits for them to return, closes source and
-// returns nil. A configuration or permission error, or a permanent failure of source, causes the
-// same shutdown and is returned. Outages of the cluster or the broker do not stop Run.
-func (c *Consumer) Run(ctx context.Context, source Source, h Handler, options ...RunOption) error {
-	config, err := newRunConfig(options)
-	if err != nil {
-		return err
-	}
-	if source == nil || h == nil {
-		return invalidOption("run", "the source and the handler must not be nil")
-	}
-	consumer, err := c.forRun(ctx)
-	if err != nil {
-		return unlessCancelled(ctx, err)
-	}
-	r := newRunner(c.name, config, c.client.config.log, func(m Message, interrupts ...context.Context) attemptFunc {
-		t := consumer.newTask(m)
-		t.interrupts = interrupts
-		return func(ctx context.Context) disposition { return t.attempt(ctx, h) }
-	})
-	return r.run(ctx, source)
-}
-
-// attemptFunc makes the next attempt to process one message.
-type attemptFunc func(context.Context) disposition
-
-// attemptFactory returns the attemptFunc for m. That function starts no handler once any context in
-// interrupts is done.
-type attemptFactory func(m Message, interrupts ...context.Context) attemptFunc
-
 // runner is the state of one Run call. The calling goroutine receives messages from the source.
 // Each message gets its own goroutine once it reaches the front of its ordering queues. A message
 // holds a handler slot only during an attempt.
 type runner struct {
-	consumer    string
-	config      runConfig
-	log         *throttledLog
-	attemptsFor attemptFactory
+	store   store.Store[Message]
+	config  runConfig
+	log     *throttledLog
+	breaker *breaker
+	// process attempts a message until it is finished, and reports whether to acknowledge it.
+	process func(*pendingMessage) bool
+	// finite is set if the source ends with io.EOF.
+	finite bool
 
 	pending  *pendingSet
 	pool     *goroutinePool
 	messages sync.WaitGroup
 
-	handlerSlots, retrySlots semaphore
+	handlers   *handlerSlots
+	retrySlots semaphore
 	// Each kind of broker call has its own limit, so that a slow kind cannot block the others.
 	settleSlots, deadLetterSlots, heartbeatSlots semaphore
 
@@ -89,27 +53,31 @@ type runner struct {
 	fail context.CancelCauseFunc
 }
 
-func newRunner(consumer string, config runConfig, log *slog.Logger, attemptsFor attemptFactory) *runner {
+func newRunner(s store.Store[Message], config runConfig) *runner {
 	brokerCalls := max(config.concurrency, minBrokerCalls)
-	return &runner{
-		consumer:        consumer,
+	log := &throttledLog{logger: s.Logger.With("consumer", s.Consumer)}
+	r := &runner{
+		store:           s,
 		config:          config,
-		log:             &throttledLog{logger: log.With("consumer", consumer)},
-		attemptsFor:     attemptsFor,
+		log:             log,
+		breaker:         &breaker{maxOpen: config.maxOpen(s.ExplicitAttemptLimit), log: log, failed: map[string]struct{}{}},
 		pending:         newPendingSet(config),
 		pool:            newGoroutinePool(config.concurrency),
-		handlerSlots:    make(semaphore, config.concurrency),
+		handlers:        newHandlerSlots(config.concurrency),
 		retrySlots:      make(semaphore, (config.concurrency+1)/2),
 		settleSlots:     make(semaphore, brokerCalls),
 		deadLetterSlots: make(semaphore, brokerCalls),
 		heartbeatSlots:  make(semaphore, brokerCalls),
 		receiveDone:     make(chan struct{}),
 	}
+	r.process = r.applyOrDeadLetter
+	return r
 }
 
 func (r *runner) run(ctx context.Context, source Source) error {
 	err := source.Open(ctx, SourceConfig{
-		Consumer: r.consumer, Concurrency: r.config.concurrency, MaxPending: r.config.maxPending, Logger: r.log.logger,
+		Consumer: r.store.Consumer, Concurrency: r.config.concurrency, Logger: r.log.logger,
+		MaxPending: r.config.maxPending, MaxPendingBytes: r.config.maxPendingBytes,
 	})
 	if err != nil {
 		return unlessCancelled(ctx, sourceError("opening the source", err))
@@ -121,13 +89,28 @@ func (r *runner) run(ctx context.Context, source Source) error {
 	r.brokerCtx, cancelBrokerCalls = context.WithCancel(detached)
 
 	r.receive(source)
+	settled := make(chan struct{})
+	go func() {
+		r.messages.Wait()
+		close(settled)
+	}()
+	select {
+	case <-settled:
+	case <-r.active.Done():
+	}
 	failure := unlessCancelled(ctx, context.Cause(r.active))
-	r.drain(cancelHandlers, cancelBrokerCalls)
+	r.fail(nil)
+	r.drain(settled, cancelHandlers, cancelBrokerCalls)
 	r.pool.close()
+	r.breaker.probing.Wait()
 
 	closeCtx, cancel := context.WithTimeout(detached, brokerShutdownTimeout)
 	defer cancel()
-	if err := source.Close(closeCtx); err != nil {
+	switch err := source.Close(closeCtx); {
+	case err == nil:
+	case r.finite && failure == nil:
+		return sourceError("closing the source", err)
+	default:
 		r.log.warn("failed to close the source; the broker may redeliver duplicates", "err", err)
 	}
 	return failure
@@ -149,7 +132,7 @@ func unlessCancelled(ctx context.Context, err error) error {
 	return err
 }
 
-// receive admits messages until the shutdown starts.
+// receive admits messages until the shutdown starts or a finite source ends.
 func (r *runner) receive(source Source) {
 	defer close(r.receiveDone)
 	for r.active.Err() == nil {
@@ -163,32 +146,31 @@ func (r *runner) receive(source Source) {
 			continue
 		}
 		envelopes, err := source.Receive(r.active, limit)
-		if err != nil {
+		// A failed connection can also wrap io.EOF, so only the bare error marks the end.
+		ended := r.finite && err == io.EOF
+		if err != nil && !ended {
 			r.fail(sourceError("receiving from the source", err))
 		}
 		for _, envelope := range envelopes {
 			r.admit(envelope)
 		}
+		if ended {
+			return
+		}
 	}
 }
 
 // drain blocks until every message has been acknowledged or released.
-func (r *runner) drain(cancelHandlers, cancelBrokerCalls context.CancelFunc) {
-	settled := make(chan struct{})
-	go func() {
-		r.messages.Wait()
-		close(settled)
-	}()
+func (r *runner) drain(settled <-chan struct{}, cancelHandlers, cancelBrokerCalls context.CancelFunc) {
 	select {
 	case <-settled:
 	case <-time.After(r.config.drainTimeout):
-		r.log.warn("drain timed out; cancelling the handlers and waiting for them to return",
-			"timeout", r.config.drainTimeout, "handlers", len(r.handlerSlots))
+		r.log.warn("drain timed out; cancelling the handlers and waiting for them to return", "timeout", r.config.drainTimeout)
 	}
 	cancelHandlers()
 	// A cancelled handler may still succeed, so the timeout for broker calls starts only after the
 	// last handler has returned.
-	r.handlerSlots.acquireAll()
+	r.handlers.close()
 	select {
 	case <-settled:
 	case <-time.After(brokerShutdownTimeout):
@@ -202,9 +184,3 @@ type semaphore chan struct{}
 
 func (s semaphore) acquire() { s <- struct{}{} }
 func (s semaphore) release() { <-s }
-
-func (s semaphore) acquireAll() {
-	for range cap(s) {
-		s.acquire()
-	}
-}

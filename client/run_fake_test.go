@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/store"
 )
 
 var errInjected = errors.New("injected failure")
@@ -217,14 +219,15 @@ func withRunFixture(t *testing.T, test func(*testing.T, *runFixture)) {
 func (f *runFixture) start(script attemptScript, options ...RunOption) {
 	config, err := newRunConfig(options)
 	require.NoError(f.t, err)
-	r := newRunner("payments", config, f.logger, func(m Message, _ ...context.Context) attemptFunc {
-		n := 0
-		return func(ctx context.Context) disposition {
-			n++
-			f.locked(func() { f.calls["attempt"] = append(f.calls["attempt"], m.Key) })
-			return script(ctx, m.Key, n)
-		}
-	})
+	r := newRunner(store.Store[Message]{Consumer: "payments", Logger: f.logger,
+		NewTask: func(m Message, _ store.Supervisor) store.Task {
+			n := 0
+			return func(ctx context.Context) store.Result {
+				n++
+				f.locked(func() { f.calls["attempt"] = append(f.calls["attempt"], m.Key) })
+				return script(ctx, m.Key, n).result()
+			}
+		}}, config)
 	ctx, cancel := context.WithCancel(context.Background())
 	f.cancel, f.done = cancel, make(chan struct{})
 	go func() {

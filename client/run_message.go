@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/store"
 	"github.com/kvonce/kvonce/internal/backoff"
 )
 
@@ -65,57 +66,71 @@ func (r *runner) startSuccessors(p *pendingMessage) {
 	}
 }
 
-// process retries p until it is safe to acknowledge. It returns false if p is interrupted first.
-func (r *runner) process(p *pendingMessage) bool {
+// applyOrDeadLetter retries p until it is safe to acknowledge. It returns false if p is interrupted
+// first.
+func (r *runner) applyOrDeadLetter(p *pendingMessage) bool {
 	if p.Invalid != nil {
 		return r.deadLetter(p, fmt.Errorf("%w: %w", ErrInvalid, p.Invalid))
 	}
-	try := r.attemptsFor(p.Message, r.active, p.Ownership)
-	for d, ok := r.attempt(p, try); ok; d, ok = r.retry(p, try, d) {
-		switch d.action {
-		case actionAck:
+	s := r.supervise(p)
+	for result, ok := r.attempt(s, false); ok; result, ok = r.retry(s, result) {
+		switch result.Action {
+		case store.Ack:
 			return true
-		case actionDeadLetter, actionUncertain:
-			return r.deadLetter(p, d.err)
+		case store.DeadLetter, store.Uncertain:
+			return r.deadLetter(p, result.Err)
 		}
 	}
 	return false
 }
 
-// attempt runs the try function while holding a handler slot. It returns false if p must be
-// released.
-func (r *runner) attempt(p *pendingMessage, try attemptFunc) (disposition, bool) {
-	if !r.acquire(p, r.handlerSlots) {
-		return disposition{}, false
+// attempt makes one attempt, when the breaker and the handler slots allow it. It returns false if
+// the message must be released.
+func (r *runner) attempt(s *supervisor, isRetry bool) (result store.Result, ok bool) {
+	s.failed = false
+	probe := r.breaker.admit(s, isRetry)
+	defer func() { r.breaker.finish(probe, s.failed, result) }()
+	if !r.handlers.acquire(s) {
+		return result, false
 	}
-	defer r.handlerSlots.release()
-	d := try(r.handlerCtx)
-	if d.action == actionStop {
-		r.fail(d.err)
-		return d, false
+	defer r.handlers.release(s)
+	if r.interrupted(s.pendingMessage) {
+		return result, false
 	}
-	return d, true
+	result = s.task(r.handlerCtx)
+	if result.Action == store.Stop {
+		r.fail(result.Err)
+	}
+	return result, result.Action != store.Stop
 }
 
 // retry is like the attempt method, but first waits for the delay that the last attempt requested,
 // and then for a retry slot.
-func (r *runner) retry(p *pendingMessage, try attemptFunc, last disposition) (disposition, bool) {
+func (r *runner) retry(s *supervisor, last store.Result) (store.Result, bool) {
+	p := s.pendingMessage
 	r.pending.park(p)
-	switch {
-	// These cases are routine, so they are not logged.
-	case r.interrupted(p), last.rerun, hasCodeOf(last.err, ErrInProgress):
-	case errors.Is(last.err, ErrLockLost):
-		r.log.warn("a handler's lock was lost; retrying", "key", sanitizeText(p.Message.Key), "err", last.err)
-	case last.action == actionWait:
-		r.log.warn("the cluster cannot accept a message; waiting", "key", sanitizeText(p.Message.Key), "err", last.err)
-	default:
-		r.log.warn("message failed; retrying", "key", sanitizeText(p.Message.Key), "delay", last.delay, "err", last.err)
+	if s.suspicion.patience > 0 { // A suspect was only postponed, and waits in a queue of its own.
+		return r.attempt(s, true)
 	}
-	if !r.sleep(p, last.delay) || !r.acquire(p, r.retrySlots) {
-		return disposition{}, false
+	r.logRetry(p, last)
+	if !r.sleep(p, last.Delay) || !r.acquire(p, r.retrySlots) {
+		return store.Result{}, false
 	}
 	defer r.retrySlots.release()
-	return r.attempt(p, try)
+	return r.attempt(s, true)
+}
+
+func (r *runner) logRetry(p *pendingMessage, last store.Result) {
+	m := &p.Message
+	switch {
+	case r.interrupted(p), last.Routine:
+	case errors.Is(last.Err, ErrLockLost):
+		r.log.warn("a handler's lock was lost; retrying", m.logArgs("err", last.Err)...)
+	case last.Action == store.Wait:
+		r.log.warn("a message cannot be processed now; waiting", m.logArgs("err", last.Err)...)
+	default:
+		r.log.warn("message failed; retrying", m.logArgs("delay", last.Delay, "err", last.Err)...)
+	}
 }
 
 // deadLetter retries until the broker confirms the copy. It returns false if p is interrupted
@@ -128,10 +143,10 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 		cancel()
 		r.deadLetterSlots.release()
 		if err == nil {
-			r.log.warn("message moved to the dead-letter target", "key", sanitizeText(p.Message.Key), "reason", reason)
+			r.log.warn("message moved to the dead-letter target", p.Message.logArgs("reason", reason)...)
 			return true
 		}
-		r.log.warn("failed to publish a dead letter; keeping the message", "key", sanitizeText(p.Message.Key), "err", err)
+		r.log.warn("failed to publish a dead letter; keeping the message", p.Message.logArgs("err", err)...)
 		if !r.sleep(p, deadLetterBackoff.Delay(failures)) {
 			break
 		}
@@ -141,7 +156,7 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 
 func (r *runner) ack(p *pendingMessage) {
 	if err := r.settle(p, p.Settler.Ack); err != nil {
-		r.log.warn("failed to acknowledge a message; expect a redelivery", "key", sanitizeText(p.Message.Key), "err", err)
+		r.log.warn("failed to acknowledge a message; expect a redelivery", p.Message.logArgs("err", err)...)
 	}
 }
 
@@ -153,7 +168,7 @@ func (r *runner) release(p *pendingMessage) {
 		<-r.receiveDone
 	}
 	if err := r.settle(p, p.Settler.Release); err != nil && p.Ownership.Err() == nil {
-		r.log.warn("failed to release a message; its redelivery may be delayed", "key", sanitizeText(p.Message.Key), "err", err)
+		r.log.warn("failed to release a message; its redelivery may be delayed", p.Message.logArgs("err", err)...)
 	}
 }
 
@@ -176,7 +191,7 @@ func (r *runner) sendHeartbeat(p *pendingMessage) {
 	ctx, cancel := context.WithTimeout(r.brokerCtx, max(p.HeartbeatInterval, time.Second))
 	defer cancel()
 	if err := p.Settler.Heartbeat(ctx); err != nil {
-		r.log.warn("heartbeat failed; the broker may redeliver the message", "key", sanitizeText(p.Message.Key), "err", err)
+		r.log.warn("heartbeat failed; the broker may redeliver the message", p.Message.logArgs("err", err)...)
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// RunOption configures [Consumer.Run].
+// RunOption configures [Consumer.Run] or [Consumer.Replay].
 type RunOption func(*runConfig)
 
 type runConfig struct {
@@ -13,6 +13,9 @@ type runConfig struct {
 	maxPending      int
 	maxPendingBytes int
 	drainTimeout    time.Duration
+	maxCrashes      int
+	breaker         *time.Duration // nil unless WithBreaker is given
+	unlabeled       bool
 }
 
 // WithConcurrency limits the number of handlers that run at once. The default is 64. Retries use at
@@ -34,8 +37,41 @@ func WithMaxPendingBytes(n int) RunOption { return func(c *runConfig) { c.maxPen
 // before their contexts are cancelled too. The default is 20 seconds; 0 cancels them immediately.
 func WithDrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.drainTimeout = d } }
 
+// WithMaxCrashes sets how often a message may crash its worker, for example by exhausting its
+// memory. The default is 3; 0 turns crash isolation off. It requires feature level 4.
+//
+// A message that was in flight during two crashes runs with no other handler active, and only
+// crashes during such attempts count. At the limit, the message is dead-lettered, or becomes
+// uncertain if it may have had an external side effect.
+func WithMaxCrashes(n int) RunOption { return func(c *runConfig) { c.maxCrashes = n } }
+
+// WithBreaker keeps an outage of the handler's dependency from dead-lettering healthy messages.
+// When 5 different messages fail with no success in between, the breaker opens: failures stop
+// counting towards the attempt limit, and [Consumer.Run] tries one message at a time, both new
+// ones and retries. The breaker closes when a message is applied.
+//
+// A run of bad messages looks like an outage, so failures count again after maxOpen. The default is
+// 1 hour, unless the consumer uses [WithMaxAttempts]; then it is 0, which turns the breaker off.
+func WithBreaker(maxOpen time.Duration) RunOption { return func(c *runConfig) { c.breaker = &maxOpen } }
+
+// WithUnlabeled makes [Consumer.Replay] also handle dead letters that name no consumer, such as
+// those that the broker moved. Use it only if no other consumer shares the dead-letter target.
+func WithUnlabeled() RunOption { return func(c *runConfig) { c.unlabeled = true } }
+
+// maxOpen returns how long the breaker may stay open.
+func (c *runConfig) maxOpen(explicitAttemptLimit bool) time.Duration {
+	switch {
+	case c.breaker != nil:
+		return *c.breaker
+	case explicitAttemptLimit:
+		return 0
+	}
+	return time.Hour
+}
+
 func newRunConfig(options []RunOption) (runConfig, error) {
-	c := runConfig{concurrency: 64, maxPending: 10_000, maxPendingBytes: 64 << 20, drainTimeout: 20 * time.Second}
+	c := runConfig{concurrency: 64, maxPending: 10_000, maxPendingBytes: 64 << 20,
+		drainTimeout: 20 * time.Second, maxCrashes: 3}
 	for _, option := range options {
 		option(&c)
 	}
@@ -48,6 +84,10 @@ func newRunConfig(options []RunOption) (runConfig, error) {
 		return c, invalidOption("run", fmt.Sprintf("WithMaxPendingBytes(%d) must be at least 1", c.maxPendingBytes))
 	case c.drainTimeout < 0:
 		return c, invalidOption("run", fmt.Sprintf("WithDrainTimeout(%v) must not be negative", c.drainTimeout))
+	case c.maxCrashes < 0:
+		return c, invalidOption("run", fmt.Sprintf("WithMaxCrashes(%d) must not be negative", c.maxCrashes))
+	case c.breaker != nil && *c.breaker < 0:
+		return c, invalidOption("run", fmt.Sprintf("WithBreaker(%v) must not be negative", *c.breaker))
 	}
 	c.concurrency = min(c.concurrency, c.maxPending, MaxWaiting)
 	return c, nil

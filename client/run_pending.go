@@ -27,8 +27,9 @@ type pendingMessage struct {
 
 	// These fields are guarded by pendingSet.mu.
 	places   [queueKinds]*list.Element // its place in each kind of queue, or nil
-	waiting  bool                      // whether it is queued and has not started
-	runnable bool                      // whether it counts towards pendingSet.runnable
+	bytes    int
+	waiting  bool // whether it is queued and has not started
+	runnable bool // whether it counts towards pendingSet.runnable
 }
 
 func (p *pendingMessage) queueIDs() [queueKinds]queueID {
@@ -41,7 +42,8 @@ func (p *pendingMessage) hasPredecessor(kind int) bool {
 
 func (p *pendingMessage) size() int {
 	m := &p.Message
-	return len(m.Body) + len(m.Key) + len(m.Fingerprint) + len(m.Entity) + len(m.CorrelationID) + len(p.OrderKey)
+	return len(m.Body) + len(m.Key) + len(m.Fingerprint) + len(m.Entity) + len(m.CorrelationID) +
+		len(m.Topic) + m.Headers.size() + len(p.OrderKey)
 }
 
 // pendingSet queues messages by order key and entity, and decides how many more Run may receive.
@@ -83,7 +85,8 @@ func (s *pendingSet) add(p *pendingMessage) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count++
-	s.bytes += p.size()
+	p.bytes = p.size() // stored, because a handler can change the headers
+	s.bytes += p.bytes
 	for kind, id := range p.queueIDs() {
 		if id.name == "" {
 			continue
@@ -148,7 +151,7 @@ func (s *pendingSet) remove(p *pendingMessage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count--
-	s.bytes -= p.size()
+	s.bytes -= p.bytes
 	s.notify()
 }
 

@@ -26,7 +26,9 @@ type SourceConfig struct {
 	Consumer    string // the consumer's name
 	Concurrency int    // the maximum number of handlers that run at once
 	MaxPending  int    // the maximum number of unsettled messages
-	Logger      *slog.Logger
+	// MaxPendingBytes is the maximum total size of the unsettled messages.
+	MaxPendingBytes int
+	Logger          *slog.Logger
 }
 
 // Envelope is a message from a [Source], with the means to settle it.
@@ -48,6 +50,39 @@ type Envelope struct {
 	// preserve their order, messages with the same OrderKey must lose ownership together.
 	Ownership context.Context
 	Settler   Settler
+	// Redelivered reports that a worker may have crashed while it had the message. Run then records
+	// each attempt before it starts the handler, which costs one more write. Without this field,
+	// Run can find a message that crashes its workers only with [WithLease] or [WithExternal].
+	Redelivered bool
+	// Copy is set only by [DeadLetterSource.DeadLetters].
+	Copy DeadLetterCopy
+}
+
+// DeadLetterSource is a [Source] that supports [Consumer.Replay].
+type DeadLetterSource interface {
+	Source
+	// DeadLetters returns an unopened source for the dead-letter target. It differs from other
+	// sources as follows:
+	//
+	//   - It delivers each dead letter that exists when it is opened at most once. After the last
+	//     one, Receive returns [io.EOF], unwrapped.
+	//   - It restores a message's original route and headers before it extracts the key, and sets
+	//     [Envelope.Copy].
+	//   - Ack removes the dead letter, if the broker can do that. Release leaves it unchanged for a
+	//     later replay, and may be called at any time. DeadLetter is never called.
+	DeadLetters() Source
+}
+
+// DeadLetterCopy describes a message in a dead-letter target.
+type DeadLetterCopy struct {
+	// Consumer is the name of the consumer that dead-lettered the message, or empty if the copy has
+	// no label, for example because the broker moved it.
+	Consumer string
+	// Time is when the message was published. If the broker does not keep that, it is when the
+	// message was dead-lettered. It is zero if both are unknown.
+	Time time.Time
+	// ID helps an operator find the copy, such as a partition and an offset. It may be empty.
+	ID string
 }
 
 // Settler reports the result of one delivery to the broker. Run finishes every delivery with either

@@ -34,6 +34,7 @@ type Work struct {
 // readSet holds what a handler has read with Work.Get.
 type readSet struct {
 	client *Client
+	calls  *clusterCalls
 	mu     sync.Mutex
 	// unchanged holds comparisons that require each key to still have the revision at which it was
 	// read. The revision is 0 for a key that did not exist.
@@ -44,9 +45,9 @@ type readSet struct {
 var errLostRace = &Error{Op: "handle", Code: CodeCompareFailed, Outcome: NotApplied,
 	Message: "a key changed after the handler read it"}
 
-func (c *Consumer) newWork(m *Message, g *Grant) *Work {
-	return &Work{Message: *m, Grant: g, Txn: &Txn{commands: Commands{submit: refuseCommit}},
-		reads: &readSet{client: c.client}}
+func (c *Consumer) newWork(m *Message) *Work {
+	return &Work{Message: *m, Txn: &Txn{commands: Commands{submit: refuseCommit}},
+		reads: &readSet{client: c.client, calls: c.calls}}
 }
 
 // refuseCommit prevents a handler from committing its transaction without completing the message.
@@ -71,7 +72,9 @@ func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
 		return GetResult{}, invalidField("get", "Work.Get needs a Work from Consumer.Handle or Consumer.Run")
 	}
 	start := time.Now()
+	s.calls.begin()
 	r, err := s.client.Get(ctx, key)
+	s.calls.end(ctx.Err() == nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -113,7 +116,7 @@ func (w *Work) run(ctx context.Context, c *Consumer, h Handler) (err error) {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("handler panicked: %v", v)
 			c.client.config.log.Error("handler panicked",
-				"consumer", c.name, "key", w.Message.Key, "err", err, "stack", string(debug.Stack()))
+				w.Message.logArgs("consumer", c.name, "err", err, "stack", string(debug.Stack()))...)
 		}
 	}()
 	w.result, err = h(ctx, w)

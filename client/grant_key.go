@@ -1,0 +1,36 @@
+package client
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+)
+
+// IdempotencyKey returns the key to send with every downstream request, for example in an
+// Idempotency-Key header. It depends only on the consumer name and message key, so it is the same
+// for every attempt. For several different requests to one system, use [Grant.StepKey].
+func (g *Grant) IdempotencyKey() string {
+	if g == nil {
+		panic("an idempotency key requires a consumer with the WithExternal or WithLease option")
+	}
+	if g.key == "" { // The cluster sends the key only for external work.
+		return downstreamKey(g.consumer.name, g.message.Key)
+	}
+	return g.key
+}
+
+// StepKey returns the idempotency key for one of several downstream requests. The key is
+// [Grant.IdempotencyKey] followed by a hyphen and the step name. Give each request a short step
+// name, such as "capture", and never change the name while messages are unfinished.
+func (g *Grant) StepKey(step string) string { return g.IdempotencyKey() + "-" + step }
+
+// downstreamKey derives the same key as the cluster.
+func downstreamKey(consumer, key string) string {
+	const userScope = "\x00"
+	b := []byte("kvonce downstream 1\x00" + userScope)
+	for _, part := range [...]string{consumer, key} {
+		b = append(binary.AppendUvarint(b, uint64(len(part))), part...)
+	}
+	sum := sha256.Sum256(b)
+	return "kvonce-" + hex.EncodeToString(sum[:16])
+}

@@ -1,0 +1,135 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	weighted "golang.org/x/sync/semaphore"
+
+	"github.com/kvonce/kvonce/client/internal/store"
+)
+
+// A crash does not show which of the messages in flight caused it. The store therefore counts each
+// message's lost attempts. A message that was in flight during two crashes is a suspect and runs
+// alone, and only a crash while it runs alone counts against it.
+
+// ErrCrashesExhausted means that a message has just reached the limit of [WithMaxCrashes].
+var ErrCrashesExhausted = errors.New("the message crashed its worker")
+
+const (
+	// isolationPatience is how long a suspect waits for the running handlers. After that it runs
+	// next to them, so that a handler that hangs does not stop the worker.
+	isolationPatience = time.Minute
+	// Each further crash doubles the patience, so a suspect is isolated even among slow handlers.
+	maxPatienceDoublings = 8
+)
+
+// processSuspectTurn lets only one suspect run at a time in the whole process. Otherwise the crash
+// that one consumer's message causes could count against another consumer's message.
+var processSuspectTurn = make(semaphore, 1)
+
+// suspicion is a delivery's progress through crash isolation.
+type suspicion struct {
+	// patience is set if the next attempt must run alone.
+	patience time.Duration
+	// hasTurn and alone describe the current attempt. hasTurn without alone means that the patience
+	// ran out.
+	hasTurn, alone bool
+	// cleared reports that the handler has returned an error, so its retries need no isolation.
+	cleared bool
+}
+
+func (s *supervisor) Alone() bool { return s.suspicion.alone }
+
+func (s *supervisor) Admit(h store.History) error {
+	r := s.runner
+	// If only redeliveries are tracked, the first crash left no record.
+	suspectAt := uint64(1)
+	if r.store.TracksAll {
+		suspectAt = 2
+	}
+	switch limit := uint64(r.config.maxCrashes); {
+	case limit == 0:
+	case h.Crashes >= limit:
+		err := fmt.Errorf("%w %d times while no other handler was running", ErrCrashesExhausted, h.Crashes)
+		r.log.logger.Error("setting aside a message that crashes its worker", s.Message.logArgs("err", err)...)
+		return err
+	case s.suspicion.alone:
+		// This warning is never throttled: after a crash, it is the line that names the cause.
+		r.log.logger.Warn("running a message alone, because it was in flight when a worker crashed",
+			s.Message.logArgs("crashes_while_alone", h.Crashes)...)
+	case h.Lost >= suspectAt && !s.suspicion.hasTurn && !s.suspicion.cleared:
+		s.suspicion.patience = isolationPatience << min(h.Lost-suspectAt, maxPatienceDoublings)
+		return store.ErrNotAlone
+	}
+	return nil
+}
+
+// handlerSlots limits the number of attempts that run at once. A suspect takes all slots.
+type handlerSlots struct {
+	slots       *weighted.Weighted // first come, first served, so no handler overtakes a suspect
+	size        int64
+	suspectTurn semaphore
+	lastAlone   atomic.Pointer[time.Time] // when the latest suspect finished running alone
+}
+
+func newHandlerSlots(size int) *handlerSlots {
+	return &handlerSlots{slots: weighted.NewWeighted(int64(size)), size: int64(size), suspectTurn: processSuspectTurn}
+}
+
+// acquire takes the slots for the next attempt of s, unless s is interrupted.
+func (h *handlerSlots) acquire(s *supervisor) bool {
+	if s.suspicion.patience == 0 && h.slots.TryAcquire(1) {
+		return true
+	}
+	ctx, cancel := context.WithCancel(s.runner.active)
+	defer cancel()
+	defer context.AfterFunc(s.Ownership, cancel)()
+	if s.suspicion.patience == 0 {
+		return h.slots.Acquire(ctx, 1) == nil
+	}
+	return h.acquireForSuspect(ctx, s)
+}
+
+func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) bool {
+	start := time.Now()
+	if !s.runner.acquire(s.pendingMessage, h.suspectTurn) {
+		return false
+	}
+	// The patience runs from the last progress, so all waiting suspects give up together.
+	if last := h.lastAlone.Load(); last != nil && last.After(start) {
+		start = *last
+	}
+	patient, cancel := context.WithDeadline(ctx, start.Add(s.suspicion.patience))
+	defer cancel()
+	alone := h.slots.TryAcquire(h.size) || h.slots.Acquire(patient, h.size) == nil
+	if !alone {
+		if h.slots.Acquire(ctx, 1) != nil {
+			h.suspectTurn.release()
+			return false
+		}
+		s.runner.log.warn("other handlers did not finish in time; a suspect message runs next to them",
+			s.Message.logArgs("waited", s.suspicion.patience)...)
+	}
+	s.suspicion.patience, s.suspicion.hasTurn, s.suspicion.alone = 0, true, alone
+	return true
+}
+
+func (h *handlerSlots) release(s *supervisor) {
+	if s.suspicion.alone {
+		h.lastAlone.Store(new(time.Now()))
+		h.slots.Release(h.size)
+	} else {
+		h.slots.Release(1)
+	}
+	if s.suspicion.hasTurn {
+		h.suspectTurn.release()
+	}
+	s.suspicion.hasTurn, s.suspicion.alone = false, false
+}
+
+// close waits for the running attempts, and allows no further ones.
+func (h *handlerSlots) close() { _ = h.slots.Acquire(context.Background(), h.size) }

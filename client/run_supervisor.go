@@ -1,0 +1,48 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvonce/kvonce/client/internal/store"
+)
+
+// supervisor holds what the loop knows about the attempts of one delivery, and makes the decisions
+// that a store delegates to the loop. Only the message's own goroutine uses it.
+type supervisor struct {
+	*pendingMessage
+	runner     *runner
+	task       store.Task
+	interrupts [2]context.Context
+	tracked    bool
+	suspicion  suspicion
+	// failed reports that the handler failed in the latest attempt.
+	failed       bool
+	firstFailure time.Time
+}
+
+func (r *runner) supervise(p *pendingMessage) *supervisor {
+	s := &supervisor{pendingMessage: p, runner: r, interrupts: [...]context.Context{r.active, p.Ownership},
+		tracked: p.Redelivered && r.config.maxCrashes > 0}
+	s.task = r.store.NewTask(p.Message, s)
+	return s
+}
+
+func (s *supervisor) Interrupts() []context.Context { return s.interrupts[:] }
+
+func (s *supervisor) Tracked() bool { return s.tracked }
+
+func (s *supervisor) Judge(err error) store.Verdict {
+	s.failed = true
+	s.suspicion.cleared = true
+	if isGiveUp(err) {
+		return store.Reject
+	}
+	if s.firstFailure.IsZero() {
+		s.firstFailure = time.Now()
+	}
+	if outage := s.runner.breaker.recordFailure(s, err); outage || isRetryLater(err) {
+		return store.Excuse
+	}
+	return store.Count
+}

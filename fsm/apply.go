@@ -56,11 +56,13 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	if err != nil {
 		return nil, &PoisonError{index, err}
 	}
+	previous := s.time
 	s.advance(e)
 	if s.jumpPending {
 		s.jump()
 	}
 	s.raiseLevel(e.Rise)
+	s.trackWallTime(previous)
 	a := applier{s: s, at: registry.Stamp{Time: s.time, Index: index, Term: term}, lim: s.settings.limits()}
 	a.results = make([]Result, 0, e.Results())
 	for i := range e.Touches {

@@ -23,7 +23,9 @@ func newClockWorld(t *testing.T, lease, span uint64) clockWorld {
 
 // lead runs a command in an entry from a leader whose clock is ahead by the given amount.
 func (w *clockWorld) lead(ahead uint64, c *Command) *Answer {
-	return responseOf(w.t, w.apply(&Entry{Wall: w.real + ahead, Items: []Item{{Kind: ItemUnregistered, Command: c.Encode()}}})[0])
+	r := w.apply(&Entry{Wall: w.real + ahead, Items: []Item{{Kind: ItemUnregistered, Command: c.Encode()}}})
+	w.time = w.s.time // a step of the wall clock advances cluster time by 1 ms
+	return responseOf(w.t, r[0])
 }
 
 func (w *clockWorld) tick(ahead uint64) {

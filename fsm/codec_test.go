@@ -157,7 +157,7 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 // The digest covers every field of the state except the log position, per-command scratch data and
 // metrics.
 func TestG6DigestCoversTheState(t *testing.T) {
-	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "access": true}
+	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "access": true, "anchors": true}
 	excluded := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldAccess": true, "call": true, "message": true, "reader": true, "scratch": true,
 		"expired": true, "caller": true}
 	s := stateWithAllRecordKinds(t)
@@ -180,6 +180,9 @@ func TestG6DigestCoversTheState(t *testing.T) {
 	x = s.Copy()
 	x.access = newAccessState(&access.Rules{Enabled: true})
 	require.NotEqual(t, s.Digest(), x.Digest(), "access")
+	x = s.Copy()
+	x.anchors = newAnchors([]anchor{{1, 2}}, 0)
+	require.NotEqual(t, s.Digest(), x.Digest(), "anchors")
 	x = s.Copy()
 	x.clients.SetLastID(99)
 	require.NotEqual(t, s.Digest(), x.Digest(), "counter of client ids")

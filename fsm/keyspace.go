@@ -10,11 +10,12 @@ import (
 // registry.KindClient. Kinds 4 to 8 are reserved for inbox records that expire, and 20 to 31 for
 // other inbox records.
 const (
-	kindKey    = 3
-	kindLocks  = 15
-	kindNode   = 17
-	kindHead   = 18
-	kindAccess = 19
+	kindKey     = 3
+	kindAnchors = 14
+	kindLocks   = 15
+	kindNode    = 17
+	kindHead    = 18
+	kindAccess  = 19
 )
 
 // keyspace is the ordered key-value map. Changes are pending until the keep method commits them or

@@ -83,6 +83,7 @@ func (s *State) resetClockMark(confirmed uint64) *Answer {
 		lowered.Number = int64(s.wall - confirmed)
 		closed.Number = int64(s.inbox.LowerWall(inbox.Moment{Time: s.time, Wall: s.wall}, confirmed, skew))
 		s.wall = confirmed
+		s.forgetWallTimesAhead(confirmed, skew)
 	}
 	return &Answer{Succeeded: true, Ops: []OpResult{lowered, closed}}
 }

@@ -67,6 +67,9 @@ func (s *State) writeSnapshot(w io.Writer, archived inbox.Extent, inboxRecords r
 	if s.locksFrom != 0 {
 		out.canonical(kindLocks, s.locksRecord())
 	}
+	if len(s.anchors.list) > 0 {
+		out.row(kindAnchors, s.anchors)
+	}
 	s.keys.keys.Ascend("", out.key)
 	s.clients.Records(out.row)
 	inboxRecords(out.row)
@@ -216,6 +219,8 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 		return s.loadAccess(b)
 	case kindLocks:
 		return s.loadLocks(b)
+	case kindAnchors:
+		return s.loadAnchors(b)
 	case kindKey:
 		return s.keys.load(b)
 	case registry.KindClient, registry.KindAnswer, registry.KindTombstone:
@@ -231,7 +236,7 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 
 // tableOrder lists the record kinds in the order in which they appear in a snapshot.
 var tableOrder = [...]byte{inbox.KindBound, inbox.KindSegment,
-	kindNode, kindAccess, kindLocks, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
+	kindNode, kindAccess, kindLocks, kindAnchors, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
 	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity, inbox.KindDeadLetter, inbox.KindPause}
 
 type snapshotReader struct {

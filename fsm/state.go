@@ -24,6 +24,7 @@ type State struct {
 	settings    Settings
 	replaced    []Replaced // predecessor clusters, oldest first
 	rises       []Rise     // feature level history, oldest first
+	anchors     anchors    // wall times of cluster times; see WallAt
 	oldSettings *Settings  // saved for rollback while a settings change is evaluated
 	access      accessState
 	oldAccess   *accessState // saved for rollback while an access change is evaluated
@@ -139,7 +140,8 @@ func (s *State) Overdue() bool {
 
 // Digest returns the sum of the hashes of all replicated state except the log position.
 func (s *State) Digest() uint64 {
-	return s.locksDigest() + s.clients.Digest() + s.inbox.Digest() + s.keys.keys.Sum() + s.nodes.Sum() + s.access.sum + cow.Hash(kindHead, s.appendHead(nil))
+	return s.locksDigest() + s.clients.Digest() + s.inbox.Digest() + s.keys.keys.Sum() + s.nodes.Sum() + s.access.sum +
+		s.anchors.sum + cow.Hash(kindHead, s.appendHead(nil))
 }
 
 // appendHead appends the state that is not stored in a table: clocks, counters, genesis data,

@@ -23,6 +23,9 @@ type DeadLetter struct {
 	// delivery, in cluster time.
 	Count       uint64
 	First, Last time.Duration
+	// FirstAt and LastAt are the UTC times of those deliveries, or zero if unknown; see
+	// [MessageRecord.Since].
+	FirstAt, LastAt time.Time
 	// Payload is the stored prefix of the body. PayloadBytes is the full length, or 0 if unknown.
 	Payload      []byte
 	PayloadBytes uint64
@@ -69,6 +72,7 @@ func deadLetterOf(consumer string, d *kvoncev1.DeadLetter, now uint64) DeadLette
 		Consumer: consumer, Key: string(d.GetMessageKey()), Fingerprint: d.GetFingerprint(), Original: d.GetOriginalFingerprint(),
 		Reason: strings.ToLower(d.GetReason().String()), Text: d.GetText(), CorrelationID: d.GetCorrelationId(),
 		Count: d.GetCount(), First: between(d.GetFirstMs(), now), Last: between(d.GetLastMs(), now),
+		FirstAt: wallTime(d.GetFirstUnixMs()), LastAt: wallTime(d.GetLastUnixMs()),
 		Payload: d.GetPayload(), PayloadBytes: d.GetPayloadBytes(), RedrivenAs: string(d.GetRedrivenAs()),
 		Retried: d.GetRetried(), ReplacedBy: d.GetReplacedBy(), NeverSent: d.GetNeverSent(), Version: d.GetVersion(),
 	}

@@ -52,6 +52,12 @@ type MessageRecord struct {
 	State MessageState
 	// Age is the time spent in the current state. Known is the time since the key was first seen.
 	Age, Known time.Duration
+	// Since is when the message entered its state, and CreatedAt when the key was first seen. Unlike
+	// the durations, these UTC times include outages. They are zero if unknown, as for any time
+	// before the cluster reached feature level 4.
+	Since, CreatedAt time.Time
+	// StoppedAt is when an operator stopped the message, or zero if it is not stopped.
+	StoppedAt time.Time
 	// Lease is the time remaining on the latest grant, or 0 if it has expired.
 	Lease time.Duration
 	// Fence is the latest grant's fencing token; Attempts is the number of grants.
@@ -132,6 +138,7 @@ func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
 	r := MessageRecord{
 		Key: string(m.GetMessageKey()), State: MessageState(strings.ToLower(m.GetState().String())),
 		Age: between(m.GetSinceMs(), now), Known: between(m.GetCreatedMs(), now), Lease: between(now, m.GetLeaseUntilMs()),
+		Since: wallTime(m.GetSinceUnixMs()), CreatedAt: wallTime(m.GetCreatedUnixMs()), StoppedAt: wallTime(m.GetStoppedUnixMs()),
 		Fence: m.GetFence(), Attempts: m.GetAttempts(), External: m.GetExternal(), DownstreamKey: m.GetDownstreamKey(),
 		Failures: m.GetFailures(), LastError: m.GetLastError(), MaybeSent: m.GetMaybeSent(),
 		Fingerprint: m.GetFingerprint(), Entity: string(m.GetEntity()), Sequence: m.GetSequence(),
@@ -145,6 +152,14 @@ func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
 		r.State = MessageUnrecorded
 	}
 	return r
+}
+
+// wallTime converts Unix milliseconds to UTC. It returns the zero time for 0, which means unknown.
+func wallTime(unixMs uint64) time.Time {
+	if unixMs == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(unixMs)).UTC()
 }
 
 // between returns the duration between two cluster times, which are given in milliseconds. It

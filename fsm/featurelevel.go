@@ -24,7 +24,7 @@ import (
 //	   a limit on the share of one consumer in the quotas for memory, dead letters and entities;
 //	   protection of the keys in a lock's queue;
 //	   users and reserved slots of clients; ExpireClients; ResetClockMark;
-//	   quota exemptions for operators' commands
+//	   quota exemptions for operators' commands; wall times of inbox records
 const FeatureLevel = 4
 
 // raiseLevelVersion is the first byte of an entry that raises the feature level. The new level

@@ -164,6 +164,7 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	default:
 		return nil, false, invalid("inbox", "is missing or of an unknown kind")
 	}
+	addWallTimes(view, out)
 	return out, more, nil
 }
 

@@ -7638,7 +7638,12 @@ type MessageRecord struct {
 	StoppedMs  uint64 `protobuf:"varint,23,opt,name=stopped_ms,json=stoppedMs,proto3" json:"stopped_ms,omitempty"`
 	// An opaque value for IfVersion. It changes with every grant, change of state, stop and unstop,
 	// but not when a lease is renewed.
-	Version       string `protobuf:"bytes,24,opt,name=version,proto3" json:"version,omitempty"`
+	Version string `protobuf:"bytes,24,opt,name=version,proto3" json:"version,omitempty"`
+	// The wall times of since_ms, created_ms and stopped_ms, by the leader's clock and to within a
+	// second. They are 0 if unknown, as for any time before the cluster reached feature level 4.
+	SinceUnixMs   uint64 `protobuf:"varint,25,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	CreatedUnixMs uint64 `protobuf:"varint,26,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	StoppedUnixMs uint64 `protobuf:"varint,27,opt,name=stopped_unix_ms,json=stoppedUnixMs,proto3" json:"stopped_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7841,6 +7846,27 @@ func (x *MessageRecord) GetVersion() string {
 	return ""
 }
 
+func (x *MessageRecord) GetSinceUnixMs() uint64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
+}
+
+func (x *MessageRecord) GetCreatedUnixMs() uint64 {
+	if x != nil {
+		return x.CreatedUnixMs
+	}
+	return 0
+}
+
+func (x *MessageRecord) GetStoppedUnixMs() uint64 {
+	if x != nil {
+		return x.StoppedUnixMs
+	}
+	return 0
+}
+
 // DeadLetter is a message that was not processed and is retained for an operator.
 type DeadLetter struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -7868,7 +7894,10 @@ type DeadLetter struct {
 	// The fingerprint of the corrected body that RetryCorrected admitted in place of this one.
 	ReplacedBy []byte `protobuf:"bytes,15,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
 	// With RESOLVED: the message was stopped and cannot have had a side effect, so Retry accepts it.
-	NeverSent     bool `protobuf:"varint,16,opt,name=never_sent,json=neverSent,proto3" json:"never_sent,omitempty"`
+	NeverSent bool `protobuf:"varint,16,opt,name=never_sent,json=neverSent,proto3" json:"never_sent,omitempty"`
+	// The wall times of first_ms and last_ms, or 0 if unknown; see MessageRecord.since_unix_ms.
+	FirstUnixMs   uint64 `protobuf:"varint,17,opt,name=first_unix_ms,json=firstUnixMs,proto3" json:"first_unix_ms,omitempty"`
+	LastUnixMs    uint64 `protobuf:"varint,18,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8013,6 +8042,20 @@ func (x *DeadLetter) GetNeverSent() bool {
 		return x.NeverSent
 	}
 	return false
+}
+
+func (x *DeadLetter) GetFirstUnixMs() uint64 {
+	if x != nil {
+		return x.FirstUnixMs
+	}
+	return 0
+}
+
+func (x *DeadLetter) GetLastUnixMs() uint64 {
+	if x != nil {
+		return x.LastUnixMs
+	}
+	return 0
 }
 
 // Consumer describes a consumer and its retention periods.
@@ -10490,7 +10533,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05stats\x18\x04 \x01(\v2\x15.kvonce.v1.InboxStatsR\x05stats\x12\x1d\n" +
 	"\n" +
 	"all_paused\x18\x05 \x01(\bR\tallPaused\x122\n" +
-	"\astopped\x18\x06 \x03(\v2\x18.kvonce.v1.MessageRecordR\astopped\"\xec\x06\n" +
+	"\astopped\x18\x06 \x03(\v2\x18.kvonce.v1.MessageRecordR\astopped\"\xe0\a\n" +
 	"\rMessageRecord\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x124\n" +
@@ -10524,7 +10567,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"stopReason\x12\x1d\n" +
 	"\n" +
 	"stopped_ms\x18\x17 \x01(\x04R\tstoppedMs\x12\x18\n" +
-	"\aversion\x18\x18 \x01(\tR\aversion\"p\n" +
+	"\aversion\x18\x18 \x01(\tR\aversion\x12\"\n" +
+	"\rsince_unix_ms\x18\x19 \x01(\x04R\vsinceUnixMs\x12&\n" +
+	"\x0fcreated_unix_ms\x18\x1a \x01(\x04R\rcreatedUnixMs\x12&\n" +
+	"\x0fstopped_unix_ms\x18\x1b \x01(\x04R\rstoppedUnixMs\"p\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vIN_PROGRESS\x10\x01\x12\r\n" +
@@ -10532,7 +10578,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bRELEASED\x10\x03\x12\r\n" +
 	"\tUNCERTAIN\x10\x04\x12\t\n" +
 	"\x05STALE\x10\x05\x12\b\n" +
-	"\x04DEAD\x10\x06\"\xe1\x04\n" +
+	"\x04DEAD\x10\x06\"\xa7\x05\n" +
 	"\n" +
 	"DeadLetter\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
@@ -10555,7 +10601,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\vreplaced_by\x18\x0f \x01(\fR\n" +
 	"replacedBy\x12\x1d\n" +
 	"\n" +
-	"never_sent\x18\x10 \x01(\bR\tneverSent\"N\n" +
+	"never_sent\x18\x10 \x01(\bR\tneverSent\x12\"\n" +
+	"\rfirst_unix_ms\x18\x11 \x01(\x04R\vfirstUnixMs\x12 \n" +
+	"\flast_unix_ms\x18\x12 \x01(\x04R\n" +
+	"lastUnixMs\"N\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKEY_CONFLICT\x10\x01\x12\f\n" +

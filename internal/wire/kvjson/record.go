@@ -68,6 +68,9 @@ func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 		"sequence": m.GetSequence(), "result_gone": m.GetResultGone(),
 		"failures": m.GetFailures(), "last_error": m.GetLastError(), "maybe_sent": m.GetMaybeSent(),
 	}
+	o.unixMs("since", m.GetSinceUnixMs())
+	o.unixMs("created_at", m.GetCreatedUnixMs())
+	o.unixMs("stopped_at", m.GetStoppedUnixMs())
 	o.Bytes("key", m.GetMessageKey())
 	o.Bytes("entity", m.GetEntity())
 	o.Bytes("result", m.GetResult())
@@ -83,6 +86,8 @@ func DeadLetter(d *kvoncev1.DeadLetter, now uint64, withPayload bool) Object {
 		"first_ms": between(d.GetFirstMs(), now), "last_ms": between(d.GetLastMs(), now), "payload_bytes": d.GetPayloadBytes(),
 		"retried": d.GetRetried(),
 	}
+	o.unixMs("first_at", d.GetFirstUnixMs())
+	o.unixMs("last_at", d.GetLastUnixMs())
 	o.Bytes("key", d.GetMessageKey())
 	o.Bytes("redriven_as", d.GetRedrivenAs())
 	if withPayload {

@@ -34,6 +34,9 @@ type DeadLetter struct {
 	// Retried reports that [Inbox.Retry] has allowed the message to run again, and that the message
 	// has not completed yet.
 	Retried bool
+	// DownstreamKey is the idempotency key for the message's external side effects. It is empty if
+	// the node runs version 0.3.0 or older.
+	DownstreamKey string
 	// ReplacedBy is the fingerprint that [Inbox.RetryCorrected] admitted in place of this message.
 	// If it is set, the dead letter cannot be retried or redriven.
 	ReplacedBy []byte
@@ -58,10 +61,14 @@ func (x Inbox) DeadLettersOf(ctx context.Context, consumer, key string, options 
 func (x Inbox) deadLetters(ctx context.Context, consumer string, filter *kvoncev1.ListDeadLetters, options []ReadOption) iter.Seq2[DeadLetter, error] {
 	return listing[*kvoncev1.DeadLetter, DeadLetter]{
 		op: "dead letters", elements: (*kvoncev1.InboxView).GetDeadLetters,
-		convert: func(d *kvoncev1.DeadLetter, now uint64) DeadLetter { return deadLetterOf(consumer, d, now) },
+		convert:  func(d *kvoncev1.DeadLetter, now uint64) DeadLetter { return deadLetterOf(consumer, d, now) },
+		filtered: filter.GetFilter() != nil,
+		cursor: func(c *kvoncev1.InboxCursor) *kvoncev1.DeadLetter {
+			return &kvoncev1.DeadLetter{MessageKey: c.GetMessageKey(), Fingerprint: c.GetFingerprint()}
+		},
 		after: func(last *kvoncev1.DeadLetter, limit uint64) *kvoncev1.InboxRead {
 			return &kvoncev1.InboxRead{Consumer: []byte(consumer), Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{
-				MessageKey: filter.GetMessageKey(), Payloads: filter.GetPayloads(), Limit: limit,
+				MessageKey: filter.GetMessageKey(), Payloads: filter.GetPayloads(), Filter: filter.GetFilter(), Limit: limit,
 				AfterMessageKey: last.GetMessageKey(), AfterFingerprint: last.GetFingerprint()}}}
 		},
 	}.read(ctx, x, options)
@@ -74,7 +81,8 @@ func deadLetterOf(consumer string, d *kvoncev1.DeadLetter, now uint64) DeadLette
 		Count: d.GetCount(), First: between(d.GetFirstMs(), now), Last: between(d.GetLastMs(), now),
 		FirstAt: wallTime(d.GetFirstUnixMs()), LastAt: wallTime(d.GetLastUnixMs()),
 		Payload: d.GetPayload(), PayloadBytes: d.GetPayloadBytes(), RedrivenAs: string(d.GetRedrivenAs()),
-		Retried: d.GetRetried(), ReplacedBy: d.GetReplacedBy(), NeverSent: d.GetNeverSent(), Version: d.GetVersion(),
+		DownstreamKey: d.GetDownstreamKey(),
+		Retried:       d.GetRetried(), ReplacedBy: d.GetReplacedBy(), NeverSent: d.GetNeverSent(), Version: d.GetVersion(),
 	}
 }
 

@@ -113,25 +113,7 @@ func (x Inbox) Message(ctx context.Context, consumer, key string, options ...Rea
 // Messages iterates over a consumer's messages that have been in state s for at least minAge,
 // oldest first. It reads in pages and stops after an error.
 func (x Inbox) Messages(ctx context.Context, consumer string, s MessageState, minAge time.Duration, options ...ReadOption) iter.Seq2[MessageRecord, error] {
-	const op = "inbox messages"
-	state, ok := kvoncev1.MessageRecord_State_value[strings.ToUpper(string(s))]
-	if !ok || state == 0 {
-		return func(yield func(MessageRecord, error) bool) {
-			yield(MessageRecord{}, invalidField(op, fmt.Sprintf("invalid state %q: must be one of %q", s, MessageStates())))
-		}
-	}
-	age, err := milliseconds("minimum age", minAge)
-	if err != nil {
-		return func(yield func(MessageRecord, error) bool) { yield(MessageRecord{}, invalidField(op, err.Error())) }
-	}
-	return listing[*kvoncev1.MessageRecord, MessageRecord]{
-		op: op, elements: (*kvoncev1.InboxView).GetMessages, convert: messageRecordOf,
-		after: func(last *kvoncev1.MessageRecord, limit uint64) *kvoncev1.InboxRead {
-			return &kvoncev1.InboxRead{Consumer: []byte(consumer), Kind: &kvoncev1.InboxRead_Messages{Messages: &kvoncev1.ListMessages{
-				State: kvoncev1.MessageRecord_State(state), MinAgeMs: age,
-				AfterSinceMs: last.GetSinceMs(), AfterMessageKey: last.GetMessageKey(), Limit: limit}}}
-		},
-	}.read(ctx, x, options)
+	return x.FindMessages(ctx, consumer, s, InboxFilter{MinAge: minAge}, options...)
 }
 
 func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
@@ -244,6 +226,10 @@ type listing[W, T any] struct {
 	// convert converts an element. Durations are computed relative to the now argument, which is a
 	// cluster time.
 	convert func(element W, now uint64) T
+	// filtered reports that the requests have a filter. The node then returns a cursor, which the
+	// cursor function converts to an element for the after function.
+	filtered bool
+	cursor   func(*kvoncev1.InboxCursor) W
 }
 
 func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) iter.Seq2[T, error] {
@@ -252,19 +238,27 @@ func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) 
 		remaining := readOptionsOf(options).limit
 		for {
 			r, err := x.query(ctx, l.op, options, l.after(last, remaining))
+			view := r.GetRead().GetInbox()
+			if err == nil && l.filtered && !view.GetFiltered() {
+				err = filterIgnored(l.op)
+			}
 			if err != nil {
 				var none T
 				yield(none, err)
 				return
 			}
-			page := l.elements(r.GetRead().GetInbox())
+			page := l.elements(view)
 			for _, last = range page {
 				if !yield(l.convert(last, r.GetClusterTimeMs()), nil) {
 					return
 				}
 			}
-			if !r.GetRead().GetMore() || len(page) == 0 || uint64(len(page)) == remaining {
+			next := view.GetNext()
+			if !r.GetRead().GetMore() || len(page) == 0 && next == nil || remaining > 0 && uint64(len(page)) == remaining {
 				return
+			}
+			if next != nil {
+				last = l.cursor(next)
 			}
 			remaining -= min(remaining, uint64(len(page)))
 		}

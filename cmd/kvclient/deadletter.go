@@ -43,7 +43,7 @@ func letterFields(d *client.DeadLetter, withPayload bool) fields {
 	f := fields{
 		"fingerprint": hex.EncodeToString(d.Fingerprint), "original_fingerprint": hex.EncodeToString(d.Original), "reason": d.Reason, "text": d.Text,
 		"correlation_id": d.CorrelationID, "count": d.Count, "first_ms": d.First.Milliseconds(), "last_ms": d.Last.Milliseconds(), "payload_bytes": d.PayloadBytes,
-		"retried": d.Retried,
+		"retried": d.Retried, "downstream_key": d.DownstreamKey,
 	}
 	f.bytes("key", []byte(d.Key))
 	f.bytes("redriven_as", []byte(d.RedrivenAs))

@@ -27,7 +27,7 @@ func (a *api) listClients(w http.ResponseWriter, r *request) *problem.Details {
 		return reject(kvoncev1.Code_NOT_READY, "%s", status.Convert(err).Message())
 	}
 	writePage(w, r, "clients", out.GetClients(), out.GetMore(), kvjson.Client,
-		func(c *kvoncev1.ClientInfo) string { return strconv.FormatUint(c.GetId(), 10) })
+		strconv.FormatUint(lastOf(out.GetClients()).GetId(), 10))
 	return nil
 }
 

@@ -35,8 +35,8 @@ var inboxOperations = []operation{
 	{http.MethodGet, "/v1/inbox/consumer/{consumer}", readParameters, (*api).getConsumer},
 	{http.MethodGet, "/v1/inbox/consumers", pageParameters, (*api).listConsumers},
 	{http.MethodGet, "/v1/inbox/message/{consumer}/{key}", readParameters, (*api).getMessage},
-	{http.MethodGet, "/v1/inbox/messages/{consumer}", append([]string{"state", "min_age"}, pageParameters...), (*api).listMessages},
-	{http.MethodGet, "/v1/inbox/dead-letters/{consumer}", pageParameters, (*api).listDeadLetters},
+	{http.MethodGet, "/v1/inbox/messages/{consumer}", messageParameters, (*api).listMessages},
+	{http.MethodGet, "/v1/inbox/dead-letters/{consumer}", letterParameters, (*api).listDeadLetters},
 	{http.MethodGet, "/v1/inbox/dead-letters/{consumer}/{key}", pageParameters, (*api).listDeadLetters},
 	{http.MethodGet, "/v1/inbox/stats", readParameters, (*api).stats},
 }
@@ -198,17 +198,15 @@ func (a *api) listMessages(w http.ResponseWriter, r *request) *problem.Details {
 		return badRequest("parameter after: %v", invalidCursor(after.String()))
 	}
 	out, now, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Messages{Messages: &kvoncev1.ListMessages{
-		State:    parameter(r, "state", kvoncev1.MessageRecord_UNCERTAIN, parseState),
-		MinAgeMs: parameter(r, "min_age", 0, parseMilliseconds), Limit: parameter(r, "limit", 0, parseUnsigned),
-		AfterSinceMs: since, AfterMessageKey: []byte(after.key)}}})
+		State: parameter(r, "state", kvoncev1.MessageRecord_UNCERTAIN, parseState), Filter: r.inboxFilter(),
+		Limit: parameter(r, "limit", 0, parseUnsigned), AfterSinceMs: since, AfterMessageKey: []byte(after.key)}}})
 	if p != nil {
 		return p
 	}
+	next := out.GetInbox().GetNext()
 	writePage(w, r, "messages", out.GetInbox().GetMessages(), out.GetMore(),
 		func(m *kvoncev1.MessageRecord) kvjson.Object { return kvjson.Message(m, now) },
-		func(m *kvoncev1.MessageRecord) string {
-			return cursor{strconv.FormatUint(m.GetSinceMs(), 10), string(m.GetMessageKey())}.String()
-		})
+		cursor{strconv.FormatUint(next.GetSinceMs(), 10), string(next.GetMessageKey())}.String())
 	return nil
 }
 
@@ -222,16 +220,15 @@ func (a *api) listDeadLetters(w http.ResponseWriter, r *request) *problem.Detail
 	}
 	payloads := len(r.key) > 0
 	out, now, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_DeadLetters{DeadLetters: &kvoncev1.ListDeadLetters{
-		MessageKey: r.key, Payloads: payloads, Limit: parameter(r, "limit", 0, parseUnsigned),
+		MessageKey: r.key, Payloads: payloads, Filter: r.inboxFilter(), Limit: parameter(r, "limit", 0, parseUnsigned),
 		AfterMessageKey: []byte(after.key), AfterFingerprint: fingerprint}}})
 	if p != nil {
 		return p
 	}
+	next := out.GetInbox().GetNext()
 	writePage(w, r, "dead_letters", out.GetInbox().GetDeadLetters(), out.GetMore(),
 		func(d *kvoncev1.DeadLetter) kvjson.Object { return kvjson.DeadLetter(d, now, payloads) },
-		func(d *kvoncev1.DeadLetter) string {
-			return cursor{hex.EncodeToString(d.GetFingerprint()), string(d.GetMessageKey())}.String()
-		})
+		cursor{hex.EncodeToString(next.GetFingerprint()), string(next.GetMessageKey())}.String())
 	return nil
 }
 
@@ -243,7 +240,7 @@ func (a *api) listConsumers(w http.ResponseWriter, r *request) *problem.Details 
 		return p
 	}
 	writePage(w, r, "consumers", out.GetInbox().GetConsumers(), out.GetMore(), kvjson.Consumer,
-		func(c *kvoncev1.Consumer) string { return cursor{key: string(c.GetName())}.String() })
+		cursor{key: string(lastOf(out.GetInbox().GetConsumers()).GetName())}.String())
 	return nil
 }
 
@@ -275,13 +272,21 @@ func parseState(s string) (kvoncev1.MessageRecord_State, error) {
 // writePage writes one page of a list, with the URL of the next page if there is one.
 func writePage[T any](
 	w http.ResponseWriter, r *request, name string, list []T, more bool,
-	toJSON func(T) kvjson.Object, cursorOf func(T) string,
+	toJSON func(T) kvjson.Object, after string,
 ) {
 	page := kvjson.Object{name: objects(list, toJSON)}
-	if more && len(list) > 0 {
-		page["next"] = r.nextPageURL("after", cursorOf(list[len(list)-1]))
+	if more {
+		page["next"] = r.nextPageURL("after", after)
 	}
 	writeJSON(w, page)
+}
+
+// lastOf returns the last element of a list, or the zero value if the list is empty.
+func lastOf[T any](list []T) (last T) {
+	if len(list) > 0 {
+		last = list[len(list)-1]
+	}
+	return last
 }
 
 // objects converts a list to a JSON array, which is never null.

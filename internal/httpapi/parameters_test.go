@@ -20,6 +20,10 @@ func TestParameterErrorsDescribeExpectedFormat(t *testing.T) {
 		"/v1/inbox/messages/payments?after=x":            `parameter after: invalid cursor \"x\"`,
 		"/v1/inbox/messages/payments?after=x%2Fk":        `parameter after: invalid cursor \"x/k\"`,
 		"/v1/inbox/dead-letters/payments?after=x%2Fk":    `parameter after: invalid cursor \"x/k\"`,
+		"/v1/inbox/dead-letters/payments?error=":         `parameter error: is empty`,
+		"/v1/inbox/messages/payments?key_prefix=":        `parameter key_prefix: is empty`,
+		"/v1/inbox/dead-letters/payments?reason=old":     `must be key_conflict, rejected or resolved`,
+		"/v1/inbox/messages/payments?since=noon":         `must be an RFC 3339 time`,
 		"/v1/inbox/messages/payments?state=lost&limit=1": `parameter state: \"lost\" must be in_progress, completed, released, uncertain, stale or dead`,
 	} {
 		w := httptest.NewRecorder()

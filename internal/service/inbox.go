@@ -1,8 +1,6 @@
 package service
 
 import (
-	"google.golang.org/protobuf/proto"
-
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -145,6 +143,9 @@ func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 
 // inboxView runs an inbox query against a state.
 func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView, more bool, err error) {
+	if err := checkFilter(view, m); err != nil {
+		return nil, false, err
+	}
 	out = &kvoncev1.InboxView{}
 	consumer, box := consumerOf(m.GetConsumer()), view.Inbox()
 	switch k := m.GetKind().(type) {
@@ -153,9 +154,9 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 			out.Messages = []*kvoncev1.MessageRecord{messageTo(r)}
 		}
 	case *kvoncev1.InboxRead_Messages:
-		out.Messages, more = listMessages(view, consumer, k.Messages)
+		more = newScan(view, filterOf(m)).messages(consumer, k.Messages, out)
 	case *kvoncev1.InboxRead_DeadLetters:
-		out.DeadLetters, more = listDeadLetters(box, consumer, k.DeadLetters)
+		more = newScan(view, filterOf(m)).deadLetters(consumer, k.DeadLetters, out)
 	case *kvoncev1.InboxRead_Consumers:
 		out.Consumers, more = listConsumers(box, consumer, k.Consumers)
 		out.AllPaused = box.AllPaused()
@@ -166,53 +167,6 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	}
 	addWallTimes(view, out)
 	return out, more, nil
-}
-
-// maxListedBytes limits the size of a page of inbox records, because results and payloads can be
-// large. The first record is included even if it exceeds the limit.
-const maxListedBytes = 1 << 20
-
-// page collects the items that the each function yields, until it reaches the given limit or
-// maxListedBytes. It also reports whether more items remain.
-func page[T proto.Message](limit uint64, each func(add func(T) bool)) (list []T, more bool) {
-	if limit == 0 || limit > maxListed {
-		limit = maxListed
-	}
-	size := 0
-	each(func(x T) bool {
-		size += proto.Size(x)
-		if more = uint64(len(list)) == limit || size > maxListedBytes && len(list) > 0; !more {
-			list = append(list, x)
-		}
-		return !more
-	})
-	return list, more
-}
-
-func listMessages(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ListMessages) ([]*kvoncev1.MessageRecord, bool) {
-	after := inbox.Place{Since: m.GetAfterSinceMs(), Message: string(m.GetAfterMessageKey())}
-	return page(m.GetLimit(), func(add func(*kvoncev1.MessageRecord) bool) {
-		view.Inbox().List(c, inbox.State(m.GetState()), after, func(r *inbox.Record) bool {
-			return r.Since+m.GetMinAgeMs() <= view.Time() && add(messageTo(r)) // records are sorted oldest first
-		})
-	})
-}
-
-func listDeadLetters(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListDeadLetters) ([]*kvoncev1.DeadLetter, bool) {
-	only, after := string(m.GetMessageKey()), string(m.GetAfterMessageKey())
-	return page(m.GetLimit(), func(add func(*kvoncev1.DeadLetter) bool) {
-		// The cursor is exclusive, so listing from it would skip a dead letter with an empty
-		// fingerprint.
-		if after < only {
-			after = only
-			if d, ok := box.DeadLetter(inbox.Key{ConsumerKey: c, Message: only}, ""); ok && !add(deadLetterTo(d, m.GetPayloads())) {
-				return
-			}
-		}
-		box.Letters(c, after, string(m.GetAfterFingerprint()), func(d *inbox.DeadLetter) bool {
-			return (only == "" || d.Message == only) && add(deadLetterTo(d, m.GetPayloads()))
-		})
-	})
 }
 
 func listConsumers(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListConsumers) ([]*kvoncev1.Consumer, bool) {
@@ -240,6 +194,7 @@ func deadLetterTo(d *inbox.DeadLetter, payload bool) *kvoncev1.DeadLetter {
 	out := &kvoncev1.DeadLetter{MessageKey: []byte(d.Message), Fingerprint: []byte(d.Fingerprint), OriginalFingerprint: []byte(d.Original),
 		Reason: kvoncev1.DeadLetter_Reason(d.Reason), Text: d.Text, CorrelationId: d.Correlation, Count: d.Count,
 		FirstMs: d.First, LastMs: d.Last, PayloadBytes: d.PayloadBytes, RedrivenAs: []byte(d.Redriven), Retried: d.Retried}
+	out.DownstreamKey = d.Key.Downstream()
 	if payload {
 		out.Payload = d.Payload
 	}

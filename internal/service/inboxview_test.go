@@ -32,6 +32,12 @@ func processed(message, fingerprint string) inbox.Call {
 	return inbox.Call{Kind: inbox.Process, Key: inbox.Key{Message: message}, Fingerprint: fingerprint}
 }
 
+func listDeadLetters(box *inbox.Inbox, query *kvoncev1.ListDeadLetters) ([]*kvoncev1.DeadLetter, bool) {
+	var out kvoncev1.InboxView
+	more := (&scan{box: box}).deadLetters(consumerOf([]byte("payments")), query, &out)
+	return out.GetDeadLetters(), more
+}
+
 // A page ends before the response exceeds the stream's size limit, and the next page continues
 // where the previous one ended.
 func TestDeadLetterPagesAreLimitedInSize(t *testing.T) {
@@ -44,14 +50,14 @@ func TestDeadLetterPagesAreLimitedInSize(t *testing.T) {
 	box := inboxAfter(t, calls...)
 	query := &kvoncev1.ListDeadLetters{Payloads: true}
 	for i, key := range []string{"a", "b", "c"} {
-		list, more := listDeadLetters(box, consumerOf([]byte("payments")), query)
+		list, more := listDeadLetters(box, query)
 		require.Len(t, list, 1)
 		require.Equal(t, key, string(list[0].GetMessageKey()))
 		require.Equal(t, i < 2, more)
 		query.AfterMessageKey, query.AfterFingerprint = list[0].GetMessageKey(), list[0].GetFingerprint()
 	}
 	query = &kvoncev1.ListDeadLetters{}
-	list, more := listDeadLetters(box, consumerOf([]byte("payments")), query)
+	list, more := listDeadLetters(box, query)
 	require.Len(t, list, 3)
 	require.False(t, more)
 }
@@ -63,7 +69,7 @@ func TestListDeadLettersFiltersByMessageKey(t *testing.T) {
 	var found []string
 	for more := true; more; {
 		var list []*kvoncev1.DeadLetter
-		list, more = listDeadLetters(box, consumerOf([]byte("payments")), query)
+		list, more = listDeadLetters(box, query)
 		require.Len(t, list, 1)
 		found = append(found, string(list[0].GetFingerprint()))
 		query.AfterMessageKey, query.AfterFingerprint = list[0].GetMessageKey(), list[0].GetFingerprint()

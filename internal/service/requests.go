@@ -351,11 +351,16 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 	return nil
 }
 
-// respondToRead replies to a read without blocking. A read that may have to wait for the archive
-// runs in its own goroutine.
+// respondToRead replies to a read without blocking. A read that may have to wait for the archive,
+// or that scans with a filter, runs in its own goroutine.
 func (q *requestHandler) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
-	if i := m.GetInbox(); i.GetMessage() == nil && i.GetMessages() == nil || view.Inbox().Extent().Len() == 0 {
-		reply(readResponse(view, m))
+	i := m.GetInbox()
+	if i.GetMessage() == nil && i.GetMessages() == nil || view.Inbox().Extent().Len() == 0 {
+		if filterOf(i) == nil {
+			reply(readResponse(view, m))
+		} else {
+			go func() { reply(readResponse(view, m)) }()
+		}
 		return
 	}
 	go func() {

@@ -921,7 +921,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83, 0}
 }
 
 type DeadLetter_Reason int32
@@ -976,7 +976,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -7216,7 +7216,8 @@ type ListMessages struct {
 	AfterSinceMs    uint64 `protobuf:"varint,3,opt,name=after_since_ms,json=afterSinceMs,proto3" json:"after_since_ms,omitempty"`
 	AfterMessageKey []byte `protobuf:"bytes,4,opt,name=after_message_key,json=afterMessageKey,proto3" json:"after_message_key,omitempty"`
 	// The page size, up to 1,000; 0 for 1,000.
-	Limit         uint64 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit         uint64       `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	Filter        *InboxFilter `protobuf:"bytes,6,opt,name=filter,proto3" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7286,6 +7287,13 @@ func (x *ListMessages) GetLimit() uint64 {
 	return 0
 }
 
+func (x *ListMessages) GetFilter() *InboxFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
 // ListDeadLetters returns a page of dead letters, sorted by message key.
 type ListDeadLetters struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7296,7 +7304,8 @@ type ListDeadLetters struct {
 	AfterFingerprint []byte `protobuf:"bytes,3,opt,name=after_fingerprint,json=afterFingerprint,proto3" json:"after_fingerprint,omitempty"`
 	Limit            uint64 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Return the payloads too.
-	Payloads      bool `protobuf:"varint,5,opt,name=payloads,proto3" json:"payloads,omitempty"`
+	Payloads      bool         `protobuf:"varint,5,opt,name=payloads,proto3" json:"payloads,omitempty"`
+	Filter        *InboxFilter `protobuf:"bytes,6,opt,name=filter,proto3" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7366,6 +7375,178 @@ func (x *ListDeadLetters) GetPayloads() bool {
 	return false
 }
 
+func (x *ListDeadLetters) GetFilter() *InboxFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+// InboxFilter selects the messages or dead letters that match all of its nonzero fields. A node
+// examines a bounded number of items per page, so a page may be short or empty although more
+// follow: continue from InboxView.next. Nodes running 0.3.0 or older ignore the filter, so check
+// InboxView.filtered.
+type InboxFilter struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	KeyPrefix []byte                 `protobuf:"bytes,1,opt,name=key_prefix,json=keyPrefix,proto3" json:"key_prefix,omitempty"`
+	// A message's downstream key, optionally followed by a suffix, as in the key of a step.
+	DownstreamKey string `protobuf:"bytes,2,opt,name=downstream_key,json=downstreamKey,proto3" json:"downstream_key,omitempty"`
+	// Text that MessageRecord.last_error or DeadLetter.text contains, ignoring case.
+	ErrorText string `protobuf:"bytes,3,opt,name=error_text,json=errorText,proto3" json:"error_text,omitempty"`
+	// Valid only for dead letters.
+	Reason DeadLetter_Reason `protobuf:"varint,4,opt,name=reason,proto3,enum=kvonce.v1.DeadLetter_Reason" json:"reason,omitempty"`
+	// The minimum cluster time since MessageRecord.since_ms or DeadLetter.last_ms.
+	MinAgeMs uint64 `protobuf:"varint,5,opt,name=min_age_ms,json=minAgeMs,proto3" json:"min_age_ms,omitempty"`
+	// The range of MessageRecord.since_unix_ms or DeadLetter.last_unix_ms; until is exclusive. An item
+	// whose time is unknown does not match. These fields require feature level 4.
+	SinceUnixMs   uint64 `protobuf:"varint,6,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	UntilUnixMs   uint64 `protobuf:"varint,7,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InboxFilter) Reset() {
+	*x = InboxFilter{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InboxFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InboxFilter) ProtoMessage() {}
+
+func (x *InboxFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InboxFilter.ProtoReflect.Descriptor instead.
+func (*InboxFilter) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *InboxFilter) GetKeyPrefix() []byte {
+	if x != nil {
+		return x.KeyPrefix
+	}
+	return nil
+}
+
+func (x *InboxFilter) GetDownstreamKey() string {
+	if x != nil {
+		return x.DownstreamKey
+	}
+	return ""
+}
+
+func (x *InboxFilter) GetErrorText() string {
+	if x != nil {
+		return x.ErrorText
+	}
+	return ""
+}
+
+func (x *InboxFilter) GetReason() DeadLetter_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return DeadLetter_REASON_UNSPECIFIED
+}
+
+func (x *InboxFilter) GetMinAgeMs() uint64 {
+	if x != nil {
+		return x.MinAgeMs
+	}
+	return 0
+}
+
+func (x *InboxFilter) GetSinceUnixMs() uint64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
+}
+
+func (x *InboxFilter) GetUntilUnixMs() uint64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
+// InboxCursor identifies the last item that a filtered page examined.
+type InboxCursor struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	MessageKey []byte                 `protobuf:"bytes,1,opt,name=message_key,json=messageKey,proto3" json:"message_key,omitempty"`
+	// Set for messages.
+	SinceMs uint64 `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	// Set for dead letters.
+	Fingerprint   []byte `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InboxCursor) Reset() {
+	*x = InboxCursor{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InboxCursor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InboxCursor) ProtoMessage() {}
+
+func (x *InboxCursor) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InboxCursor.ProtoReflect.Descriptor instead.
+func (*InboxCursor) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *InboxCursor) GetMessageKey() []byte {
+	if x != nil {
+		return x.MessageKey
+	}
+	return nil
+}
+
+func (x *InboxCursor) GetSinceMs() uint64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *InboxCursor) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
 // ListStopped returns a page of the stopped messages, sorted by message key.
 type ListStopped struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7378,7 +7559,7 @@ type ListStopped struct {
 
 func (x *ListStopped) Reset() {
 	*x = ListStopped{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7390,7 +7571,7 @@ func (x *ListStopped) String() string {
 func (*ListStopped) ProtoMessage() {}
 
 func (x *ListStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7403,7 +7584,7 @@ func (x *ListStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStopped.ProtoReflect.Descriptor instead.
 func (*ListStopped) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListStopped) GetAfterMessageKey() []byte {
@@ -7432,7 +7613,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7444,7 +7625,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7457,7 +7638,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -7483,7 +7664,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7495,7 +7676,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7508,7 +7689,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 // InboxView is the result of an InboxRead. Only the field for the kind of query is set.
@@ -7522,14 +7703,18 @@ type InboxView struct {
 	AllPaused bool `protobuf:"varint,5,opt,name=all_paused,json=allPaused,proto3" json:"all_paused,omitempty"`
 	// The result of ListStopped, and of GetMessage for a stopped message that has no record. Such a
 	// message has the state STATE_UNSPECIFIED, which older clients do not expect in messages.
-	Stopped       []*MessageRecord `protobuf:"bytes,6,rep,name=stopped,proto3" json:"stopped,omitempty"`
+	Stopped []*MessageRecord `protobuf:"bytes,6,rep,name=stopped,proto3" json:"stopped,omitempty"`
+	// The request had a filter, and the node applied it.
+	Filtered bool `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	// The cursor for the next page of a filtered listing. Not set on the last page.
+	Next          *InboxCursor `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7541,7 +7726,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7554,7 +7739,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -7595,6 +7780,20 @@ func (x *InboxView) GetAllPaused() bool {
 func (x *InboxView) GetStopped() []*MessageRecord {
 	if x != nil {
 		return x.Stopped
+	}
+	return nil
+}
+
+func (x *InboxView) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
+}
+
+func (x *InboxView) GetNext() *InboxCursor {
+	if x != nil {
+		return x.Next
 	}
 	return nil
 }
@@ -7650,7 +7849,7 @@ type MessageRecord struct {
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7861,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7874,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -7888,6 +8087,8 @@ type DeadLetter struct {
 	RedrivenAs []byte `protobuf:"bytes,12,opt,name=redriven_as,json=redrivenAs,proto3" json:"redriven_as,omitempty"`
 	// The message was readmitted with Retry and has not finished yet.
 	Retried bool `protobuf:"varint,13,opt,name=retried,proto3" json:"retried,omitempty"`
+	// The idempotency key that a handler of this message sends to downstream systems.
+	DownstreamKey string `protobuf:"bytes,30,opt,name=downstream_key,json=downstreamKey,proto3" json:"downstream_key,omitempty"`
 	// An opaque value for IfVersion, set from feature level 4. It changes when the message is
 	// rejected again, retried or redriven, but not on a redelivery or when a payload is attached.
 	Version string `protobuf:"bytes,14,opt,name=version,proto3" json:"version,omitempty"`
@@ -7904,7 +8105,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7916,7 +8117,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7929,7 +8130,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -8023,6 +8224,13 @@ func (x *DeadLetter) GetRetried() bool {
 	return false
 }
 
+func (x *DeadLetter) GetDownstreamKey() string {
+	if x != nil {
+		return x.DownstreamKey
+	}
+	return ""
+}
+
 func (x *DeadLetter) GetVersion() string {
 	if x != nil {
 		return x.Version
@@ -8075,7 +8283,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8087,7 +8295,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8100,7 +8308,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -8157,7 +8365,7 @@ type ConsumerCounts struct {
 
 func (x *ConsumerCounts) Reset() {
 	*x = ConsumerCounts{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8169,7 +8377,7 @@ func (x *ConsumerCounts) String() string {
 func (*ConsumerCounts) ProtoMessage() {}
 
 func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8182,7 +8390,7 @@ func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCounts.ProtoReflect.Descriptor instead.
 func (*ConsumerCounts) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ConsumerCounts) GetRecords() uint64 {
@@ -8257,7 +8465,7 @@ type InboxStats struct {
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8269,7 +8477,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8282,7 +8490,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -8378,7 +8586,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8390,7 +8598,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8403,7 +8611,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 // Member describes a member of the cluster.
@@ -8423,7 +8631,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8435,7 +8643,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8448,7 +8656,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Member) GetId() string {
@@ -8578,7 +8786,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8590,7 +8798,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8603,7 +8811,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -8902,7 +9110,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8914,7 +9122,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8927,7 +9135,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -8972,7 +9180,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8984,7 +9192,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8997,7 +9205,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Warning) GetName() string {
@@ -9025,7 +9233,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9037,7 +9245,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9050,7 +9258,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -9078,7 +9286,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9090,7 +9298,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9103,7 +9311,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -9134,7 +9342,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9146,7 +9354,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9159,7 +9367,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -9192,7 +9400,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9204,7 +9412,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9217,7 +9425,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -9230,7 +9438,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9242,7 +9450,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9255,7 +9463,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -9274,7 +9482,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9286,7 +9494,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9299,7 +9507,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -9312,7 +9520,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9324,7 +9532,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9337,7 +9545,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -9356,7 +9564,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9368,7 +9576,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9381,7 +9589,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -9396,7 +9604,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9408,7 +9616,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9421,7 +9629,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -9441,7 +9649,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9453,7 +9661,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9466,7 +9674,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -9489,7 +9697,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9501,7 +9709,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9514,7 +9722,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -9554,7 +9762,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9566,7 +9774,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9579,7 +9787,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -9663,7 +9871,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9675,7 +9883,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9688,7 +9896,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -9714,7 +9922,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9726,7 +9934,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9739,7 +9947,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -9759,7 +9967,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9771,7 +9979,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9784,7 +9992,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -9846,7 +10054,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9858,7 +10066,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9871,7 +10079,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -9892,7 +10100,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9904,7 +10112,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9917,7 +10125,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -9937,7 +10145,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9949,7 +10157,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9962,7 +10170,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -9982,7 +10190,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9994,7 +10202,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10504,28 +10712,46 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\n" +
 	"GetMessage\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
-	"messageKey\"\xca\x01\n" +
+	"messageKey\"\xfa\x01\n" +
 	"\fListMessages\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.kvonce.v1.MessageRecord.StateR\x05state\x12\x1c\n" +
 	"\n" +
 	"min_age_ms\x18\x02 \x01(\x04R\bminAgeMs\x12$\n" +
 	"\x0eafter_since_ms\x18\x03 \x01(\x04R\fafterSinceMs\x12*\n" +
 	"\x11after_message_key\x18\x04 \x01(\fR\x0fafterMessageKey\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\x04R\x05limit\"\xbd\x01\n" +
+	"\x05limit\x18\x05 \x01(\x04R\x05limit\x12.\n" +
+	"\x06filter\x18\x06 \x01(\v2\x16.kvonce.v1.InboxFilterR\x06filter\"\xed\x01\n" +
 	"\x0fListDeadLetters\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x12*\n" +
 	"\x11after_message_key\x18\x02 \x01(\fR\x0fafterMessageKey\x12+\n" +
 	"\x11after_fingerprint\x18\x03 \x01(\fR\x10afterFingerprint\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\x04R\x05limit\x12\x1a\n" +
-	"\bpayloads\x18\x05 \x01(\bR\bpayloads\"O\n" +
+	"\bpayloads\x18\x05 \x01(\bR\bpayloads\x12.\n" +
+	"\x06filter\x18\x06 \x01(\v2\x16.kvonce.v1.InboxFilterR\x06filter\"\x8e\x02\n" +
+	"\vInboxFilter\x12\x1d\n" +
+	"\n" +
+	"key_prefix\x18\x01 \x01(\fR\tkeyPrefix\x12%\n" +
+	"\x0edownstream_key\x18\x02 \x01(\tR\rdownstreamKey\x12\x1d\n" +
+	"\n" +
+	"error_text\x18\x03 \x01(\tR\terrorText\x124\n" +
+	"\x06reason\x18\x04 \x01(\x0e2\x1c.kvonce.v1.DeadLetter.ReasonR\x06reason\x12\x1c\n" +
+	"\n" +
+	"min_age_ms\x18\x05 \x01(\x04R\bminAgeMs\x12\"\n" +
+	"\rsince_unix_ms\x18\x06 \x01(\x04R\vsinceUnixMs\x12\"\n" +
+	"\runtil_unix_ms\x18\a \x01(\x04R\vuntilUnixMs\"k\n" +
+	"\vInboxCursor\x12\x1f\n" +
+	"\vmessage_key\x18\x01 \x01(\fR\n" +
+	"messageKey\x12\x19\n" +
+	"\bsince_ms\x18\x02 \x01(\x04R\asinceMs\x12 \n" +
+	"\vfingerprint\x18\x03 \x01(\fR\vfingerprint\"O\n" +
 	"\vListStopped\x12*\n" +
 	"\x11after_message_key\x18\x01 \x01(\fR\x0fafterMessageKey\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\"9\n" +
 	"\rListConsumers\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x12\n" +
 	"\x04only\x18\x02 \x01(\bR\x04only\"\x0f\n" +
-	"\rGetInboxStats\"\xae\x02\n" +
+	"\rGetInboxStats\"\xf6\x02\n" +
 	"\tInboxView\x124\n" +
 	"\bmessages\x18\x01 \x03(\v2\x18.kvonce.v1.MessageRecordR\bmessages\x128\n" +
 	"\fdead_letters\x18\x02 \x03(\v2\x15.kvonce.v1.DeadLetterR\vdeadLetters\x121\n" +
@@ -10533,7 +10759,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05stats\x18\x04 \x01(\v2\x15.kvonce.v1.InboxStatsR\x05stats\x12\x1d\n" +
 	"\n" +
 	"all_paused\x18\x05 \x01(\bR\tallPaused\x122\n" +
-	"\astopped\x18\x06 \x03(\v2\x18.kvonce.v1.MessageRecordR\astopped\"\xe0\a\n" +
+	"\astopped\x18\x06 \x03(\v2\x18.kvonce.v1.MessageRecordR\astopped\x12\x1a\n" +
+	"\bfiltered\x18\n" +
+	" \x01(\bR\bfiltered\x12*\n" +
+	"\x04next\x18\v \x01(\v2\x16.kvonce.v1.InboxCursorR\x04next\"\xe0\a\n" +
 	"\rMessageRecord\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x124\n" +
@@ -10578,7 +10807,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bRELEASED\x10\x03\x12\r\n" +
 	"\tUNCERTAIN\x10\x04\x12\t\n" +
 	"\x05STALE\x10\x05\x12\b\n" +
-	"\x04DEAD\x10\x06\"\xa7\x05\n" +
+	"\x04DEAD\x10\x06\"\xce\x05\n" +
 	"\n" +
 	"DeadLetter\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
@@ -10596,7 +10825,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\rpayload_bytes\x18\v \x01(\x04R\fpayloadBytes\x12\x1f\n" +
 	"\vredriven_as\x18\f \x01(\fR\n" +
 	"redrivenAs\x12\x18\n" +
-	"\aretried\x18\r \x01(\bR\aretried\x12\x18\n" +
+	"\aretried\x18\r \x01(\bR\aretried\x12%\n" +
+	"\x0edownstream_key\x18\x1e \x01(\tR\rdownstreamKey\x12\x18\n" +
 	"\aversion\x18\x0e \x01(\tR\aversion\x12\x1f\n" +
 	"\vreplaced_by\x18\x0f \x01(\fR\n" +
 	"replacedBy\x12\x1d\n" +
@@ -10862,7 +11092,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -10953,39 +11183,41 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*GetMessage)(nil),             // 86: kvonce.v1.GetMessage
 	(*ListMessages)(nil),           // 87: kvonce.v1.ListMessages
 	(*ListDeadLetters)(nil),        // 88: kvonce.v1.ListDeadLetters
-	(*ListStopped)(nil),            // 89: kvonce.v1.ListStopped
-	(*ListConsumers)(nil),          // 90: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 91: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 92: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 93: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 94: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 95: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 96: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 97: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 98: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 99: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 100: kvonce.v1.StatusResponse
-	(*Storage)(nil),                // 101: kvonce.v1.Storage
-	(*Warning)(nil),                // 102: kvonce.v1.Warning
-	(*Times)(nil),                  // 103: kvonce.v1.Times
-	(*TimeBound)(nil),              // 104: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 105: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 106: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 107: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 108: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 109: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 110: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 111: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 112: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 113: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 114: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 115: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 116: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 117: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 118: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 119: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 120: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 121: kvonce.v1.SetSettings.Setting
+	(*InboxFilter)(nil),            // 89: kvonce.v1.InboxFilter
+	(*InboxCursor)(nil),            // 90: kvonce.v1.InboxCursor
+	(*ListStopped)(nil),            // 91: kvonce.v1.ListStopped
+	(*ListConsumers)(nil),          // 92: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 93: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 94: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 95: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 96: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 97: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 98: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 99: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 100: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 101: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 102: kvonce.v1.StatusResponse
+	(*Storage)(nil),                // 103: kvonce.v1.Storage
+	(*Warning)(nil),                // 104: kvonce.v1.Warning
+	(*Times)(nil),                  // 105: kvonce.v1.Times
+	(*TimeBound)(nil),              // 106: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 107: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 108: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 109: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 110: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 111: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 112: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 113: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 114: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 115: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 116: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 117: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 118: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 119: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 120: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 121: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 122: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 123: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	14,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
@@ -11054,7 +11286,7 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	44,  // 63: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
 	45,  // 64: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
 	7,   // 65: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	121, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	123, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
 	0,   // 67: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
 	43,  // 68: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
 	56,  // 69: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
@@ -11074,7 +11306,7 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	60,  // 83: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
 	60,  // 84: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
 	60,  // 85: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	92,  // 86: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	94,  // 86: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
 	55,  // 87: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
 	65,  // 88: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
 	66,  // 89: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
@@ -11111,56 +11343,60 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	86,  // 120: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
 	87,  // 121: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
 	88,  // 122: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	90,  // 123: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	91,  // 124: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	89,  // 125: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	92,  // 123: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	93,  // 124: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	91,  // 125: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
 	10,  // 126: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	93,  // 127: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	94,  // 128: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	95,  // 129: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	97,  // 130: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	93,  // 131: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
-	10,  // 132: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 133: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	72,  // 134: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	96,  // 135: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	19,  // 136: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	99,  // 137: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	103, // 138: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	102, // 139: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	101, // 140: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	104, // 141: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 142: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	114, // 143: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	117, // 144: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	19,  // 145: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 146: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	17,  // 147: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	46,  // 148: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	98,  // 149: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	113, // 150: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	116, // 151: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	119, // 152: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	105, // 153: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	107, // 154: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	109, // 155: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	111, // 156: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	13,  // 157: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	18,  // 158: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	47,  // 159: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	100, // 160: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	115, // 161: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	118, // 162: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	120, // 163: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	106, // 164: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	108, // 165: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	110, // 166: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	112, // 167: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	157, // [157:168] is the sub-list for method output_type
-	146, // [146:157] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	89,  // 127: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
+	89,  // 128: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
+	11,  // 129: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	95,  // 130: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	96,  // 131: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	97,  // 132: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	99,  // 133: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	95,  // 134: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	90,  // 135: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
+	10,  // 136: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 137: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	72,  // 138: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	98,  // 139: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	19,  // 140: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	101, // 141: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	105, // 142: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	104, // 143: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	103, // 144: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	106, // 145: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 146: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	116, // 147: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	119, // 148: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	19,  // 149: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 150: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	17,  // 151: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	46,  // 152: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	100, // 153: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	115, // 154: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	118, // 155: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	121, // 156: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	107, // 157: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	109, // 158: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	111, // 159: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	113, // 160: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	13,  // 161: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	18,  // 162: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	47,  // 163: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	102, // 164: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	117, // 165: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	120, // 166: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	122, // 167: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	108, // 168: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	110, // 169: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	112, // 170: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	114, // 171: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	161, // [161:172] is the sub-list for method output_type
+	150, // [150:161] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -11278,7 +11514,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   110,
+			NumMessages:   112,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -84,7 +84,7 @@ func DeadLetter(d *kvoncev1.DeadLetter, now uint64, withPayload bool) Object {
 		"fingerprint": hex.EncodeToString(d.GetFingerprint()), "original_fingerprint": hex.EncodeToString(d.GetOriginalFingerprint()),
 		"reason": lower(d.GetReason()), "text": d.GetText(), "correlation_id": d.GetCorrelationId(), "count": d.GetCount(),
 		"first_ms": between(d.GetFirstMs(), now), "last_ms": between(d.GetLastMs(), now), "payload_bytes": d.GetPayloadBytes(),
-		"retried": d.GetRetried(),
+		"retried": d.GetRetried(), "downstream_key": d.GetDownstreamKey(),
 	}
 	o.unixMs("first_at", d.GetFirstUnixMs())
 	o.unixMs("last_at", d.GetLastUnixMs())

@@ -80,6 +80,6 @@ func pauseAndResume(s *scenario) {
 // which reports the same status as a full inbox.
 func waitForRejections(s *scenario, worker *process, messages []Message) {
 	s.waitFor("rejections beyond the attempt limit", func() bool {
-		return worker.mostFor("inbox_full", messages...) > maxAttempts
+		return worker.mostFor("inbox_full", messages...) > MaxAttempts
 	})
 }

@@ -68,7 +68,7 @@ func poisonMessages(s *scenario) {
 	s.publishPoison(keyless, longKey, conflict, rejected, failing, panicking, failingTxn)
 	s.publish(healthy)
 	s.requireBalance()
-	require.GreaterOrEqual(s.t, worker.mostFor(eventHandled, failing), maxAttempts)
+	require.GreaterOrEqual(s.t, worker.mostFor(eventHandled, failing), MaxAttempts)
 }
 
 // slowHandler runs handlers for longer than both the lease and the broker's redelivery timeout. The
@@ -92,7 +92,7 @@ func dependencyOutage(s *scenario) {
 	s.downstream.set(always(timeOut))
 	batch := s.publish(s.newBatch(concurrency+2, 2))
 	s.waitFor("retries beyond the attempt limit", func() bool {
-		return worker.mostFor(eventHandled, batch...) > maxAttempts
+		return worker.mostFor(eventHandled, batch...) > MaxAttempts
 	})
 	outageEnd := time.After(s.driver.RedeliveryBudget + timerMargin)
 	s.waitForSteady("a redelivery", s.driver.RedeliveryTimeout+timerMargin, func() int {

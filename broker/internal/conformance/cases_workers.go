@@ -42,7 +42,7 @@ func drainTimeout(s *scenario) {
 	s.publishAndHold()
 	s.terminate(worker)
 	s.waitForCleanExit(worker)
-	require.NotEmpty(s.t, s.downstream.effectCounts())
+	require.Equal(s.t, s.config.External, len(s.downstream.effectCounts()) > 0)
 	require.Empty(s.t, s.applied())
 	s.downstream.set(always(accept))
 	s.startWorker()

@@ -2,6 +2,8 @@ package conformance
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// cluster is three kvnode processes with authentication enabled.
+// cluster is three kvnode processes with authentication enabled. It is the default [Store].
 type cluster struct {
 	nodes *localcluster.Cluster
 	admin *client.Client
@@ -40,14 +42,45 @@ func startCluster(t *testing.T) *cluster {
 	return &cluster{nodes: nodes, admin: admin}
 }
 
-// addWorkerUser returns a token with only the permissions that one consumer needs.
-func (c *cluster) addWorkerUser(ctx context.Context, consumer string) (string, error) {
+// NewConsumer returns a token with only the permissions that one consumer needs, followed by the
+// nodes' addresses.
+func (c *cluster) NewConsumer(ctx context.Context, consumer string) (string, error) {
 	const write = kvoncev1.Grant_WRITE
 	token, changes := newUser(consumer,
 		&kvoncev1.Grant{Right: write, Space: kvoncev1.Grant_MESSAGES, Name: []byte(consumer)},
 		&kvoncev1.Grant{Right: write, Space: kvoncev1.Grant_KEYS, Name: []byte(appliedKey(consumer))})
 	_, err := c.admin.ChangeAccess(ctx, changes...)
-	return token, err
+	return token + " " + strings.Join(c.nodes.Endpoints(), " "), err
+}
+
+func (c *cluster) Applied(ctx context.Context, consumer string) ([]string, error) {
+	result, err := c.admin.Get(ctx, appliedKey(consumer))
+	if errors.Is(err, client.ErrNotFound) {
+		return nil, nil
+	}
+	return strings.Fields(string(result.Value)), err
+}
+
+func (c *cluster) Uncertain(ctx context.Context, consumer string) (keys []string, _ error) {
+	for record, err := range c.admin.Inbox().Messages(ctx, consumer, client.MessageUncertain, 0) {
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, record.Key)
+	}
+	return keys, nil
+}
+
+func (c *cluster) Readmit(ctx context.Context, consumer string) error {
+	for letter, err := range c.admin.Inbox().DeadLetters(ctx, consumer) {
+		if err == nil {
+			_, err = c.admin.Inbox().Retry(ctx, letter)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func newUser(name string, grants ...*kvoncev1.Grant) (token string, changes []*kvoncev1.AccessChange) {

@@ -4,7 +4,8 @@
 // fault while messages are in flight, and audits a ledger: every message must be applied once or be
 // intact in the dead-letter queue.
 //
-// An adapter's tests call [Main] from TestMain, and [Run] with a [Driver].
+// An adapter's tests call [Main] from TestMain, and [Run] with a [Driver]. The tests of another
+// [Store] call [MainWithStore] and [RunWithStore].
 package conformance
 
 import (

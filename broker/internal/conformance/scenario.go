@@ -3,7 +3,6 @@ package conformance
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/http/httptest"
 	"slices"
@@ -12,8 +11,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvonce/kvonce/client"
 )
 
 const (
@@ -29,7 +26,8 @@ const (
 
 // scenario is one case's queue, consumer, workers and ledger. Only the case's goroutine uses it.
 type scenario struct {
-	*cluster
+	*cluster   // nil if the store is not a cluster
+	store      Store
 	t          *testing.T
 	ctx        context.Context
 	driver     Driver
@@ -42,22 +40,23 @@ type scenario struct {
 	ledger     ledger
 }
 
-func newScenario(t *testing.T, c *cluster, driver Driver, name string, m mode) *scenario {
+func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) *scenario {
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	t.Cleanup(cancel)
 	// The random suffix is needed because the broker may outlive one run of the suite.
 	name += "-" + strings.ToLower(rand.Text()[:8])
+	c, _ := store.(*cluster)
 	s := &scenario{
-		cluster: c, t: t, ctx: ctx, driver: driver, name: name,
+		cluster: c, store: store, t: t, ctx: ctx, driver: driver, name: name,
 		queue: driver.NewQueue(t, name), proxy: NewProxy(t, driver.Addr), downstream: newDownstream(),
 		ledger: ledger{consumer: name, ordered: driver.Ordered, external: m == external},
 	}
 	server := httptest.NewServer(s.downstream)
 	t.Cleanup(server.Close)
-	token, err := c.addWorkerUser(ctx, name)
+	settings, err := store.NewConsumer(ctx, name)
 	require.NoError(t, err)
 	s.config = workerConfig{
-		Endpoint: Endpoint{Addr: s.proxy.Addr(), Queue: name}, Nodes: c.nodes.Endpoints(), Token: token,
+		Endpoint: Endpoint{Addr: s.proxy.Addr(), Queue: name}, Settings: settings,
 		Downstream: server.URL, External: m == external, DrainTimeout: caseTimeout,
 	}
 	return s
@@ -148,11 +147,9 @@ func (s *scenario) waitForSteady(what string, period time.Duration, counter func
 }
 
 func (s *scenario) applied() []string {
-	result, err := s.admin.Get(s.ctx, appliedKey(s.name))
-	if !errors.Is(err, client.ErrNotFound) {
-		require.NoError(s.t, err)
-	}
-	return strings.Fields(string(result.Value))
+	applied, err := s.store.Applied(s.ctx, s.name)
+	require.NoError(s.t, err)
+	return applied
 }
 
 func (s *scenario) backlog() int {
@@ -168,10 +165,8 @@ func (s *scenario) audit() findings {
 	s.ledger.deadLetters = append(s.ledger.deadLetters, letters...)
 	s.ledger.applied = s.applied()
 	s.ledger.effects = s.downstream.effectCounts()
-	for record, err := range s.admin.Inbox().Messages(s.ctx, s.name, client.MessageUncertain, 0) {
-		require.NoError(s.t, err)
-		s.ledger.uncertain = append(s.ledger.uncertain, record.Key)
-	}
+	s.ledger.uncertain, err = s.store.Uncertain(s.ctx, s.name)
+	require.NoError(s.t, err)
 	return s.ledger.audit()
 }
 

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"slices"
 	"sync"
 	"testing"
 
@@ -22,23 +23,27 @@ type testCase struct {
 	run  func(*scenario)
 }
 
-// isolatedCases affect only their own queue and consumer, so they run concurrently.
-var isolatedCases = []testCase{
+// portableCases need only the methods of [Store]. With another store, all are transactional.
+var portableCases = []testCase{
 	{"duplicates", transactional, duplicates},
-	{"duplicates-external", external, duplicates},
-	{"hot-key", transactional, hotKey},
 	{"poison", transactional, poisonMessages},
 	{"slow-handler", external, slowHandler},
-	{"dependency-outage", external, dependencyOutage},
 	{"sigterm", transactional, gracefulShutdown},
 	{"sigterm-drain-timeout", external, drainTimeout},
 	{"sigkill", external, workerCrash},
 	{"broker-disconnect", transactional, brokerDisconnect},
 	{"rebalance", transactional, rebalance},
+	{"detects-early-ack", transactional, detectEarlyAck},
+}
+
+// inboxCases need the cluster, but affect only their own consumer.
+var inboxCases = []testCase{
+	{"duplicates-external", external, duplicates},
+	{"hot-key", transactional, hotKey},
+	{"dependency-outage", external, dependencyOutage},
 	{"rebalance-external", external, rebalance},
 	{"pause", external, pauseAndResume},
 	{"retry-and-redrive", transactional, retryAndRedrive},
-	{"detects-early-ack", transactional, detectEarlyAck},
 }
 
 // clusterCases disturb the whole cluster, so they run one at a time.
@@ -52,17 +57,33 @@ var clusterCases = []testCase{
 func Run(t *testing.T, driver Driver) {
 	slow.Test(t)
 	c := startCluster(t)
-	run := func(test testCase) {
-		t.Run(test.name, func(t *testing.T) { test.run(newScenario(t, c, driver, test.name, test.mode)) })
+	runConcurrently(t, driver, c, slices.Concat(portableCases, inboxCases))
+	for _, test := range clusterCases {
+		test.runWith(t, driver, c)
 	}
-	// Use goroutines instead of t.Parallel, which would run only one case per CPU although the
-	// cases spend most of their time waiting.
+}
+
+// RunWithStore is like [Run], but runs only the cases that do not concern the cluster, and starts
+// none. TestMain must call [MainWithStore].
+func RunWithStore(t *testing.T, driver Driver, store Store) {
+	slow.Test(t)
+	cases := slices.Clone(portableCases)
+	for i := range cases {
+		cases[i].mode = transactional
+	}
+	runConcurrently(t, driver, store, cases)
+}
+
+// runConcurrently uses goroutines instead of t.Parallel, which would run only one case per CPU
+// although the cases spend most of their time waiting.
+func runConcurrently(t *testing.T, driver Driver, store Store, cases []testCase) {
 	var running sync.WaitGroup
-	for _, test := range isolatedCases {
-		running.Go(func() { run(test) })
+	for _, test := range cases {
+		running.Go(func() { test.runWith(t, driver, store) })
 	}
 	running.Wait()
-	for _, test := range clusterCases {
-		run(test)
-	}
+}
+
+func (c testCase) runWith(t *testing.T, driver Driver, store Store) {
+	t.Run(c.name, func(t *testing.T) { c.run(newScenario(t, store, driver, c.name, c.mode)) })
 }

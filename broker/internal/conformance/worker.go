@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
@@ -27,7 +26,6 @@ const workerVariable = "KVONCE_CONFORMANCE_WORKER"
 
 const (
 	concurrency  = 8
-	maxAttempts  = 3
 	lease        = 6 * time.Second
 	closeTimeout = 5 * time.Second
 )
@@ -35,8 +33,7 @@ const (
 // workerConfig configures a worker process. The consumer has the same name as the queue.
 type workerConfig struct {
 	Endpoint     Endpoint
-	Nodes        []string
-	Token        string
+	Settings     string // from Store.NewConsumer
 	Downstream   string // URL
 	External     bool
 	ReadFirst    bool // append by calling Work.Get and then writing the key
@@ -45,7 +42,10 @@ type workerConfig struct {
 }
 
 // Main runs a package's tests and returns. In a worker process, it runs the worker and exits.
-func Main(m *testing.M, connect Connect) {
+func Main(m *testing.M, connect Connect) { MainWithStore(m, connect, openCluster) }
+
+// MainWithStore is [Main] for the tests that call [RunWithStore].
+func MainWithStore(m *testing.M, connect Connect, open OpenStore) {
 	encoded := os.Getenv(workerVariable)
 	if encoded == "" {
 		runTests(m)
@@ -59,7 +59,7 @@ func Main(m *testing.M, connect Connect) {
 	if err := json.Unmarshal([]byte(encoded), &config); err != nil {
 		log.Fatal(err)
 	}
-	if err := config.run(connect); err != nil {
+	if err := config.run(connect, open); err != nil {
 		log.Fatal(err)
 	}
 	os.Exit(0)
@@ -73,7 +73,7 @@ func runTests(m *testing.M) {
 	}
 }
 
-func (c workerConfig) run(connect Connect) error {
+func (c workerConfig) run(connect Connect, open OpenStore) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, func() { emit(eventDraining, "") })
@@ -82,72 +82,35 @@ func (c workerConfig) run(connect Connect) error {
 		return err
 	}
 	defer disconnect()
-	kv, err := client.Open(ctx,
-		client.WithEndpoints(c.Nodes...), client.WithToken(c.Token), client.WithLogger(slog.Default()))
+	consumer, err := open(ctx, Worker{Consumer: c.Endpoint.Queue, Settings: c.Settings, config: c})
 	if err != nil {
 		return err
 	}
 	if c.AckEarly {
 		source = earlyAckSource{source}
 	}
-	return kv.Consumer(c.Endpoint.Queue, c.consumerOptions()...).Run(ctx, observedSource{source}, c.handle,
+	return consumer.Run(ctx, observedSource{source},
 		client.WithConcurrency(concurrency), client.WithDrainTimeout(c.DrainTimeout))
 }
 
-func (c workerConfig) consumerOptions() []client.ConsumerOption {
-	options := []client.ConsumerOption{
-		client.WithMaxAttempts(maxAttempts),
-		client.WithBackoff(100*time.Millisecond, time.Second),
-		client.WithObserver(func(d client.Decision) { emit(d.Status, d.Key) }),
-	}
-	if c.External {
-		options = append(options, client.WithExternal(24*time.Hour), client.WithLease(lease))
-	}
-	return options
-}
-
-// appliedKey is the key to which each of a consumer's transactions appends its message ID.
-func appliedKey(consumer string) string { return "applied/" + consumer }
-
-func (c workerConfig) handle(ctx context.Context, w *client.Work) ([]byte, error) {
-	defer emit(eventHandled, w.Message.Key)
-	id, key := messageID(w.Message.Key, w.Message.Body), appliedKey(c.Endpoint.Queue)
-	query := url.Values{"id": {id}}
-	if c.External {
-		query.Set("idempotency-key", w.Grant.IdempotencyKey())
-	}
-	record, err := c.appendOp(ctx, w, key, id+"\n")
+// call calls the downstream service and acts on its response. The call is a side effect only if it
+// has an idempotency key.
+func (w Worker) call(ctx context.Context, m client.Message, idempotencyKey string) (Change, error) {
+	defer emit(eventHandled, m.Key)
+	id := messageID(m.Key, m.Body)
+	r, err := post(ctx, w.config.Downstream+"?"+url.Values{"id": {id}, "idempotency-key": {idempotencyKey}}.Encode())
 	if err != nil {
-		return nil, err
+		return Change{}, err
 	}
-	r, err := post(ctx, c.Downstream+"?"+query.Encode())
-	if err != nil {
-		return nil, err
-	}
-	w.Txn.Then(record)
 	switch r {
-	case accept:
-		return nil, nil
-	case badTxn:
-		w.Txn.Then(client.OpIncrement(key, 1)) // This increment fails, because the value is not a number.
-		return nil, nil
+	case accept, badTxn:
+		return Change{ID: id, Fail: r == badTxn}, nil
 	case reject:
-		return nil, client.GiveUp(client.NotSent(errors.New("not a valid header value:\r\n\x00\xff")))
+		return Change{}, client.GiveUp(client.NotSent(errors.New("not a valid header value:\r\n\x00\xff")))
 	case crash:
 		panic("handler bug")
 	}
-	return nil, fmt.Errorf("downstream response: %s", r)
-}
-
-func (c workerConfig) appendOp(ctx context.Context, w *client.Work, key, line string) (client.Op, error) {
-	if !c.ReadFirst {
-		return client.OpAppend(key, []byte(line)), nil
-	}
-	current, err := w.Get(ctx, key)
-	if errors.Is(err, client.ErrNotFound) {
-		err = nil
-	}
-	return client.OpPut(key, []byte(string(current.Value)+line)), err
+	return Change{}, fmt.Errorf("downstream response: %s", r)
 }
 
 func post(ctx context.Context, target string) (response, error) {

@@ -89,7 +89,7 @@ var allowedImports = map[string][]string{
 	"internal/testkit/released/record":    {"client", "fsm", "internal/testkit/freeport", "internal/testkit/released", "transport/kvoncev1"},
 	"internal/localcluster/clustertest":   {"internal/testkit/freeport", "internal/localcluster", "internal/testkit/testcache"},
 	"broker/internal/adapter":             {"client", "internal/backoff"},
-	"broker/internal/conformance":         {"broker/internal/adapter", "client", "internal/localcluster", "internal/localcluster/clustertest", "internal/testkit/lockedbuffer", "internal/testkit/slow", "jepsen/proxy", "transport/kvoncev1"},
+	"broker/internal/conformance":         {"broker/internal/adapter", "client", "internal/localcluster", "internal/localcluster/clustertest", "internal/testkit/doctest", "internal/testkit/lockedbuffer", "internal/testkit/slow", "jepsen/proxy", "transport/kvoncev1"},
 	"broker/kvkafka":                      {"broker/internal/adapter", "client"},
 	"broker/kvnats":                       {"broker/internal/adapter", "client"},
 	"broker/kvrabbitmq":                   {"broker/internal/adapter", "client"},
@@ -114,6 +114,9 @@ var allowedImports = map[string][]string{
 	"docs/picture":                        {"client", "internal/localcluster"},
 	"cmd/kvnode":                          {"*"},
 	"cmd/kvclient":                        {"*"},
+
+	"broker/internal/conformance/kafkadriver":  {"broker/internal/conformance"},
+	"broker/internal/conformance/rabbitdriver": {"broker/internal/conformance", "internal/testkit/brokerserver"},
 }
 
 // pure lists the packages that must be deterministic: their results depend only on their arguments.

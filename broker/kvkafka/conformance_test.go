@@ -54,7 +54,11 @@ func (s gapSkippingSource) Receive(ctx context.Context, limit int) ([]client.Env
 
 type gapSkippingDelivery struct{ *delivery }
 
-func (d gapSkippingDelivery) Ack(context.Context) error {
-	d.source.config.Client.MarkCommitRecords(d.record)
-	return nil
+func (d gapSkippingDelivery) Ack(ctx context.Context) error {
+	d.source.member.mu.Lock()
+	if next := (kgo.EpochOffset{Epoch: d.record.LeaderEpoch, Offset: d.record.Offset + 1}); d.partition.mark.Less(next) {
+		d.partition.mark = next
+	}
+	d.source.member.mu.Unlock()
+	return d.delivery.Ack(ctx)
 }

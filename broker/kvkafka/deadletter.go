@@ -8,8 +8,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
 // deadLetters copies records to the dead-letter topic.
@@ -27,9 +25,13 @@ func newDeadLetters(kafka *kgo.Client, topic, consumer string) *deadLetters {
 }
 
 func (d *deadLetters) publish(ctx context.Context, record *kgo.Record, reason error) error {
-	err := d.produce(ctx, record, d.annotate(record.Headers, reason))
-	if errors.Is(err, kerr.MessageTooLarge) {
-		err = d.produce(ctx, record, record.Headers)
+	// A record that was republished from a dead-letter topic has labels that no longer apply.
+	headers := withoutLabels(record.Headers)
+	var err error
+	for _, labels := range labelChoices(record, d.consumer, reason) {
+		if err = d.produce(ctx, record, slices.Concat(headers, labels)); !errors.Is(err, kerr.MessageTooLarge) {
+			break
+		}
 	}
 	if errors.Is(err, kerr.MessageTooLarge) {
 		err = fmt.Errorf("raise the topic's max.message.bytes for a %d-byte value: %w", len(record.Value), err)
@@ -38,17 +40,6 @@ func (d *deadLetters) publish(ctx context.Context, record *kgo.Record, reason er
 		return fmt.Errorf("kvkafka: produce to dead-letter topic %q: %w", d.topic, err)
 	}
 	return nil
-}
-
-// annotate adds the dead-letter headers. If the record was redriven, they replace its old
-// dead-letter headers.
-func (d *deadLetters) annotate(headers []kgo.RecordHeader, reason error) []kgo.RecordHeader {
-	headers = slices.DeleteFunc(slices.Clone(headers), func(h kgo.RecordHeader) bool {
-		return h.Key == adapter.ReasonHeader || h.Key == adapter.ConsumerHeader
-	})
-	return append(headers,
-		kgo.RecordHeader{Key: adapter.ReasonHeader, Value: []byte(adapter.HeaderValue(reason.Error()))},
-		kgo.RecordHeader{Key: adapter.ConsumerHeader, Value: []byte(adapter.HeaderValue(d.consumer))})
 }
 
 func (d *deadLetters) produce(ctx context.Context, record *kgo.Record, headers []kgo.RecordHeader) error {

@@ -30,7 +30,7 @@ func TestDeadLetterKeepsTheWholeRecord(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, 1)
 			headers := []kgo.RecordHeader{{Key: "trace", Value: []byte{0, 255}}, {Key: "trace"}}
-			original := &kgo.Record{Key: []byte("alice"), Value: value, Timestamp: time.Now().Add(-24 * time.Hour),
+			original := &kgo.Record{Key: []byte("alice"), Value: value, Timestamp: time.UnixMilli(1_700_000_000_120),
 				Headers: append(headers, kgo.RecordHeader{Key: adapter.ReasonHeader, Value: []byte("earlier")})}
 			f.produce([]*kgo.Record{original}, kgo.ProducerBatchMaxBytes(2<<20))
 			source := f.open()
@@ -43,8 +43,12 @@ func TestDeadLetterKeepsTheWholeRecord(t *testing.T) {
 			require.Equal(t, original.Key, letter.Key)
 			require.Equal(t, value, letter.Value)
 			require.Equal(t, append(headers,
-				kgo.RecordHeader{Key: adapter.ReasonHeader, Value: []byte("two lines")},
-				kgo.RecordHeader{Key: adapter.ConsumerHeader, Value: []byte("debits")}), letter.Headers)
+				kgo.RecordHeader{Key: "kvonce-consumer", Value: []byte("debits")},
+				kgo.RecordHeader{Key: "kvonce-topic", Value: []byte("payments")},
+				kgo.RecordHeader{Key: "kvonce-partition", Value: []byte("0")},
+				kgo.RecordHeader{Key: "kvonce-offset", Value: []byte("0")},
+				kgo.RecordHeader{Key: "kvonce-timestamp", Value: []byte("2023-11-14T22:13:20.120Z")},
+				kgo.RecordHeader{Key: "kvonce-reason", Value: []byte("two lines")}), letter.Headers)
 			require.Greater(t, letter.Timestamp.Sub(original.Timestamp), time.Hour)
 			require.Zero(t, f.flush(source), "only Ack may commit")
 		})
@@ -66,7 +70,8 @@ func TestDeadLetterFailsOnlyIfTheRecordItselfIsTooLarge(t *testing.T) {
 	require.NoError(t, envelopes[1].Settler.DeadLetter(f.ctx(), reason))
 	letter := f.firstDeadLetter()
 	require.Equal(t, records[1].Value, letter.Value)
-	require.Equal(t, records[1].Headers, letter.Headers)
+	require.Equal(t, append(records[1].Headers, kgo.RecordHeader{Key: adapter.ConsumerHeader, Value: []byte("debits")}),
+		letter.Headers)
 }
 
 func TestDeadLetterIsCancelledWhileTheBrokerHangs(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -108,6 +110,31 @@ func (f *fixture) tryOpen(config Config) (*Source, error) {
 	return source, source.Open(f.ctx(), client.SourceConfig{Consumer: "debits", Logger: slog.New(slog.DiscardHandler)})
 }
 
+// openWith opens a source with Run's limits, and captures its log.
+func (f *fixture) openWith(config Config, run client.SourceConfig) (*Source, *logBuffer) {
+	source, log := NewSource(config), new(logBuffer)
+	run.Consumer, run.Logger = "debits", slog.New(slog.NewTextHandler(log, nil))
+	require.NoError(f.t, source.Open(f.ctx(), run))
+	return source, log
+}
+
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBuffer) Write(line []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(line)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
+
 func (f *fixture) open(opts ...kgo.Opt) *Source {
 	source, err := f.tryOpen(f.config(opts...))
 	require.NoError(f.t, err)
@@ -143,10 +170,10 @@ func (f *fixture) committed(partition int32) int64 {
 	return 0
 }
 
-// flush commits the marked offsets without waiting for the background commit. It returns the
+// flush commits the settled offsets without waiting for the background commit. It returns the
 // committed offset of partition 0.
 func (f *fixture) flush(source *Source) int {
-	require.NoError(f.t, source.config.Client.CommitMarkedOffsets(f.ctx()))
+	require.NoError(f.t, source.member.commitRunning(f.ctx()))
 	return int(f.committed(0))
 }
 

@@ -1,26 +1,57 @@
 package kvkafka
 
 import (
+	"cmp"
 	"container/list"
 	"context"
+	"log/slog"
+	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/kvonce/kvonce/client"
 )
 
 // revokeTimeout limits the final commit of a revoked partition, because the whole consumer group
 // waits for that commit.
 const revokeTimeout = 5 * time.Second
 
-// member tracks the partitions that one client owns, and marks the offsets that are safe to commit.
-// franz-go commits the marked offsets in the background.
+// member tracks the partitions that one client owns, and their unsettled records.
 type member struct {
 	source atomic.Pointer[Source] // nil until Open
 
+	// These fields are set before the client joins the group.
+	kafka       *kgo.Client
+	logger      *slog.Logger
+	limit       usage // Run's limits for unsettled records
+	concurrency int
+	margin      int64 // see minMargin
+
+	committing chan struct{} // a semaphore that keeps commits in order
+	commitSoon chan struct{} // requests a commit before the next periodic one
+
 	mu         sync.Mutex
 	partitions map[partitionID]*partition
+	used       usage        // the records that Run has, including those of revoked partitions
+	waiting    []*partition // the partitions with held records
+	wake       func()       // interrupts the latest call of Receive
+}
+
+func newMember() *member {
+	return &member{
+		partitions: map[partitionID]*partition{}, wake: func() {},
+		committing: make(chan struct{}, 1), commitSoon: make(chan struct{}, 1),
+	}
+}
+
+func (m *member) configure(kafka *kgo.Client, run client.SourceConfig, logger *slog.Logger) {
+	m.kafka, m.logger, m.concurrency = kafka, logger, run.Concurrency
+	m.limit = usage{cmp.Or(run.MaxPending, math.MaxInt), cmp.Or(run.MaxPendingBytes, math.MaxInt)}
+	m.margin = int64(max(run.MaxPending, minMargin))
 }
 
 type partitionID struct {
@@ -29,57 +60,90 @@ type partitionID struct {
 }
 
 // partition holds the state of a partition during one assignment. Each new assignment creates a new
-// value.
+// value when its first record arrives.
 type partition struct {
 	id        partitionID
 	ownership context.Context
 	disown    context.CancelFunc
-	// next is the offset after the last record received.
-	next kgo.EpochOffset
-	// unsettled has one element per unsettled record, in log order. Each element holds the value
-	// that partition.next had just before the record arrived. Offsets therefore need not be
-	// consecutive, and settled records take no memory.
-	unsettled list.List
+	started   bool // whether the group knows that this member runs it; used only by Receive
+
+	// The remaining fields are guarded by member.mu.
+	loaded    bool            // whether the previous owner's checkpoint has been read
+	next      kgo.EpochOffset // the offset after the last record received
+	mark      kgo.EpochOffset // the offset that is safe to commit
+	handedOut int64           // the offset after the last record that Run has received
+	suspect   int64           // earlier owners may have crashed on the records below this offset
+	committed checkpoint      // this member's last commit
+
+	unsettled list.List   // of *delivery, in log order
+	held      []*delivery // the newest unsettled records, which Run has not yet received
+	used      usage       // the records that Run has
+	paused    bool
+	warned    time.Time // when a pause was last logged
 }
 
-// position is a record's place among the unsettled records of its partition.
-type position struct {
-	partition *partition
-	element   *list.Element
-}
-
-// track registers a received record. Rebalances must be blocked.
-func (m *member) track(record *kgo.Record) position {
+// partition returns the state of an assigned partition. Rebalances must be blocked.
+func (m *member) partition(id partitionID) *partition {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	id := partitionID{record.Topic, record.Partition}
 	p := m.partitions[id]
 	if p == nil {
 		p = &partition{id: id}
 		p.ownership, p.disown = context.WithCancel(context.Background())
 		m.partitions[id] = p
 	}
-	element := p.unsettled.PushBack(p.next)
-	p.next = kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1}
-	return position{p, element}
+	return p
 }
 
-// settle removes a record. If it was the oldest unsettled record, settle also advances the
-// partition's marked offset.
-func (m *member) settle(kafka *kgo.Client, at position) {
-	m.mu.Lock() // Hold the lock while marking the offset, so that a late mark cannot affect a newer assignment.
+// track registers received records, and holds them until handOut returns them.
+func (m *member) track(p *partition, deliveries []*delivery) {
+	m.mu.Lock()
 	defer m.mu.Unlock()
-	p := at.partition
-	wasOldest := p.unsettled.Front() == at.element
-	p.unsettled.Remove(at.element)
-	if !wasOldest || p.ownership.Err() != nil {
+	if p.ownership.Err() != nil {
 		return
 	}
+	for _, d := range deliveries {
+		d.before = p.next
+		p.next = kgo.EpochOffset{Epoch: d.record.LeaderEpoch, Offset: d.record.Offset + 1}
+		if !d.record.Attrs.IsControl() {
+			d.element = p.unsettled.PushBack(d)
+			p.held = append(p.held, d)
+		}
+	}
+	p.advanceMark()
+	if len(p.held) > 0 && !slices.Contains(m.waiting, p) {
+		m.waiting = append(m.waiting, p)
+	}
+}
+
+// finish records that Run has acknowledged or released a record.
+func (m *member) finish(d *delivery, acknowledged bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if d.handedOut.IsZero() {
+		return
+	}
+	p := d.partition
+	d.handedOut, p.used, m.used = time.Time{}, p.used.minus(d.size), m.used.minus(d.size)
+	if acknowledged {
+		p.unsettled.Remove(d.element)
+		p.advanceMark()
+	}
+	if slices.ContainsFunc(m.waiting, m.mayHandOut) {
+		m.wake()
+	}
+}
+
+// advanceMark moves the mark to the oldest unsettled record. The mark never moves back, because
+// franz-go would then commit the higher offset again.
+func (p *partition) advanceMark() {
 	mark := p.next
 	if oldest := p.unsettled.Front(); oldest != nil {
-		mark = oldest.Value.(kgo.EpochOffset)
+		mark = oldest.Value.(*delivery).before
 	}
-	kafka.MarkCommitOffsets(map[string]map[int32]kgo.EpochOffset{p.id.topic: {p.id.number: mark}})
+	if p.mark.Less(mark) {
+		p.mark = mark
+	}
 }
 
 // revoked makes the final commit before partitions move to another member. It does not wait for
@@ -88,38 +152,41 @@ func (m *member) revoked(ctx context.Context, kafka *kgo.Client, topics map[stri
 	if confirmProbe(ctx) || !m.serves(kafka) {
 		return
 	}
-	m.mu.Lock()
-	for topic, numbers := range topics {
-		for _, number := range numbers {
-			m.disownLocked(partitionID{topic, number})
-		}
+	revoked := m.disown(func(id partitionID) bool { return slices.Contains(topics[id.topic], id.number) })
+	if len(revoked) == 0 {
+		return
 	}
-	m.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
-	if err := kafka.CommitMarkedOffsets(ctx); err != nil {
-		m.source.Load().logger.Warn("Kafka offset commit failed; records may be redelivered", "error", err)
+	if err := m.commit(ctx, revoked, (*partition).stoppedCheckpoint); err != nil {
+		m.logger.Warn(commitFailed, "error", err)
 	}
 }
 
 // lost handles a failed group session. It does not commit, because other members may already own
 // the partitions.
 func (m *member) lost(ctx context.Context, kafka *kgo.Client, _ map[string][]int32) {
-	if confirmProbe(ctx) || !m.serves(kafka) {
-		return
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for id := range m.partitions {
-		m.disownLocked(id)
+	if !confirmProbe(ctx) && m.serves(kafka) {
+		m.disown(func(partitionID) bool { return true })
 	}
 }
 
-func (m *member) disownLocked(id partitionID) {
-	if p := m.partitions[id]; p != nil {
-		p.disown()
-		delete(m.partitions, id)
+// disown ends the assignment of the selected partitions, and returns them.
+func (m *member) disown(selects func(partitionID) bool) (disowned []*partition) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, p := range m.partitions {
+		if selects(id) {
+			p.disown()
+			p.held = nil
+			m.resume(p) // franz-go would keep the partition paused in later assignments
+			delete(m.partitions, id)
+			disowned = append(disowned, p)
+		}
 	}
+	m.dropIdle()
+	m.wake()
+	return disowned
 }
 
 // serves reports whether the kafka argument is the source's own client, rather than another client

@@ -111,7 +111,7 @@ func TestBookkeepingStaysBoundedBehindAStuckRecord(t *testing.T) {
 	stuck := f.receive(source, 1)[0]
 	for range 50 {
 		f.ack(f.receive(source, 100)...)
-		require.Equal(t, 1, stuck.Settler.(*delivery).position.partition.unsettled.Len())
+		require.Equal(t, 1, stuck.Settler.(*delivery).partition.unsettled.Len())
 	}
 	require.Zero(t, f.flush(source))
 	f.ack(stuck)
@@ -146,7 +146,7 @@ func TestRebalanceHandsOverUnsettledRecords(t *testing.T) {
 		}
 		f.ack(held[0], held[1])
 		f.eventually(func() bool {
-			return first.config.Client.CommitMarkedOffsets(t.Context()) == nil && f.committed(kept) == 3
+			return first.member.commitRunning(t.Context()) == nil && f.committed(kept) == 3
 		})
 		require.EqualValues(t, 1, f.committed(moved.Partition))
 	})

@@ -18,16 +18,17 @@ const (
 //
 //	kafka, err := kgo.NewClient(kvkafka.ClientOptions(kgo.SeedBrokers(addr), kgo.ConsumerGroup("debits"))...)
 //
-// It also changes three defaults, which your options can override: the client skips aborted
-// transactions, commits every second, and fetches at most 4 MiB at a time from each broker.
+// It also changes four defaults, which your options can override: the client skips aborted
+// transactions, commits every second, fetches at most 4 MiB at a time from each broker, and lets a
+// fetch wait for at most 500 ms.
 //
 // [Source.Open] rejects options that could lose records, including your own
 // [kgo.OnPartitionsRevoked] and [kgo.OnPartitionsLost].
 func ClientOptions(opts ...kgo.Opt) []kgo.Opt {
-	m := &member{partitions: map[partitionID]*partition{}}
+	m := newMember()
 	return append([]kgo.Opt{
-		kgo.WithHooks(m), // lets Source.Open find the member
-		kgo.AutoCommitMarks(),
+		kgo.WithHooks(m),      // lets Source.Open find the member
+		kgo.AutoCommitMarks(), // nothing is ever marked, so only the member commits
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsRevoked(m.revoked),
 		kgo.OnPartitionsLost(m.lost),
@@ -36,6 +37,7 @@ func ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.AutoCommitInterval(time.Second),
 		kgo.FetchMaxBytes(4 << 20),
+		kgo.FetchMaxWait(stallTime / 2), // a resumed partition has to wait for the fetch in flight
 	}, opts...)
 }
 

@@ -5,15 +5,12 @@
 package kvkafka
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,21 +19,28 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// Config configures a [Source]. Every field except Prepare is required.
+// Config configures a [Source]. Client, Topics, Key and DeadLetterTopic are required.
 type Config struct {
 	// Client must be created with [ClientOptions]. It can be used for only one call of Run, because
-	// franz-go cannot rejoin a group that it has left. You can use the client to produce records,
-	// but you must not poll or commit with it. Close it after Run returns.
+	// franz-go cannot rejoin a group that it has left. You can use the client to produce records
+	// and for any number of replays, but you must not poll or commit with it. Close it after Run
+	// returns.
 	Client *kgo.Client
 	// Topics are the topics to consume.
 	Topics []string
-	// Key returns a record's business key. If Key fails, the record is dead-lettered. Key and
-	// Prepare must not modify the record.
+	// Key returns a record's business key. If Key fails, the record is dead-lettered. Key, Prepare
+	// and OrderKey must not modify the record.
 	Key func(*kgo.Record) (string, error)
 	// Prepare sets other fields of the message, such as Fingerprint, Entity and Sequence.
 	Prepare func(*kgo.Record, *client.Message) error
 	// DeadLetterTopic receives the records that cannot be applied. It must not be compacted.
 	DeadLetterTopic string
+	// OrderKey replaces the record key for ordering. Records of one partition with the same order
+	// key are handled one at a time, in order. An empty result leaves the record unordered.
+	OrderKey func(*kgo.Record) string
+	// StopOnDataLoss makes Run return [ErrDataLoss] if Kafka has deleted records that the group has
+	// not consumed, or has truncated a partition. By default, Run logs an error and continues.
+	StopOnDataLoss bool
 }
 
 // Source is a [client.Source] for a Kafka consumer group.
@@ -45,12 +49,22 @@ type Source struct {
 	logger      *slog.Logger
 	member      *member
 	deadLetters *deadLetters
+	stopCommits func()
+	// polled holds the records that franz-go has returned and that are not yet tracked. It outlives
+	// a failed call of Receive, because franz-go does not return those records again.
+	polled []batch
 }
 
-var _ client.Source = (*Source)(nil)
+// batch is a run of records from one partition.
+type batch struct {
+	partition *partition
+	kgo.FetchPartition
+}
 
-// NewSource returns a source for [client.Consumer.Run]. The config is not validated until Run opens
-// the source.
+var _ client.DeadLetterSource = (*Source)(nil)
+
+// NewSource returns a source for [client.Consumer.Run] or [client.Consumer.Replay]. The config is
+// not validated until the source is opened.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
 // Open validates the client and the topics, and starts joining the group.
@@ -69,33 +83,70 @@ func (s *Source) open(ctx context.Context, run client.SourceConfig) error {
 		return errClientUsed
 	}
 	s.logger, s.member = logger, member
+	member.configure(kafka, run, logger)
 	s.deadLetters = newDeadLetters(kafka, s.config.DeadLetterTopic, run.Consumer)
+	s.stopCommits = member.commitPeriodically()
 	kafka.AddConsumeTopics(s.config.Topics...)
 	return nil
 }
 
 // Receive waits for records and returns at most limit of them.
 func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
-	fetches := s.config.Client.PollRecords(ctx, limit)
-	var deliveries []*delivery
-	for record := range fetches.RecordsAll() {
-		position := s.member.track(record)
-		if record.Attrs.IsControl() {
-			s.member.settle(s.config.Client, position)
-		} else {
-			deliveries = append(deliveries, &delivery{source: s, record: cloneRecord(record), position: position})
+	// The member ends the wait as soon as it can hand out records that it has held back.
+	wait, wake := context.WithCancel(ctx)
+	defer wake()
+	envelopes, delay := s.member.handOut(limit, wake)
+	if len(envelopes) > 0 {
+		return envelopes, nil
+	}
+	if delay > 0 {
+		sleep, cancel := context.WithTimeout(wait, delay)
+		defer cancel()
+		<-sleep.Done()
+	} else if err := s.fetch(ctx, wait, limit); err != nil {
+		return nil, fmt.Errorf("kvkafka: consume: %w", err)
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, fmt.Errorf("kvkafka: consume: %w", err)
+	}
+	envelopes, _ = s.member.handOut(limit, wake)
+	return envelopes, nil
+}
+
+// fetch passes up to limit records to the member. It polls until the wait context is done.
+func (s *Source) fetch(ctx, wait context.Context, limit int) error {
+	if len(s.polled) == 0 {
+		if err := s.poll(wait, limit); err != nil {
+			return err
 		}
 	}
+	for ; len(s.polled) > 0; s.polled = slices.Delete(s.polled, 0, 1) {
+		b := s.polled[0]
+		if err := s.member.start(ctx, b); err != nil {
+			return err
+		}
+		if b.partition.ownership.Err() != nil {
+			continue
+		}
+		if err := s.checkDeleted(b); err != nil {
+			return err
+		}
+		s.member.track(b.partition, s.deliveries(b))
+	}
+	return nil
+}
+
+func (s *Source) poll(ctx context.Context, limit int) error {
+	fetches := s.config.Client.PollRecords(ctx, limit)
+	fetches.EachPartition(func(fetched kgo.FetchTopicPartition) {
+		if len(fetched.Records) > 0 {
+			p := s.member.partition(partitionID{fetched.Topic, fetched.Partition})
+			s.polled = append(s.polled, batch{p, fetched.FetchPartition})
+		}
+	})
 	// Rebalances were blocked until here, so each record is tied to the assignment that fetched it.
 	s.config.Client.AllowRebalance()
-	if err := s.fetchError(ctx, fetches); err != nil {
-		return nil, err
-	}
-	envelopes := make([]client.Envelope, len(deliveries))
-	for i, d := range deliveries {
-		envelopes[i] = d.envelope()
-	}
-	return envelopes, nil
+	return s.fetchError(ctx, fetches)
 }
 
 // Close commits the settled offsets and leaves the group. It does not close the client.
@@ -103,6 +154,7 @@ func (s *Source) Close(ctx context.Context) error {
 	if s.member == nil {
 		return nil
 	}
+	defer s.stopCommits()
 	// Leaving the group revokes every partition, and the member.revoked callback then commits the
 	// offsets.
 	if err := s.config.Client.LeaveGroupContext(ctx); err != nil {
@@ -118,10 +170,16 @@ func (s *Source) fetchError(ctx context.Context, fetches kgo.Fetches) error {
 		if failure.Topic != "" {
 			err = fmt.Errorf("topic %q, partition %d: %w", failure.Topic, failure.Partition, err)
 		}
-		if isFatal(err) || errors.Is(err, ctx.Err()) {
-			return fmt.Errorf("kvkafka: consume: %w", err)
+		switch loss, truncated := errors.AsType[*kgo.ErrDataLoss](err); {
+		case isFatal(err):
+			return err
+		case truncated:
+			if err := s.reportTruncation(loss); err != nil {
+				return err
+			}
+		case !errors.Is(err, ctx.Err()):
+			s.logger.Warn("Kafka consumer error; continuing", "error", err)
 		}
-		s.logger.Warn("Kafka consumer error; continuing", "error", err)
 	}
 	return nil
 }
@@ -141,48 +199,3 @@ func isFatal(err error) bool {
 	_, tooLarge := errors.AsType[*kgo.ErrDecompressTooLarge](err)
 	return tooLarge || slices.ContainsFunc(fatalErrors, func(fatal error) bool { return errors.Is(err, fatal) })
 }
-
-// cloneRecord returns a copy of a record that shares no memory with its fetch response. Otherwise
-// one waiting record would keep megabytes of settled records in memory.
-func cloneRecord(record *kgo.Record) *kgo.Record {
-	clone := *record
-	clone.Key, clone.Value, clone.Headers = bytes.Clone(record.Key), bytes.Clone(record.Value), nil
-	for _, h := range record.Headers {
-		clone.Headers = append(clone.Headers, kgo.RecordHeader{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)})
-	}
-	return &clone
-}
-
-// delivery is the [client.Settler] of one record.
-type delivery struct {
-	source   *Source
-	record   *kgo.Record
-	position position
-}
-
-func (d *delivery) envelope() client.Envelope {
-	record, config := d.record, &d.source.config
-	envelope := adapter.NewEnvelope(record, record.Value, config.Key, config.Prepare)
-	envelope.Settler, envelope.Ownership = d, d.position.partition.ownership
-	if record.Key != nil {
-		// Topic names cannot contain a slash, so the order key is unambiguous.
-		envelope.OrderKey = record.Topic + "/" + strconv.Itoa(int(record.Partition)) + "/" + string(record.Key)
-	}
-	return envelope
-}
-
-// Heartbeat does nothing: franz-go keeps the group session alive, even between polls.
-func (d *delivery) Heartbeat(context.Context) error { return nil }
-
-func (d *delivery) DeadLetter(ctx context.Context, reason error) error {
-	return d.source.deadLetters.publish(ctx, d.record, reason)
-}
-
-func (d *delivery) Ack(context.Context) error {
-	d.source.member.settle(d.source.config.Client, d.position)
-	return nil
-}
-
-// Release leaves the record unsettled, so the partition's next owner starts at or before this
-// record.
-func (d *delivery) Release(context.Context) error { return nil }

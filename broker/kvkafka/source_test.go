@@ -11,6 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/kvonce/kvonce/broker/internal/conformance"
+	"github.com/kvonce/kvonce/client"
 )
 
 func TestOrderIsPerPartitionAndRecordKey(t *testing.T) {
@@ -27,6 +30,44 @@ func TestOrderIsPerPartitionAndRecordKey(t *testing.T) {
 	require.Equal(t, order["0"], order["1"])
 	require.NotContains(t, []string{order["2"], order["3"], ""}, order["0"])
 	require.Empty(t, order["4"])
+}
+
+func TestOrderKeyReplacesTheRecordKeyWithinAPartition(t *testing.T) {
+	f := newFixture(t, 2)
+	records := numbered(4)
+	records[2].Partition = 1
+	f.produce(records)
+	config := f.config()
+	config.OrderKey = func(r *kgo.Record) string {
+		return map[string]string{"0": "alice", "1": "alice", "2": "alice"}[string(r.Value)]
+	}
+	source, _ := f.openWith(config, client.SourceConfig{})
+	order := map[string]string{}
+	for _, envelope := range f.receive(source, 4) {
+		order[envelope.Message.Key] = envelope.OrderKey
+	}
+	require.Equal(t, map[string]string{
+		"0": "payments/0/alice", "1": "payments/0/alice", "2": "payments/1/alice", "3": "",
+	}, order)
+}
+
+func TestPrepareCanChangeTheTopicAndHeaders(t *testing.T) {
+	f := newFixture(t, 1)
+	records := numbered(1)
+	records[0].Headers = append(records[0].Headers,
+		kgo.RecordHeader{Key: "trace", Value: []byte("a")}, kgo.RecordHeader{Key: "trace", Value: []byte{255}})
+	f.produce(records)
+	config := f.config()
+	config.Prepare = func(_ *kgo.Record, m *client.Message) error {
+		m.Topic += ".v1"
+		delete(m.Headers, conformance.KeyHeader)
+		return nil
+	}
+	source, _ := f.openWith(config, client.SourceConfig{})
+	envelope := f.receive(source, 1)[0]
+	require.Equal(t, "payments.v1", envelope.Message.Topic)
+	require.Equal(t, client.Headers{"trace": {"a", "\xff"}}, envelope.Message.Headers)
+	require.Equal(t, records[0].Headers, recordOf(envelope).Headers)
 }
 
 func TestRecordsCanBeAcknowledgedAfterReceiveIsCancelled(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 var errClientUsed = errors.New("the client or its options were used by another Run; " +
 	"call kvkafka.ClientOptions and kgo.NewClient for each Run")
 
-func (c *Config) validate(ctx context.Context, logger *slog.Logger) error {
+func (c *Config) checkFields() error {
 	switch {
 	case c.Client == nil:
 		return errors.New("Config.Client is required")
@@ -31,12 +31,21 @@ func (c *Config) validate(ctx context.Context, logger *slog.Logger) error {
 		return errors.New("Config.DeadLetterTopic is required")
 	case slices.Contains(c.Topics, c.DeadLetterTopic):
 		return fmt.Errorf("dead-letter topic %q is also in Config.Topics; use a separate topic", c.DeadLetterTopic)
+	case groupOf(c.Client) == "":
+		return errors.New("the client has no consumer group; pass kgo.ConsumerGroup to kvkafka.ClientOptions")
+	}
+	return nil
+}
+
+func (c *Config) validate(ctx context.Context, logger *slog.Logger) error {
+	if err := c.checkFields(); err != nil {
+		return err
 	}
 	if err := cmp.Or(checkConsumerOptions(ctx, c.Client), checkProducerOptions(c.Client)); err != nil {
 		return err
 	}
 	for _, topic := range append([]string{c.DeadLetterTopic}, c.Topics...) {
-		if err := checkExists(ctx, c.Client, topic); err != nil {
+		if _, err := describeTopic(ctx, c.Client, topic); err != nil {
 			return fmt.Errorf("look up topic %q, which must exist: %w", topic, adapter.RequestError(err, isMisconfigured))
 		}
 	}
@@ -53,8 +62,6 @@ func checkConsumerOptions(ctx context.Context, kafka *kgo.Client) error {
 	start, _ := kafka.OptValue(kgo.ConsumeStartOffset).(kgo.Offset)
 	reset, _ := kafka.OptValue(kgo.ConsumeResetOffset).(kgo.Offset)
 	switch member := memberOf(kafka); {
-	case kafka.OptValue(kgo.ConsumerGroup) == "":
-		return errors.New("the client has no consumer group; pass kgo.ConsumerGroup to kvkafka.ClientOptions")
 	case member == nil:
 		return errors.New("the client could commit unprocessed records; create it with kvkafka.ClientOptions")
 	case member.source.Load() != nil:
@@ -90,19 +97,6 @@ func checkProducerOptions(kafka *kgo.Client) error {
 		return errors.New("dead letters would go to the wrong topic; remove kgo.DefaultProduceTopicAlways")
 	}
 	return nil
-}
-
-func checkExists(ctx context.Context, kafka *kgo.Client, topic string) error {
-	request := kmsg.NewPtrMetadataRequest()
-	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
-	response, err := request.RequestWith(ctx, kafka)
-	if err != nil {
-		return err
-	}
-	if len(response.Topics) == 0 {
-		return kerr.UnknownTopicOrPartition
-	}
-	return kerr.ErrorForCode(response.Topics[0].ErrorCode)
 }
 
 func isMisconfigured(err error) bool {

@@ -89,7 +89,10 @@ func TestDocumentedPermissionsAreSufficient(t *testing.T) {
 		kfake.User("PLAIN", "worker", "test",
 			allow(kmsg.ACLOperationRead, kmsg.ACLResourceTypeGroup, "payments"),
 			allow(kmsg.ACLOperationRead, kmsg.ACLResourceTypeTopic, "payments"),
-			allow(kmsg.ACLOperationWrite, kmsg.ACLResourceTypeTopic, "payments"+deadSuffix)))
+			allow(kmsg.ACLOperationWrite, kmsg.ACLResourceTypeTopic, "payments"+deadSuffix)),
+		kfake.User("PLAIN", "operator", "test",
+			allow(kmsg.ACLOperationRead, kmsg.ACLResourceTypeGroup, "payments.replay.debits"),
+			allow(kmsg.ACLOperationRead, kmsg.ACLResourceTypeTopic, "payments"+deadSuffix)))
 	f := createTopics(t, broker, "payments", 1)
 	f.produce(numbered(1), login("admin"))
 	source := f.open(login("worker"))
@@ -97,4 +100,10 @@ func TestDocumentedPermissionsAreSufficient(t *testing.T) {
 	require.NoError(t, envelope.Settler.DeadLetter(f.ctx(), errors.New("malformed")))
 	f.ack(envelope)
 	require.Equal(t, 1, f.flush(source))
+
+	err := source.DeadLetters().Open(f.ctx(), client.SourceConfig{Consumer: "debits"})
+	conformance.RequireOpenError(t, err, client.CodeInvalidOption, "AUTHORIZATION_FAILED")
+	operator := f.config(login("operator"))
+	require.Equal(t, []string{"0"}, f.replay(operator, "debits"))
+	require.Empty(t, f.replay(operator, "debits"))
 }

@@ -1,0 +1,171 @@
+package kvkafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/kvonce/kvonce/broker/internal/adapter"
+)
+
+const commitFailed = "Kafka offset commit failed; records may be redelivered"
+
+var errDisowned = errors.New("the partition moved to another member")
+
+// start records in the group that this member runs the batch's partition, unless it has done so
+// already. It retries until it succeeds or the partition is taken away. No record may be handed out
+// earlier, because the next owner would not notice a crash.
+func (m *member) start(ctx context.Context, b batch) error {
+	var backoff adapter.Backoff
+	for p := b.partition; !p.started && p.ownership.Err() == nil; {
+		err := m.load(ctx, b)
+		if err == nil {
+			err = m.commit(ctx, []*partition{p}, (*partition).runningCheckpoint)
+		}
+		if p.started = err == nil; p.started {
+			break
+		}
+		if isFatal(err) || ctx.Err() != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+		m.logger.Warn("cannot record the start of a Kafka partition; retrying",
+			"topic", p.id.topic, "partition", p.id.number, "error", err)
+		if err := backoff.Wait(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// load reads the previous owner's checkpoint, once.
+func (m *member) load(ctx context.Context, b batch) error {
+	p := b.partition
+	if p.loaded { // only this goroutine writes the field
+		return nil
+	}
+	topic := kmsg.OffsetFetchRequestGroupTopic{Topic: p.id.topic, Partitions: []int32{p.id.number}}
+	commits, err := fetchCommits(ctx, m.kafka, groupOf(m.kafka), topic)
+	if err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p.inherit(parseCheckpoint(commits[p.id.number]), b, m.margin)
+	return nil
+}
+
+// commitPeriodically replaces franz-go's background commits, which cannot carry metadata. It
+// continues until the client is closed or stop is called.
+func (m *member) commitPeriodically() (stop func()) {
+	ctx, cancel := context.WithCancel(m.kafka.Context())
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		ticks := time.Tick(m.kafka.OptValue(kgo.AutoCommitInterval).(time.Duration))
+		for early := m.commitSoon; ; {
+			select {
+			case <-ticks:
+			case <-early:
+			case <-ctx.Done():
+				return
+			}
+			// After a failure, it retries only on ticks and logs only once.
+			if err := m.commitRunning(ctx); err == nil || errors.Is(err, errDisowned) {
+				early = m.commitSoon
+			} else if early != nil && ctx.Err() == nil {
+				early = nil
+				m.logger.Warn(commitFailed, "error", err)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		loop.Wait()
+	}
+}
+
+func (m *member) requestCommit() {
+	select {
+	case m.commitSoon <- struct{}{}:
+	default:
+	}
+}
+
+func (m *member) commitRunning(ctx context.Context) error {
+	m.mu.Lock()
+	owned := slices.Collect(maps.Values(m.partitions))
+	m.mu.Unlock()
+	return m.commit(ctx, owned, (*partition).runningCheckpoint)
+}
+
+// commit stores the checkpoints that have changed.
+func (m *member) commit(ctx context.Context, partitions []*partition, state func(*partition) (checkpoint, bool)) error {
+	select {
+	case m.committing <- struct{}{}:
+		defer func() { <-m.committing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	changes := map[*partition]checkpoint{}
+	m.mu.Lock()
+	for _, p := range partitions {
+		if c, ok := state(p); ok && c != p.committed {
+			changes[p] = c
+		}
+	}
+	m.mu.Unlock()
+	if len(changes) == 0 {
+		return nil
+	}
+	err := m.send(ctx, changes)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for p, c := range changes {
+		if err != nil {
+			c = checkpoint{offset: kgo.EpochOffset{Offset: -1}} // Kafka may have either checkpoint
+		}
+		p.committed = c
+	}
+	return err
+}
+
+func (m *member) send(ctx context.Context, changes map[*partition]checkpoint) (result error) {
+	offsets := map[string]map[int32]kgo.EpochOffset{}
+	metadata := map[partitionID]string{}
+	for p, c := range changes {
+		if offsets[p.id.topic] == nil {
+			offsets[p.id.topic] = map[int32]kgo.EpochOffset{}
+		}
+		offsets[p.id.topic][p.id.number], metadata[p.id] = c.offset, c.metadata()
+	}
+	ctx = kgo.PreCommitFnContext(ctx, func(request *kmsg.OffsetCommitRequest) error {
+		// The commit may have waited for a rebalance. Kafka would accept it from the new generation,
+		// even for a partition that now has another owner.
+		for p, c := range changes {
+			if c.running && p.ownership.Err() != nil {
+				return errDisowned
+			}
+		}
+		for _, topic := range request.Topics {
+			for i, p := range topic.Partitions {
+				topic.Partitions[i].Metadata = new(metadata[partitionID{topic.Topic, p.Partition}])
+			}
+		}
+		return nil
+	})
+	type callback = func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
+	m.kafka.CommitOffsetsSync(ctx, offsets,
+		func(kafka *kgo.Client, request *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
+			result = commitError(response, err)
+			if notify, _ := kafka.OptValue(kgo.AutoCommitCallback).(callback); notify != nil && err != errDisowned {
+				notify(kafka, request, response, err)
+			}
+		})
+	return result
+}

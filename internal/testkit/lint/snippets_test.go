@@ -23,7 +23,9 @@ const (
 	header = `package snippets
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"

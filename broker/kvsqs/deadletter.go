@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -18,17 +19,30 @@ const (
 	groupAttribute         = string(types.MessageSystemAttributeNameMessageGroupId)
 	deduplicationAttribute = string(types.MessageSystemAttributeNameMessageDeduplicationId)
 	traceAttribute         = string(types.MessageSystemAttributeNameAWSTraceHeader)
+	sentAttribute          = string(types.MessageSystemAttributeNameSentTimestamp)
+	receiveCountAttribute  = string(types.MessageSystemAttributeNameApproximateReceiveCount)
+	firstReceiveAttribute  = string(types.MessageSystemAttributeNameApproximateFirstReceiveTimestamp)
+	redriveSourceAttribute = string(types.MessageSystemAttributeNameDeadLetterQueueSourceArn)
+
 	// originalIDAttribute names the attribute that holds the producer's deduplication ID, because
 	// the dead-letter copy cannot reuse that ID.
-	originalIDAttribute = "kvonce-deduplication-id"
+	originalIDAttribute   = "kvonce-deduplication-id"
+	originalTimeAttribute = "kvonce-sent-timestamp"
+	queueAttribute        = "kvonce-queue"
 )
+
+// failureLabels are the attributes that describe one failure of a message.
+var failureLabels = []string{adapter.ConsumerHeader, adapter.ReasonHeader, originalTimeAttribute, queueAttribute}
 
 func (s *settler) DeadLetter(ctx context.Context, reason error) error {
 	letter := s.copyMessage()
 	limit := s.source.deadLetters.maxMessageBytes
+	// There may not be room for every label, so those that a replay depends on come first.
 	annotate(letter, limit, originalIDAttribute, s.message.Attributes[deduplicationAttribute])
+	annotate(letter, limit, adapter.ConsumerHeader, adapter.HeaderValue(s.source.run.Consumer))
 	annotate(letter, limit, adapter.ReasonHeader, adapter.HeaderValue(reason.Error()))
-	annotate(letter, limit, adapter.ConsumerHeader, adapter.HeaderValue(s.source.consumer))
+	annotate(letter, limit, queueAttribute, s.source.queue.name())
+	annotate(letter, limit, originalTimeAttribute, s.message.Attributes[sentAttribute])
 	if _, err := s.source.config.Client.SendMessage(ctx, letter); err != nil {
 		return fmt.Errorf("kvsqs: send to dead-letter queue %q: %w", *letter.QueueUrl, err)
 	}
@@ -43,7 +57,7 @@ func (s *settler) copyMessage() *sqs.SendMessageInput {
 	}
 	for name, value := range s.message.MessageAttributes {
 		// A redriven message still has the annotations of its previous failure.
-		if name != adapter.ReasonHeader && name != adapter.ConsumerHeader {
+		if !slices.Contains(failureLabels, name) {
 			letter.MessageAttributes[name] = value
 		}
 	}

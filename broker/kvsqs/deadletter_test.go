@@ -22,17 +22,18 @@ func (f *fakeSQS) deadLetter(e client.Envelope) request {
 
 func TestDeadLetterIsIntactAtSizeAndAttributeLimits(t *testing.T) {
 	const reason, consumer = "kvonce-reason", "kvonce-consumer"
-	const fitsReason = 1024 - len("0"+"Binary"+"x") - len(reason+"String"+"bad payment")
-	annotations := map[string]string{reason: "bad payment", consumer: "debits"}
+	const fitsConsumer = 1024 - len("0"+"Binary"+"x") - len(consumer+"String"+"debits")
+	annotations := map[string]string{reason: "bad payment", consumer: "debits", queueAttribute: "source"}
 	for _, test := range []struct {
 		attributes, bodyBytes int
 		added                 []string
 	}{
-		{8, 1, []string{reason, consumer}},
-		{9, 1, []string{reason}},
+		{7, 1, []string{consumer, reason, queueAttribute}},
+		{8, 1, []string{consumer, reason}},
+		{9, 1, []string{consumer}},
 		{10, 1, nil},
-		{1, fitsReason, []string{reason}},
-		{1, fitsReason + 1, []string{consumer}},
+		{1, fitsConsumer, []string{consumer}},
+		{1, fitsConsumer + 1, []string{queueAttribute}},
 		{0, 1024, nil},
 	} {
 		withFake(t, func(t *testing.T, f *fakeSQS) {

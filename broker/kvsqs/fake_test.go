@@ -24,6 +24,7 @@ type request struct {
 	Operation           string
 	VisibilityTimeout   *int
 	MaxNumberOfMessages int
+	Entries             []struct{ VisibilityTimeout *int }
 }
 
 // fakeSQS is an in-memory HTTP client with scripted responses. It covers errors, limits and long
@@ -34,6 +35,7 @@ type fakeSQS struct {
 	attributes map[string]map[string]string // by queue URL
 	messages   []types.Message
 	failures   []string // the error types of the next responses
+	entryError string   // the code with which the first entry of a batch fails
 	latency    time.Duration
 	requests   []request
 	log        strings.Builder
@@ -60,6 +62,9 @@ func withFake(t *testing.T, test func(*testing.T, *fakeSQS)) {
 func (f *fakeSQS) Do(r *http.Request) (*http.Response, error) {
 	decoded := request{Operation: strings.TrimPrefix(r.Header.Get("X-Amz-Target"), "AmazonSQS.")}
 	require.NoError(f.t, json.NewDecoder(r.Body).Decode(&decoded))
+	if len(decoded.Entries) > 0 {
+		decoded.VisibilityTimeout = decoded.Entries[0].VisibilityTimeout
+	}
 	f.requests = append(f.requests, decoded)
 	select {
 	case <-time.After(f.latency):
@@ -75,6 +80,8 @@ func (f *fakeSQS) Do(r *http.Request) (*http.Response, error) {
 		body["Attributes"] = f.attributes[*decoded.QueueUrl]
 	case decoded.Operation == "ReceiveMessage":
 		body["Messages"] = f.messages
+	case f.entryError != "":
+		body["Failed"] = []types.BatchResultErrorEntry{{Id: new("0"), Code: &f.entryError, SenderFault: true}}
 	}
 	require.NoError(f.t, json.NewEncoder(w).Encode(body))
 	return w.Result(), nil
@@ -86,6 +93,7 @@ func (f *fakeSQS) open() *Source {
 	source := NewSource(f.config)
 	run := client.SourceConfig{Consumer: "debits", Logger: slog.New(slog.NewTextHandler(&f.log, nil))}
 	require.NoError(f.t, source.Open(f.t.Context(), run))
+	f.t.Cleanup(func() { require.NoError(f.t, source.Close(f.t.Context())) })
 	return source
 }
 

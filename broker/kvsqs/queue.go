@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws/middleware"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
@@ -20,11 +22,15 @@ type queue struct {
 	fifo            bool
 	visibility      time.Duration
 	maxMessageBytes int
+	messages        int       // approximate; includes hidden and delayed messages
+	describedAt     time.Time // by SQS's clock, rounded down to a second
 	redrive         struct {
 		DeadLetterTargetARN string
 		MaxReceiveCount     json.Number // a number or a string
 	}
 }
+
+func (q queue) name() string { return q.arn[strings.LastIndexByte(q.arn, ':')+1:] }
 
 func describeQueue(ctx context.Context, api *sqs.Client, url string) (queue, error) {
 	output, err := api.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
@@ -45,6 +51,14 @@ func describeQueue(ctx context.Context, api *sqs.Client, url string) (queue, err
 		if err := json.Unmarshal([]byte(policy), &q.redrive); err != nil {
 			return queue{}, fmt.Errorf("parse RedrivePolicy: %w", err)
 		}
+	}
+	for _, state := range []string{"", "NotVisible", "Delayed"} {
+		count, _ := strconv.Atoi(attributes["ApproximateNumberOfMessages"+state]) // An emulator may omit it.
+		q.messages += count
+	}
+	var ok bool
+	if q.describedAt, ok = middleware.GetServerTime(output.ResultMetadata); !ok {
+		q.describedAt = time.Now()
 	}
 	return q, nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
@@ -26,7 +25,9 @@ type settler struct {
 	message  types.Message
 	received time.Time
 	owned    ownership
-	expiry   *time.Timer // gives up ownership when the visibility timeout expires
+	expiry   *time.Timer // gives up ownership at hiddenUntil
+	// hiddenUntil is when the visibility timeout expires.
+	hiddenUntil time.Time
 	// copyID is the deduplication ID of the dead-letter copy. It lets a FIFO dead-letter queue
 	// deduplicate retries of this copy without dropping other messages that have the same body or
 	// the same original deduplication ID.
@@ -34,23 +35,25 @@ type settler struct {
 }
 
 func newSettler(source *Source, message types.Message, owned ownership) *settler {
+	now, visibility := time.Now(), source.receiver.visibility
 	return &settler{
-		source: source, message: message, received: time.Now(), copyID: rand.Text(),
-		owned: owned, expiry: time.AfterFunc(source.visibility, owned.lose),
+		source: source, message: message, received: now, copyID: rand.Text(),
+		owned: owned, expiry: time.AfterFunc(visibility, owned.lose), hiddenUntil: now.Add(visibility),
 	}
 }
 
 func (s *settler) Heartbeat(ctx context.Context) error {
 	start := time.Now()
-	extension := min(s.source.visibility, maxHold-start.Sub(s.received)).Truncate(time.Second)
+	extension := min(s.source.receiver.visibility, maxHold-start.Sub(s.received)).Truncate(time.Second)
 	if extension <= 0 || s.owned.ctx.Err() != nil {
 		return nil // The timeout can no longer be extended, so SQS will redeliver the message.
 	}
 	err := s.setVisibility(ctx, extension)
 	switch {
 	case err == nil:
-		s.expiry.Reset(extension - time.Since(start))
-	case errors.As(err, new(*types.MessageNotInflight)), errors.As(err, new(*types.ReceiptHandleIsInvalid)):
+		s.hiddenUntil = start.Add(extension)
+		s.expiry.Reset(time.Until(s.hiddenUntil))
+	case errors.Is(err, errNotHeld):
 		s.owned.lose()
 	}
 	return err
@@ -58,10 +61,7 @@ func (s *settler) Heartbeat(ctx context.Context) error {
 
 func (s *settler) Ack(ctx context.Context) error {
 	s.expiry.Stop()
-	_, err := s.source.config.Client.DeleteMessage(ctx, &sqs.DeleteMessageInput{
-		QueueUrl: &s.source.config.QueueURL, ReceiptHandle: s.message.ReceiptHandle,
-	})
-	return err
+	return s.source.receiver.deletes.do(ctx, s.message.ReceiptHandle, 0)
 }
 
 func (s *settler) Release(ctx context.Context) error {
@@ -73,8 +73,5 @@ func (s *settler) Release(ctx context.Context) error {
 }
 
 func (s *settler) setVisibility(ctx context.Context, timeout time.Duration) error {
-	_, err := s.source.config.Client.ChangeMessageVisibility(ctx, &sqs.ChangeMessageVisibilityInput{
-		QueueUrl: &s.source.config.QueueURL, ReceiptHandle: s.message.ReceiptHandle, VisibilityTimeout: seconds(timeout),
-	})
-	return err
+	return s.source.receiver.visibilityChanges.do(ctx, s.message.ReceiptHandle, timeout)
 }

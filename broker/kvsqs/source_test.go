@@ -33,7 +33,7 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 }
 
 func TestOpenWarnsAboutLowMaxReceiveCount(t *testing.T) {
-	for count, warns := range map[string]bool{`1`: true, `"4"`: true, `5`: false} {
+	for count, warns := range map[string]bool{`1`: true, `"99"`: true, `100`: false} {
 		withFake(t, func(t *testing.T, f *fakeSQS) {
 			f.attributes["source"]["RedrivePolicy"] = `{"maxReceiveCount": ` + count + `}`
 			f.open()
@@ -103,7 +103,7 @@ func TestOwnershipExpiresWithVisibilityTimeout(t *testing.T) {
 	withFake(t, func(t *testing.T, f *fakeSQS) {
 		e, start := f.deliver(inGroup(""))[0], time.Now()
 		time.Sleep(e.HeartbeatInterval)
-		f.failures = []string{"RequestThrottled"}
+		f.failures = []string{"AccessDenied"}
 		require.Error(t, e.Settler.Heartbeat(t.Context()))
 		<-e.Ownership.Done()
 		require.Equal(t, 30*time.Second, time.Since(start))
@@ -121,7 +121,7 @@ func TestMessagesShareOrderAndOwnershipOnlyWithinAFIFOGroup(t *testing.T) {
 			f.attributes["source"]["FifoQueue"] = fifo
 			batch := f.deliver(inGroup("alice"), inGroup("alice"), inGroup("bob"))
 			require.Equal(t, orderKey, batch[0].OrderKey)
-			f.failures = []string{"MessageNotInflight"}
+			f.entryError = "MessageNotInflight"
 			require.Error(t, batch[0].Settler.Heartbeat(t.Context()))
 			require.Error(t, batch[0].Ownership.Err())
 			require.Equal(t, fifo == "true", batch[1].Ownership.Err() != nil)
@@ -135,11 +135,57 @@ func TestAcknowledgedMessageDoesNotExpireItsGroup(t *testing.T) {
 		f.attributes["source"]["FifoQueue"] = "true"
 		batch := f.deliver(inGroup("alice"), inGroup("alice"))
 		require.NoError(t, batch[0].Settler.Ack(t.Context()))
-		require.Equal(t, "DeleteMessage", f.last().Operation)
+		require.Equal(t, "DeleteMessageBatch", f.last().Operation)
 		for range 10 {
 			time.Sleep(batch[1].HeartbeatInterval)
 			require.NoError(t, batch[1].Settler.Heartbeat(t.Context()))
 		}
 		require.NoError(t, batch[1].Ownership.Err())
+	})
+}
+
+func TestOnlyAFirstDeliveryIsNotRedelivered(t *testing.T) {
+	withFake(t, func(t *testing.T, f *fakeSQS) {
+		for count, want := range map[string]bool{"1": false, "2": true, "10": true, "": true} {
+			m := inGroup("")
+			m.Attributes["ApproximateReceiveCount"] = count
+			require.Equal(t, want, f.deliver(m)[0].Redelivered, count)
+		}
+	})
+}
+
+func TestOrderKeyNeverSplitsAFIFOGroup(t *testing.T) {
+	for fifo, want := range map[string][]string{
+		"false": {"x", "x", "y", "x", "", "z"},
+		"true":  {"a", "x", "a", "x", "c", "z"},
+	} {
+		withFake(t, func(t *testing.T, f *fakeSQS) {
+			f.attributes["source"]["FifoQueue"] = fifo
+			f.config.OrderKey = func(m types.Message) string { return label(m, "account") }
+			var messages []types.Message
+			for _, groupAndAccount := range []string{"ax", "bx", "ay", "bx", "c", "dz"} {
+				m := inGroup(groupAndAccount[:1])
+				m.MessageAttributes["account"] = text(groupAndAccount[1:])
+				messages = append(messages, m)
+			}
+			for i, e := range f.deliver(messages...) {
+				require.Equal(t, want[i], e.OrderKey, "message %d", i)
+			}
+		})
+	}
+}
+
+func TestPrepareSeesTopicAndHeadersAndCannotChangeTheDeadLetter(t *testing.T) {
+	withFake(t, func(t *testing.T, f *fakeSQS) {
+		f.config.Prepare = func(_ types.Message, m *client.Message) error {
+			m.Headers.Set("type", m.Headers.Get("type")+" from "+m.Topic)
+			return nil
+		}
+		m := inGroup("")
+		m.MessageAttributes["type"] = text("refund")
+		m.MessageAttributes["raw"] = types.MessageAttributeValue{DataType: new("Binary"), BinaryValue: []byte{0xff}}
+		e := f.deliver(m)[0]
+		require.Equal(t, client.Headers{"type": {"refund from source"}, "raw": {"\xff"}}, e.Message.Headers)
+		require.Equal(t, text("refund"), f.deadLetter(e).MessageAttributes["type"])
 	})
 }

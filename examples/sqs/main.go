@@ -4,6 +4,8 @@
 // Create both queues first. The producer sets the message attribute Payment-Id, and a JSON body
 // such as {"account": "alice", "cents": 125}. The region and credentials come from the AWS SDK's
 // defaults.
+//
+// With -replay, the command handles the payments in the dead-letter queue instead, and exits.
 package main
 
 import (
@@ -29,6 +31,7 @@ func main() {
 	queue := flag.String("queue", "", "`URL` of the payments queue")
 	deadLetters := flag.String("dead-letter-queue", "", "`URL` of the dead-letter queue")
 	endpoints := flag.String("endpoints", strings.Join(client.DefaultEndpoints, ","), "comma-separated `addresses` of kvonce nodes")
+	replay := flag.Bool("replay", false, "replay the dead letters and exit")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -36,22 +39,32 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := run(ctx, sqs.NewFromConfig(awsConfig), *queue, *deadLetters, strings.Split(*endpoints, ",")); err != nil {
+	source := newSource(sqs.NewFromConfig(awsConfig), *queue, *deadLetters)
+	if err := run(ctx, source, strings.Split(*endpoints, ","), *replay); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run handles payments until ctx is cancelled.
-func run(ctx context.Context, api *sqs.Client, queue, deadLetters string, endpoints []string) error {
+func newSource(api *sqs.Client, queue, deadLetters string) *kvsqs.Source {
+	return kvsqs.NewSource(kvsqs.Config{
+		Client: api, QueueURL: queue, DeadLetterQueueURL: deadLetters, Key: paymentID,
+	})
+}
+
+// run handles payments until ctx is cancelled, or replays the dead letters.
+func run(ctx context.Context, source *kvsqs.Source, endpoints []string, replay bool) error {
 	c, err := client.Open(ctx, client.WithEndpoints(endpoints...))
 	if err != nil {
 		return err
 	}
 	defer closeClient(c)
-	source := kvsqs.NewSource(kvsqs.Config{
-		Client: api, QueueURL: queue, DeadLetterQueueURL: deadLetters, Key: paymentID,
-	})
-	return c.Consumer("debits").Run(ctx, source, debit)
+	debits := c.Consumer("debits")
+	if !replay {
+		return debits.Run(ctx, source, debit)
+	}
+	report, err := debits.Replay(ctx, source, debit)
+	log.Print(report)
+	return err
 }
 
 // paymentID returns the business key. Unlike MessageId, it stays the same when a producer resends.

@@ -32,35 +32,56 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 		return *created.QueueUrl
 	}
 	queue, deadLetters := create("payments"), create("payments-dead")
-	publish := func(id, body string) {
+	text := func(value string) types.MessageAttributeValue {
+		return types.MessageAttributeValue{DataType: new("String"), StringValue: &value}
+	}
+	publish := func(queue, id, body string, attributes map[string]types.MessageAttributeValue) {
+		attributes["Payment-Id"] = text(id)
 		_, err := api.SendMessage(t.Context(), &sqs.SendMessageInput{
-			QueueUrl: &queue, MessageBody: &body,
-			MessageAttributes: map[string]types.MessageAttributeValue{"Payment-Id": {DataType: new("String"), StringValue: &id}},
+			QueueUrl: &queue, MessageBody: &body, MessageAttributes: attributes,
 		})
 		require.NoError(t, err)
 	}
+	const payment = `{"account": "alice", "cents": 125}`
 	for i := range 40 {
-		publish(fmt.Sprint("order-", i/2), `{"account": "alice", "cents": 125}`)
+		publish(queue, fmt.Sprint("order-", i/2), payment, map[string]types.MessageAttributeValue{})
 	}
-	publish("malformed", "not JSON")
+	publish(queue, "malformed", "not JSON", map[string]types.MessageAttributeValue{})
 
 	endpoints := clustertest.Start(t, localcluster.Config{}).Endpoints()
 	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints...))
 	require.NoError(t, err)
 	defer closeClient(c)
-	debitedOnce := func() bool {
-		balance, err := c.Get(t.Context(), "accounts/alice")
-		return err == nil && string(balance.Value) == "-2500"
+	balance := func() string {
+		balance, _ := c.Get(t.Context(), "accounts/alice")
+		return string(balance.Value)
+	}
+	deadLetterCount := func() string {
+		const name = "ApproximateNumberOfMessages"
+		output, err := api.GetQueueAttributes(t.Context(), &sqs.GetQueueAttributesInput{
+			QueueUrl: &deadLetters, AttributeNames: []types.QueueAttributeName{name},
+		})
+		if err != nil {
+			return err.Error()
+		}
+		return output.Attributes[name]
 	}
 	running, stop := context.WithCancel(t.Context())
-	result := make(chan error, 1)
-	go func() { result <- run(running, api, queue, deadLetters, endpoints) }()
-	assert.Eventually(t, debitedOnce, time.Minute, 20*time.Millisecond)
-	assert.Eventually(t, func() bool {
-		dead, err := api.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{QueueUrl: &deadLetters})
-		return err == nil && len(dead.Messages) == 1 && *dead.Messages[0].Body == "not JSON"
-	}, time.Minute, 20*time.Millisecond)
+	source, result := newSource(api, queue, deadLetters), make(chan error, 1)
+	go func() { result <- run(running, source, endpoints, false) }()
+	assert.Eventually(t, func() bool { return balance() == "-2500" && deadLetterCount() == "1" }, time.Minute, 50*time.Millisecond)
 	stop()
 	require.NoError(t, <-result)
-	require.True(t, debitedOnce())
+	require.Equal(t, "-2500", balance())
+
+	// The replay applies only the payment that is new, and leaves the malformed one.
+	for _, id := range []string{"order-0", "order-20"} {
+		publish(deadLetters, id, payment, map[string]types.MessageAttributeValue{"kvonce-consumer": text("debits")})
+	}
+	require.NoError(t, run(t.Context(), source, endpoints, true))
+	require.Equal(t, "-2625", balance())
+	dead, err := api.ReceiveMessage(t.Context(), &sqs.ReceiveMessageInput{QueueUrl: &deadLetters, MaxNumberOfMessages: 10})
+	require.NoError(t, err)
+	require.Len(t, dead.Messages, 1)
+	require.Equal(t, "not JSON", *dead.Messages[0].Body)
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -12,8 +14,12 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
-// subjectHeader holds a dead letter's original subject.
-const subjectHeader = "kvonce-subject"
+// These headers hold what the source stream knew about a dead letter.
+const (
+	subjectHeader   = "kvonce-subject"
+	timestampHeader = "kvonce-timestamp" // when the message was published, in RFC 3339 format
+	sequenceHeader  = "kvonce-sequence"
+)
 
 // Headers that start with serverPrefix are instructions to a stream, so dead letters replace that
 // prefix with inertPrefix. Otherwise Nats-Msg-Id could discard the dead letter,
@@ -44,9 +50,10 @@ func (d delivery) Heartbeat(context.Context) error { return d.msg.InProgress() }
 func (d delivery) Ack(context.Context) error { return d.msg.Ack() }
 
 // Release returns the message to the broker. It stops pulling first, so that the message goes to
-// another worker.
-func (d delivery) Release(context.Context) error {
-	return errors.Join(d.source.stopPull(), d.msg.Nak())
+// another worker. JetStream redelivers in the order of release, so if the order matters, the
+// buffered messages, which are the newest, wait for Close.
+func (d delivery) Release(ctx context.Context) error {
+	return errors.Join(d.source.stopPull(ctx, d.source.config.OrderKey == nil), d.msg.Nak())
 }
 
 // label is a header that describes a dead letter.
@@ -57,6 +64,11 @@ func (d delivery) DeadLetter(ctx context.Context, reason error) error {
 		{subjectHeader, d.msg.Subject()},
 		{adapter.ConsumerHeader, adapter.HeaderValue(d.source.run.Consumer)},
 		{adapter.ReasonHeader, adapter.HeaderValue(reason.Error())},
+	}
+	if metadata, err := d.msg.Metadata(); err == nil {
+		labels = append(labels,
+			label{timestampHeader, metadata.Timestamp.UTC().Format(time.RFC3339Nano)},
+			label{sequenceHeader, strconv.FormatUint(metadata.Sequence.Stream, 10)})
 	}
 	err := d.publishCopy(ctx, labels)
 	for tooLarge(err) && len(labels) > 0 {

@@ -30,11 +30,15 @@ func TestDeadLetterDisablesServerHeaders(t *testing.T) {
 
 	require.Equal(t, "earlier", string(f.deadLetter(1).Data))
 	require.Equal(t, "\x00\xff\r\n", string(f.deadLetter(2).Data))
+	header := f.deadLetter(2).Header
+	require.NotEmpty(t, header.Get("kvonce-timestamp"))
+	header.Del("kvonce-timestamp")
 	require.Equal(t, nats.Header{
 		"Orig-Msg-Id": {"1"}, "Orig-Expected-Stream": {"orders"}, "Orig-Expected-Last-Sequence": {"0"},
 		"Orig-Rollup": {"all"}, "tags": {"a", "b"},
 		"kvonce-subject": {"orders"}, "kvonce-consumer": {"debits"}, "kvonce-reason": {"two lines"},
-	}, f.deadLetter(2).Header)
+		"kvonce-sequence": {"1"},
+	}, header)
 }
 
 func TestDeadLetterOmitsLabelsThatDoNotFit(t *testing.T) {

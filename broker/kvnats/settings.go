@@ -69,14 +69,12 @@ func heartbeatInterval(c jetstream.ConsumerConfig) time.Duration {
 }
 
 func (s *Source) checkDeadLetterSubject(ctx context.Context) error {
-	name, err := s.config.JetStream.StreamNameBySubject(ctx, s.config.DeadLetterSubject)
-	if err != nil {
-		return fmt.Errorf("%w; a stream must store this subject", adapter.RequestError(err, isMisconfigured))
-	}
-	target, err := s.streamConfig(ctx, name)
+	stream, err := s.config.deadLetterStream(ctx)
 	if err != nil {
 		return err
 	}
+	target := stream.CachedInfo().Config
+	name := target.Name
 	switch loops, err := s.feedsSource(ctx, target); {
 	case err != nil:
 		return err
@@ -97,10 +95,11 @@ func (s *Source) checkDeadLetterSubject(ctx context.Context) error {
 // feedsSource reports whether the target stream is the source stream, or whether its messages are
 // copied directly into the source stream.
 func (s *Source) feedsSource(ctx context.Context, target jetstream.StreamConfig) (bool, error) {
-	source, err := s.streamConfig(ctx, s.config.Stream)
+	stream, err := s.config.stream(ctx, s.config.Stream)
 	if err != nil {
 		return false, err
 	}
+	source := stream.CachedInfo().Config
 	isTarget := func(origin *jetstream.StreamSource) bool {
 		return origin != nil && origin.External == nil && origin.Name == target.Name
 	}
@@ -115,13 +114,20 @@ func (s *Source) feedsSource(ctx context.Context, target jetstream.StreamConfig)
 	return err == nil && name == source.Name, nil
 }
 
-func (s *Source) streamConfig(ctx context.Context, name string) (jetstream.StreamConfig, error) {
-	stream, err := s.config.JetStream.Stream(ctx, name)
+func (c Config) deadLetterStream(ctx context.Context) (jetstream.Stream, error) {
+	name, err := c.JetStream.StreamNameBySubject(ctx, c.DeadLetterSubject)
 	if err != nil {
-		err = adapter.RequestError(err, isMisconfigured)
-		return jetstream.StreamConfig{}, fmt.Errorf("look up stream %q: %w", name, err)
+		return nil, fmt.Errorf("%w; a stream must store this subject", adapter.RequestError(err, isMisconfigured))
 	}
-	return stream.CachedInfo().Config, nil
+	return c.stream(ctx, name)
+}
+
+func (c Config) stream(ctx context.Context, name string) (jetstream.Stream, error) {
+	stream, err := c.JetStream.Stream(ctx, name)
+	if err != nil {
+		return nil, fmt.Errorf("look up stream %q: %w", name, adapter.RequestError(err, isMisconfigured))
+	}
+	return stream, nil
 }
 
 func evicts(c jetstream.StreamConfig) bool {

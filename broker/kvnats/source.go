@@ -1,7 +1,8 @@
 // Package kvnats connects [client.Consumer.Run] to a NATS JetStream pull consumer.
 //
 // A message stays unacknowledged, with in-progress heartbeats, until it is applied or stored in the
-// dead-letter stream. Messages are handled concurrently and in no particular order.
+// dead-letter stream. Messages are handled concurrently, in no particular order unless
+// [Config.OrderKey] is set.
 package kvnats
 
 import (
@@ -10,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +29,7 @@ const (
 	flushTimeout = 5 * time.Second
 )
 
-// Config configures a [Source]. All fields except Prepare are required.
+// Config configures a [Source]. All fields except Prepare and OrderKey are required.
 type Config struct {
 	// JetStream is the caller's client, which the Source never closes. Connect with
 	// nats.MaxReconnects(-1), because Run returns an error if the connection stops reconnecting.
@@ -40,10 +42,15 @@ type Config struct {
 	Key func(jetstream.Msg) (string, error)
 	// Prepare sets other fields of the message, such as Entity and Sequence.
 	Prepare func(jetstream.Msg, *client.Message) error
+	// OrderKey returns a key, such as the subject. Within one worker, messages with the same
+	// non-empty order key are handled one at a time, in the order of delivery. Those that wait for
+	// an earlier message count towards the consumer's MaxAckPending.
+	OrderKey func(jetstream.Msg) string
 	// DeadLetterSubject receives the messages that cannot be processed. A stream other than the
 	// source stream must store this subject. A dead letter keeps the original body and headers,
 	// except that the header prefix "Nats-" becomes "Orig-". The headers kvonce-subject,
-	// kvonce-consumer and kvonce-reason are added if the size limits allow.
+	// kvonce-consumer, kvonce-reason, kvonce-timestamp and kvonce-sequence are added if the size
+	// limits allow.
 	DeadLetterSubject string
 }
 
@@ -60,9 +67,10 @@ type Source struct {
 	mu         sync.Mutex
 	pull       jetstream.MessageBatch // nil between requests
 	cancelPull context.CancelFunc
+	buffered   []jetstream.Msg // what a cancelled request had received, until it is released
 }
 
-var _ client.Source = (*Source)(nil)
+var _ client.DeadLetterSource = (*Source)(nil)
 
 // NewSource returns a Source. Run validates the configuration before it consumes any message.
 func NewSource(config Config) *Source { return &Source{config: config} }
@@ -155,39 +163,67 @@ func (s *Source) afterPull(ctx context.Context, failure error) error {
 	return s.backoff.Wait(ctx)
 }
 
-// stopPull cancels the open pull request and releases the messages that it has buffered.
-func (s *Source) stopPull() (err error) {
+// stopPull cancels the open pull request. If release is set, it also releases the messages that the
+// request had buffered.
+func (s *Source) stopPull(ctx context.Context, release bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pull == nil {
-		return nil
+	if s.pull != nil {
+		s.cancelPull()
+		// The channel closes only after the subscription has closed. Until then, a released message
+		// could be redelivered to this worker.
+		for msg := range s.pull.Messages() {
+			s.buffered = append(s.buffered, msg)
+		}
+		s.pull = nil
+		s.discardCancelledPull(ctx)
 	}
-	s.cancelPull()
-	// The channel closes only after the subscription has closed. Until then, a released message
-	// could be redelivered to this worker.
-	var buffered []jetstream.Msg
-	for msg := range s.pull.Messages() {
-		buffered = append(buffered, msg)
-	}
-	s.pull = nil
-	for _, msg := range buffered {
-		err = cmp.Or(err, msg.Nak())
+	if release {
+		for _, msg := range s.buffered {
+			err = cmp.Or(err, msg.Nak())
+		}
+		s.buffered = nil
 	}
 	return err
 }
 
+// discardCancelledPull makes the server forget a cancelled request, which it does when it counts
+// the waiting requests. It would otherwise pick the first released message for that request, and
+// then redeliver it after the others, or only after AckWait.
+func (s *Source) discardCancelledPull(ctx context.Context) {
+	if !s.config.JetStream.Conn().IsConnected() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	_, _ = s.consumer.Info(ctx) // A failure only delays a redelivery.
+}
+
 func (s *Source) envelope(msg jetstream.Msg) client.Envelope {
-	envelope := adapter.NewEnvelope(msg, msg.Data(), s.config.Key, s.config.Prepare)
+	envelope := s.config.envelope(msg)
+	metadata, err := msg.Metadata()
+	envelope.Redelivered = err != nil || metadata.NumDelivered > 1
 	envelope.HeartbeatInterval = heartbeatInterval(s.settings)
 	envelope.Settler = delivery{source: s, msg: msg}
 	return envelope
+}
+
+// envelope calls the user's functions for a message. The caller adds the means to settle it.
+func (c Config) envelope(msg jetstream.Msg) client.Envelope {
+	// Copy the headers, so that a change by Prepare or the handler does not reach the dead letter.
+	headers := make(client.Headers, len(msg.Headers()))
+	for name, values := range msg.Headers() {
+		headers[name] = slices.Clone(values)
+	}
+	extractor := adapter.Extractor[jetstream.Msg]{Key: c.Key, Prepare: c.Prepare, OrderKey: c.OrderKey}
+	return extractor.Envelope(msg, client.Message{Body: msg.Data(), Topic: msg.Subject(), Headers: headers})
 }
 
 // Close implements [client.Source].
 func (s *Source) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	if err := cmp.Or(s.stopPull(), s.config.JetStream.Conn().FlushWithContext(ctx)); err != nil {
+	if err := cmp.Or(s.stopPull(ctx, true), s.config.JetStream.Conn().FlushWithContext(ctx)); err != nil {
 		return fmt.Errorf("kvnats: flush acknowledgements: %w; JetStream will redeliver the messages", err)
 	}
 	return nil

@@ -43,7 +43,7 @@ func (f fixture) publish(body string, header nats.Header) {
 }
 
 // poll calls Receive until it returns messages or an error.
-func (f fixture) poll(source *Source, limit int) (envelopes []client.Envelope, err error) {
+func (f fixture) poll(source client.Source, limit int) (envelopes []client.Envelope, err error) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), waitTimeout)
 	defer cancel()
 	for len(envelopes) == 0 && err == nil {
@@ -52,7 +52,7 @@ func (f fixture) poll(source *Source, limit int) (envelopes []client.Envelope, e
 	return envelopes, err
 }
 
-func (f fixture) receiveOne(source *Source, limit int) client.Envelope {
+func (f fixture) receiveOne(source client.Source, limit int) client.Envelope {
 	envelopes, err := f.poll(source, limit)
 	require.NoError(f.t, err)
 	require.Len(f.t, envelopes, 1)
@@ -77,12 +77,45 @@ func TestReceiveRespectsTheConsumersRequestLimits(t *testing.T) {
 
 func TestPrepareCompletesTheMessage(t *testing.T) {
 	f := newFixture(t, defaults)
-	f.Prepare = func(msg jetstream.Msg, m *client.Message) error {
-		m.Entity = msg.Subject()
+	f.Prepare = func(_ jetstream.Msg, m *client.Message) error {
+		m.Entity, m.Headers["tags"][0] = m.Topic, "changed"
 		return nil
 	}
-	f.publish("body", nil)
-	require.Equal(t, "orders", f.receiveOne(f.open(), 1).Message.Entity)
+	f.publish("body", nats.Header{"tags": {"a", "b"}})
+	e := f.receiveOne(f.open(), 1)
+	require.Equal(t, client.Message{
+		Body: []byte("body"), Entity: "orders", Topic: "orders", Headers: client.Headers{"tags": {"changed", "b"}},
+	}, e.Message)
+	require.NoError(t, e.Settler.DeadLetter(t.Context(), errRejected))
+	require.Equal(t, []string{"a", "b"}, f.deadLetter(1).Header["tags"])
+}
+
+func TestShutdownReleasesOrderedMessagesOldestFirst(t *testing.T) {
+	f := newFixture(t, func(s *setup) { s.config.OrderKey = jetstream.Msg.Subject })
+	source := f.open()
+	f.publish("older", nil)
+	older := f.receiveOne(source, 10)
+	require.Equal(t, "orders", older.OrderKey)
+	require.False(t, older.Redelivered)
+	f.publishAndBuffer(source, "newer")
+	require.NoError(t, older.Settler.Release(t.Context()))
+	require.NoError(t, source.Close(t.Context()))
+
+	successor := f.open()
+	first := f.receiveOne(successor, 1)
+	require.Equal(t, "older", string(first.Message.Body))
+	require.True(t, first.Redelivered)
+	require.Equal(t, "newer", string(f.receiveOne(successor, 1).Message.Body))
+}
+
+// publishAndBuffer publishes a message that the source's open pull request receives.
+func (f fixture) publishAndBuffer(source *Source, body string) {
+	f.publish(body, nil)
+	// On a slow machine, the pull request can expire before the message is buffered.
+	expired := time.Now().Add(pullTimeout)
+	require.Eventually(f.t, func() bool {
+		return len(source.pull.Messages()) == 1 || time.Now().After(expired)
+	}, waitTimeout, time.Millisecond)
 }
 
 // AckWait is one hour, so only a negative acknowledgement can cause a redelivery.
@@ -91,12 +124,7 @@ func TestShutdownHandsMessagesToAnotherWorker(t *testing.T) {
 	source := f.open()
 	f.publish("received", nil)
 	envelope := f.receiveOne(source, 10)
-	f.publish("buffered", nil)
-	// On a slow machine, the pull request can expire before the message is buffered.
-	expired := time.Now().Add(pullTimeout)
-	require.Eventually(t, func() bool {
-		return len(source.pull.Messages()) == 1 || time.Now().After(expired)
-	}, waitTimeout, time.Millisecond)
+	f.publishAndBuffer(source, "buffered")
 	require.NoError(t, envelope.Settler.Release(t.Context()))
 
 	successor := f.open()
@@ -125,7 +153,7 @@ func TestSourceSurvivesAServerRestart(t *testing.T) {
 }
 
 func TestReceiveReportsPermanentFailures(t *testing.T) {
-	f := newFixture(t, defaults)
+	f := newFixture(t, func(s *setup) { s.consumer.MaxRequestExpires = 500 * time.Millisecond })
 	source := f.open()
 	require.NoError(t, f.JetStream.DeleteConsumer(t.Context(), f.Stream, f.Consumer))
 	_, err := f.poll(source, 1)

@@ -21,6 +21,8 @@ const (
 	propertiesReserve = 2048
 )
 
+var errRejected = errors.New("the broker rejected the message; check the queue's length limit")
+
 // deadLetterQueue publishes dead letters on a separate connection. During a resource alarm, the
 // broker stops reading from connections that publish, so a shared connection would also block
 // acknowledgements.
@@ -74,6 +76,11 @@ func (q *deadLetterQueue) connect(ctx context.Context) error {
 
 // store publishes a copy of the message. It returns nil only if the queue contains that copy.
 func (q *deadLetterQueue) store(ctx context.Context, message amqp.Delivery, reason error) error {
+	return q.withSession(ctx, func() error { return q.publishCopy(message, q.annotations(message, reason)) })
+}
+
+// withSession connects if necessary, and runs publish with exclusive use of the session.
+func (q *deadLetterQueue) withSession(ctx context.Context, publish func() error) error {
 	if err := q.turn.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -87,15 +94,20 @@ func (q *deadLetterQueue) store(ctx context.Context, message amqp.Delivery, reas
 		// A publish that outlasts ctx keeps the semaphore, so retries do not pile up on a blocked
 		// broker.
 		defer q.turn.Release(1)
-		letter := copyMessage(message)
-		annotate(letter.Headers, q.annotations(message, reason), q.session.frameSize)
-		return q.publish(letter)
+		return publish()
 	})
 }
 
-func (q *deadLetterQueue) publish(letter amqp.Publishing) error {
-	const mandatory = true
-	confirmation, err := q.session.channel.PublishWithDeferredConfirm("", q.name, mandatory, false, letter)
+func (q *deadLetterQueue) publishCopy(message amqp.Delivery, annotations amqp.Table) error {
+	letter := copyMessage(message)
+	annotate(letter.Headers, annotations, q.session.frameSize)
+	return q.publish(q.name, letter)
+}
+
+// publish waits for the broker's confirmation. If queue is empty, the broker discards the message.
+func (q *deadLetterQueue) publish(queue string, letter amqp.Publishing) error {
+	mandatory := queue != ""
+	confirmation, err := q.session.channel.PublishWithDeferredConfirm("", queue, mandatory, false, letter)
 	if err != nil {
 		return err
 	}
@@ -122,7 +134,7 @@ func (q *deadLetterQueue) publish(letter amqp.Publishing) error {
 		<-q.session.alive.Done()
 		return context.Cause(q.session.alive)
 	default:
-		return errors.New("the broker rejected the message; check the queue's length limit")
+		return errRejected
 	}
 }
 
@@ -152,24 +164,21 @@ func copyMessage(m amqp.Delivery) amqp.Publishing {
 
 // annotations returns headers with the reason, and with the fields that the copy cannot keep.
 func (q *deadLetterQueue) annotations(m amqp.Delivery, reason error) amqp.Table {
-	headers := amqp.Table{
-		adapter.ReasonHeader:   adapter.HeaderValue(reason.Error()),
-		adapter.ConsumerHeader: adapter.HeaderValue(q.consumer),
-		"kvonce-exchange":      m.Exchange,
-		"kvonce-routing-key":   m.RoutingKey,
-		"kvonce-expiration":    m.Expiration,
-		"kvonce-user-id":       m.UserId,
-		"kvonce-cc":            m.Headers["CC"],
-	}
-	maps.DeleteFunc(headers, func(_ string, value any) bool { return value == nil || value == "" })
+	headers := displacedFields(m)
+	headers[adapter.ReasonHeader] = adapter.HeaderValue(reason.Error())
+	headers[adapter.ConsumerHeader] = adapter.HeaderValue(q.consumer)
+	headers[timestampHeader] = time.Now().UTC().Format(time.RFC3339)
 	return headers
 }
 
-// annotate adds the annotations to the headers if everything fits in a single frame. A frameSize of
-// 0 means no limit.
+// annotate replaces the earlier annotations in headers, if everything fits in a single frame. A
+// frameSize of 0 means no limit.
 func annotate(headers, annotations amqp.Table, frameSize int) {
-	if frameSize == 0 || maxEncodedSize(headers)+maxEncodedSize(annotations)+propertiesReserve <= frameSize {
-		maps.Copy(headers, annotations)
+	annotated := withoutAnnotations(headers)
+	maps.Copy(annotated, annotations)
+	if frameSize == 0 || maxEncodedSize(annotated)+propertiesReserve <= frameSize {
+		clear(headers)
+		maps.Copy(headers, annotated)
 	}
 }
 

@@ -32,6 +32,7 @@ func testDeadLetterIsIntact(t *testing.T, f *fixture) {
 	got := f.take(f.config.DeadLetterQueue)
 	require.True(t, bytes.Equal(body, got.Body))
 	got.Acknowledger, got.Body = nil, nil
+	delete(got.Headers, timestampHeader)
 	require.Equal(t, amqp.Delivery{
 		Headers: amqp.Table{
 			"nested": nested, "kvonce-reason": "bad payment", "kvonce-consumer": "debits", "kvonce-cc": []any{"audit"},
@@ -111,8 +112,17 @@ func testDeniedDeadLetterFails(t *testing.T, f *fixture) {
 // Operators' tools read these headers, so their names are part of the released interface.
 func TestDeadLetterHeaderNames(t *testing.T) {
 	m := amqp.Delivery{Exchange: "shop", RoutingKey: "orders", Expiration: "1000", UserId: "anna", Headers: amqp.Table{"CC": "audit"}}
+	annotations := (&deadLetterQueue{consumer: "debits"}).annotations(m, errPoison)
+	require.NotEmpty(t, annotations["kvonce-timestamp"])
+	delete(annotations, "kvonce-timestamp")
 	require.Equal(t, amqp.Table{
 		"kvonce-reason": "bad payment", "kvonce-consumer": "debits", "kvonce-exchange": "shop", "kvonce-routing-key": "orders",
 		"kvonce-expiration": "1000", "kvonce-user-id": "anna", "kvonce-cc": "audit",
-	}, (&deadLetterQueue{consumer: "debits"}).annotations(m, errPoison))
+	}, annotations)
+}
+
+func TestAnnotationsReplaceThoseOfARepublishedLetter(t *testing.T) {
+	headers := amqp.Table{"own": "kept", exchangeHeader: "shop", routingKeyHeader: "orders"}
+	annotate(headers, amqp.Table{routingKeyHeader: "payments"}, 0)
+	require.Equal(t, amqp.Table{"own": "kept", routingKeyHeader: "payments"}, headers)
 }

@@ -107,7 +107,7 @@ func (f *fixture) open() *Source {
 	return source
 }
 
-func (f *fixture) receive(source *Source) client.Envelope {
+func (f *fixture) receive(source client.Source) client.Envelope {
 	envelopes, err := source.Receive(f.context(), 1)
 	require.NoError(f.t, err)
 	require.Len(f.t, envelopes, 1)

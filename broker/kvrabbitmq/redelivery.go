@@ -29,13 +29,19 @@ func (s *subscription) screen(deliveries <-chan amqp.Delivery, overLimit chan<- 
 
 func (c Config) checkRedeliveries(message amqp.Delivery) error {
 	limit := int64(cmp.Or(c.MaxRedeliveries, defaultMaxRedeliveries))
-	count, _ := message.Headers[deliveryCountHeader].(int64)
-	// Ignore the count on a first delivery, where the header can only be left over from another
-	// queue.
-	if message.Redelivered && limit > 0 && count > limit {
-		return fmt.Errorf("redelivered %d times (MaxRedeliveries is %d); republish it to retry", count, limit)
+	if count := deliveryCount(message); limit > 0 && count > limit {
+		return fmt.Errorf("redelivered %d times (MaxRedeliveries is %d); replay it to retry", count, limit)
 	}
 	return nil
+}
+
+// deliveryCount returns how often a quorum queue has delivered the message before.
+func deliveryCount(message amqp.Delivery) int64 {
+	if !message.Redelivered {
+		return 0 // On a first delivery, the header can only be left over from another queue.
+	}
+	count, _ := message.Headers[deliveryCountHeader].(int64)
+	return count
 }
 
 // deadLetterAll dead-letters the messages from overLimit. It returns when that channel is closed

@@ -44,14 +44,23 @@ func (f *fixture) restartUntilDeadLettered(count int) {
 
 func testRestartsKeepPrefetched(_ *testing.T, f *fixture) { f.restartUntilDeadLettered(100) }
 
-// A worker that crashes immediately never gets to enforce MaxRedeliveries, so only the documented
-// RabbitMQ dead-letter policy can save its messages.
-func testDeadLetterPolicy(f *fixture, broker *brokerserver.RabbitMQ) {
-	broker.Control("set_policy", "payments", "^payments$", "--apply-to", "quorum_queues",
-		`{"dead-letter-exchange": "", "dead-letter-routing-key": "payments-dead",
-		  "dead-letter-strategy": "at-least-once", "overflow": "reject-publish"}`)
+// With the documented settings, neither queue loses or moves a message that is redelivered more
+// often than the default delivery limit allows.
+func testDocumentedPolicy(t *testing.T, broker *brokerserver.RabbitMQ) {
+	broker.Control("set_policy", "payments", "^payments(-dead)?$", "--apply-to", "quorum_queues", `{"delivery-limit": -1}`)
+	f := newFixture(t, broker.Addr, "payments")
 	f.config.MaxRedeliveries = -1
-	f.restartUntilDeadLettered(20)
+	f.publish(keyed("a"), keyed("b"))
+	f.addLetters(keyed("dead"))
+	for range defaultDeliveryLimit + 2 {
+		source := f.open()
+		f.receive(source)
+		source.subscription.session.close(f.context()) // as if the worker were killed
+		require.NoError(t, source.Close(f.context()))
+		f.awaitReady(f.config.Queue, 2)
+		f.peekAtLetter()
+	}
+	f.awaitReady(f.config.DeadLetterQueue, 1)
 }
 
 // Each restart causes one redelivery. A message over the limit is dead-lettered without a call to

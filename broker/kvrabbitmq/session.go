@@ -86,6 +86,9 @@ func (s *session) watch(failures <-chan *amqp.Error, cancellations <-chan string
 	}
 }
 
+// flush makes one round trip, because the broker does not respond to acknowledgements.
+func (s *session) flush() error { return s.channel.Qos(1, 0, false) }
+
 func (s *session) close(ctx context.Context) {
 	s.abort(amqp.ErrClosed)
 	select {
@@ -112,9 +115,9 @@ func isPermanent(err error) bool {
 	failure, ok := errors.AsType[*amqp.Error](err)
 	// The library also reports ErrCredentials for a connection that drops during the handshake.
 	if !ok || !failure.Server {
-		return errors.Is(err, errRecoveryEnabled) || errors.Is(err, errNoConnection)
+		return errors.Is(err, errRecoveryEnabled) || errors.Is(err, errNoConnection) || errors.Is(err, errStream)
 	}
 	// A NotFound error with any reason other than "no queue" means that the queue's node is down.
 	deleted := failure.Code == amqp.NotFound && strings.Contains(failure.Reason, "no queue")
-	return deleted || failure.Code == amqp.AccessRefused
+	return deleted || failure.Code == amqp.AccessRefused || failure.Code == amqp.NotImplemented
 }

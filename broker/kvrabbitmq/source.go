@@ -2,7 +2,8 @@
 //
 // A message stays unacknowledged until it is applied or the broker has confirmed its copy in the
 // dead-letter queue. Retries happen in the worker, so they do not count towards the queue's
-// delivery limit. Messages are handled concurrently, in no particular order.
+// delivery limit. Messages are handled concurrently, in no particular order unless
+// [Config.OrderKey] is set.
 package kvrabbitmq
 
 import (
@@ -27,19 +28,18 @@ const (
 
 // Config configures a [Source]. Dial, Queue, DeadLetterQueue and Key are required.
 //
-// A quorum queue also needs a dead-letter exchange, which the source cannot check. Without one,
-// RabbitMQ drops messages at its delivery limit if workers keep crashing before they can apply
-// MaxRedeliveries. For the queues "payments" and "payments-dead", run:
+// A quorum queue drops a message at its delivery limit, which the source cannot check. Remove that
+// limit from both queues, and set MaxRedeliveries to -1. For the queues "payments" and
+// "payments-dead", run:
 //
-//	rabbitmqctl set_policy payments '^payments$' --apply-to quorum_queues \
-//	  '{"dead-letter-exchange": "", "dead-letter-routing-key": "payments-dead",
-//	    "dead-letter-strategy": "at-least-once", "overflow": "reject-publish"}'
+//	rabbitmqctl set_policy payments '^payments(-dead)?$' --apply-to quorum_queues \
+//	  '{"delivery-limit": -1}'
 type Config struct {
 	// Dial opens a new connection, which the source owns and closes. The source uses one connection
 	// to consume and one for dead letters, and dials again if either fails. Dial may be called
 	// concurrently. Do not set [amqp.Config.Recovery].
 	Dial func() (*amqp.Connection, error)
-	// Queue is the existing queue to consume.
+	// Queue is the existing quorum or classic queue to consume. A stream is rejected.
 	Queue string
 	// DeadLetterQueue is the existing durable queue for messages that cannot be applied.
 	DeadLetterQueue string
@@ -47,13 +47,17 @@ type Config struct {
 	Key func(amqp.Delivery) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
 	Prepare func(amqp.Delivery, *client.Message) error
+	// OrderKey returns a key, such as an account ID. Within one worker, messages with the same
+	// non-empty order key are handled one at a time, in the order of delivery. Those that wait for
+	// an earlier message count towards Prefetch.
+	OrderKey func(amqp.Delivery) string
 	// Prefetch is the maximum number of unacknowledged messages, all of which are in memory. The
 	// default is 2,000, or Run's limit on pending messages if that is lower.
 	Prefetch int
 	// MaxRedeliveries is how often a quorum queue may redeliver a message. Beyond this limit, the
 	// source dead-letters the message before the queue's delivery limit (20 by default) drops it.
-	// Worker restarts, disconnects and consumer timeouts cause redeliveries. The default is 15; a
-	// negative value disables the check.
+	// Worker restarts, disconnects and consumer timeouts cause redeliveries, also of healthy
+	// messages. The default is 15; a negative value disables the check.
 	MaxRedeliveries int
 }
 
@@ -87,7 +91,7 @@ type Source struct {
 	backoff      adapter.Backoff
 }
 
-var _ client.Source = (*Source)(nil)
+var _ client.DeadLetterSource = (*Source)(nil)
 
 // NewSource returns a source to pass to [client.Consumer.Run], which validates config and connects.
 func NewSource(config Config) *Source { return &Source{config: config} }
@@ -151,9 +155,8 @@ func (s *Source) resubscribe(ctx context.Context) error {
 }
 
 func (s *Source) envelope(message amqp.Delivery) client.Envelope {
-	message.Acknowledger = nil // Key and Prepare must not settle the message
-	envelope := adapter.NewEnvelope(message, message.Body, s.config.Key, s.config.Prepare)
-	envelope.Message.CorrelationID = cmp.Or(envelope.Message.CorrelationID, message.CorrelationId)
+	envelope := s.config.envelope(message)
+	envelope.Redelivered = message.Redelivered
 	envelope.Ownership = s.subscription.alive
 	envelope.Settler = s.subscription.settler(message)
 	return envelope

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
@@ -65,22 +66,31 @@ func TestOutagesAreNotClassifiedAsPermanentErrors(t *testing.T) {
 func TestSourceWithRealBroker(t *testing.T) {
 	broker := brokerserver.StartRabbitMQ(t)
 	for name, test := range map[string]func(*testing.T, *fixture){
-		"FailedOpenConsumesNothing":    testFailedOpenConsumesNothing,
-		"Prefetch":                     testPrefetch,
-		"MaxRedeliveries":              testMaxRedeliveries,
-		"RestartsKeepPrefetched":       testRestartsKeepPrefetched,
-		"ConsumerTimeout":              testConsumerTimeout,
-		"ConsumerCancellation":         testConsumerCancellation,
-		"DeadLetterIsIntact":           testDeadLetterIsIntact,
-		"DeadLetterWithLargestHeaders": testDeadLetterWithLargestHeaders,
-		"UnstoredDeadLetterFails":      testUnstoredDeadLetterFails,
-		"UnconfirmedDeadLetterFails":   testUnconfirmedDeadLetterFails,
-		"IdleCheck":                    testIdleCheck,
-		"DeniedDeadLetterFails":        testDeniedDeadLetterFails,
+		"FailedOpenConsumesNothing":       testFailedOpenConsumesNothing,
+		"Prefetch":                        testPrefetch,
+		"MaxRedeliveries":                 testMaxRedeliveries,
+		"RestartsKeepPrefetched":          testRestartsKeepPrefetched,
+		"ConsumerTimeout":                 testConsumerTimeout,
+		"ConsumerCancellation":            testConsumerCancellation,
+		"DeadLetterIsIntact":              testDeadLetterIsIntact,
+		"DeadLetterWithLargestHeaders":    testDeadLetterWithLargestHeaders,
+		"UnstoredDeadLetterFails":         testUnstoredDeadLetterFails,
+		"UnconfirmedDeadLetterFails":      testUnconfirmedDeadLetterFails,
+		"IdleCheck":                       testIdleCheck,
+		"DeniedDeadLetterFails":           testDeniedDeadLetterFails,
+		"StreamIsRejected":                testStreamIsRejected,
+		"OrderKey":                        testOrderKey,
+		"ReplayRestoresMessages":          testReplayRestoresMessages,
+		"ReplayOfLettersMovedByTheBroker": testReplayOfLettersMovedByTheBroker,
+		"ReplayEndsAtTheInitialEnd":       testReplayEndsAtTheInitialEnd,
+		"ReplayWithPriorities":            testReplayWithPriorities,
+		"ReplaysOutlastTheDeliveryLimit":  testReplaysOutlastTheDeliveryLimit,
+		"ReplayLosesItsConnection":        testReplayLosesItsConnection,
+		"ReplayChecksPermissions":         testReplayChecksPermissions,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newFixture(t, broker.Addr, name)) })
 	}
-	t.Run("DeadLetterPolicy", func(t *testing.T) { testDeadLetterPolicy(newFixture(t, broker.Addr, "payments"), broker) })
+	t.Run("DocumentedPolicy", func(t *testing.T) { testDocumentedPolicy(t, broker) })
 	t.Run("BrokerRestart", func(t *testing.T) {
 		f := newFixture(t, broker.Addr, "restart")
 		f.publish(keyed("a"))
@@ -90,7 +100,7 @@ func TestSourceWithRealBroker(t *testing.T) {
 		broker.Restart()
 		require.Error(t, f.awaitLoss(held))
 		again := f.receive(source)
-		require.Equal(t, held.Message, again.Message)
+		require.Equal(t, held.Message.Body, again.Message.Body)
 		<-source.deadLetters.session.alive.Done()
 		require.NoError(t, again.Settler.DeadLetter(f.context(), errPoison))
 		f.connect()
@@ -116,6 +126,47 @@ func testFailedOpenConsumesNothing(t *testing.T, f *fixture) {
 	require.False(t, f.take(f.config.Queue).Redelivered)
 }
 
+func testStreamIsRejected(t *testing.T, f *fixture) {
+	f.recreate(f.config.Queue, amqp.Table{"x-queue-type": "stream"})
+	err := NewSource(f.config).Open(f.context(), client.SourceConfig{})
+	conformance.RequireOpenError(t, err, client.CodeInvalidOption, "it is a stream")
+	f.recreate(f.config.Queue, nil)
+	f.open()
+}
+
+func testOrderKey(t *testing.T, f *fixture) {
+	f.config.OrderKey = func(m amqp.Delivery) string { return m.RoutingKey }
+	f.publish(keyed("a"), keyed("b"), keyed("c"))
+	for _, redelivered := range []bool{false, true} {
+		source := f.open()
+		for _, key := range []string{"a", "b", "c"} {
+			e := f.receive(source)
+			require.Equal(t, key, e.Message.Key)
+			require.Equal(t, f.config.Queue, e.OrderKey)
+			require.Equal(t, redelivered, e.Redelivered)
+			require.NoError(t, e.Settler.Release(f.context()))
+		}
+		require.NoError(t, source.Close(f.context()))
+	}
+}
+
+func TestPrepareSeesTheTopicAndHeaders(t *testing.T) {
+	config := testConfig("", "payments")
+	config.Prepare = func(_ amqp.Delivery, m *client.Message) error {
+		m.Headers.Set("topic", m.Topic)
+		return nil
+	}
+	e := config.envelope(amqp.Delivery{RoutingKey: "orders.paid", Headers: amqp.Table{
+		"text": "a", "bytes": []byte("b"), "list": []any{int32(1), true, nil}, "time": time.Unix(60, 0),
+		"decimal": amqp.Decimal{Value: 125, Scale: 2}, "table": amqp.Table{"a": "b"}, "null": nil,
+	}})
+	require.Equal(t, client.Headers{
+		"text": {"a"}, "bytes": {"b"}, "list": {"1", "true"}, "time": {"1970-01-01T00:01:00Z"},
+		"decimal": {"125e-2"}, "topic": {"orders.paid"},
+	}, e.Message.Headers)
+	require.Equal(t, client.Headers{"topic": {""}}, config.envelope(amqp.Delivery{}).Message.Headers)
+}
+
 func testPrefetch(t *testing.T, f *fixture) {
 	f.config.Prefetch = 2
 	f.publish(keyed("a"), keyed("b"), keyed("c"), keyed("d"))
@@ -135,7 +186,7 @@ func testConsumerTimeout(t *testing.T, f *fixture) {
 	source := f.open()
 	held := f.receive(source)
 	require.ErrorContains(t, f.awaitLoss(held), "timed out")
-	require.Equal(t, held.Message, f.receive(source).Message)
+	require.Equal(t, held.Message.Body, f.receive(source).Message.Body)
 }
 
 func testIdleCheck(t *testing.T, f *fixture) {
@@ -147,6 +198,7 @@ func testIdleCheck(t *testing.T, f *fixture) {
 	// Changing the queue name simulates a queue that was deleted without the broker cancelling the
 	// consumer.
 	subscription.config.Queue, source.config.Queue = "missing", "missing"
+	subscription.idleInterval = 10 * time.Millisecond
 	_, err := source.Receive(f.context(), 1)
 	require.ErrorContains(t, err, "no queue")
 }

@@ -2,8 +2,10 @@ package kvrabbitmq
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -12,16 +14,21 @@ import (
 const (
 	consumerTag  = "kvonce" // needs to be unique only within its channel
 	idleInterval = 10 * time.Second
+	streamType   = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
 )
+
+var errStream = errors.New("it is a stream, which does not redeliver unacknowledged messages, so a restart " +
+	"would skip them; use a quorum or classic queue")
 
 // subscription is a session that consumes the source queue.
 type subscription struct {
 	*session
-	config      Config
-	logger      *slog.Logger
-	deadLetters *deadLetterQueue
-	ready       chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
-	screened    chan struct{}       // closed when no more messages will be dead-lettered on arrival
+	config       Config
+	logger       *slog.Logger
+	deadLetters  *deadLetterQueue
+	idleInterval time.Duration       // how long to wait for a message before checking the queue
+	ready        chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
+	screened     chan struct{}       // closed when no more messages will be dead-lettered on arrival
 }
 
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
@@ -32,14 +39,20 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 			return err
 		}
 		const autoAck = false
-		deliveries, err = channel.Consume(config.Queue, consumerTag, autoAck, false, false, false, nil)
+		// AMQP does not report a queue's type, but a stream rejects a consumer priority. For other
+		// queues, 0 is the default.
+		arguments := amqp.Table{"x-priority": int32(0)}
+		deliveries, err = channel.Consume(config.Queue, consumerTag, autoAck, false, false, false, arguments)
+		if failure, ok := errors.AsType[*amqp.Error](err); ok && strings.Contains(failure.Reason, streamType) {
+			return errStream
+		}
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("consume queue %q: %w", config.Queue, err)
 	}
 	sub := &subscription{
-		session: session, config: config, logger: s.logger, deadLetters: s.deadLetters,
+		session: session, config: config, logger: s.logger, deadLetters: s.deadLetters, idleInterval: idleInterval,
 		ready: make(chan *amqp.Delivery, prefetch), screened: make(chan struct{}),
 	}
 	overLimit := make(chan *amqp.Delivery, prefetch)
@@ -53,7 +66,7 @@ func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
 	select {
 	case message := <-s.ready:
 		return *message, true
-	case <-time.After(idleInterval):
+	case <-time.After(s.idleInterval):
 		s.checkQueue(ctx)
 	case <-s.alive.Done():
 	case <-ctx.Done():
@@ -85,8 +98,7 @@ func (s *subscription) drain() error {
 		return err
 	}
 	<-s.screened
-	// The broker does not respond to acknowledgements, so make one round trip to flush them.
-	return s.channel.Qos(1, 0, false)
+	return s.flush()
 }
 
 func (s *subscription) settler(message amqp.Delivery) *settler {

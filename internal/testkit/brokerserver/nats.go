@@ -26,8 +26,8 @@ type NATS struct {
 
 // StartNATS runs the nats-server program from PATH until the test ends. If the program is not
 // found, the test is skipped, unless the environment variable named by [Variable] is set, in which
-// case the test fails.
-func StartNATS(t testing.TB) *NATS {
+// case the test fails. flags are passed to the server.
+func StartNATS(t testing.TB, flags ...string) *NATS {
 	t.Helper()
 	program, err := exec.LookPath("nats-server")
 	if err != nil && os.Getenv(Variable) == "" {
@@ -36,9 +36,8 @@ func StartNATS(t testing.TB) *NATS {
 	require.NoError(t, err)
 	server, port := &installation{home: t.TempDir()}, freeport.Block(t)+1
 	s := &NATS{Addr: freeport.Address(port)}
-	s.start = func() {
-		s.stop = server.serve(t, s.Addr, program, "-a", "127.0.0.1", "-p", strconv.Itoa(port), "-js", "-sd", server.home)
-	}
+	flags = append([]string{"-a", "127.0.0.1", "-p", strconv.Itoa(port), "-js", "-sd", server.home}, flags...)
+	s.start = func() { s.stop = server.serve(t, s.Addr, program, flags...) }
 	s.start()
 	return s
 }

@@ -145,8 +145,8 @@ func (m *member) send(ctx context.Context, changes map[*partition]checkpoint) (r
 		offsets[p.id.topic][p.id.number], metadata[p.id] = c.offset, c.metadata()
 	}
 	ctx = kgo.PreCommitFnContext(ctx, func(request *kmsg.OffsetCommitRequest) error {
-		// The commit may have waited for a rebalance. Kafka would accept it from the new generation,
-		// even for a partition that now has another owner.
+		// The commit may have waited for a rebalance. Kafka would accept it from the new
+		// generation, even for a partition that now has another owner.
 		for p, c := range changes {
 			if c.running && p.ownership.Err() != nil {
 				return errDisowned

@@ -21,7 +21,8 @@ import (
 
 func (f *fixture) openReplay(config Config, consumer string) client.Source {
 	source := NewSource(config).DeadLetters()
-	require.NoError(f.t, source.Open(f.ctx(), client.SourceConfig{Consumer: consumer, Logger: slog.New(slog.DiscardHandler)}))
+	run := client.SourceConfig{Consumer: consumer, Logger: slog.New(slog.DiscardHandler)}
+	require.NoError(f.t, source.Open(f.ctx(), run))
 	return source
 }
 
@@ -117,6 +118,17 @@ func TestRepeatedReplayReturnsOnlyWhatWasLeft(t *testing.T) {
 	require.Empty(t, f.replay(config, "debits"))
 	require.Len(t, f.replay(config, "audit"), 6)
 	require.Nil(t, f.broker.GroupInfo(f.topic), "a replay used the workers' group")
+}
+
+func TestMovingTheReplayGroupsOffsetSkipsDeadLetters(t *testing.T) {
+	f := newFixture(t, 1)
+	f.produceDead(numbered(4))
+	config := f.config()
+	f.replay(config, "debits", "0", "3")
+	tool := f.client(kgo.ConsumerGroup("payments.replay.debits"), kgo.ConsumeTopics(f.topic+deadSuffix))
+	require.NoError(t, tool.CommitRecords(f.ctx(), tool.PollRecords(f.ctx(), 1).Records()...))
+	tool.Close()
+	require.Equal(t, []string{"1", "2", "3"}, f.replay(config, "debits"))
 }
 
 func TestReplayEndsAtTheOffsetsThatItSawAtTheStart(t *testing.T) {

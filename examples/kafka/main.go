@@ -3,12 +3,15 @@
 //
 // Create the topics "payments" and "payments-dead" first. A record's key is the account, and its
 // value is JSON such as {"id": "order-9527", "account": "alice", "cents": 125}.
+//
+// With -replay, it handles the dead letters instead, prints a summary and exits.
 package main
 
 import (
 	"context"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"log"
 	"os/signal"
 	"strings"
@@ -24,16 +27,17 @@ import (
 func main() {
 	brokers := flag.String("brokers", "127.0.0.1:9092", "comma-separated `addresses` of Kafka brokers")
 	endpoints := flag.String("endpoints", strings.Join(client.DefaultEndpoints, ","), "comma-separated `addresses` of kvonce nodes")
+	replay := flag.Bool("replay", false, "handle the dead letters and exit")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, strings.Split(*brokers, ","), strings.Split(*endpoints, ",")); err != nil {
+	if err := run(ctx, strings.Split(*brokers, ","), strings.Split(*endpoints, ","), *replay); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run handles payments until ctx is cancelled.
-func run(ctx context.Context, brokers, endpoints []string) error {
+// run handles payments until ctx is cancelled, or replays the dead letters.
+func run(ctx context.Context, brokers, endpoints []string, replay bool) error {
 	kafka, err := kgo.NewClient(kvkafka.ClientOptions(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup("debits"))...)
 	if err != nil {
 		return err
@@ -47,7 +51,13 @@ func run(ctx context.Context, brokers, endpoints []string) error {
 	source := kvkafka.NewSource(kvkafka.Config{
 		Client: kafka, Topics: []string{"payments"}, Key: paymentID, DeadLetterTopic: "payments-dead",
 	})
-	return c.Consumer("debits").Run(ctx, source, debit)
+	debits := c.Consumer("debits")
+	if replay {
+		report, err := debits.Replay(ctx, source, debit)
+		fmt.Println(report)
+		return err
+	}
+	return debits.Run(ctx, source, debit)
 }
 
 type payment struct {

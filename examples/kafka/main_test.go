@@ -39,7 +39,7 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 
 	running, stop := context.WithCancel(ctx)
 	result := make(chan error, 1)
-	go func() { result <- run(running, broker.ListenAddrs(), endpoints) }()
+	go func() { result <- run(running, broker.ListenAddrs(), endpoints, false) }()
 	_, err = broker.WaitGroupInfo(ctx, "debits", func(group *kfake.GroupInfo) bool {
 		return group != nil && group.Commits["payments"][0].Offset == int64(len(records))
 	})
@@ -59,4 +59,16 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 		dead = kafka.PollFetches(ctx).Records()
 	}
 	require.Equal(t, "not JSON", string(dead[0].Value))
+
+	// A replay applies a valid dead letter once, and leaves the malformed one.
+	letter := &kgo.Record{Topic: "payments-dead", Headers: dead[0].Headers,
+		Value: []byte(`{"id": "order-late", "account": "alice", "cents": 1}`)}
+	require.NoError(t, kafka.ProduceSync(ctx, letter).FirstErr())
+	for range 2 {
+		require.NoError(t, run(ctx, broker.ListenAddrs(), endpoints, true))
+		balance, err = c.Get(ctx, "accounts/alice")
+		require.NoError(t, err)
+		require.Equal(t, fmt.Sprint(-payments*cents-1), string(balance.Value))
+		require.Zero(t, broker.GroupInfo("debits.replay.debits").Commits["payments-dead"][0].Offset)
+	}
 }

@@ -93,7 +93,8 @@ func (f *fixture) ctx() context.Context {
 }
 
 func (f *fixture) client(opts ...kgo.Opt) *kgo.Client {
-	common := []kgo.Opt{kgo.SeedBrokers(f.broker.ListenAddrs()...), kgo.DefaultProduceTopic(f.topic)}
+	common := []kgo.Opt{kgo.SeedBrokers(f.broker.ListenAddrs()...), kgo.DefaultProduceTopic(f.topic),
+		kgo.ProducerLinger(0)}
 	kafka, err := kgo.NewClient(slices.Concat(common, fastOptions(), opts)...)
 	require.NoError(f.t, err)
 	f.t.Cleanup(kafka.Close)

@@ -59,10 +59,11 @@ func TestCloseCommitsUpToAReleasedRecord(t *testing.T) {
 		require.NoError(t, source.Close(f.ctx()))
 		require.Empty(t, f.broker.GroupInfo(f.topic).Members)
 
-		redelivered := f.receive(f.open(protocol), 2)
+		next := f.open(protocol)
+		redelivered := f.receive(next, 2)
 		require.Equal(t, "1", redelivered[0].Message.Key)
 		f.ack(redelivered...)
-		f.eventually(func() bool { return f.committed(0) == 3 })
+		require.Equal(t, 3, f.flush(next))
 	})
 }
 
@@ -167,7 +168,7 @@ func TestLateAckAfterALostSessionIsIgnored(t *testing.T) {
 		f.ack(lost...)
 		require.Zero(t, f.flush(source))
 		f.ack(redelivered...)
-		f.eventually(func() bool { return f.committed(0) == 2 })
+		require.Equal(t, 2, f.flush(source))
 	})
 }
 

@@ -66,7 +66,7 @@ func TestReplayRestoresTheOriginalRecord(t *testing.T) {
 	records[0].Partition, records[1].Partition, records[2].Topic = 1, 1, "refunds"
 	records[1].Timestamp = time.Now().Add(-time.Hour)
 	f.produce(records)
-	config := f.config()
+	config := f.config(kgo.FetchMaxWait(10 * time.Millisecond)) // the replay's fetches wait for the worker's
 	config.Topics = append(config.Topics, "refunds")
 	config.Key = func(r *kgo.Record) (string, error) {
 		return fmt.Sprint(r.Topic, r.Partition, r.Offset, r.Timestamp, r.Headers, r.Key), nil

@@ -15,9 +15,15 @@ import (
 
 func identity(native string) (string, error) { return native, nil }
 
-func TestNewEnvelopeProtectsTheOriginalBody(t *testing.T) {
+func extract(
+	native string, body []byte, key func(string) (string, error), prepare func(string, *client.Message) error,
+) client.Envelope {
+	return Extractor[string]{Key: key, Prepare: prepare}.Envelope(native, client.Message{Body: body})
+}
+
+func TestExtractorProtectsTheOriginalBody(t *testing.T) {
 	body := []byte("body")
-	envelope := NewEnvelope("key", body, identity, func(_ string, m *client.Message) error {
+	envelope := extract("key", body, identity, func(_ string, m *client.Message) error {
 		m.Entity, m.Body[0] = "alice", 'B'
 		return nil
 	})
@@ -26,14 +32,14 @@ func TestNewEnvelopeProtectsTheOriginalBody(t *testing.T) {
 	require.Equal(t, "body", string(body))
 }
 
-func TestNewEnvelopeMarksInvalidMessages(t *testing.T) {
+func TestExtractorMarksInvalidMessages(t *testing.T) {
 	failKey := func(string) (string, error) { return "key", io.EOF }
 	failPrepare := func(string, *client.Message) error { return io.EOF }
 	panicKey := func(string) (string, error) { panic("bug") }
-	require.ErrorIs(t, NewEnvelope("key", nil, failKey, nil).Invalid, io.EOF)
-	require.ErrorIs(t, NewEnvelope("key", nil, identity, failPrepare).Invalid, io.EOF)
-	require.ErrorContains(t, NewEnvelope("key", nil, panicKey, nil).Invalid, "panicked: bug")
-	require.ErrorContains(t, NewEnvelope("", nil, identity, nil).Invalid, "no key")
+	require.ErrorIs(t, extract("key", nil, failKey, nil).Invalid, io.EOF)
+	require.ErrorIs(t, extract("key", nil, identity, failPrepare).Invalid, io.EOF)
+	require.ErrorContains(t, extract("key", nil, panicKey, nil).Invalid, "panicked: bug")
+	require.ErrorContains(t, extract("", nil, identity, nil).Invalid, "no key")
 }
 
 func TestExtractorSetsTheOrderKey(t *testing.T) {

@@ -50,10 +50,3 @@ func (x Extractor[M]) describe(native M, message *client.Message) (err error) {
 	}
 	return nil
 }
-
-// NewEnvelope is [Extractor.Envelope] for a message that has only a body.
-func NewEnvelope[M any](
-	native M, body []byte, key func(M) (string, error), prepare func(M, *client.Message) error,
-) client.Envelope {
-	return Extractor[M]{Key: key, Prepare: prepare}.Envelope(native, client.Message{Body: body})
-}

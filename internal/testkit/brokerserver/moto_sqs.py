@@ -1,8 +1,8 @@
 """Serves moto's SQS API on a loopback port, with corrections for concurrent consumers.
 
 moto's queues are not thread-safe: a deletion can discard a concurrently sent message. Its FIFO
-queues also reorder a group during a long poll or after a visibility timeout. Either would make a
-correct consumer fail the conformance suite.
+queues also reorder a group during a long poll or after a visibility timeout, and interleave groups
+in a response. Each of these would make a correct consumer fail the conformance suite.
 """
 
 import sys
@@ -26,12 +26,21 @@ def serialized_app(environ, start_response):
         return app(environ, start_response)
 
 
+def gather_groups(queue):
+    """SQS returns as many messages of one FIFO group as possible before it adds another group."""
+    ranks = {}
+    queue._messages.sort(key=lambda message: ranks.setdefault(message.group_id, len(ranks)))
+
+
 def short_poll(backend, name, count, *args):
     """Unblocks expired groups first, and stops the clock so that none expires during the scan."""
     now = unix_time_millis()
     models.unix_time_millis = lambda: now
     try:
-        pending = backend.get_queue(name).pending_messages
+        queue = backend.get_queue(name)
+        if queue.fifo_queue:
+            gather_groups(queue)
+        pending = queue.pending_messages
         pending -= {message for message in pending if message.visible}
         return receive(backend, name, count, 0, *args)
     finally:

@@ -342,6 +342,9 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c C
 	case kind.Valid() && c.Kind.minLevel() <= l:
 		*call = inbox.DecodeCall(r)
 		c.Inbox = call
+		if callLevel(call) > l {
+			r.Fail(canon.ErrNotCanonical) // older versions reject the field in the same way
+		}
 		if kind.HasTxn() {
 			c.Txn = l.decodeTxn(r)
 		}

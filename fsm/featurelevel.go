@@ -25,6 +25,8 @@ import (
 //	   protection of the keys in a lock's queue;
 //	   users and reserved slots of clients; ExpireClients; ResetClockMark;
 //	   quota exemptions for operators' commands; wall times of inbox records
+//	   counts of lost grants and crashes; leases that cover an entity; the inbox calls Stop, Unstop
+//	   and RetryCorrected; verdicts that are conditional on a version
 const FeatureLevel = 4
 
 // raiseLevelVersion is the first byte of an entry that raises the feature level. The new level
@@ -72,6 +74,9 @@ func (k Kind) minLevel() atLevel {
 	if k >= Kind(inbox.Release) && k <= Kind(inbox.ResumeAll) {
 		return retryLevel
 	}
+	if k >= Kind(inbox.Stop) && k <= Kind(inbox.RetryCorrected) {
+		return StopLevel
+	}
 	if k >= PutEphemeral && k <= CheckLock {
 		return ephemeralLevel
 	}
@@ -92,7 +97,7 @@ func (t Target) minLevel() atLevel {
 // Level returns the feature level that the command requires. Do not propose the command while the
 // cluster is at a lower level.
 func (c *Command) Level() uint64 {
-	level := c.Kind.minLevel()
+	level := max(c.Kind.minLevel(), callLevel(c.Inbox))
 	for _, change := range c.Changes {
 		level = max(level, change.Setting.minLevel())
 	}

@@ -5,9 +5,21 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// retryLevel is the feature level that adds failure counts, [inbox.Release], and the inbox call
-// kinds that are numbered after Release.
+// retryLevel is the feature level that adds failure counts, and the inbox call kinds from
+// [inbox.Release] to [inbox.ResumeAll].
 const retryLevel = 3
+
+// StopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop], [inbox.RetryCorrected],
+// versions, and the rules of [inbox.Limits.TrackLeases].
+const StopLevel = 4
+
+// callLevel returns the feature level that the optional fields of an inbox call require.
+func callLevel(c *inbox.Call) atLevel {
+	if c != nil && (c.Alone || c.IfVersion != "") {
+		return StopLevel
+	}
+	return 1
+}
 
 // inboxCall applies an inbox call. If the call completes a message, the message's transaction runs
 // atomically with the call, so the record and the effects are committed or discarded together. The
@@ -21,7 +33,7 @@ func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
 		s.inbox.InheritHorizon(c.Inbox)
 	}
 	limits, d := s.settings.inboxLimits(), &s.message
-	limits.TrackFailures = s.Level() >= retryLevel
+	limits.TrackFailures, limits.TrackLeases = s.Level() >= retryLevel, s.Level() >= StopLevel
 	if s.exemptFromQuotas(c.Kind) {
 		limits.LiftQuotas()
 	} else {

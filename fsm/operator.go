@@ -24,7 +24,8 @@ const (
 func (s *State) exemptFromQuotas(k Kind) bool {
 	switch k {
 	case SetSettings, SetAccess, Kind(inbox.Resolve), Kind(inbox.Redrive), Kind(inbox.Retry),
-		Kind(inbox.Pause), Kind(inbox.Resume), Kind(inbox.PauseAll), Kind(inbox.ResumeAll):
+		Kind(inbox.Pause), Kind(inbox.Resume), Kind(inbox.PauseAll), Kind(inbox.ResumeAll),
+		Kind(inbox.Stop), Kind(inbox.Unstop), Kind(inbox.RetryCorrected):
 		return s.Level() >= OperatorLevel
 	}
 	return false

@@ -226,7 +226,7 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 	case registry.KindClient, registry.KindAnswer, registry.KindTombstone:
 		return s.clients.Load(kind, b)
 	case inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity,
-		inbox.KindDeadLetter, inbox.KindPause:
+		inbox.KindDeadLetter, inbox.KindPause, inbox.KindStop:
 		return s.inbox.Load(kind, b)
 	case inbox.KindBound, inbox.KindSegment:
 		return errNeedsArchive
@@ -237,7 +237,8 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 // tableOrder lists the record kinds in the order in which they appear in a snapshot.
 var tableOrder = [...]byte{inbox.KindBound, inbox.KindSegment,
 	kindNode, kindAccess, kindLocks, kindAnchors, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
-	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity, inbox.KindDeadLetter, inbox.KindPause}
+	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity, inbox.KindDeadLetter,
+	inbox.KindPause, inbox.KindStop}
 
 type snapshotReader struct {
 	r     *bufio.Reader

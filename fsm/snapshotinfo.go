@@ -65,7 +65,7 @@ func (c *Contents) count(kind byte, b []byte) error {
 	case inbox.KindDeadLetter:
 		c.DeadLetters++
 		c.DataDigest += hash
-	case inbox.KindConsumer, inbox.KindEntity:
+	case inbox.KindConsumer, inbox.KindEntity, inbox.KindStop:
 		c.DataDigest += hash
 	}
 	return nil

@@ -1,31 +1,41 @@
 package inbox
 
-// resolve applies an operator's verdict to an uncertain message. It issues a new fencing token, so
-// that no earlier worker can complete the message.
+// resolve applies an operator's verdict to an uncertain or stopped message.
 func (x *call) resolve() Decision {
 	r, ok := x.b.record(&x.Key)
+	s, stopped := x.b.Stopped(x.Key)
 	switch {
+	case !ok && stopped:
+		return x.resolveUnrecorded(s)
 	case !ok:
 		return reject(&Problem{NotFound, 0, "message_key"})
-	case r.State != Uncertain && !r.External || r.State.terminal():
+	case r.State != Uncertain && !r.External && !stopped || r.State.terminal():
 		return reject(&Problem{NotResolvable, 0, "state"})
 	case x.at.Time < r.Lease: // the lease holder may still complete the message
 		return reject(&Problem{NotResolvable, r.Lease, "lease"})
 	}
+	return x.applyVerdict(r, s)
+}
+
+// applyVerdict resolves r and ends its stop s, which may be nil. It issues a new fencing token, so
+// that no earlier worker can complete the message.
+func (x *call) applyVerdict(r *Record, s *StopRecord) Decision {
 	if uint64(len(x.Result)) > x.lim.ResultBytes {
 		return reject(&Problem{ResultTooLarge, x.lim.ResultBytes, "result"})
 	}
 	next := *r
-	next.Since, next.Fence, next.Owner = x.at.Time, x.b.fence+1, [16]byte{}
-	c := Change{record: &next, fence: next.Fence}
-	switch x.Verdict {
-	case WasApplied:
+	next.Since, next.Fence, next.Owner, next.Alone = x.at.Time, x.b.fence+1, [16]byte{}, false
+	c := Change{record: &next, fence: next.Fence, unstop: s}
+	switch {
+	case x.Verdict == WasApplied:
 		next.State, next.Succeeded, next.Result = Completed, true, clone(x.Result)
 		x.advanceEntity(&next, &c)
-	case WasNotApplied:
-		next.State = Released
+	case x.Verdict == WasNotApplied:
+		next.State, next.LostGrants, next.Crashes = Released, 0, 0
 		next.clearExternal()
-	case GivenUp:
+	case r.AnyFingerprint:
+		next.State, c.letter = Dead, x.unclaimedLetter(&next)
+	default:
 		next.State = Dead
 		d := x.deadLetterRejected(&next, ReasonResolved, c)
 		d.Answer.Status = Changed
@@ -112,6 +122,9 @@ func (x *call) redrive() Decision {
 	}
 	if d.Retried {
 		return reject(&Problem{KeyTaken, 0, DetailRetried})
+	}
+	if d.ReplacedBy != "" {
+		return reject(&Problem{KeyTaken, 0, DetailReplaced})
 	}
 	a := Answer{Status: Changed, Payload: d.Payload, PayloadBytes: d.PayloadBytes}
 	if d.Redrive != "" {

@@ -22,7 +22,7 @@ const (
 	Complete Kind = 67
 	// Abandon releases a grant.
 	Abandon Kind = 68
-	// Resolve records an operator's verdict on an uncertain message.
+	// Resolve records an operator's verdict on an uncertain or stopped message.
 	Resolve Kind = 69
 	// SetConsumer sets or resets a consumer's retention periods.
 	SetConsumer Kind = 70
@@ -45,6 +45,12 @@ const (
 	PauseAll Kind = 78
 	// ResumeAll resumes every consumer, including those that were paused individually.
 	ResumeAll Kind = 79
+	// Stop makes Process, Begin and Extend wait for one message, so that an operator can resolve it.
+	Stop Kind = 80
+	// Unstop ends the stop of a message.
+	Unstop Kind = 81
+	// RetryCorrected is like Retry, but admits a different fingerprint in place of the rejected one.
+	RetryCorrected Kind = 82
 )
 
 // Verdict is an operator's resolution of an uncertain message.
@@ -88,8 +94,8 @@ type Call struct {
 	NotSent bool
 	// GiveUp applies to Abandon. It permanently rejects the message and creates a dead letter.
 	GiveUp bool
-	// Reason is the explanation stored in a dead letter. For Abandon and Release, a non-empty
-	// reason also counts as a failure; see [Limits.TrackFailures].
+	// Reason is the explanation stored in a dead letter or a stop. For Abandon and Release, a
+	// non-empty reason also counts as a failure; see [Limits.TrackFailures].
 	Reason string
 	// Verdict is the operator's decision in a Resolve call.
 	Verdict Verdict
@@ -103,6 +109,13 @@ type Call struct {
 	PayloadBytes uint64
 	// NewMessage is the new message key of a Redrive. RedriveKey deduplicates the Redrive itself.
 	NewMessage, RedriveKey string
+	// Alone applies to Begin. It asserts that the worker runs no other message during the grant.
+	Alone bool
+	// NewFingerprint identifies the corrected content that RetryCorrected admits.
+	NewFingerprint string
+	// IfVersion makes an operator's call conditional on the version of its target; see
+	// [MessageVersion] and [DeadLetter.Version].
+	IfVersion string
 }
 
 // Bit flags that indicate which fields of an encoded call are present. Fields with default values
@@ -129,6 +142,9 @@ const (
 	hasPayloadBytes
 	hasNewMessage
 	hasRedriveKey
+	hasAlone
+	hasNewFingerprint
+	hasIfVersion
 )
 
 const (
@@ -137,7 +153,7 @@ const (
 )
 
 // Valid reports whether k is a known call kind.
-func (k Kind) Valid() bool { return k >= Process && k <= ResumeAll }
+func (k Kind) Valid() bool { return k >= Process && k <= RetryCorrected }
 
 func (k Kind) namesConsumer() bool { return k != PauseAll && k != ResumeAll }
 
@@ -154,7 +170,7 @@ func (k Kind) allowedFields() uint64 {
 	case Process:
 		return hasMessage | hasEffect
 	case Begin:
-		return hasMessage | hasOwner | hasLease | hasExternal | hasSpan
+		return hasMessage | hasOwner | hasLease | hasExternal | hasSpan | hasAlone
 	case Extend:
 		return hasFence | hasLease
 	case Complete:
@@ -164,13 +180,19 @@ func (k Kind) allowedFields() uint64 {
 	case Release:
 		return hasFence | hasReason
 	case Resolve:
-		return hasVerdict | hasResult | hasReason
+		return hasVerdict | hasResult | hasReason | hasIfVersion
 	case SetConsumer:
 		return hasDeclared
 	case Redrive:
-		return hasFingerprint | hasNewMessage | hasRedriveKey
+		return hasFingerprint | hasNewMessage | hasRedriveKey | hasIfVersion
 	case Discard, Retry:
-		return hasFingerprint
+		return hasFingerprint | hasIfVersion
+	case RetryCorrected:
+		return hasFingerprint | hasNewFingerprint | hasIfVersion
+	case Stop:
+		return hasReason | hasIfVersion
+	case Unstop:
+		return hasIfVersion
 	case Attach:
 		return hasFingerprint | hasPayload | hasPayloadBytes
 	}
@@ -182,6 +204,7 @@ func (c *Call) fields() (f uint64) {
 		c.Fingerprint != "", c.Fence != 0, c.Owner != [16]byte{}, c.Lease != 0, c.External, c.Span != 0, c.Entity != "",
 		c.Sequence != 0, c.Correlation != "", len(c.Result) > 0, c.RecordFailed, c.NotSent, c.GiveUp, c.Reason != "",
 		c.Verdict != 0, c.Declared, len(c.Payload) > 0, c.PayloadBytes != 0, c.NewMessage != "", c.RedriveKey != "",
+		c.Alone, c.NewFingerprint != "", c.IfVersion != "",
 	} {
 		if set {
 			f |= 1 << i
@@ -235,13 +258,18 @@ func (c *Call) numbers() [5]field[uint64] {
 	}
 }
 
-func (c *Call) texts() [6]field[string] {
+func (c *Call) texts() [8]field[string] {
 	return [...]field[string]{
 		{hasFingerprint, &c.Fingerprint, MaxFingerprintBytes}, {hasEntity, &c.Entity, MaxMessageKeyBytes},
 		{hasCorrelation, &c.Correlation, MaxLabelBytes}, {hasReason, &c.Reason, MaxLabelBytes},
 		{hasNewMessage, &c.NewMessage, MaxMessageKeyBytes}, {hasRedriveKey, &c.RedriveKey, MaxLabelBytes},
+		{hasNewFingerprint, &c.NewFingerprint, MaxFingerprintBytes}, {hasIfVersion, &c.IfVersion, MaxVersionBytes},
 	}
 }
+
+// textNames holds the protocol's names for the fields that Call.texts returns.
+var textNames = [...]string{"fingerprint", "entity", "correlation", "reason", "new_message_key", "redrive_key",
+	"new_fingerprint", "if_version"}
 
 func (c *Call) blobs() [2]field[[]byte] {
 	return [...]field[[]byte]{{hasResult, &c.Result, MaxBlobBytes}, {hasPayload, &c.Payload, MaxBlobBytes}}
@@ -281,7 +309,7 @@ func DecodeCall(r *canon.Reader) (c Call) {
 	if f&hasDeclared != 0 {
 		c.Spans = decodeSpans(r)
 	}
-	c.External, c.RecordFailed = f&hasExternal != 0, f&hasRecordFailed != 0
+	c.External, c.RecordFailed, c.Alone = f&hasExternal != 0, f&hasRecordFailed != 0, f&hasAlone != 0
 	c.NotSent, c.GiveUp, c.Declared = f&hasNotSent != 0, f&hasGiveUp != 0, f&hasDeclared != 0
 	if c.fields() != f {
 		r.Fail(errField)
@@ -294,7 +322,7 @@ func (c *Call) Check() *Problem {
 	switch {
 	case !c.Kind.Valid():
 		return invalid("kind", 0)
-	case c.Kind.changesPause() && c.Scope != ScopeUser, !c.Kind.namesConsumer() && c.Name != "":
+	case (c.Kind.changesPause() || c.Kind == Stop) && c.Scope != ScopeUser, !c.Kind.namesConsumer() && c.Name != "":
 		return invalid("consumer", 0)
 	case c.Kind.namesConsumer() && c.Name == "" || len(c.Name) > MaxConsumerBytes:
 		return invalid("consumer", MaxConsumerBytes)
@@ -320,6 +348,8 @@ func (c *Call) Check() *Problem {
 		return invalid("new_message_key", 0)
 	case c.Kind == Redrive && c.RedriveKey == "":
 		return invalid("redrive_key", MaxLabelBytes)
+	case c.Kind == RetryCorrected && (c.NewFingerprint == "" || c.NewFingerprint == c.Fingerprint):
+		return invalid("new_fingerprint", 0)
 	}
 	return c.checkLengths()
 }
@@ -327,7 +357,7 @@ func (c *Call) Check() *Problem {
 func (c *Call) checkLengths() *Problem {
 	for i, t := range c.texts() {
 		if uint64(len(*t.value)) > t.maxLen {
-			return invalid([...]string{"fingerprint", "entity", "correlation", "reason", "new_message_key", "redrive_key"}[i], t.maxLen)
+			return invalid(textNames[i], t.maxLen)
 		}
 	}
 	return nil

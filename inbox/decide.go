@@ -70,6 +70,11 @@ func (x *call) decide() Decision {
 	if (x.Kind == Process || x.Kind == Begin) && x.b.Paused(x.ConsumerKey) {
 		return reject(&Problem{Full, 0, DetailPaused})
 	}
+	if x.IfVersion != "" {
+		if p := x.checkVersion(); p != nil {
+			return reject(p)
+		}
+	}
 	switch x.Kind {
 	case Process:
 		return x.process()
@@ -89,8 +94,12 @@ func (x *call) decide() Decision {
 		return x.redrive()
 	case Discard:
 		return x.discard()
-	case Retry:
+	case Retry, RetryCorrected:
 		return x.retry()
+	case Stop:
+		return x.stop()
+	case Unstop:
+		return x.unstop()
 	case Pause, Resume, PauseAll, ResumeAll:
 		return x.pause()
 	}
@@ -107,23 +116,27 @@ func (x *call) replay(r *Record) Decision {
 }
 
 // decideExisting handles the cases in which a delivery cannot proceed:
+//   - The message is stopped.
 //   - The key belongs to a different message.
 //   - The message is dead-lettered, finished or uncertain.
 //   - The message's lease is still active.
 //
 // It reports whether one of these cases applies.
 func (x *call) decideExisting(r *Record) (Decision, bool) {
+	if d, ok := x.decideStopped(r); ok {
+		return d, true
+	}
 	switch {
 	case r == nil:
 		return x.decideDeadLettered()
+	case r.AnyFingerprint:
+		return x.decideResolvedUnseen(r), true
 	case r.Fingerprint != x.Fingerprint:
 		return x.conflict(r), true
 	case r.State.terminal() || r.State == Uncertain:
 		return x.replay(r), true
 	case r.State == InProgress && x.at.Time < r.Lease:
-		a := responseFor(InProgressMessage, r)
-		a.Until = r.Lease
-		return respond(a), true
+		return respond(waitResponse(r, r.Lease)), true
 	case r.External && !x.External: // the caller would not send the downstream key, so a retry is unsafe
 		return respond(responseFor(UncertainMessage, r)), true
 	}
@@ -135,7 +148,10 @@ func (x *call) decideExisting(r *Record) (Decision, bool) {
 // It would then take effect twice.
 func (x *call) decideDeadLettered() (Decision, bool) {
 	d, ok := x.b.letters.Get(letterKey{x.Key, x.Fingerprint})
-	if !ok || d.Retried {
+	if !ok {
+		return x.claimLetter(nil)
+	}
+	if d.Retried {
 		return Decision{}, false
 	}
 	a := Answer{Status: Conflict}
@@ -153,6 +169,9 @@ func (x *call) process() Decision {
 	next := x.nextRecord(r)
 	if x.isSuperseded(next) {
 		return x.markStale(r, next)
+	}
+	if holder := x.entityHolder(x.Entity, false); holder != nil {
+		return respond(waitResponse(r, holder.Lease))
 	}
 	c := Change{record: next}
 	if r != nil { // invalidate the previous fencing token
@@ -183,6 +202,9 @@ func (x *call) begin() Decision {
 	if p != nil {
 		return reject(p)
 	}
+	if holder := x.entityHolder(x.Entity, x.External); holder != nil {
+		return respond(waitResponse(r, holder.Lease))
+	}
 	if x.External {
 		if d, done := x.checkExternal(r, next, lease); done {
 			return d
@@ -198,14 +220,30 @@ func (x *call) begin() Decision {
 // grant leases the message to the caller with a new fencing token.
 func (x *call) grant(next *Record, lease uint64) Change {
 	c := Change{record: next, fence: x.b.fence + 1}
+	x.countLostGrant(next)
 	next.State, next.Fence, next.Owner, next.Lease = InProgress, c.fence, x.Owner, x.at.Time+lease
 	next.Attempts++
 	return c
 }
 
+// countLostGrant counts the grant that a new one takes over. The loss is blamed on the message only
+// if its worker ran nothing else. A worker that asks again for its own grant has not crashed.
+func (x *call) countLostGrant(r *Record) {
+	if !x.lim.TrackLeases {
+		return
+	}
+	if r.State == InProgress && r.Owner != x.Owner {
+		r.LostGrants++
+		if r.Alone {
+			r.Crashes++
+		}
+	}
+	r.Alone = x.Alone
+}
+
 func granted(r *Record) Answer {
 	a := responseFor(Granted, r)
-	a.Until = r.Lease
+	a.Until, a.LostGrants, a.Crashes = r.Lease, r.LostGrants, r.Crashes
 	if r.External {
 		a.Downstream = r.Key.Downstream()
 	}
@@ -386,12 +424,16 @@ func (x *call) conflict(r *Record) Decision {
 
 // writeDeadLetter creates a dead letter, or counts another delivery of an existing one.
 func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) Decision {
-	if old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint}); ok {
-		next = old.rejectedAgain(next.Reason)
+	old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint})
+	if ok {
+		next = old.rejectedAgain(&next)
 	} else if p := x.checkLetterQuota(); p != nil {
 		return reject(p)
 	} else if p := x.checkByteQuotas(next.size()+uint64(len(x.Payload)), true); p != nil {
 		return reject(p)
+	}
+	if !ok || old.Retried || old.Reason != next.Reason {
+		next.Serial = x.newSerial(&c)
 	}
 	next.Original, next.Last = r.Fingerprint, x.at.Time
 	next.Count++
@@ -409,12 +451,15 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
 // reason has changed, the copy omits any earlier redrive, because that redrive does not resolve the
-// new rejection.
-func (d *DeadLetter) rejectedAgain(reason Reason) DeadLetter {
+// new rejection. A replaced message keeps its reason, although it now conflicts with its correction.
+func (d *DeadLetter) rejectedAgain(fresh *DeadLetter) DeadLetter {
 	next := *d
-	next.Retried = false
-	if next.Reason != reason {
-		next.Reason, next.Redriven, next.Redrive, next.RedrivenAt = reason, "", "", 0
+	if d.ReplacedBy != "" {
+		return next
+	}
+	next.Retried, next.NeverSent = false, fresh.NeverSent
+	if next.Reason != fresh.Reason {
+		next.Reason, next.Redriven, next.Redrive, next.RedrivenAt = fresh.Reason, "", "", 0
 	}
 	return next
 }

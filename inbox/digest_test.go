@@ -16,7 +16,7 @@ func sampleRecord() *Record {
 	return &Record{Key: Key{sampleConsumer, "order-1"}, State: Completed, Fingerprint: "f", Fence: 2, Owner: [16]byte{1}, Lease: 30, Attempts: 2,
 		External: true, Span: 100, FirstTime: 10, FirstWall: 5010, MaybeSent: true, Created: 9, Since: 25, Entity: "account", Sequence: 4,
 		Correlation: "trace", Succeeded: true, Result: []byte("result"), Answer: []byte("answer"),
-		Failures: 2, LastError: "timeout"}
+		Failures: 2, LastError: "timeout", LostGrants: 2, Crashes: 1}
 }
 
 func sampleEntity() *Entity {
@@ -25,7 +25,11 @@ func sampleEntity() *Entity {
 
 func sampleLetter() *DeadLetter {
 	return &DeadLetter{Key: Key{sampleConsumer, "order-1"}, Fingerprint: "g", Original: "f", Reason: ReasonConflict, Text: "text", Correlation: "trace",
-		Count: 2, First: 3, Last: 4, Payload: []byte("pay"), PayloadBytes: 7, Redriven: "order-2", Redrive: "r1", RedrivenAt: 5}
+		Count: 2, First: 3, Last: 4, Payload: []byte("pay"), PayloadBytes: 7, Redriven: "order-2", Redrive: "r1", RedrivenAt: 5, Serial: 3}
+}
+
+func sampleStop() *StopRecord {
+	return &StopRecord{Key: Key{sampleConsumer, "order-1"}, Reason: "why", Since: 7, Serial: 3}
 }
 
 func sampleSpans() *Consumer {
@@ -38,6 +42,7 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 	checkFields(t, sampleRecord, (*Record).Append)
 	checkFields(t, sampleEntity, (*Entity).Append)
 	checkFields(t, sampleLetter, (*DeadLetter).Append)
+	checkFields(t, sampleStop, (*StopRecord).Append)
 	checkFields(t, sampleSpans, (*Consumer).Append)
 	b := inboxWithConsumer(t)
 	before := b.Digest()
@@ -69,10 +74,10 @@ func TestG6RecordsSurviveASnapshot(t *testing.T) {
 // queues use them to break ties.
 func TestKindsAreDistinct(t *testing.T) {
 	seen := map[uint64]bool{}
-	for _, kind := range []byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter, KindConsumer, KindFence, KindPause} {
+	for _, kind := range []byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter, KindConsumer, KindFence, KindPause, KindStop} {
 		seen[cow.Hash(kind, nil)] = true
 	}
-	require.Len(t, seen, 8)
+	require.Len(t, seen, 9)
 }
 
 // inboxWithConsumer returns an inbox that has one consumer and a fencing token counter of 9, ready
@@ -108,9 +113,10 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 	}
 	entity := recordBuilder(KindEntity, sampleEntity, (*Entity).Append)
 	letter := recordBuilder(KindDeadLetter, sampleLetter, (*DeadLetter).Append)
+	stop := recordBuilder(KindStop, sampleStop, (*StopRecord).Append)
 	another := func() *Consumer { c := sampleSpans(); c.Name = "zz"; return c }
 	spans := recordBuilder(KindConsumer, another, (*Consumer).Append)
-	for _, good := range []record{message(func(*Record) {}), open(func(*Record) {}), entity(func(*Entity) {}), letter(func(*DeadLetter) {}), spans(func(*Consumer) {})} {
+	for _, good := range []record{message(func(*Record) {}), open(func(*Record) {}), entity(func(*Entity) {}), letter(func(*DeadLetter) {}), spans(func(*Consumer) {}), stop(func(*StopRecord) {})} {
 		b := inboxWithConsumer(t)
 		require.NoError(t, b.Load(good.kind, good.bytes))
 		require.Error(t, b.Load(good.kind, good.bytes), "a record of kind %d twice", good.kind)
@@ -146,7 +152,12 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 		"retention too short":             spans(func(c *Consumer) { c.Horizon = 100 }),
 		"retention out of range":          spans(func(c *Consumer) { c.Retention = MaxSpan + 1 }),
 		"retried and redriven":            letter(func(d *DeadLetter) { d.Reason, d.Retried = ReasonRejected, true }),
-		"explicit zero failures":          {KindRecord, append(open(func(r *Record) { r.Failures = 0 }).bytes, 0, 0)},
+		"explicit zero failures":          {KindRecord, append(open(func(r *Record) { r.Failures, r.LostGrants, r.Crashes = 0, 0, 0 }).bytes, 0, 0)},
+		"explicit zero crashes":           {KindRecord, append(open(func(r *Record) { r.LostGrants, r.Crashes = 0, 0 }).bytes, 0, 0, 0, 0)},
+		"replaced and redriven":           letter(func(d *DeadLetter) { d.ReplacedBy = "h" }),
+		"serial beyond the counter":       letter(func(d *DeadLetter) { d.Serial = 10 }),
+		"stop with unknown consumer":      stop(func(s *StopRecord) { s.Name = "nobody" }),
+		"stop without serial":             stop(func(s *StopRecord) { s.Serial = 0 }),
 		"unknown paused consumer":         {KindPause, pauseMark("nobody").Append(nil)},
 		"duplicate fencing counter":       {KindFence, counter(10).Append(nil)},
 		"unknown kind":                    {99, nil},

@@ -7,7 +7,8 @@
 // and [Abandon] support long-running work and external side effects. Begin grants one worker a
 // lease in cluster time and a unique fencing token, and only the current token can complete the
 // message. If a side effect may have occurred and a retry is unsafe, the message becomes uncertain
-// and does not run again until an operator resolves it.
+// and does not run again until an operator resolves it. After [Stop], an operator can resolve any
+// other unfinished message too.
 //
 // Completed and stale records can move from memory to an [Archive], which the caller provides.
 //

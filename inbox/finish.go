@@ -34,9 +34,10 @@ func (x *call) extend() Decision {
 	if p != nil {
 		return reject(p)
 	}
-	if r.External && !x.withinWindow(r, lease) {
+	_, stopped := x.b.Stopped(x.Key)
+	if stopped || r.External && !x.withinWindow(r, lease) || x.lostEntity(r) {
 		a := responseFor(NotExtended, r)
-		a.Until = r.Lease
+		a.Until, a.Stopped = r.Lease, stopped
 		return respond(a)
 	}
 	next := *r
@@ -80,7 +81,7 @@ func (x *call) abandon() Decision {
 		}
 		return x.markUncertain(&next)
 	}
-	next.State, next.Since, next.Owner = Released, x.at.Time, [16]byte{}
+	next.State, next.Since, next.Owner, next.Alone = Released, x.at.Time, [16]byte{}, false
 	if !next.MaybeSent {
 		next.clearExternal()
 	}
@@ -112,5 +113,6 @@ func (r *Record) clearExternal() {
 // deadLetterRejected writes the dead letter for a permanently rejected message.
 func (x *call) deadLetterRejected(r *Record, reason Reason, c Change) Decision {
 	d := DeadLetter{Key: r.Key, Fingerprint: r.Fingerprint, Reason: reason, First: x.at.Time, Correlation: r.Correlation}
+	d.NeverSent = reason == ReasonResolved && !r.External
 	return x.writeDeadLetter(d, r, responseFor(DeadMessage, r), c)
 }

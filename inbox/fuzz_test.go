@@ -17,21 +17,25 @@ func calls() []Call {
 	process, begin := message, message
 	process.Kind, process.Result, process.RecordFailed = Process, []byte("result"), true
 	begin.Kind, begin.Owner, begin.Lease, begin.External, begin.Span = Begin, [16]byte{1}, 20, true, 100
+	begin.Alone = true
 	return []Call{process, begin,
 		{Kind: Extend, Key: key, Fence: 1, Lease: 20},
 		{Kind: Complete, Key: key, Fence: 1, Result: []byte("result"), RecordFailed: true},
 		{Kind: Abandon, Key: key, Fence: 1, NotSent: true, GiveUp: true, Reason: "why", Payload: []byte("pay"), PayloadBytes: 7},
-		{Kind: Resolve, Key: key, Verdict: WasApplied, Result: []byte("result"), Reason: "why"},
+		{Kind: Resolve, Key: key, Verdict: WasApplied, Result: []byte("result"), Reason: "why", IfVersion: "v"},
 		{Kind: SetConsumer, Key: Key{ConsumerKey: sampleConsumer}, Declared: true, Spans: Spans{100, 50, 60, 90}},
-		{Kind: Redrive, Key: key, Fingerprint: "f", NewMessage: "order-2", RedriveKey: "r1"},
-		{Kind: Discard, Key: key, Fingerprint: "f"},
+		{Kind: Redrive, Key: key, Fingerprint: "f", NewMessage: "order-2", RedriveKey: "r1", IfVersion: "v"},
+		{Kind: Discard, Key: key, Fingerprint: "f", IfVersion: "v"},
 		{Kind: Attach, Key: key, Fingerprint: "f", Payload: []byte("pay"), PayloadBytes: 7},
 		{Kind: Release, Key: key, Fence: 1, Reason: "why"},
-		{Kind: Retry, Key: key, Fingerprint: "f"},
+		{Kind: Retry, Key: key, Fingerprint: "f", IfVersion: "v"},
 		{Kind: Pause, Key: Key{ConsumerKey: sampleConsumer}},
 		{Kind: Resume, Key: Key{ConsumerKey: sampleConsumer}},
 		{Kind: PauseAll},
 		{Kind: ResumeAll},
+		{Kind: Stop, Key: key, Reason: "why", IfVersion: "v"},
+		{Kind: Unstop, Key: key, IfVersion: "v"},
+		{Kind: RetryCorrected, Key: key, Fingerprint: "f", NewFingerprint: "g", IfVersion: "v"},
 	}
 }
 
@@ -72,6 +76,8 @@ func TestInvalidCallReportsOffendingField(t *testing.T) {
 		"correlation":     func(c *[]Call) { (*c)[0].Correlation = long },
 		"retention_ms":    func(c *[]Call) { (*c)[6].Spans.Retention = MaxSpan + 1 },
 		"reason":          func(c *[]Call) { (*c)[4].Reason = long },
+		"new_fingerprint": func(c *[]Call) { (*c)[18].NewFingerprint = "f" },
+		"if_version":      func(c *[]Call) { (*c)[17].IfVersion = long },
 	} {
 		all := calls()
 		wrong(&all)
@@ -116,6 +122,8 @@ func FuzzDecodeAnswer(f *testing.F) {
 	f.Add(a.Append(nil))
 	a.Failures, a.MaybeSent, a.SameSequence = 6, true, true
 	f.Add(a.Append(nil))
+	a.LostGrants, a.Crashes, a.Stopped = 2, 1, true
+	f.Add(a.Append(nil))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		r := canon.NewReader(input)
 		if a := DecodeAnswer(r); r.Done() == nil {
@@ -135,6 +143,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(byte(KindDeadLetter), retried.Append(nil))
 	f.Add(byte(KindPause), allConsumers.Append(nil))
 	f.Add(byte(KindPause), pauseMark(sampleConsumer.Name).Append(nil))
+	f.Add(byte(KindStop), sampleStop().Append(nil))
 	other := sampleSpans()
 	other.Name = "zz"
 	f.Add(byte(KindConsumer), other.Append(nil))

@@ -10,6 +10,7 @@ type Inbox struct {
 	letters   cow.Table[letterKey, *DeadLetter]
 	consumers cow.Table[ConsumerKey, *Consumer]
 	pauses    cow.Table[pauseMark, pauseMark]
+	stops     cow.Table[Key, *StopRecord]
 
 	// These fields describe the finished records that are not in memory.
 	archive      Archive
@@ -20,6 +21,7 @@ type Inbox struct {
 
 	// The following fields are derived from the tables and the extent.
 	byState        cow.Index[*Record] // ordered by consumer, state and age
+	entityLeases   cow.Index[*Record] // granted messages that have an entity
 	expiring       expiryQueues
 	firsts         cow.Index[expiryItem] // first item of each consumer and lane
 	heads          cow.Index[head]       // deadlines of the items in the firsts index, earliest first
@@ -62,12 +64,15 @@ func New() *Inbox {
 		letters:   cow.NewTable[letterKey, *DeadLetter](KindDeadLetter, letterKey.less),
 		consumers: cow.NewTable[ConsumerKey, *Consumer](KindConsumer, ConsumerKey.less),
 		pauses:    newPauses(),
+		stops:     cow.NewTable[Key, *StopRecord](KindStop, func(a, b Key) bool { return a.less(&b) }),
 		extent:    NewExtent(),
 		usages:    newUsages(),
 		byState:   cow.NewIndex((*Record).older),
 		expiring:  newExpiryQueues(),
 		firsts:    cow.NewIndex(expiryItem.laneLess),
 		heads:     cow.NewIndex(head.less),
+
+		entityLeases: cow.NewIndex((*Record).leasedBefore),
 	}
 }
 
@@ -77,13 +82,15 @@ func (b *Inbox) Copy() *Inbox {
 	c.records, c.entities, c.letters, c.consumers = b.records.Copy(), b.entities.Copy(), b.letters.Copy(), b.consumers.Copy()
 	c.byState, c.expiring, c.firsts, c.heads = b.byState.Copy(), b.expiring.Copy(), b.firsts.Copy(), b.heads.Copy()
 	c.pauses, c.usages, c.extent = b.pauses.Copy(), b.usages.Copy(), b.extent.copy()
+	c.stops, c.entityLeases = b.stops.Copy(), b.entityLeases.Copy()
 	c.ahead = nil
 	return &c
 }
 
 // Digest returns the sum of the hashes of all records. It is 0 for an inbox that was never used.
 func (b *Inbox) Digest() uint64 {
-	sum := b.records.Sum() + b.extent.sum + b.entities.Sum() + b.letters.Sum() + b.consumers.Sum() + b.pauses.Sum()
+	sum := b.records.Sum() + b.extent.sum + b.entities.Sum() + b.letters.Sum() + b.consumers.Sum() +
+		b.pauses.Sum() + b.stops.Sum()
 	if b.fence != 0 {
 		sum += cow.Hash(KindFence, counter(b.fence).Append(nil))
 	}
@@ -99,13 +106,16 @@ func (b *Inbox) SetFence(n uint64) { b.fence = n }
 
 // Change is the pending state change of a Decision. The zero Change does nothing.
 type Change struct {
-	record   *Record
-	entity   *Entity
-	letter   *DeadLetter
-	consumer *Consumer
-	discard  *letterKey
-	pause    *pauseChange
-	fence    uint64 // new value of the fencing token counter, or 0 if unchanged
+	record       *Record
+	entity       *Entity
+	letter       *DeadLetter
+	conflict     *DeadLetter // a second dead letter of the same key
+	consumer     *Consumer
+	discard      *letterKey
+	forget       *Record // a dead record to delete
+	stop, unstop *StopRecord
+	pause        *pauseChange
+	fence        uint64 // new value of the fencing token counter, or 0 if unchanged
 }
 
 // Commit applies a change. The inbox must not have been modified since Decide returned the change.
@@ -122,11 +132,27 @@ func (b *Inbox) Commit(c *Change) {
 	if c.entity != nil {
 		b.setEntity(c.entity)
 	}
-	if c.letter != nil {
-		b.setLetter(c.letter)
+	for _, d := range [...]*DeadLetter{c.letter, c.conflict} {
+		if d != nil {
+			b.setLetter(d)
+		}
+	}
+	if c.stop != nil {
+		b.addStop(c.stop)
 	}
 	if c.pause != nil {
 		b.changePause(*c.pause)
+	}
+	b.commitRemovals(c)
+}
+
+func (b *Inbox) commitRemovals(c *Change) {
+	if c.forget != nil {
+		b.removeRecord(c.forget.Key)
+	}
+	if c.unstop != nil {
+		b.removeStop(c.unstop.Key)
+		b.dropConsumerIfUnused(c.unstop.ConsumerKey)
 	}
 	if c.discard != nil {
 		b.removeLetter(*c.discard)
@@ -137,12 +163,13 @@ func (b *Inbox) Commit(c *Change) {
 	}
 }
 
-// commitRecord stores the record from a change. It drops the error text from completed and stale
-// records, because the inbox retains very many of them.
+// commitRecord stores the record from a change. It drops the error text and the crash counts from
+// completed and stale records, because the inbox retains very many of them.
 func (b *Inbox) commitRecord(r *Record) {
 	if r.State.finished() {
-		r.LastError = ""
+		r.LastError, r.LostGrants, r.Crashes, r.Alone = "", 0, 0, false
 		b.finishRetry(r)
+		b.removeStop(r.Key)
 	}
 	b.setRecord(r)
 	if r.State.terminal() {
@@ -165,6 +192,9 @@ func (b *Inbox) trackRecord(r *Record) {
 	if !r.hasResult() {
 		b.byState.Add(r)
 	}
+	if r.leasesEntity() {
+		b.entityLeases.Add(r)
+	}
 	if kind, _ := r.nextExpiry(); kind != 0 {
 		enqueue(b, b.expiring.of(kind), r)
 	}
@@ -185,6 +215,9 @@ func (b *Inbox) unindexRecord(r *Record) {
 	}
 	if !r.hasResult() {
 		b.byState.Remove(r)
+	}
+	if r.leasesEntity() {
+		b.entityLeases.Remove(r)
 	}
 	if kind, _ := r.nextExpiry(); kind != 0 {
 		dequeue(b, b.expiring.of(kind), r)

@@ -73,7 +73,7 @@ func reload(t require.TestingT, b *Inbox) *Inbox {
 func checkInvariants(t require.TestingT, b *Inbox) {
 	var sum, size, latest uint64
 	var waits []expiryItem
-	var byState []*Record
+	var byState, leased []*Record
 	used := map[ConsumerKey]bool{}
 	for _, rec := range records(b) {
 		sum += cow.Hash(rec[0], rec[1:])
@@ -82,6 +82,9 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 	b.records.Scan(func(r *Record) bool {
 		require.True(t, r.valid(), "%+v", r)
 		byState = append(byState, r)
+		if r.State == InProgress && r.Entity != "" {
+			leased = append(leased, r)
+		}
 		size, used[r.ConsumerKey] = size+r.size(), true
 		if r.State.finished() && r.Since >= b.latest.since {
 			latest += r.size()
@@ -112,6 +115,16 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		}
 		return true
 	})
+	b.stops.Scan(func(s *StopRecord) bool {
+		r, ok := b.records.Get(&s.Key)
+		require.False(t, ok && r.State.finished(), "finished message %q is stopped", s.Message)
+		size, used[s.ConsumerKey] = size+s.size(), true
+		return true
+	})
+	require.EqualValues(t, b.stops.Len(), b.scopes[ScopeUser].Stopped, "stops")
+	var indexed []*Record
+	b.entityLeases.Ascend(&Record{}, func(r *Record) bool { indexed = append(indexed, r); return true })
+	require.ElementsMatch(t, leased, indexed, "entity leases")
 	require.Equal(t, retried, b.retried, "retried dead letters")
 	require.Equal(t, size, b.bytes, "bytes")
 	require.Equal(t, latest, b.latest.bytes, "bytes finished in the latest millisecond")

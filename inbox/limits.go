@@ -37,6 +37,11 @@ type Limits struct {
 	//   - An attempt to take over a message with an invalid idempotency window is rejected. Below
 	//     level 3, such an attempt makes the message uncertain.
 	TrackFailures bool
+	// TrackLeases enables the rules of feature level 4:
+	//   - Records and grants count lost grants and crashes.
+	//   - External work and other work on one entity wait for each other's leases.
+	//   - Dead letters have a serial number, for their version.
+	TrackLeases bool
 }
 
 // LiftQuotas raises the storage quotas that cannot be disabled so far that they reject nothing.
@@ -105,6 +110,17 @@ const (
 	// DetailKeyReused accompanies KeyTaken. It means that the dead letter cannot be retried because
 	// another message has its key.
 	DetailKeyReused = "key reused"
+	// DetailReplaced accompanies KeyTaken. It means that the dead letter cannot be retried or
+	// redriven because a corrected body was admitted in its place.
+	DetailReplaced = "replaced"
+	// DetailCorrectionUsed accompanies KeyTaken. It means that the corrected body cannot be admitted
+	// because it was itself redriven or rejected.
+	DetailCorrectionUsed = "correction used"
+	// DetailFinished accompanies NotResolvable. It means that the message cannot be stopped because
+	// it is completed or stale.
+	DetailFinished = "finished"
+	// DetailStops accompanies Full. It means that [MaxStops] messages are stopped.
+	DetailStops = "stopped messages"
 )
 
 func invalid(field string, limit uint64) *Problem { return &Problem{Invalid, limit, field} }

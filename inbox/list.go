@@ -86,6 +86,8 @@ type Stats struct {
 	Records, Consumers, Entities, Letters, Bytes uint64
 	// InProgress, Completed, Released, Uncertain, Stale and Dead count the records by state.
 	InProgress, Completed, Released, Uncertain, Stale, Dead uint64
+	// Stopped counts the stopped messages, with or without a record.
+	Stopped uint64
 	// Fence is the last fencing token issued.
 	Fence uint64
 }
@@ -94,7 +96,7 @@ type Stats struct {
 func (b *Inbox) Stats() Stats {
 	return Stats{
 		Records: b.recordCount(), Consumers: uint64(b.consumers.Len()), Entities: uint64(b.entities.Len()),
-		Letters: uint64(b.letters.Len()), Bytes: b.bytes, Fence: b.fence,
+		Letters: uint64(b.letters.Len()), Bytes: b.bytes, Fence: b.fence, Stopped: uint64(b.stops.Len()),
 		InProgress: b.counts[InProgress], Completed: b.counts[Completed], Released: b.counts[Released],
 		Uncertain: b.counts[Uncertain], Stale: b.counts[Stale], Dead: b.counts[Dead],
 	}

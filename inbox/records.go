@@ -47,6 +47,7 @@ const (
 	// KindBound and KindSegment describe an [Extent].
 	KindBound   = 24
 	KindSegment = 25
+	KindStop    = 26
 )
 
 // Scope is a namespace that keeps application keys from colliding with node-generated keys.
@@ -151,6 +152,11 @@ type Record struct {
 	// ResultGone reports that the Result and Answer fields were discarded because the result
 	// retention expired.
 	ResultGone bool
+	// Alone reports that the current grant was requested with [Call.Alone].
+	Alone bool
+	// AnyFingerprint reports that an operator resolved the message before it had a record, so that
+	// the verdict applies to every fingerprint.
+	AnyFingerprint bool
 	// Fingerprint distinguishes this message from others with the same key.
 	Fingerprint string
 	// Fence is the fencing token of the last grant, or of the call that revoked that grant. It is 0
@@ -165,6 +171,9 @@ type Record struct {
 	Attempts uint64
 	// Failures counts the grants that were released with a failure reason since the Created time.
 	Failures uint64
+	// LostGrants counts the grants that expired without a release and were taken over. Crashes counts
+	// those that were requested with [Call.Alone]. Both are 0 in completed and stale records.
+	LostGrants, Crashes uint64
 	// LastError is the most recent failure reason. It is empty in completed and stale records.
 	LastError string
 	// Span is the downstream idempotency window in milliseconds, measured from the first downstream
@@ -221,10 +230,19 @@ func (r *Record) AppendValue(b []byte) []byte {
 	b = canon.AppendBytes(b, r.Correlation)
 	b = canon.AppendBytes(b, r.Result)
 	b = canon.AppendBytes(b, r.Answer)
-	if r.Failures == 0 { // omit the newer fields, to keep the encoding of feature levels 1 and 2
-		return b
+	// Each feature level's fields are omitted unless needed, to keep the encoding of lower levels.
+	if r.Failures > 0 || r.hasLevel4Fields() {
+		b = canon.AppendBytes(canon.AppendUint(b, r.Failures), r.LastError)
 	}
-	return canon.AppendBytes(canon.AppendUint(b, r.Failures), r.LastError)
+	if r.hasLevel4Fields() {
+		b = canon.AppendUint(canon.AppendUint(b, r.LostGrants), r.Crashes)
+		b = canon.AppendBool(canon.AppendBool(b, r.Alone), r.AnyFingerprint)
+	}
+	return b
+}
+
+func (r *Record) hasLevel4Fields() bool {
+	return r.LostGrants > 0 || r.Crashes > 0 || r.Alone || r.AnyFingerprint
 }
 
 func (r *Record) numbers() [8]*uint64 {
@@ -252,7 +270,11 @@ func decodeValue(k Key, in *canon.Reader) *Record {
 	r.Result, r.Answer = clone(in.Bytes(MaxBlobBytes)), clone(in.Bytes(MaxBlobBytes))
 	if in.Len() > 0 {
 		r.Failures, r.LastError = in.Uint(), string(in.Bytes(MaxLabelBytes))
-		requireCanonical(in, r.Failures > 0)
+		requireCanonical(in, r.Failures > 0 || in.Len() > 0)
+	}
+	if in.Len() > 0 {
+		r.LostGrants, r.Crashes, r.Alone, r.AnyFingerprint = in.Uint(), in.Uint(), in.Bool(), in.Bool()
+		requireCanonical(in, r.hasLevel4Fields())
 	}
 	if r.State < InProgress || r.State >= numStates {
 		in.Fail(errors.New("inbox record has an unknown state"))
@@ -304,7 +326,7 @@ const (
 	ReasonConflict Reason = 1
 	// ReasonRejected means that a worker permanently rejected the message.
 	ReasonRejected Reason = 2
-	// ReasonResolved means that an operator permanently rejected an uncertain message.
+	// ReasonResolved means that an operator permanently rejected an uncertain or stopped message.
 	ReasonResolved Reason = 3
 )
 
@@ -319,7 +341,8 @@ type DeadLetter struct {
 	Text        string
 	Correlation string
 	// Count is the number of deliveries. First and Last are the cluster times of the first and last
-	// delivery, in milliseconds.
+	// delivery, in milliseconds. Count is 0 if an operator rejected the message before its first
+	// delivery, which then supplies the fingerprint.
 	Count, First, Last uint64
 	// Payload is a prefix of the message body. PayloadBytes is the full size of the body, or 0 if
 	// no payload was attached.
@@ -333,6 +356,14 @@ type DeadLetter struct {
 	// Retried reports that [Retry] readmitted the message, and that the message has not finished
 	// yet.
 	Retried bool
+	// NeverSent reports that an operator rejected a stopped message that cannot have had a side
+	// effect, so that it is safe to retry.
+	NeverSent bool
+	// ReplacedBy is the fingerprint that [RetryCorrected] admitted in place of this message.
+	ReplacedBy string
+	// Serial comes from the fencing token counter, and distinguishes this rejection or retry from
+	// earlier ones. It is 0 if the dead letter has not changed since feature level 3.
+	Serial uint64
 }
 
 type letterKey struct {
@@ -349,7 +380,7 @@ func (a letterKey) less(b letterKey) bool {
 
 func (d *DeadLetter) size() uint64 {
 	return Overhead + uint64(len(d.Name)+len(d.Message)+len(d.Fingerprint)+len(d.Original)+len(d.Text)+len(d.Correlation)+
-		len(d.Payload)+len(d.Redriven)+len(d.Redrive))
+		len(d.Payload)+len(d.Redriven)+len(d.Redrive)+len(d.ReplacedBy))
 }
 
 // Append appends the canonical encoding of the dead letter.
@@ -362,11 +393,17 @@ func (d *DeadLetter) Append(b []byte) []byte {
 	}
 	b = canon.AppendBytes(b, d.Payload)
 	b = canon.AppendBytes(canon.AppendBytes(b, d.Redriven), d.Redrive)
-	if !d.Retried { // omit the newer field, to keep the encoding of feature levels 1 and 2
-		return b
+	// Each feature level's fields are omitted unless needed, to keep the encoding of lower levels.
+	if d.Retried || d.hasLevel4Fields() {
+		b = canon.AppendBool(b, d.Retried)
 	}
-	return canon.AppendBool(b, true)
+	if d.hasLevel4Fields() {
+		b = canon.AppendBytes(canon.AppendBool(canon.AppendUint(b, d.Serial), d.NeverSent), d.ReplacedBy)
+	}
+	return b
 }
+
+func (d *DeadLetter) hasLevel4Fields() bool { return d.Serial > 0 || d.NeverSent || d.ReplacedBy != "" }
 
 func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 	d := &DeadLetter{Key: decodeKey(r), Fingerprint: string(r.Bytes(MaxFingerprintBytes)), Original: string(r.Bytes(MaxFingerprintBytes))}
@@ -379,7 +416,11 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 	d.Redriven, d.Redrive = string(r.Bytes(MaxMessageKeyBytes)), string(r.Bytes(MaxLabelBytes))
 	if r.Len() > 0 {
 		d.Retried = r.Bool()
-		requireCanonical(r, d.Retried)
+		requireCanonical(r, d.Retried || r.Len() > 0)
+	}
+	if r.Len() > 0 {
+		d.Serial, d.NeverSent, d.ReplacedBy = r.Uint(), r.Bool(), string(r.Bytes(MaxFingerprintBytes))
+		requireCanonical(r, d.hasLevel4Fields())
 	}
 	if d.Reason < ReasonConflict || d.Reason > ReasonResolved {
 		r.Fail(errors.New("dead letter has an unknown reason"))

@@ -22,7 +22,8 @@ const (
 	// Conflict means that a different message has the same key. The message in this call was
 	// dead-lettered.
 	Conflict Status = 4
-	// InProgressMessage means that another worker holds a lease, which expires at Answer.Until.
+	// InProgressMessage means that another worker holds a lease on the message or its entity, which
+	// expires at Answer.Until, or that the message is stopped.
 	InProgressMessage Status = 5
 	// StaleMessage means that the entity has already reached or passed the message's sequence
 	// number. The message never runs.
@@ -36,7 +37,8 @@ const (
 	Granted Status = 9
 	// Fenced means that the caller's fencing token is stale. Nothing changed.
 	Fenced Status = 10
-	// NotExtended means that the extended lease would outlast the downstream idempotency window.
+	// NotExtended means that the extended lease would outlast the downstream idempotency window,
+	// that the message is stopped, or that another message of its entity has started.
 	NotExtended Status = 11
 	// Abandoned means that the grant was released and the message may be retried.
 	Abandoned Status = 12
@@ -99,6 +101,10 @@ type Answer struct {
 	// SameSequence reports that the call made the message stale because another message was applied
 	// with the same sequence number, which suggests a bug in the producer.
 	SameSequence bool
+	// LostGrants and Crashes accompany Granted; see [Record.LostGrants].
+	LostGrants, Crashes uint64
+	// Stopped accompanies InProgressMessage and NotExtended if an operator has stopped the message.
+	Stopped bool
 }
 
 // Append appends the canonical encoding of the response to b.
@@ -110,13 +116,19 @@ func (a *Answer) Append(b []byte) []byte {
 	b = canon.AppendBool(b, a.WantsPayload)
 	b = canon.AppendBytes(b, a.Downstream)
 	b = canon.AppendBytes(canon.AppendBytes(b, a.Result), a.Payload)
-	if !a.hasOptionalFields() { // omit the newer fields, to keep the encoding of feature levels 1 and 2
-		return b
+	// Each feature level's fields are omitted unless needed, to keep the encoding of lower levels.
+	if a.hasLevel3Fields() || a.hasLevel4Fields() {
+		b = canon.AppendBool(canon.AppendBool(canon.AppendUint(b, a.Failures), a.MaybeSent), a.SameSequence)
 	}
-	return canon.AppendBool(canon.AppendBool(canon.AppendUint(b, a.Failures), a.MaybeSent), a.SameSequence)
+	if a.hasLevel4Fields() {
+		b = canon.AppendBool(canon.AppendUint(canon.AppendUint(b, a.LostGrants), a.Crashes), a.Stopped)
+	}
+	return b
 }
 
-func (a *Answer) hasOptionalFields() bool { return a.Failures > 0 || a.MaybeSent || a.SameSequence }
+func (a *Answer) hasLevel3Fields() bool { return a.Failures > 0 || a.MaybeSent || a.SameSequence }
+
+func (a *Answer) hasLevel4Fields() bool { return a.LostGrants > 0 || a.Crashes > 0 || a.Stopped }
 
 func (a *Answer) numbers() [5]*uint64 {
 	return [...]*uint64{&a.Fence, &a.Until, &a.Attempts, &a.Since, &a.PayloadBytes}
@@ -133,7 +145,11 @@ func DecodeAnswer(r *canon.Reader) *Answer {
 	a.Result, a.Payload = r.Bytes(MaxBlobBytes), r.Bytes(MaxBlobBytes)
 	if r.Len() > 0 {
 		a.Failures, a.MaybeSent, a.SameSequence = r.Uint(), r.Bool(), r.Bool()
-		requireCanonical(r, a.hasOptionalFields())
+		requireCanonical(r, a.hasLevel3Fields() || r.Len() > 0)
+	}
+	if r.Len() > 0 {
+		a.LostGrants, a.Crashes, a.Stopped = r.Uint(), r.Uint(), r.Bool()
+		requireCanonical(r, a.hasLevel4Fields())
 	}
 	if a.Status == 0 || a.Status >= numStatus {
 		r.Fail(errors.New("inbox response has an unknown status"))
@@ -145,6 +161,17 @@ func DecodeAnswer(r *canon.Reader) *Answer {
 func responseFor(status Status, r *Record) Answer {
 	return Answer{Status: status, Fence: r.Fence, Attempts: r.Attempts, Since: r.Since,
 		Failures: r.Failures, MaybeSent: r.EffectUnknown()}
+}
+
+// waitResponse asks a worker to deliver a message again at the given cluster time. The message's
+// record r may be nil.
+func waitResponse(r *Record, until uint64) Answer {
+	a := Answer{Status: InProgressMessage}
+	if r != nil {
+		a = responseFor(InProgressMessage, r)
+	}
+	a.Until = until
+	return a
 }
 
 // replayResponse returns the response to a delivery of a message that must not run again.

@@ -18,14 +18,15 @@ var statusNames = map[Status]string{Processed: "processed", Duplicate: "duplicat
 
 var codeNames = map[Code]string{Invalid: "invalid", Full: "full", ResultTooLarge: "result too large",
 	RetentionTooShort: "retention too short", SpanTooShort: "span too short", ClockBehind: "clock behind", NotFound: "not found",
-	NotResolvable: "not resolvable", KeyTaken: "key taken"}
+	NotResolvable: "not resolvable", KeyTaken: "key taken", VersionChanged: "version changed"}
 
 var stateNames = map[State]string{InProgress: "in progress", Completed: "completed", Released: "released", Uncertain: "uncertain",
 	Stale: "stale", Dead: "dead"}
 
 var kinds = map[string]Kind{"process": Process, "begin": Begin, "extend": Extend, "complete": Complete, "abandon": Abandon,
 	"resolve": Resolve, "consumer": SetConsumer, "redrive": Redrive, "discard": Discard, "attach": Attach,
-	"release": Release, "retry": Retry, "pause": Pause, "resume": Resume, "pause-all": PauseAll, "resume-all": ResumeAll}
+	"release": Release, "retry": Retry, "pause": Pause, "resume": Resume, "pause-all": PauseAll, "resume-all": ResumeAll,
+	"stop": Stop, "unstop": Unstop, "correct": RetryCorrected}
 
 // TestScripts runs the scripts in testdata/scripts; testdata/README.md describes their syntax. With
 // -rewrite, it updates the expected output in the scripts.
@@ -54,6 +55,7 @@ type script struct {
 	lim     *Limits
 	at      Moment
 	balance int
+	version string // set by the look command
 }
 
 func (s *script) run(t *testing.T, td *datadriven.TestData) string {
@@ -71,6 +73,11 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	case "track-failures":
 		s.lim.TrackFailures = true
 		return "ok\n"
+	case "level-4":
+		s.lim.TrackFailures, s.lim.TrackLeases = true, true
+		return "ok\n"
+	case "look":
+		return s.look(t, td)
 	case "state":
 		return s.state()
 	case "snapshot":
@@ -80,6 +87,25 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	kind, ok := kinds[td.Cmd]
 	require.True(t, ok, "%s: unknown command %q", td.Pos, td.Cmd)
 	return s.call(t, td, kind)
+}
+
+// look remembers the version of a message, or of a dead letter if the command names its content, and
+// prints whether that differs from the version that it remembered before.
+func (s *script) look(t *testing.T, td *datadriven.TestData) string {
+	c, _, _, _ := s.args(t, td, Discard)
+	r, _ := s.b.Get(c.Key)
+	stop, _ := s.b.Stopped(c.Key)
+	previous := s.version
+	s.version = MessageVersion(r, stop)
+	if c.Fingerprint != "" {
+		d, ok := s.b.DeadLetter(c.Key, c.Fingerprint)
+		require.True(t, ok, td.Pos)
+		s.version = d.Version()
+	}
+	if s.version == previous {
+		return "same version\n"
+	}
+	return "new version\n"
 }
 
 // call repeats a call the requested number of times, and prints each response that differs from the
@@ -114,8 +140,9 @@ func (s *script) args(t *testing.T, td *datadriven.TestData, kind Kind) (c *Call
 	numbers := map[string]*uint64{"fence": &c.Fence, "lease": &c.Lease, "span": &c.Span, "sequence": &c.Sequence, "length": &c.PayloadBytes,
 		"retention": &c.Spans.Retention, "results": &c.Spans.ResultRetention, "horizon": &c.Spans.Horizon, "entities": &c.Spans.EntityRetention}
 	texts := map[string]*string{"consumer": &c.Name, "key": &c.Message, "content": &c.Fingerprint, "entity": &c.Entity, "id": &c.Correlation,
-		"reason": &c.Reason, "new": &c.NewMessage, "request": &c.RedriveKey, "answer": &e.answer}
-	flags := map[string]*bool{"external": &c.External, "record": &c.RecordFailed, "not-sent": &c.NotSent, "give-up": &c.GiveUp, "fails": &e.fails}
+		"reason": &c.Reason, "new": &c.NewMessage, "request": &c.RedriveKey, "answer": &e.answer, "to": &c.NewFingerprint}
+	flags := map[string]*bool{"external": &c.External, "record": &c.RecordFailed, "not-sent": &c.NotSent, "give-up": &c.GiveUp, "fails": &e.fails,
+		"alone": &c.Alone}
 	times = 1
 	for _, arg := range td.CmdArgs {
 		value := strings.Join(arg.Vals, ",")
@@ -136,6 +163,8 @@ func (s *script) args(t *testing.T, td *datadriven.TestData, kind Kind) (c *Call
 			times = number(t, value)
 		case arg.Key == "debit":
 			debit = number(t, value)
+		case arg.Key == "if-unchanged":
+			c.IfVersion = s.version
 		case arg.Key == "undeclared":
 			c.Declared = false
 		case arg.Key == "verdict":
@@ -195,7 +224,8 @@ func formatDecision(d *Decision) string {
 	for _, f := range []struct {
 		name  string
 		value uint64
-	}{{"fence", a.Fence}, {"until", a.Until}, {"attempt", a.Attempts}, {"failures", a.Failures}} {
+	}{{"fence", a.Fence}, {"until", a.Until}, {"attempt", a.Attempts}, {"failures", a.Failures},
+		{"lost", a.LostGrants}, {"crashes", a.Crashes}} {
 		if f.value != 0 {
 			out += fmt.Sprintf(" %s=%d", f.name, f.value)
 		}
@@ -217,6 +247,9 @@ func formatDecision(d *Decision) string {
 	}
 	if a.SameSequence {
 		out += " same-sequence"
+	}
+	if a.Stopped {
+		out += " stopped"
 	}
 	if a.WantsPayload {
 		out += " wants the payload"
@@ -240,6 +273,9 @@ func (s *script) state() string {
 		if r.Failures > 0 {
 			fmt.Fprintf(&b, " failures=%d error=%q", r.Failures, r.LastError)
 		}
+		if r.LostGrants > 0 {
+			fmt.Fprintf(&b, " lost=%d crashes=%d", r.LostGrants, r.Crashes)
+		}
 		fmt.Fprintln(&b)
 		return true
 	})
@@ -252,8 +288,15 @@ func (s *script) state() string {
 		if d.Retried {
 			reason += " and retried"
 		}
+		if d.ReplacedBy != "" {
+			reason += " and replaced by " + d.ReplacedBy
+		}
 		fmt.Fprintf(&b, "dead letter %s: %s, %q under the key of %q, %d times from %d to %d, payload %q of %d, %q, redriven as %q\n",
 			d.Message, reason, d.Fingerprint, d.Original, d.Count, d.First, d.Last, d.Payload, d.PayloadBytes, d.Text, d.Redriven)
+		return true
+	})
+	s.b.stops.Scan(func(stop *StopRecord) bool {
+		fmt.Fprintf(&b, "stop %s: %q since=%d\n", stop.Message, stop.Reason, stop.Since)
 		return true
 	})
 	return b.String()

@@ -34,7 +34,10 @@ func (b *Inbox) scan(byQueue bool, f func(kind byte, rec cow.Record) bool) {
 		b.letters.Scan(func(d *DeadLetter) bool { more = f(KindDeadLetter, d); return more })
 	}
 	if more {
-		b.pauses.Scan(func(m pauseMark) bool { return f(KindPause, m) })
+		b.pauses.Scan(func(m pauseMark) bool { more = f(KindPause, m); return more })
+	}
+	if more {
+		b.stops.Scan(func(s *StopRecord) bool { return f(KindStop, s) })
 	}
 }
 
@@ -81,6 +84,9 @@ func (b *Inbox) Load(kind byte, record []byte) error {
 	case KindPause:
 		m := pauseMark(in.Bytes(MaxConsumerBytes))
 		load = func() error { return b.loadPause(m) }
+	case KindStop:
+		s := decodeStop(in)
+		load = func() error { return b.loadStop(s) }
 	default:
 		return fmt.Errorf("unknown inbox record kind %d", kind)
 	}
@@ -191,10 +197,7 @@ func (b *Inbox) loadLetter(d *DeadLetter) error {
 	if err := b.bindConsumer(&d.ConsumerKey, d.RedrivenAt); err != nil {
 		return err
 	}
-	redriven := d.Redrive != ""
-	if d.Message == "" || d.Count == 0 || uint64(len(d.Payload)) > d.PayloadBytes ||
-		redriven != (d.Redriven != "") || !redriven && d.RedrivenAt != 0 ||
-		d.Retried && (redriven || d.Reason != ReasonRejected) {
+	if d.Serial > b.fence || !d.valid() {
 		return fmt.Errorf("dead letter %q of consumer %q is invalid", d.Message, d.Name)
 	}
 	if !b.letters.Push(letterKey{d.Key, d.Fingerprint}, d) {
@@ -202,6 +205,20 @@ func (b *Inbox) loadLetter(d *DeadLetter) error {
 	}
 	b.trackLetter(d)
 	return nil
+}
+
+func (d *DeadLetter) valid() bool {
+	redriven, replaced := d.Redrive != "", d.ReplacedBy != ""
+	switch {
+	case d.Message == "", uint64(len(d.Payload)) > d.PayloadBytes:
+		return false
+	case redriven != (d.Redriven != ""), !redriven && d.RedrivenAt != 0, replaced && redriven:
+		return false
+	case d.NeverSent && d.Reason != ReasonResolved, d.unclaimed() && (!d.NeverSent || d.Fingerprint != ""):
+		return false
+	}
+	corrected := d.Reason == ReasonConflict && d.Serial > 0
+	return !d.Retried || !redriven && !replaced && (d.retryable() || corrected)
 }
 
 func (b *Inbox) loadPause(m pauseMark) error {

@@ -4,7 +4,7 @@ import "github.com/kvonce/kvonce/internal/cow"
 
 // Usage is the quota usage of a consumer or scope, in memory and in the archive.
 type Usage struct {
-	// Bytes covers records, results and dead letters.
+	// Bytes covers records, results, dead letters and stops.
 	Records, Bytes uint64
 	// RecordTime and ByteTime are running totals. Each message that finishes adds its retention in
 	// milliseconds to RecordTime, and its size times that retention to ByteTime. The growth of each
@@ -14,6 +14,8 @@ type Usage struct {
 	// InProgress, Released and Uncertain count the records in those states. Letters counts the dead
 	// letters.
 	InProgress, Released, Uncertain, Letters uint64
+	// Stopped counts the stopped messages.
+	Stopped uint64
 	// MemoryBytes is the part of Bytes that counts against [Limits.MemoryBytes]. Entities counts the
 	// entities that are tracked for message ordering.
 	MemoryBytes, Entities uint64
@@ -30,6 +32,7 @@ func (u *Usage) add(delta Usage) {
 	u.Released += delta.Released
 	u.Uncertain += delta.Uncertain
 	u.Letters += delta.Letters
+	u.Stopped += delta.Stopped
 	u.MemoryBytes += delta.MemoryBytes
 	u.Entities += delta.Entities
 }
@@ -93,6 +96,13 @@ func (b *Inbox) accountLetter(d *DeadLetter, count int64) {
 	bytes := uint64(count) * d.size()
 	b.bytes += bytes
 	b.addUsage(d.ConsumerKey, Usage{Letters: uint64(count), Bytes: bytes, MemoryBytes: bytes})
+}
+
+// accountStop adds a stop to the totals, or subtracts it if count is -1.
+func (b *Inbox) accountStop(s *StopRecord, count int64) {
+	bytes := uint64(count) * s.size()
+	b.bytes += bytes
+	b.addUsage(s.ConsumerKey, Usage{Stopped: uint64(count), Bytes: bytes, MemoryBytes: bytes})
 }
 
 // accountEntity adds an entity to the totals, or subtracts it if count is -1.

@@ -1,0 +1,75 @@
+package inbox
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+
+	"github.com/kvonce/kvonce/internal/canon"
+)
+
+// MaxVersionBytes is the maximum length of [Call.IfVersion].
+const MaxVersionBytes = 64
+
+// MessageVersion returns an opaque string that changes with every grant, change of state and stop.
+// Either argument may be nil. The fencing token is never reused, and no state recurs under one
+// token, so a record that has changed never gets an earlier version again.
+func MessageVersion(r *Record, s *StopRecord) string {
+	var b []byte
+	if r != nil {
+		b = append(canon.AppendUint(canon.AppendUint(r.Key.append(b), r.Fence), r.Created), byte(r.State))
+	}
+	if s != nil {
+		b = canon.AppendUint(s.Key.append(b), s.Serial)
+	}
+	return versionOf(KindRecord, b)
+}
+
+// Version returns an opaque string that changes when the message is rejected again, retried,
+// replaced or redriven. Further deliveries and the payload do not affect it, because they do not
+// affect an operator's decision.
+func (d *DeadLetter) Version() string {
+	b := canon.AppendUint(canon.AppendBytes(d.Key.append(nil), d.Fingerprint), d.Serial)
+	return versionOf(KindDeadLetter, canon.AppendBytes(canon.AppendBool(b, d.Retried), d.Redrive))
+}
+
+func versionOf(kind byte, fields []byte) string {
+	sum := sha256.Sum256(append(fields, kind))
+	return hex.EncodeToString(sum[:8])
+}
+
+// checkVersion rejects a conditional call whose target is gone or has changed.
+func (x *call) checkVersion() *Problem {
+	var version string
+	if x.Kind.allowedFields()&hasFingerprint != 0 {
+		d, p := x.deadLetter()
+		if p != nil || x.Kind == Redrive && d.Redrive == x.RedriveKey { // a repeated redrive gets the payload again
+			return p
+		}
+		version = d.Version()
+	} else {
+		r, _ := x.b.record(&x.Key)
+		s, _ := x.b.Stopped(x.Key)
+		if r == nil && s == nil {
+			return &Problem{NotFound, 0, "message_key"}
+		}
+		version = MessageVersion(r, s)
+	}
+	if version != x.IfVersion {
+		return &Problem{VersionChanged, 0, "if_version"}
+	}
+	return nil
+}
+
+// newSerial returns the serial number for a dead letter that the change creates or alters. A change
+// of the message's record has a fencing token that no earlier rejection used. Any other change
+// takes the next one.
+func (x *call) newSerial(c *Change) uint64 {
+	switch {
+	case !x.lim.TrackLeases:
+		return 0
+	case c.record != nil:
+		return c.record.Fence
+	}
+	c.fence = x.b.fence + 1
+	return c.fence
+}

@@ -12,12 +12,49 @@ func TestNewInboxCallsAreUnknownBelowLevel3(t *testing.T) {
 	w := newWorld(t)
 	for _, level := range []uint64{0, 2, 3} {
 		w.apply(&Entry{Rise: level})
-		for kind := inbox.Release; kind.Valid(); kind++ {
+		for kind := inbox.Release; kind <= inbox.ResumeAll; kind++ {
 			c := message(inbox.Call{Kind: kind})
 			require.EqualValues(t, 3, c.Level())
 			require.Equal(t, level < 3, w.run(c).Failure == UnknownCommand, "kind %d at level %d", kind, level)
 		}
 	}
+}
+
+// Below level 4, the new kinds and fields fail exactly as they do on a node that does not know them.
+func TestStopsAndConditionsAreUnknownBelowLevel4(t *testing.T) {
+	alone := messageCall(inbox.Begin, "m", "x")
+	alone.Alone = true
+	for level, known := range map[uint64]bool{3: false, 4: true} {
+		w := newWorld(t)
+		w.apply(&Entry{Rise: level})
+		for _, x := range []struct {
+			call    inbox.Call
+			failure Failure
+		}{
+			{alone, InvalidCommand},
+			{inbox.Call{Kind: inbox.Discard, Key: alone.Key, IfVersion: "v"}, InvalidCommand},
+			{inbox.Call{Kind: inbox.Stop, Key: alone.Key}, UnknownCommand},
+			{inbox.Call{Kind: inbox.Unstop, Key: alone.Key}, UnknownCommand},
+			{inbox.Call{Kind: inbox.RetryCorrected, Key: alone.Key, NewFingerprint: "y"}, UnknownCommand},
+		} {
+			c := message(x.call)
+			require.EqualValues(t, 4, c.Level())
+			require.Equal(t, !known, w.run(c).Failure == x.failure, "kind %d at level %d", c.Kind, level)
+		}
+	}
+}
+
+func TestStopSurvivesSnapshotAndRestore(t *testing.T) {
+	w := newWorld(t)
+	w.apply(&Entry{Rise: StopLevel})
+	process := messageCall(inbox.Process, "m", "x")
+	w.run(message(inbox.Call{Kind: inbox.Stop, Key: process.Key}))
+	w.s = restored(t, snapshotOf(t, w.s))
+	w.s.Restore(w.s.ClusterName(), Incarnation{9})
+	require.True(t, w.run(message(process, put("k", "v"))).Inbox.Stopped)
+	require.Equal(t, "-", w.value("k"))
+	w.run(message(inbox.Call{Kind: inbox.Unstop, Key: process.Key}))
+	require.Equal(t, inbox.Processed, w.status(message(process)))
 }
 
 // Responses are part of the replicated state, so the fields added in level 3 must stay empty while

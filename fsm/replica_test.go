@@ -91,7 +91,8 @@ func command(t *rapid.T) *Command {
 func call(t *rapid.T) inbox.Call {
 	kind := rapid.SampledFrom([]inbox.Kind{inbox.Process, inbox.Process, inbox.Begin, inbox.Begin, inbox.Extend, inbox.Complete, inbox.Complete, inbox.Abandon,
 		inbox.Resolve, inbox.SetConsumer, inbox.Redrive, inbox.Discard, inbox.Attach,
-		inbox.Release, inbox.Retry, inbox.Pause, inbox.Resume, inbox.PauseAll, inbox.ResumeAll}).Draw(t, "call")
+		inbox.Release, inbox.Retry, inbox.Pause, inbox.Resume, inbox.PauseAll, inbox.ResumeAll,
+		inbox.Stop, inbox.Unstop, inbox.RetryCorrected}).Draw(t, "call")
 	c := inbox.Call{Kind: kind}
 	if kind == inbox.PauseAll || kind == inbox.ResumeAll {
 		return c
@@ -116,6 +117,8 @@ func call(t *rapid.T) inbox.Call {
 		}
 	case inbox.Redrive:
 		c.NewMessage, c.RedriveKey = "p", "r"
+	case inbox.RetryCorrected:
+		c.Fingerprint, c.NewFingerprint = "x", "y"
 	case inbox.Attach:
 		c.Payload, c.PayloadBytes = []byte("pay"), 3
 	}

@@ -29,7 +29,7 @@ func TestConsumerCountsSurviveSnapshotAndRestart(t *testing.T) {
 			require.NoError(t, json.Unmarshal(body, &consumer))
 			require.Positive(t, consumer.Counts["bytes"])
 			delete(consumer.Counts, "bytes")
-			require.Equal(t, map[string]int{"records": 5, "in_progress": 2, "released": 1, "uncertain": 0, "dead_letters": 1},
+			require.Equal(t, map[string]int{"records": 5, "in_progress": 2, "released": 1, "uncertain": 0, "stopped": 0, "dead_letters": 1},
 				consumer.Counts)
 			c.SnapshotAll(leader)
 			c.Restart(leader)

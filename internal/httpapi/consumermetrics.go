@@ -30,6 +30,7 @@ var (
 	consumerUncertain   = newDesc("consumer_uncertain", "Uncertain messages.", "consumer")
 	consumerDeadLetters = newDesc("consumer_dead_letters", "Dead letters in the inbox.", "consumer")
 	consumerPaused      = newDesc("consumer_paused", "1 while the consumer is paused; a count for (other).", "consumer")
+	consumerStopped     = newDesc("consumer_stopped", "Messages that an operator has stopped.", "consumer")
 	consumerCalls       = newDesc("consumer_calls_total",
 		"Inbox calls by workers that this node handled as the leader.", "consumer", "status")
 )
@@ -62,6 +63,7 @@ func collectBacklog(ch chan<- prometheus.Metric, label string, b service.Backlog
 		consumerUncertain:      float64(b.Uncertain),
 		consumerDeadLetters:    float64(b.DeadLetters),
 		consumerPaused:         float64(b.Paused),
+		consumerStopped:        float64(b.Stopped),
 	} {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, label)
 	}

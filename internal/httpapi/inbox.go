@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -26,6 +27,8 @@ var inboxOperations = []operation{
 	{http.MethodPost, "/v1/inbox/retry/{consumer}/{key}", nil, (*api).inboxCall},
 	{http.MethodPost, "/v1/inbox/redrive/{consumer}/{key}", nil, (*api).inboxCall},
 	{http.MethodPost, "/v1/inbox/discard/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/stop/{consumer}/{key}", nil, (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/unstop/{consumer}/{key}", nil, (*api).inboxCall},
 	{http.MethodPost, "/v1/inbox/pause/{consumer}", nil, (*api).pause},
 	{http.MethodPost, "/v1/inbox/pause-all", nil, (*api).pause},
 	{http.MethodPost, "/v1/inbox/resume/{consumer}", nil, (*api).resume},
@@ -38,6 +41,7 @@ var inboxOperations = []operation{
 	{http.MethodGet, "/v1/inbox/messages/{consumer}", messageParameters, (*api).listMessages},
 	{http.MethodGet, "/v1/inbox/dead-letters/{consumer}", letterParameters, (*api).listDeadLetters},
 	{http.MethodGet, "/v1/inbox/dead-letters/{consumer}/{key}", pageParameters, (*api).listDeadLetters},
+	{http.MethodGet, "/v1/inbox/stopped/{consumer}", pageParameters, (*api).listStopped},
 	{http.MethodGet, "/v1/inbox/stats", readParameters, (*api).stats},
 }
 
@@ -139,6 +143,9 @@ func inboxProblem(out *kvoncev1.Response) *problem.Details {
 		return nil
 	}
 	p := newProblem(i.GetStatus(), outcomeOf(s.Outcome), s.Message)
+	if i.GetStopped() {
+		p.Stopped, p.Detail = true, kvoncev1.StoppedMessage
+	}
 	if i.GetStatus() == kvoncev1.InboxResult_CONFLICT {
 		p.Outcome = problem.Refused // the earlier request may be this same request with a different encoding
 	}
@@ -159,13 +166,14 @@ func (a *api) readInbox(w http.ResponseWriter, r *request, query *kvoncev1.Inbox
 
 func (a *api) getMessage(w http.ResponseWriter, r *request) *problem.Details {
 	out, now, p := a.readInbox(w, r, &kvoncev1.InboxRead{Kind: &kvoncev1.InboxRead_Message{Message: &kvoncev1.GetMessage{MessageKey: r.key}}})
+	found := slices.Concat(out.GetInbox().GetMessages(), out.GetInbox().GetStopped())
 	switch {
 	case p != nil:
 		return p
-	case len(out.GetInbox().GetMessages()) == 0:
+	case len(found) == 0:
 		return reject(notFound, "message not found")
 	}
-	writeJSON(w, kvjson.Message(out.GetInbox().GetMessages()[0], now))
+	writeJSON(w, kvjson.Message(found[0], now))
 	return nil
 }
 

@@ -34,8 +34,15 @@ var inboxCalls = []struct {
 		409: inboxResponse(kvoncev1.InboxResult_UNCERTAIN)}},
 	{"retry", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
 		409: errorResponse(kvoncev1.Code_KEY_TAKEN, kvoncev1.Outcome_NOT_APPLIED), 507: inboxFull}},
-	{"discard", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing}},
+	{"discard", `{"fingerprint":"2c"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
+		409: versionChanged}},
+	{"stop", `{"reason":"stuck"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
+		409: versionChanged, 507: inboxFull}},
+	{"unstop", `{"if_version":"v"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
+		409: versionChanged}},
 }
+
+var versionChanged = errorResponse(kvoncev1.Code_VERSION_CHANGED, kvoncev1.Outcome_NOT_APPLIED)
 
 func inboxExchanges() (list []exchangeCase) {
 	addCommonErrors := func(operation, target, body string) {
@@ -45,6 +52,7 @@ func inboxExchanges() (list []exchangeCase) {
 	for _, c := range inboxCalls {
 		operation := "POST /v1/inbox/" + c.name + "/{consumer}/{key}"
 		addCommonErrors(operation, "order/1", c.body)
+		list = append(list, exchangeCase{operation, "order/1", "", "", nil, 400}) // the body is an unset variable
 		for status, response := range c.responses {
 			list = append(list, exchangeCase{operation, "order/1", "", c.body, response, status})
 		}
@@ -64,13 +72,14 @@ func inboxExchanges() (list []exchangeCase) {
 		list = append(list, exchangeCase{method + consumer, "", "", body, inboxResponse(kvoncev1.InboxResult_CHANGED), 200}, exchangeCase{method + consumer, "", "", body, inboxFull, 507})
 	}
 	view := &kvoncev1.InboxView{Stats: &kvoncev1.InboxStats{}, Messages: []*kvoncev1.MessageRecord{{MessageKey: []byte("k"), State: kvoncev1.MessageRecord_STALE}},
+		Stopped:     []*kvoncev1.MessageRecord{{MessageKey: []byte("s"), Stopped: true, LostGrants: 1, Version: "v"}},
 		Consumers:   []*kvoncev1.Consumer{{Name: []byte("payments")}},
 		DeadLetters: []*kvoncev1.DeadLetter{{MessageKey: []byte("k\xff"), Fingerprint: []byte("f"), Reason: kvoncev1.DeadLetter_REJECTED}}}
 	all, nothing := readResponse(true), readResponse(false)
 	all.GetRead().Inbox, nothing.GetRead().Inbox = view, &kvoncev1.InboxView{}
 	for _, read := range []struct{ path, target string }{
 		{"consumers", ""}, {"messages/{consumer}", ""}, {"dead-letters/{consumer}", ""}, {"dead-letters/{consumer}/{key}", "k"}, {"stats", ""},
-		{"message/{consumer}/{key}", "k"}, {"consumer/{consumer}", ""},
+		{"message/{consumer}/{key}", "k"}, {"consumer/{consumer}", ""}, {"stopped/{consumer}", ""},
 	} {
 		operation := "GET /v1/inbox/" + read.path
 		list = append(list, exchangeCase{operation, read.target, "", "", all, 200}, exchangeCase{operation, read.target + "?max_age=1s", "", "", nil, 400},

@@ -141,6 +141,12 @@ func eventOfCall(c *fsm.Command) audit.Event {
 		e.Action = "inbox discard"
 	case inbox.Retry:
 		e.Action = "inbox retry"
+	case inbox.RetryCorrected:
+		e.Action, e.About = "inbox retry", append(e.About, fmt.Sprintf("new_fingerprint=%x", x.NewFingerprint))
+	case inbox.Stop:
+		e.Action = "inbox stop"
+	case inbox.Unstop:
+		e.Action = "inbox unstop"
 	case inbox.Pause:
 		e.Action, e.About = "inbox pause", e.About[:1]
 	case inbox.Resume:

@@ -204,6 +204,7 @@ func needOfRange(permission access.Right, start, end []byte) access.Need {
 // operatorCalls are the inbox calls that require the operate permission.
 var operatorCalls = []inbox.Kind{
 	inbox.Resolve, inbox.Redrive, inbox.Retry, inbox.Pause, inbox.Resume, inbox.PauseAll, inbox.ResumeAll,
+	inbox.Stop, inbox.Unstop, inbox.RetryCorrected,
 }
 
 // needOfCall returns the permissions that an inbox call requires, excluding the permissions for the

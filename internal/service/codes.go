@@ -125,15 +125,24 @@ var messages = map[kvoncev1.Code]string{
 // inboxMessages holds the error messages for inbox failures that share a code, keyed by the
 // failure's detail string.
 var inboxMessages = map[string]string{
-	"state":            "the message cannot be resolved: it is not uncertain; 'kvclient inbox get' shows its state",
-	"lease":            "the message cannot be resolved while a worker's lease is active; retry after it expires",
+	"state": "the message cannot be resolved: it is not uncertain; 'kvclient inbox get' shows its state, " +
+		"and 'kvclient inbox stop' makes any unfinished message resolvable",
+	"lease": "the message cannot be resolved while a worker's lease is active; retry after it expires, " +
+		"and run 'kvclient inbox stop' first if a worker keeps renewing it",
 	inbox.DetailPaused: "the consumer is paused; retry after an operator runs 'kvclient inbox resume'",
 	inbox.DetailNotRejected: "only a message that a worker rejected can be retried, " +
 		"and this one is a key conflict, was resolved by an operator or is stale; redrive it under a new key",
 	inbox.DetailRedriven: "the dead letter was redriven under another key, so a retry could apply it twice",
-	inbox.DetailRetried: "the dead letter is being retried, so a redrive could apply it twice; " +
+	inbox.DetailRetried: "the dead letter is being retried, so a redrive or correction could apply it twice; " +
 		"redeliver the message under its original key",
 	inbox.DetailKeyReused: "the key now belongs to a different message; redrive the dead letter under a new key",
+	inbox.DetailReplaced: "a corrected body was admitted in place of this dead letter, " +
+		"so running it could apply the message twice; discard it when the broker no longer holds it",
+	inbox.DetailCorrectionUsed: "the corrected body has a dead letter that was redriven or rejected, " +
+		"so it cannot replace this one; 'kvclient inbox dead-letters' shows both",
+	inbox.DetailFinished: "the message cannot be stopped: it has already completed or is stale",
+	inbox.DetailStops: fmt.Sprintf("%d messages are stopped, which is the limit; resolve or unstop some, "+
+		"or hold a whole consumer with 'kvclient inbox pause'", inbox.MaxStops),
 }
 
 // recordedMessages preserves the wording that earlier releases used for failures that are recorded

@@ -24,7 +24,7 @@ const (
 type Backlog struct {
 	Consumer string
 	// Failing counts the pending messages that have failed at least once.
-	Pending, Failing, Uncertain, DeadLetters uint64
+	Pending, Failing, Uncertain, DeadLetters, Stopped uint64
 	// Paused counts paused consumers.
 	Paused uint64
 	// LongestPending is the longest time that workers have spent on one of the pending messages.
@@ -36,6 +36,7 @@ func (b *Backlog) add(other Backlog) {
 	b.Failing += other.Failing
 	b.Uncertain += other.Uncertain
 	b.DeadLetters += other.DeadLetters
+	b.Stopped += other.Stopped
 	b.Paused += other.Paused
 	b.LongestPending = max(b.LongestPending, other.LongestPending)
 }
@@ -48,6 +49,7 @@ func byUrgency(a, b Backlog) int {
 		cmp.Compare(b.LongestPending.Truncate(time.Minute), a.LongestPending.Truncate(time.Minute)),
 		cmp.Compare(b.Uncertain, a.Uncertain),
 		cmp.Compare(b.Paused, a.Paused),
+		cmp.Compare(b.Stopped, a.Stopped),
 		cmp.Compare(b.DeadLetters, a.DeadLetters),
 		cmp.Compare(a.Consumer, b.Consumer),
 	)
@@ -90,7 +92,7 @@ func scanBacklogs(box *inbox.Inbox, now uint64) (named []Backlog, others Backlog
 
 func backlogOf(box *inbox.Inbox, consumer inbox.ConsumerKey, now uint64) Backlog {
 	usage := box.ConsumerUsage(consumer)
-	b := Backlog{Consumer: consumer.Name, Uncertain: usage.Uncertain, DeadLetters: usage.Letters}
+	b := Backlog{Consumer: consumer.Name, Uncertain: usage.Uncertain, DeadLetters: usage.Letters, Stopped: usage.Stopped}
 	if box.Paused(consumer) {
 		b.Paused = 1
 	}

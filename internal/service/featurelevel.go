@@ -3,6 +3,7 @@ package service
 import (
 	"fmt"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -13,6 +14,14 @@ func (e *levelError) Error() string {
 	return fmt.Sprintf("the command requires feature level %d, but the cluster is at %d; "+
 		"upgrade all members and release --hold-feature-level ('kvclient status' shows what is missing)",
 		e.needs, e.has)
+}
+
+// dropUnsupportedHints removes what the cluster's feature level cannot record and the caller can do
+// without. An older leader ignores the same fields.
+func dropUnsupportedHints(c *fsm.Command, level uint64) {
+	if c.Inbox != nil && level < fsm.StopLevel {
+		c.Inbox.Alone = false
+	}
 }
 
 // clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an

@@ -37,7 +37,7 @@ func FuzzCommand(f *testing.F) {
 		if proto.Unmarshal(in, &m) != nil {
 			return
 		}
-		authorized, b, err := encodeCommand(&m)
+		authorized, b, err := encodeCommand(&m, fsm.FeatureLevel)
 		if err != nil {
 			return
 		}

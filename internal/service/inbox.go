@@ -27,6 +27,11 @@ func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
 		abandonOf(&x, k.Abandon)
 	case *kvoncev1.InboxCall_Release:
 		x.Kind, x.Fence, x.Reason = inbox.Release, k.Release.GetFence(), k.Release.GetReason()
+	case *kvoncev1.InboxCall_IfVersion:
+		if x.IfVersion = k.IfVersion.GetVersion(); x.IfVersion == "" {
+			return c, invalid("if_version", "is empty")
+		}
+		err = operatorCallOf(&x, m.Unconditional())
 	default:
 		err = operatorCallOf(&x, m)
 	}
@@ -51,6 +56,9 @@ func invalidCall(x *inbox.Call, p *inbox.Problem) error {
 	if p.Detail == "new_message_key" && x.NewMessage != "" {
 		return invalid(p.Detail, "must differ from the dead letter's message key")
 	}
+	if p.Detail == "new_fingerprint" && p.Limit == 0 {
+		return invalid(p.Detail, "must be set and differ from the dead letter's fingerprint")
+	}
 	if p.Limit > 0 {
 		return invalid(p.Detail, "is missing or out of range: the limit is %d", p.Limit)
 	}
@@ -72,7 +80,7 @@ func beginOf(x *inbox.Call, m *kvoncev1.Begin) error {
 		return invalid("owner", "has %d bytes, must have %d", len(m.GetOwner()), len(x.Owner))
 	}
 	x.Kind, x.Owner = inbox.Begin, [16]byte(m.GetOwner())
-	x.Lease, x.External, x.Span = m.GetLeaseMs(), m.GetExternal(), m.GetSpanMs()
+	x.Lease, x.External, x.Span, x.Alone = m.GetLeaseMs(), m.GetExternal(), m.GetSpanMs(), m.GetAlone()
 	setDelivery(x, m.GetDelivery())
 	return nil
 }
@@ -103,6 +111,13 @@ func operatorCallOf(x *inbox.Call, m *kvoncev1.InboxCall) error {
 		x.Kind, x.Fingerprint = inbox.Discard, string(k.Discard.GetFingerprint())
 	case *kvoncev1.InboxCall_Retry:
 		x.Kind, x.Fingerprint = inbox.Retry, string(k.Retry.GetFingerprint())
+	case *kvoncev1.InboxCall_RetryCorrected:
+		x.Kind, x.Fingerprint = inbox.RetryCorrected, string(k.RetryCorrected.GetFingerprint())
+		x.NewFingerprint = string(k.RetryCorrected.GetNewFingerprint())
+	case *kvoncev1.InboxCall_Stop:
+		x.Kind, x.Reason = inbox.Stop, k.Stop.GetReason()
+	case *kvoncev1.InboxCall_Unstop:
+		x.Kind = inbox.Unstop
 	case *kvoncev1.InboxCall_Pause:
 		x.Kind = inbox.Pause
 		if k.Pause.GetAll() {
@@ -128,7 +143,8 @@ func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
 	}
 	return &kvoncev1.InboxResult{Status: kvoncev1.InboxResult_Status(a.Status), Fence: a.Fence, UntilMs: a.Until, Attempts: a.Attempts,
 		SinceMs: a.Since, Result: a.Result, DownstreamKey: a.Downstream, WantsPayload: a.WantsPayload, Payload: a.Payload, PayloadBytes: a.PayloadBytes,
-		Failures: a.Failures, MaybeSent: a.MaybeSent, SameSequence: a.SameSequence}
+		Failures: a.Failures, MaybeSent: a.MaybeSent, SameSequence: a.SameSequence,
+		LostGrants: a.LostGrants, Crashes: a.Crashes, Stopped: a.Stopped}
 }
 
 // addClusterLimits adds the feature level and the payload limit to an inbox result, because the
@@ -150,9 +166,9 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	consumer, box := consumerOf(m.GetConsumer()), view.Inbox()
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.InboxRead_Message:
-		if r, ok := box.Get(inbox.Key{ConsumerKey: consumer, Message: string(k.Message.GetMessageKey())}); ok {
-			out.Messages = []*kvoncev1.MessageRecord{messageTo(r)}
-		}
+		getMessage(box, inbox.Key{ConsumerKey: consumer, Message: string(k.Message.GetMessageKey())}, out)
+	case *kvoncev1.InboxRead_Stopped:
+		out.Stopped, more = listStopped(box, consumer, k.Stopped)
 	case *kvoncev1.InboxRead_Messages:
 		more = newScan(view, filterOf(m)).messages(consumer, k.Messages, out)
 	case *kvoncev1.InboxRead_DeadLetters:
@@ -165,6 +181,7 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	default:
 		return nil, false, invalid("inbox", "is missing or of an unknown kind")
 	}
+	addStops(view, consumer, out)
 	addWallTimes(view, out)
 	return out, more, nil
 }
@@ -183,7 +200,8 @@ func messageTo(r *inbox.Record) *kvoncev1.MessageRecord {
 	out := &kvoncev1.MessageRecord{MessageKey: []byte(r.Message), State: kvoncev1.MessageRecord_State(r.State), Fingerprint: []byte(r.Fingerprint),
 		Fence: r.Fence, Attempts: r.Attempts, SinceMs: r.Since, CreatedMs: r.Created, LeaseUntilMs: r.Lease, External: r.External,
 		Entity: []byte(r.Entity), Sequence: r.Sequence, CorrelationId: r.Correlation, Result: r.Result, ResultGone: r.ResultGone,
-		Failures: r.Failures, LastError: r.LastError, MaybeSent: r.EffectUnknown()}
+		Failures: r.Failures, LastError: r.LastError, MaybeSent: r.EffectUnknown(),
+		LostGrants: r.LostGrants, Crashes: r.Crashes, Version: inbox.MessageVersion(r, nil)}
 	if r.External {
 		out.DownstreamKey = r.Key.Downstream()
 	}
@@ -193,7 +211,8 @@ func messageTo(r *inbox.Record) *kvoncev1.MessageRecord {
 func deadLetterTo(d *inbox.DeadLetter, payload bool) *kvoncev1.DeadLetter {
 	out := &kvoncev1.DeadLetter{MessageKey: []byte(d.Message), Fingerprint: []byte(d.Fingerprint), OriginalFingerprint: []byte(d.Original),
 		Reason: kvoncev1.DeadLetter_Reason(d.Reason), Text: d.Text, CorrelationId: d.Correlation, Count: d.Count,
-		FirstMs: d.First, LastMs: d.Last, PayloadBytes: d.PayloadBytes, RedrivenAs: []byte(d.Redriven), Retried: d.Retried}
+		FirstMs: d.First, LastMs: d.Last, PayloadBytes: d.PayloadBytes, RedrivenAs: []byte(d.Redriven), Retried: d.Retried,
+		ReplacedBy: []byte(d.ReplacedBy), NeverSent: d.NeverSent, Version: d.Version()}
 	out.DownstreamKey = d.Key.Downstream()
 	if payload {
 		out.Payload = d.Payload
@@ -209,10 +228,11 @@ func consumerTo(box *inbox.Inbox, c *inbox.Consumer) *kvoncev1.Consumer {
 
 func countsTo(u inbox.Usage) *kvoncev1.ConsumerCounts {
 	return &kvoncev1.ConsumerCounts{Records: u.Records, Bytes: u.Bytes,
-		InProgress: u.InProgress, Released: u.Released, Uncertain: u.Uncertain, DeadLetters: u.Letters}
+		InProgress: u.InProgress, Released: u.Released, Uncertain: u.Uncertain, DeadLetters: u.Letters, Stopped: u.Stopped}
 }
 
 func statsTo(s inbox.Stats) *kvoncev1.InboxStats {
 	return &kvoncev1.InboxStats{Records: s.Records, Bytes: s.Bytes, Consumers: s.Consumers, Entities: s.Entities, DeadLetters: s.Letters,
-		InProgress: s.InProgress, Completed: s.Completed, Released: s.Released, Uncertain: s.Uncertain, Stale: s.Stale, Dead: s.Dead}
+		InProgress: s.InProgress, Completed: s.Completed, Released: s.Released, Uncertain: s.Uncertain, Stale: s.Stale, Dead: s.Dead,
+		Stopped: s.Stopped}
 }

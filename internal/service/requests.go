@@ -132,7 +132,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	if err != nil {
 		return err
 	}
-	decoded, command, err := encodeCommand(w.GetCommand())
+	decoded, command, err := encodeCommand(w.GetCommand(), q.replica.View().Level())
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply fu
 	if err != nil {
 		return err
 	}
-	_, command, err := encodeCommand(m.GetCommand()) // only the command's fingerprint goes into the log
+	_, command, err := encodeCommand(m.GetCommand(), q.replica.View().Level()) // only its fingerprint goes into the log
 	if err == nil {
 		err = q.admitClient(c.Claim)
 	}
@@ -269,7 +269,9 @@ func (q *requestHandler) unregistered(claim access.Claim, r *kvoncev1.Request, r
 	if command.Kind == fsm.ResetClockMark {
 		return q.resetClockMark(claim, command, r.GetTrace(), reply)
 	}
-	inheritHorizon(q.replica.View(), &command)
+	view := q.replica.View()
+	inheritHorizon(view, &command)
+	dropUnsupportedHints(&command, view.Level())
 	return q.proposeUnregistered(claim, &command, r.GetTrace(), reply)
 }
 

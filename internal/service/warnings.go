@@ -43,7 +43,7 @@ func (s *Service) Warnings() (list []Warning) {
 	if q := s.started.Load(); q != nil && q.replica.Arrived() {
 		view := q.replica.View()
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
-			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view),
+			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
 			clockMarkWarnings(view, q.replica.ClockMarkAhead()), lockWarnings(view),
 			holdWarnings(view, q.replica.Members(), s.self.Version))
 	}

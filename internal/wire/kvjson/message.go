@@ -1,7 +1,9 @@
 package kvjson
 
 import (
+	"cmp"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -11,22 +13,37 @@ import (
 // calls maps the name of each inbox call to the parser for its body.
 var calls = map[string]func(*fields) *kvoncev1.InboxCall{
 	"process": readProcess, "begin": readBegin, "extend": readExtend, "complete": readComplete, "abandon": readAbandon,
-	"resolve": readResolve, "redrive": readRedrive, "discard": readDiscard, "consumer": readRetention,
-	"release": readRelease, "retry": readRetry,
+	"release": readRelease, "consumer": readRetention,
+	"resolve": conditional(readResolve), "redrive": conditional(readRedrive), "discard": conditional(readDiscard),
+	"retry": conditional(readRetry), "stop": conditional(readStop), "unstop": conditional(readUnstop),
 }
 
 // ParseCall parses the body of the named inbox call, such as "process". The body holds everything
-// except the consumer and the message key. A blank body is equivalent to {}. An error names the
-// invalid field and what was expected.
+// except the consumer and the message key. An error names the invalid field and what was expected.
+//
+// A blank body is an error even if every field is optional. It usually comes from an unset variable,
+// and would use up a message's key or drop a verdict's condition.
 func ParseCall(name string, b []byte) (*kvoncev1.InboxCall, error) {
 	parse, ok := calls[name]
 	if !ok {
 		return nil, fmt.Errorf("unknown inbox call %q", name)
 	}
-	if IsBlank(b) {
-		b = []byte("{}")
+	if !IsBlank(b) {
+		return read(b, object(parse))
 	}
-	return read(b, object(parse))
+	_, missing := read([]byte("{}"), object(parse))
+	return nil, cmp.Or(missing, errors.New("input is empty; to send no fields, send {}"))
+}
+
+// conditional extends the parser of an operator's verdict with the optional field if_version.
+func conditional(parse func(*fields) *kvoncev1.InboxCall) func(*fields) *kvoncev1.InboxCall {
+	return func(f *fields) *kvoncev1.InboxCall {
+		call := parse(f)
+		if version := optional(f, "if_version", "", nonEmpty); version != "" {
+			call.RequireVersion(version)
+		}
+		return call
+	}
 }
 
 func payload(body []byte) (content []byte, size uint64) { return body, uint64(len(body)) }
@@ -67,6 +84,7 @@ func optionalTxn(f *fields) *kvoncev1.Txn {
 
 func readBegin(f *fields) *kvoncev1.InboxCall {
 	b := &kvoncev1.Begin{Delivery: readDelivery(f), LeaseMs: optional(f, "lease_ms", 0, unsigned), External: optional(f, "external", false, flag)}
+	b.Alone = optional(f, "alone", false, flag)
 	owner := sha256.Sum256([]byte(required(f, "owner", nonEmpty)))
 	b.Owner = owner[:16]
 	// Require both fields, because an omitted span_ms would mean that the downstream system does
@@ -95,7 +113,25 @@ func readRelease(f *fields) *kvoncev1.InboxCall {
 }
 
 func readRetry(f *fields) *kvoncev1.InboxCall {
-	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: required(f, "fingerprint", hexBytes)}}}
+	fingerprint := required(f, "fingerprint", hexBytes)
+	if corrected := optional(f, "new_fingerprint", nil, nonEmptyHex); corrected != nil {
+		return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_RetryCorrected{
+			RetryCorrected: &kvoncev1.RetryCorrected{Fingerprint: fingerprint, NewFingerprint: corrected}}}
+	}
+	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: fingerprint}}}
+}
+
+func nonEmptyHex(v value) []byte {
+	nonEmpty(v)
+	return hexBytes(v)
+}
+
+func readStop(f *fields) *kvoncev1.InboxCall {
+	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Stop{Stop: &kvoncev1.Stop{Reason: optional(f, "reason", "", text)}}}
+}
+
+func readUnstop(*fields) *kvoncev1.InboxCall {
+	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Unstop{Unstop: &kvoncev1.Unstop{}}}
 }
 
 var verdicts = map[string]kvoncev1.Resolve_Verdict{"applied": kvoncev1.Resolve_WAS_APPLIED,

@@ -37,7 +37,7 @@ func TestParseCall(t *testing.T) {
 		require.JSONEq(t, c.want, string(b))
 	}
 	_, err := ParseCall("process", []byte("\ufeff\r\n"))
-	require.NoError(t, err, "a blank body is a valid process call")
+	require.EqualError(t, err, "input is empty; to send no fields, send {}")
 }
 
 func TestInboxCallParseErrorsIdentifyInvalidField(t *testing.T) {
@@ -58,6 +58,9 @@ func TestInboxCallParseErrorsIdentifyInvalidField(t *testing.T) {
 		{"resolve", ``, "input must have verdict"},
 		{"resolve", `{"verdict":"no"}`, "verdict must be one of applied, dead, not_applied"},
 		{"redrive", `{"fingerprint":"ff","as":"k"}`, "input must have request_key"},
+		{"unstop", ``, "input is empty"},
+		{"discard", `{"fingerprint":"ff","if_version":""}`, "if_version is empty"},
+		{"retry", `{"fingerprint":"ff","new_fingerprint":""}`, "new_fingerprint is empty"},
 		{"discard", `{}`, "input must have fingerprint"},
 		{"consumer", `{}`, "input must have one of retention_ms,"},
 		{"steal", `{}`, `unknown inbox call "steal"`},

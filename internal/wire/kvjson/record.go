@@ -29,6 +29,7 @@ func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 	case kvoncev1.InboxResult_GRANTED:
 		o["fence"], o["attempts"], o["lease_ms"] = i.GetFence(), i.GetAttempts(), between(now, i.GetUntilMs())
 		o["downstream_key"] = i.GetDownstreamKey()
+		addCrashes(o, i.GetLostGrants(), i.GetCrashes())
 		addFailures(o, i)
 	case kvoncev1.InboxResult_ABANDONED:
 		addFailures(o, i)
@@ -52,6 +53,20 @@ func addFailures(o Object, i *kvoncev1.InboxResult) {
 	}
 }
 
+// addCrashes adds the counts of lost grants and crashes to o, unless no grant was lost.
+func addCrashes(o Object, lostGrants, crashes uint64) {
+	if lostGrants > 0 {
+		o["lost_grants"], o["crashes"] = lostGrants, crashes
+	}
+}
+
+// addVersion adds a version to o. There is none below feature level 4.
+func addVersion(o Object, version string) {
+	if version != "" {
+		o["version"] = version
+	}
+}
+
 // lower returns the name of an enum value in lower case.
 func lower(v interface{ String() string }) string { return strings.ToLower(v.String()) }
 
@@ -68,6 +83,14 @@ func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 		"sequence": m.GetSequence(), "result_gone": m.GetResultGone(),
 		"failures": m.GetFailures(), "last_error": m.GetLastError(), "maybe_sent": m.GetMaybeSent(),
 	}
+	if m.GetState() == kvoncev1.MessageRecord_STATE_UNSPECIFIED {
+		o["state"] = "unrecorded"
+	}
+	if m.GetStopped() {
+		o["stopped"], o["stop_reason"] = true, m.GetStopReason()
+	}
+	addCrashes(o, m.GetLostGrants(), m.GetCrashes())
+	addVersion(o, m.GetVersion())
 	o.unixMs("since", m.GetSinceUnixMs())
 	o.unixMs("created_at", m.GetCreatedUnixMs())
 	o.unixMs("stopped_at", m.GetStoppedUnixMs())
@@ -86,6 +109,13 @@ func DeadLetter(d *kvoncev1.DeadLetter, now uint64, withPayload bool) Object {
 		"first_ms": between(d.GetFirstMs(), now), "last_ms": between(d.GetLastMs(), now), "payload_bytes": d.GetPayloadBytes(),
 		"retried": d.GetRetried(), "downstream_key": d.GetDownstreamKey(),
 	}
+	if len(d.GetReplacedBy()) > 0 {
+		o["replaced_by"] = hex.EncodeToString(d.GetReplacedBy())
+	}
+	if d.GetNeverSent() {
+		o["never_sent"] = true
+	}
+	addVersion(o, d.GetVersion())
 	o.unixMs("first_at", d.GetFirstUnixMs())
 	o.unixMs("last_at", d.GetLastUnixMs())
 	o.Bytes("key", d.GetMessageKey())
@@ -104,7 +134,8 @@ func Consumer(c *kvoncev1.Consumer) Object {
 	o.Bytes("name", c.GetName())
 	if n := c.GetCounts(); n != nil {
 		o["counts"] = Object{"records": n.GetRecords(), "bytes": n.GetBytes(), "in_progress": n.GetInProgress(),
-			"released": n.GetReleased(), "uncertain": n.GetUncertain(), "dead_letters": n.GetDeadLetters()}
+			"released": n.GetReleased(), "uncertain": n.GetUncertain(), "dead_letters": n.GetDeadLetters(),
+			"stopped": n.GetStopped()}
 	}
 	return o
 }
@@ -113,5 +144,5 @@ func Consumer(c *kvoncev1.Consumer) Object {
 func InboxStats(s *kvoncev1.InboxStats) Object {
 	return Object{"records": s.GetRecords(), "in_progress": s.GetInProgress(), "completed": s.GetCompleted(), "released": s.GetReleased(),
 		"uncertain": s.GetUncertain(), "stale": s.GetStale(), "dead": s.GetDead(), "dead_letters": s.GetDeadLetters(),
-		"consumers": s.GetConsumers(), "entities": s.GetEntities(), "bytes": s.GetBytes()}
+		"consumers": s.GetConsumers(), "entities": s.GetEntities(), "bytes": s.GetBytes(), "stopped": s.GetStopped()}
 }

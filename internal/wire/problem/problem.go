@@ -28,6 +28,7 @@ type Details struct {
 	Action       string `json:"action,omitempty"`         // the action that an inbox worker should take on its delivery
 	Limit        uint64 `json:"limit,omitempty"`          // the limit that was exceeded
 	RetryAfterMs uint64 `json:"retry_after_ms,omitempty"` // also sent as Retry-After, rounded up
+	Stopped      bool   `json:"stopped,omitempty"`        // an operator has stopped the inbox message
 	RetryAfter   uint64 `json:"-"`                        // in seconds; sent only as a header
 	Allow        string `json:"-"`                        // the Allow header
 }

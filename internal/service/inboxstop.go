@@ -1,0 +1,65 @@
+package service
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// getMessage reads one message. A stopped message without a record is reported separately, because
+// older clients expect every message to have a state.
+func getMessage(box *inbox.Inbox, k inbox.Key, out *kvoncev1.InboxView) {
+	if r, ok := box.Get(k); ok {
+		out.Messages = []*kvoncev1.MessageRecord{messageTo(r)}
+	} else if s, ok := box.Stopped(k); ok {
+		out.Stopped = []*kvoncev1.MessageRecord{unrecordedTo(s)}
+	}
+}
+
+func listStopped(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListStopped) ([]*kvoncev1.MessageRecord, bool) {
+	return page(m.GetLimit(), func(add func(*kvoncev1.MessageRecord) bool) {
+		box.Stops(c, string(m.GetAfterMessageKey()), func(s *inbox.StopRecord) bool {
+			if r, ok := box.Get(s.Key); ok {
+				return add(messageTo(r))
+			}
+			return add(unrecordedTo(s))
+		})
+	})
+}
+
+func unrecordedTo(s *inbox.StopRecord) *kvoncev1.MessageRecord {
+	return &kvoncev1.MessageRecord{MessageKey: []byte(s.Message), SinceMs: s.Since, CreatedMs: s.Since}
+}
+
+// addStops marks the stopped messages in a result. It also removes the versions below the feature
+// level that maintains them, because there they would not reflect every change.
+func addStops(view *fsm.State, c inbox.ConsumerKey, out *kvoncev1.InboxView) {
+	box, versioned := view.Inbox(), view.Level() >= fsm.StopLevel
+	for _, m := range slices.Concat(out.GetMessages(), out.GetStopped()) {
+		if !versioned {
+			m.Version = ""
+		} else if s, ok := box.Stopped(inbox.Key{ConsumerKey: c, Message: string(m.GetMessageKey())}); ok {
+			r, _ := box.Get(s.Key)
+			m.Stopped, m.StopReason, m.StoppedMs, m.Version = true, s.Reason, s.Since, inbox.MessageVersion(r, s)
+		}
+	}
+	for _, d := range out.GetDeadLetters() {
+		if !versioned {
+			d.Version = ""
+		}
+	}
+}
+
+// stopWarnings names no consumer or key, because the monitor permission reveals neither.
+func stopWarnings(view *fsm.State) []Warning {
+	count := view.Inbox().Stats().Stopped
+	if count == 0 {
+		return nil
+	}
+	return []Warning{{Name: "messages_stopped", Message: fmt.Sprintf(
+		"stopped messages are waiting for an operator (%d in all); run 'kvclient inbox resolve' or "+
+			"'kvclient inbox unstop' for each", count)}}
+}

@@ -57,6 +57,7 @@ var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/snapshot", []string{"consistency"}, (*api).snapshot},
 	{http.MethodGet, "/v1/status", nil, (*api).status},
 	{http.MethodGet, "/v1/cluster", nil, (*api).cluster},
+	{http.MethodGet, "/v1/whoami", nil, (*api).whoAmI},
 	{http.MethodGet, "/v1/clients", []string{"after", "limit"}, (*api).listClients},
 	{http.MethodPost, "/v1/clients/expire", []string{"ids"}, (*api).expireClients},
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},

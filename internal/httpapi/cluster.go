@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"net/http"
+	"time"
 
 	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
@@ -35,8 +36,23 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 		"messages": kvjson.Object{"uncertain": stats.Inbox.Uncertain, "dead_letters": stats.Inbox.Letters,
 			"in_progress": stats.Inbox.InProgress, "completed": stats.Inbox.Completed},
 		"waiting": objects(a.node.Waiting(r.Context(), maxWaiting), waitingJSON), "quotas": objects(stats.Quotas, quotaJSON),
+		"backlogs": backlogsJSON(a.node.ConsumerStats(r.Context()).Backlogs),
 	})
 	return nil
+}
+
+// backlogsJSON lists the consumers whose messages have been pending the longest. The argument is in
+// that order, to the minute.
+func backlogsJSON(backlogs []service.Backlog) []kvjson.Object {
+	n := 0
+	for n < min(len(backlogs), maxWaiting) && backlogs[n].LongestPending >= time.Minute {
+		n++
+	}
+	return objects(backlogs[:n], func(b service.Backlog) kvjson.Object {
+		o := kvjson.Object{"longest_pending_ms": b.LongestPending.Milliseconds()}
+		o.Bytes("consumer", []byte(b.Consumer))
+		return o
+	})
 }
 
 func nodeJSON(m *kvoncev1.StatusResponse, newestIndex uint64, members []*kvoncev1.Member) kvjson.Object {
@@ -44,7 +60,8 @@ func nodeJSON(m *kvoncev1.StatusResponse, newestIndex uint64, members []*kvoncev
 		"behind": newestIndex - m.GetAppliedIndex(), "version": m.GetVersion(), "leaderless": m.GetLeaderless(),
 		"digest_alarm": m.GetDigestAlarm(), "clock_alarm": m.GetClockAlarm(), "conflicting_cluster": m.GetConflictingCluster(),
 		"warnings": kvjson.Warnings(m), "storage": kvjson.Storage(m), "certificate_expiry_unix_ms": m.GetCertificateExpiryUnixMs(),
-		"last_backup_unix_ms": m.GetLastBackupUnixMs(), "backup_every_ms": m.GetBackupEveryMs()}
+		"last_backup_unix_ms": m.GetLastBackupUnixMs(), "backup_every_ms": m.GetBackupEveryMs(),
+		"applied_index": m.GetAppliedIndex(), "plain_text_exposed": m.GetPlainTextExposed(), "open_to_all": m.GetOpenToAll()}
 	for _, member := range members {
 		if member.GetId() == m.GetNodeId() {
 			o["http"], o["voter"] = member.GetHttpAddress(), member.GetVoter()

@@ -7,9 +7,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -71,4 +73,12 @@ func (oldMember) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.S
 
 func TestClusterEndpointCountsReplaysReportedByOlderNodes(t *testing.T) {
 	require.Equal(t, duplicateCounts{Duplicates: 8, Replayed: 4}, countDuplicates(t, oldMember{}))
+}
+
+func TestClusterEndpointListsLongPendingConsumers(t *testing.T) {
+	n := stubNode{consumers: service.ConsumerStats{Backlogs: []service.Backlog{
+		{Consumer: "payments", LongestPending: time.Hour}, {Consumer: "emails", LongestPending: time.Second}}}}
+	var body struct{ Backlogs json.RawMessage }
+	require.NoError(t, json.Unmarshal(mustServe(t, n, http.MethodGet, "/v1/cluster", ""), &body))
+	require.JSONEq(t, `[{"consumer": "payments", "longest_pending_ms": 3600000}]`, string(body.Backlogs))
 }

@@ -40,6 +40,8 @@ type Node interface {
 	// Refusal checks that the caller has the cluster-wide permission that the path requires. It
 	// returns nil if the caller does, and an error response otherwise.
 	Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response
+	// WhoAmI returns the caller's user name, or an error response if authentication fails.
+	WhoAmI(ctx context.Context, path string) (user string, refusal *kvoncev1.Response)
 	// MetricsClosed reports whether metrics require the monitor permission.
 	MetricsClosed() bool
 	// MaxRequestBytes returns the maximum size of a request body.

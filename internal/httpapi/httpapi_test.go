@@ -68,6 +68,10 @@ func (f stubNode) Refusal(context.Context, access.Right, string) *kvoncev1.Respo
 	return nil
 }
 
+func (f stubNode) WhoAmI(context.Context, string) (string, *kvoncev1.Response) {
+	return "alice", f.response
+}
+
 func (f stubNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
 	return f.response
 }

@@ -166,6 +166,9 @@ var exchanges = slices.Concat([]exchangeCase{
 	{"GET /v1/status", "?verbose", "", "", nil, 400},
 	{"GET /v1/cluster", "", "", "", nil, 200},
 	{"GET /v1/cluster", "?node=n1", "", "", nil, 400},
+	{"GET /v1/whoami", "", "", "", nil, 200},
+	{"GET /v1/whoami", "?user=root", "", "", nil, 400},
+	{"GET /v1/whoami", "", "", "", errorResponse(kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Outcome_REFUSED), 401},
 	{"GET /v1/clients", "?after=6&limit=1", "", "", nil, 200},
 	{"GET /v1/clients", "?after=first", "", "", nil, 400},
 	{"GET /v1/clients", "", "", "", notReady, 503},
@@ -182,7 +185,7 @@ var exchanges = slices.Concat([]exchangeCase{
 // withoutPermission returns two variants of each operation's first successful request: one from an
 // unauthenticated caller, and one from a caller who lacks the permission.
 func withoutPermission(all []exchangeCase) (list []exchangeCase) {
-	seen := map[string]bool{"GET /v1/openapi.json": true}
+	seen := map[string]bool{"GET /v1/openapi.json": true, "GET /v1/whoami": true} // they need no permission
 	for _, e := range all {
 		if e.status >= http.StatusMultipleChoices || seen[e.operation] {
 			continue
@@ -224,7 +227,7 @@ func TestOpenAPIMatchesHandlers(t *testing.T) {
 		}), "%s %s", method, r.URL)
 	}
 	// A saturated API rejects any request; see TestHealthChecksRespondWhileAPIIsSaturated.
-	produced = append(produced, "GET /v1/status 503", "GET /v1/cluster 503", "GET /v1/openapi.json 503")
+	produced = append(produced, "GET /v1/status 503", "GET /v1/cluster 503", "GET /v1/whoami 503", "GET /v1/openapi.json 503")
 	slices.Sort(produced)
 	require.Equal(t, documentedResponses(doc), slices.Compact(produced))
 }

@@ -25,3 +25,13 @@ func (a *api) status(w http.ResponseWriter, _ *request) *problem.Details {
 	writeJSON(w, out)
 	return nil
 }
+
+// whoAmI reports the user that the caller's credentials identify.
+func (a *api) whoAmI(w http.ResponseWriter, r *request) *problem.Details {
+	user, refusal := a.node.WhoAmI(r.Context(), r.operation.path)
+	if refusal != nil {
+		return problemOf(refusal)
+	}
+	writeJSON(w, kvjson.Object{"user": user})
+	return nil
+}

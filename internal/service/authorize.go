@@ -87,10 +87,15 @@ func (s *Service) Refusal(ctx context.Context, permission access.Right, path str
 
 // authorizeCluster checks a cluster-wide permission.
 func (s *Service) authorizeCluster(ctx context.Context, permission access.Right) error {
+	return s.authorizeCaller(ctx, access.Need{Right: permission})
+}
+
+// authorizeCaller is like authorize, but works on any node and before its state is loaded.
+func (s *Service) authorizeCaller(ctx context.Context, needs ...access.Need) error {
 	claim := transport.ClaimOf(ctx)
 	check := func() error {
 		p := s.policy()
-		return authorizeAt(p.Rules, p.Time, claim, access.Need{Right: permission})
+		return authorizeAt(p.Rules, p.Time, claim, needs...)
 	}
 	err := check()
 	if q := s.started.Load(); q != nil && unknownToken(claim, err) {

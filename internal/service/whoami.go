@@ -1,0 +1,22 @@
+package service
+
+import (
+	"context"
+
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// WhoAmI returns the caller's user name, which is empty while authentication is disabled. Like
+// [Service.Refusal], it audits a failed authentication and returns an error response for it.
+func (s *Service) WhoAmI(ctx context.Context, path string) (user string, refusal *kvoncev1.Response) {
+	if err := s.authorizeCaller(ctx); err != nil {
+		s.recordAudit(ctx, statusOf(err), "read", path)
+		return "", responseToError(err)
+	}
+	p := s.policy()
+	if u, ok := p.Rules.Who(transport.ClaimOf(ctx), p.Time); ok && p.Rules.Enabled {
+		return u.Name, nil
+	}
+	return "", nil
+}

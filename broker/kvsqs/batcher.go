@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 
-	"github.com/kvonce/kvonce/broker/internal/adapter"
+	"github.com/kvonce/kvonce/internal/backoff"
 )
 
 const (
@@ -29,6 +29,10 @@ const (
 	// below the number of calls that Run makes at once, because the batcher sees only those calls.
 	maxBacklog = 100
 )
+
+// batchBackoff is short because the quota renews every second, and a message is redelivered if its
+// retries outlast the visibility timeout.
+var batchBackoff = backoff.New(50*time.Millisecond, 500*time.Millisecond)
 
 // entry is one message's part of a batch request.
 type entry struct {
@@ -46,11 +50,12 @@ type batchRequest func(context.Context, []*entry) (failed []types.BatchResultErr
 // FIFO queue counts requests. A call is sent at once if no request is in flight, so batches form
 // only under load.
 type batcher struct {
-	request batchRequest
-	backlog atomic.Int64
-	ctx     context.Context // done when the batcher is closed
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+	request  batchRequest
+	backlog  atomic.Int64    // unfinished calls
+	retrying atomic.Int64    // senders whose last request failed, even in part
+	ctx      context.Context // done when the batcher is closed
+	cancel   context.CancelFunc
+	running  sync.WaitGroup
 
 	mu      sync.Mutex
 	waiting []*entry
@@ -112,25 +117,40 @@ func (b *batcher) fill(batch []*entry) []*entry {
 	return batch
 }
 
-// send sends batches for as long as there is work for it. Failed entries stay together and are
-// joined by new ones, so batches become fuller when SQS throttles them.
+// send sends batches for as long as there is work for it.
 func (b *batcher) send(batch []*entry) {
-	var backoff adapter.Backoff
 	for more := true; more; {
-		if batch = b.attempt(batch); len(batch) == 0 {
-			backoff.Reset()
-		} else if backoff.Wait(b.ctx) != nil {
-			batch = nil
+		if failed := b.attempt(batch); len(failed) > 0 {
+			b.retry(failed)
 		}
 		b.mu.Lock()
+		batch = nil
 		// Only the last sender starts a partial batch.
-		if len(batch) > 0 || b.senders == 1 || len(b.waiting) >= maxBatchSize {
-			batch = b.fill(batch)
+		if b.senders == 1 || len(b.waiting) >= maxBatchSize {
+			batch = b.fill(nil)
 		}
 		if more = len(batch) > 0; !more {
 			b.senders--
 		}
 		b.mu.Unlock()
+	}
+}
+
+// retry repeats a request until no entry fails. Failed entries stay together and are joined by new
+// ones, so batches become fuller when SQS throttles them.
+func (b *batcher) retry(batch []*entry) {
+	b.retrying.Add(1)
+	defer b.retrying.Add(-1)
+	for failures := 0; len(batch) > 0; failures++ {
+		select {
+		case <-time.After(batchBackoff.Delay(failures)):
+		case <-b.ctx.Done():
+			return
+		}
+		b.mu.Lock()
+		batch = b.fill(batch)
+		b.mu.Unlock()
+		batch = b.attempt(batch)
 	}
 }
 
@@ -173,7 +193,9 @@ func entryError(failed []types.BatchResultErrorEntry, id string) error {
 	return err
 }
 
-func (b *batcher) congested() bool { return b.backlog.Load() >= maxBacklog }
+// congested reports whether calls are falling behind. A single retry counts, because new
+// messages could take the quota from it every time.
+func (b *batcher) congested() bool { return b.retrying.Load() > 0 || b.backlog.Load() >= maxBacklog }
 
 // close cancels the requests whose callers have already returned.
 func (b *batcher) close() {

@@ -85,22 +85,26 @@ func TestOnlyTransientFailuresOfAnEntryAreRetried(t *testing.T) {
 }
 
 func TestReceiveWaitsWhileSettlingFallsBehind(t *testing.T) {
-	for _, call := range []func(client.Settler, context.Context) error{client.Settler.Ack, client.Settler.Heartbeat} {
+	for calls, call := range map[int]func(client.Settler, context.Context) error{
+		10: client.Settler.Ack, maxBacklog: client.Settler.Heartbeat,
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			m := backlog(maxBacklog + 10)
+			m := backlog(calls + 10)
 			source := open(t, NewSource(m.config()))
-			envelopes, recovery := receiveAtLeast(t, source, maxBacklog), time.Now().Add(time.Second/4)
+			envelopes, recovery := receiveAtLeast(t, source, calls), time.Now().Add(time.Second/4)
 			m.reject = func(string) string {
 				if time.Now().Before(recovery) {
 					return "RequestThrottled"
 				}
 				return ""
 			}
-			calls := startAll(t, envelopes, call)
+			defer startAll(t, envelopes, call).Wait()
+			if calls < maxBacklog {
+				time.Sleep(modelLatency) // A few calls matter only once they have failed.
+			}
 			synctest.Wait()
 			receiveAtLeast(t, source, 1)
 			require.True(t, time.Now().After(recovery))
-			calls.Wait()
 		})
 	}
 }

@@ -88,6 +88,19 @@ func TestBacklogWithinTheQuotaDeadLettersNothing(t *testing.T) {
 	})
 }
 
+// A low quota stands for many workers that share the real one.
+func TestBacklogBeyondTheQuotaSlowsTheWorkers(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	withCluster(t, func(t *testing.T, c *client.Client) {
+		m := backlog(2000)
+		m.quota, m.source.maxReceiveCount = 40, 3
+		m.drain(t, c.Consumer("debits"), m.config(), count)
+		require.Positive(t, m.throttled)
+		m.requireVisibleDeadLetters(t)
+	})
+}
+
 func TestThrottledDeadLettersAreCopiedOnce(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

@@ -93,7 +93,7 @@ var allowedImports = map[string][]string{
 	"broker/kvkafka":                      {"broker/internal/adapter", "client"},
 	"broker/kvnats":                       {"broker/internal/adapter", "client"},
 	"broker/kvrabbitmq":                   {"broker/internal/adapter", "client"},
-	"broker/kvsqs":                        {"broker/internal/adapter", "client"},
+	"broker/kvsqs":                        {"broker/internal/adapter", "client", "internal/backoff"},
 	"internal/supervise":                  {},
 	"internal/testkit/brokerserver":       {"internal/testkit/freeport", "internal/testkit/slow"},
 	"internal/testkit/released/consumers": {},

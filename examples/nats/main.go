@@ -4,6 +4,9 @@
 // First create the stream "PAYMENTS" with the pull consumer "debits", and another stream for the
 // subject "payments-dead". A message has a Payment-Id header and a JSON body such as
 // {"account": "alice", "cents": 125}.
+//
+// To recover rejected payments, run "kvclient inbox retry debits --all", and then this command with
+// -replay.
 package main
 
 import (
@@ -27,16 +30,17 @@ func main() {
 	url := flag.String("nats", nats.DefaultURL, "`URL` of the NATS server")
 	endpoints := flag.String("endpoints", strings.Join(client.DefaultEndpoints, ","),
 		"comma-separated `addresses` of kvonce nodes")
+	replay := flag.Bool("replay", false, "handle the dead letters once, instead of new payments")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *url, strings.Split(*endpoints, ",")); err != nil {
+	if err := run(ctx, *url, strings.Split(*endpoints, ","), *replay); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run handles payments until ctx is cancelled.
-func run(ctx context.Context, url string, endpoints []string) error {
+// run handles payments until ctx is cancelled, or replays the dead letters.
+func run(ctx context.Context, url string, endpoints []string, replay bool) error {
 	conn, err := nats.Connect(url, nats.MaxReconnects(-1), nats.Timeout(30*time.Second))
 	if err != nil {
 		return err
@@ -54,7 +58,13 @@ func run(ctx context.Context, url string, endpoints []string) error {
 	source := kvnats.NewSource(kvnats.Config{
 		JetStream: js, Stream: "PAYMENTS", Consumer: "debits", Key: paymentID, DeadLetterSubject: "payments-dead",
 	})
-	return c.Consumer("debits").Run(ctx, source, debit)
+	debits := c.Consumer("debits")
+	if replay {
+		report, err := debits.Replay(ctx, source, debit)
+		log.Print(report)
+		return err
+	}
+	return debits.Run(ctx, source, debit)
 }
 
 // paymentID returns the business key. Unlike the stream sequence, it survives republishing.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"testing"
@@ -25,6 +26,11 @@ func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
 	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
 	js := server.Connect(t)
 	payments, dead := createStreams(t, js)
+	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints...))
+	require.NoError(t, err)
+	defer closeClient(c)
+	reject(t, c, "rejected", valid)
+	publish(t, js, "rejected", valid)
 	publish(t, js, "", valid)
 	publish(t, js, "malformed", malformed)
 	for i := range 200 {
@@ -34,7 +40,7 @@ func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
 	ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer stop()
 	stopped := make(chan error, 1)
-	go func() { stopped <- run(ctx, server.Addr, endpoints) }()
+	go func() { stopped <- run(ctx, server.Addr, endpoints, false) }()
 	require.Eventually(t, func() bool {
 		info, err := payments.Info(ctx)
 		return len(stopped) > 0 || (err == nil && info.NumPending == 0 && info.NumAckPending == 0)
@@ -42,13 +48,28 @@ func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
 	stop()
 	require.NoError(t, <-stopped)
 
-	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints...))
-	require.NoError(t, err)
-	defer closeClient(c)
-	balance, err := c.Get(t.Context(), "accounts/alice")
-	require.NoError(t, err)
-	require.Equal(t, "-12500", string(balance.Value))
-	require.ElementsMatch(t, []string{valid, malformed}, bodies(t, dead))
+	requireState := func(balance string, deadLetters ...string) {
+		got, err := c.Get(t.Context(), "accounts/alice")
+		require.NoError(t, err)
+		require.Equal(t, balance, string(got.Value))
+		require.ElementsMatch(t, deadLetters, bodies(t, dead))
+	}
+	requireState("-12500", valid, valid, malformed)
+
+	for letter, err := range c.Inbox().DeadLettersOf(t.Context(), "debits", "rejected") {
+		require.NoError(t, err)
+		_, err = c.Inbox().Retry(t.Context(), letter)
+		require.NoError(t, err)
+	}
+	require.NoError(t, run(t.Context(), server.Addr, endpoints, true))
+	requireState("-12625", valid, malformed)
+}
+
+// reject makes the inbox reject a valid payment, as a faulty version of the handler would.
+func reject(t *testing.T, c *client.Client, id, body string) {
+	faulty := func(context.Context, *client.Work) ([]byte, error) { return nil, client.GiveUp(errors.New("bug")) }
+	_, err := c.Consumer("debits").Handle(t.Context(), client.Message{Key: id, Body: []byte(body)}, faulty)
+	require.ErrorIs(t, err, client.ErrDead)
 }
 
 func createStreams(t *testing.T, js jetstream.JetStream) (payments jetstream.Consumer, dead jetstream.Stream) {
@@ -72,6 +93,9 @@ func bodies(t *testing.T, stream jetstream.Stream) (list []string) {
 	require.NoError(t, err)
 	for i := range info.State.LastSeq {
 		msg, err := stream.GetMsg(t.Context(), i+1)
+		if errors.Is(err, jetstream.ErrMsgNotFound) {
+			continue
+		}
 		require.NoError(t, err)
 		list = append(list, string(msg.Data))
 	}

@@ -2,14 +2,16 @@
 // exactly once or copied to a dead-letter queue. Any number of instances can run.
 //
 // Declare the queues "payments" and "payments-dead" first. Then set this policy, without which a
-// quorum queue drops messages when its workers keep crashing:
+// quorum queue drops a message after 20 redeliveries:
 //
-//	rabbitmqctl set_policy payments '^payments$' --apply-to quorum_queues \
-//	  '{"dead-letter-exchange": "", "dead-letter-routing-key": "payments-dead",
-//	    "dead-letter-strategy": "at-least-once", "overflow": "reject-publish"}'
+//	rabbitmqctl set_policy payments '^payments(-dead)?$' --apply-to quorum_queues \
+//	  '{"delivery-limit": -1}'
 //
 // The producer sets the message-id property to the payment ID, and the body to JSON such as
 // {"account": "alice", "cents": 125}.
+//
+// To recover rejected payments, run "kvclient inbox retry debits --all", and then this command with
+// -replay.
 package main
 
 import (
@@ -31,16 +33,17 @@ import (
 func main() {
 	url := flag.String("rabbitmq", "amqp://127.0.0.1:5672/", "`URL` of the RabbitMQ broker")
 	endpoints := flag.String("endpoints", strings.Join(client.DefaultEndpoints, ","), "comma-separated `addresses` of kvonce nodes")
+	replay := flag.Bool("replay", false, "handle the dead letters once, instead of new payments")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *url, strings.Split(*endpoints, ",")); err != nil {
+	if err := run(ctx, *url, strings.Split(*endpoints, ","), *replay); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run handles payments until ctx is cancelled.
-func run(ctx context.Context, url string, endpoints []string) error {
+// run handles payments until ctx is cancelled, or replays the dead letters.
+func run(ctx context.Context, url string, endpoints []string, replay bool) error {
 	c, err := client.Open(ctx, client.WithEndpoints(endpoints...))
 	if err != nil {
 		return err
@@ -51,8 +54,15 @@ func run(ctx context.Context, url string, endpoints []string) error {
 		Queue:           "payments",
 		DeadLetterQueue: "payments-dead",
 		Key:             func(m amqp.Delivery) (string, error) { return m.MessageId, nil },
+		MaxRedeliveries: -1, // the policy removes the delivery limit
 	})
-	return c.Consumer("debits").Run(ctx, source, debit)
+	debits := c.Consumer("debits")
+	if replay {
+		report, err := debits.Replay(ctx, source, debit)
+		log.Print(report)
+		return err
+	}
+	return debits.Run(ctx, source, debit)
 }
 
 // debit also runs for duplicates, so it only builds a transaction.

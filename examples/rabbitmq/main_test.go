@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"testing"
@@ -33,28 +34,47 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 	publish := func(id, body string) {
 		require.NoError(t, channel.Publish("", "payments", false, false, amqp.Publishing{MessageId: id, Body: []byte(body)}))
 	}
-	for i := range 40 {
-		publish(fmt.Sprint("order-", i/2), `{"account": "alice", "cents": 125}`)
-	}
-	publish("malformed", "not JSON")
-
-	endpoints := clustertest.Start(t, localcluster.Config{}).Endpoints()
+	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
 	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints...))
 	require.NoError(t, err)
 	defer closeClient(c)
-	debitedOnce := func() bool {
-		balance, err := c.Get(t.Context(), "accounts/alice")
-		return err == nil && string(balance.Value) == "-2500"
+	const valid = `{"account": "alice", "cents": 125}`
+	for i := range 40 {
+		publish(fmt.Sprint("order-", i/2), valid)
+	}
+	publish("malformed", "not JSON")
+	reject(t, c, "rejected", valid)
+	publish("rejected", valid)
+
+	hasState := func(balance string, deadLetters int) func() bool {
+		return func() bool {
+			got, _ := c.Get(t.Context(), "accounts/alice")
+			dead, err := channel.QueueDeclarePassive("payments-dead", true, false, false, false, nil)
+			return err == nil && string(got.Value) == balance && dead.Messages == deadLetters
+		}
 	}
 	running, stop := context.WithCancel(t.Context())
 	result := make(chan error, 1)
-	go func() { result <- run(running, url, endpoints) }()
-	assert.Eventually(t, debitedOnce, time.Minute, 20*time.Millisecond)
-	assert.Eventually(t, func() bool {
-		dead, _, err := channel.Get("payments-dead", true)
-		return err == nil && string(dead.Body) == "not JSON"
-	}, time.Minute, 20*time.Millisecond)
+	go func() { result <- run(running, url, endpoints, false) }()
+	assert.Eventually(t, hasState("-2500", 2), time.Minute, 20*time.Millisecond)
 	stop()
 	require.NoError(t, <-result)
-	require.True(t, debitedOnce())
+
+	for letter, err := range c.Inbox().DeadLettersOf(t.Context(), "debits", "rejected") {
+		require.NoError(t, err)
+		_, err = c.Inbox().Retry(t.Context(), letter)
+		require.NoError(t, err)
+	}
+	require.NoError(t, run(t.Context(), url, endpoints, true))
+	require.Eventually(t, hasState("-2625", 1), time.Minute, 20*time.Millisecond)
+	dead, _, err := channel.Get("payments-dead", true)
+	require.NoError(t, err)
+	require.Equal(t, "not JSON", string(dead.Body))
+}
+
+// reject makes the inbox reject a valid payment, as a faulty version of the handler would.
+func reject(t *testing.T, c *client.Client, id, body string) {
+	faulty := func(context.Context, *client.Work) ([]byte, error) { return nil, client.GiveUp(errors.New("bug")) }
+	_, err := c.Consumer("debits").Handle(t.Context(), client.Message{Key: id, Body: []byte(body)}, faulty)
+	require.ErrorIs(t, err, client.ErrDead)
 }

@@ -153,10 +153,11 @@ func TestReplayReportsMissingPermissions(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "nats.conf")
 	require.NoError(t, os.WriteFile(config, []byte(`
 		no_auth_user: worker
-		authorization { users: [{user: worker, password: worker, permissions: {publish: {deny: [
+		authorization { users: [{user: admin, password: admin}, {user: worker, password: worker, permissions: {publish: {deny: [
 			"$JS.API.STREAM.MSG.GET.unreadable-dead", "$JS.API.STREAM.MSG.DELETE.undeletable-dead"
 		]}}}] }`), 0o600))
-	js := brokerserver.StartNATS(t, "-c", config).Connect(t)
+	server := brokerserver.StartNATS(t, "-c", config)
+	js := server.Connect(t)
 	open := func(name string) (fixture, client.Source) {
 		f := fixture{queue: newQueue(t, js, name, defaults), t: t}
 		f.addLetter(f.DeadLetterSubject, "a")
@@ -174,4 +175,10 @@ func TestReplayReportsMissingPermissions(t *testing.T) {
 	}, waitTimeout, time.Millisecond)
 	_, err = f.poll(source, 1)
 	require.ErrorContains(t, err, "MSG.DELETE.undeletable-dead")
+
+	f.JetStream, err = brokerserver.DialNATS("nats://admin:admin@" + server.Addr)
+	require.NoError(t, err)
+	defer f.JetStream.Conn().Close()
+	require.Equal(t, []string{"a"}, f.replay(f.remove))
+	require.Empty(t, f.replay(f.remove))
 }

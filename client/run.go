@@ -63,7 +63,7 @@ func newRunner(s store.Store[Message], config runConfig) *runner {
 		breaker:         &breaker{maxOpen: config.maxOpen(s.ExplicitAttemptLimit), log: log, failed: map[string]struct{}{}},
 		pending:         newPendingSet(config),
 		pool:            newGoroutinePool(config.concurrency),
-		handlers:        newHandlerSlots(config.concurrency),
+		handlers:        newHandlerSlots(config),
 		retrySlots:      make(semaphore, (config.concurrency+1)/2),
 		settleSlots:     make(semaphore, brokerCalls),
 		deadLetterSlots: make(semaphore, brokerCalls),

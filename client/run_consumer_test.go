@@ -17,10 +17,10 @@ func countMessage(_ context.Context, w *Work) ([]byte, error) {
 }
 
 // runUntilEmpty consumes all messages of source. It must be called in virtual time.
-func runUntilEmpty(t *testing.T, c *Consumer, source *fakeSource, h Handler) {
+func runUntilEmpty(t *testing.T, c *Consumer, source *fakeSource, h Handler, options ...RunOption) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- c.Run(ctx, source, h) }()
+	go func() { done <- c.Run(ctx, source, h, options...) }()
 	assert.Eventually(t, source.empty, 5*time.Minute, 100*time.Millisecond)
 	cancel()
 	require.NoError(t, <-done)
@@ -104,6 +104,8 @@ func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
 		"WithMaxPending(0)":       payments.Run(testCtx(t), source, countMessage, WithMaxPending(0)),
 		"WithMaxPendingBytes(-1)": payments.Run(testCtx(t), source, countMessage, WithMaxPendingBytes(-1)),
 		"WithDrainTimeout(-1s)":   payments.Run(testCtx(t), source, countMessage, WithDrainTimeout(-time.Second)),
+		"WithMaxCrashes(-1)":      payments.Run(testCtx(t), source, countMessage, WithMaxCrashes(-1)),
+		"WithBreaker(-1s)":        payments.Run(testCtx(t), source, countMessage, WithBreaker(-time.Second)),
 		"handler":                 payments.Run(testCtx(t), source, nil),
 		"source":                  payments.Run(testCtx(t), nil, countMessage),
 		"name":                    c.Consumer("").Run(testCtx(t), source, countMessage),

@@ -141,6 +141,7 @@ func (s *fakeSource) take(limit int) (batch []Envelope) {
 		if !r.delivered && len(batch) < limit {
 			r.delivered = true
 			e := r.envelope
+			r.envelope.Redelivered = true
 			e.Ownership, e.Settler = cmp.Or(e.Ownership, s.ownership), &fakeSettler{source: s, record: r, key: e.Message.Key}
 			batch = append(batch, e)
 		}
@@ -208,26 +209,33 @@ type runFixture struct {
 // attemptScript returns the result of attempt n. Attempts are numbered from 1 for each delivery.
 type attemptScript func(ctx context.Context, key string, n int) disposition
 
+func newRunFixture(t *testing.T) *runFixture {
+	return &runFixture{fakeSource: newFakeSource(t), logger: slog.New(slog.DiscardHandler)}
+}
+
 func withRunFixture(t *testing.T, test func(*testing.T, *runFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &runFixture{fakeSource: newFakeSource(t), logger: slog.New(slog.DiscardHandler)}
+		f := newRunFixture(t)
 		defer func() { _ = f.stop() }()
 		test(t, f)
 	})
 }
 
 func (f *runFixture) start(script attemptScript, options ...RunOption) {
-	config, err := newRunConfig(options)
+	f.startWith(func(m Message, _ store.Supervisor) store.Task {
+		n := 0
+		return func(ctx context.Context) store.Result {
+			n++
+			f.locked(func() { f.calls["attempt"] = append(f.calls["attempt"], m.Key) })
+			return script(ctx, m.Key, n).result()
+		}
+	}, options...)
+}
+
+func (f *runFixture) startWith(newTask func(Message, store.Supervisor) store.Task, options ...RunOption) {
+	config, err := newRunConfig(append([]RunOption{withSuspectTurn(make(semaphore, 1))}, options...))
 	require.NoError(f.t, err)
-	r := newRunner(store.Store[Message]{Consumer: "payments", Logger: f.logger,
-		NewTask: func(m Message, _ store.Supervisor) store.Task {
-			n := 0
-			return func(ctx context.Context) store.Result {
-				n++
-				f.locked(func() { f.calls["attempt"] = append(f.calls["attempt"], m.Key) })
-				return script(ctx, m.Key, n).result()
-			}
-		}}, config)
+	r := newRunner(store.Store[Message]{Consumer: "payments", Logger: f.logger, NewTask: newTask}, config)
 	ctx, cancel := context.WithCancel(context.Background())
 	f.cancel, f.done = cancel, make(chan struct{})
 	go func() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	weighted "golang.org/x/sync/semaphore"
@@ -73,11 +72,14 @@ type handlerSlots struct {
 	slots       *weighted.Weighted // first come, first served, so no handler overtakes a suspect
 	size        int64
 	suspectTurn semaphore
-	lastAlone   atomic.Pointer[time.Time] // when the latest suspect finished running alone
+	// waitingSince is when the suspects began to wait in vain, or zero. They share it, so that a
+	// handler that hangs delays the worker once and not for each of them. suspectTurn guards it.
+	waitingSince time.Time
 }
 
-func newHandlerSlots(size int) *handlerSlots {
-	return &handlerSlots{slots: weighted.NewWeighted(int64(size)), size: int64(size), suspectTurn: processSuspectTurn}
+func newHandlerSlots(config runConfig) *handlerSlots {
+	size := int64(config.concurrency)
+	return &handlerSlots{slots: weighted.NewWeighted(size), size: size, suspectTurn: config.suspectTurn}
 }
 
 // acquire takes the slots for the next attempt of s, unless s is interrupted.
@@ -95,17 +97,18 @@ func (h *handlerSlots) acquire(s *supervisor) bool {
 }
 
 func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) bool {
-	start := time.Now()
 	if !s.runner.acquire(s.pendingMessage, h.suspectTurn) {
 		return false
 	}
-	// The patience runs from the last progress, so all waiting suspects give up together.
-	if last := h.lastAlone.Load(); last != nil && last.After(start) {
-		start = *last
+	if h.waitingSince.IsZero() {
+		h.waitingSince = time.Now()
 	}
-	patient, cancel := context.WithDeadline(ctx, start.Add(s.suspicion.patience))
+	patient, cancel := context.WithDeadline(ctx, h.waitingSince.Add(s.suspicion.patience))
 	defer cancel()
 	alone := h.slots.TryAcquire(h.size) || h.slots.Acquire(patient, h.size) == nil
+	if alone || ctx.Err() != nil {
+		h.waitingSince = time.Time{}
+	}
 	if !alone {
 		if h.slots.Acquire(ctx, 1) != nil {
 			h.suspectTurn.release()
@@ -120,7 +123,6 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 
 func (h *handlerSlots) release(s *supervisor) {
 	if s.suspicion.alone {
-		h.lastAlone.Store(new(time.Now()))
 		h.slots.Release(h.size)
 	} else {
 		h.slots.Release(1)

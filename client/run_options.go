@@ -14,6 +14,7 @@ type runConfig struct {
 	maxPendingBytes int
 	drainTimeout    time.Duration
 	maxCrashes      int
+	suspectTurn     semaphore
 	breaker         *time.Duration // nil unless WithBreaker is given
 	unlabeled       bool
 }
@@ -71,7 +72,7 @@ func (c *runConfig) maxOpen(explicitAttemptLimit bool) time.Duration {
 
 func newRunConfig(options []RunOption) (runConfig, error) {
 	c := runConfig{concurrency: 64, maxPending: 10_000, maxPendingBytes: 64 << 20,
-		drainTimeout: 20 * time.Second, maxCrashes: 3}
+		drainTimeout: 20 * time.Second, maxCrashes: 3, suspectTurn: processSuspectTurn}
 	for _, option := range options {
 		option(&c)
 	}

@@ -1,0 +1,143 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// fakeDeadLetters ends after it has delivered each message once.
+type fakeDeadLetters struct {
+	*fakeSource
+	end error
+}
+
+func newFakeDeadLetters(t *testing.T) *fakeDeadLetters {
+	return &fakeDeadLetters{newFakeSource(t), io.EOF}
+}
+
+func (s *fakeDeadLetters) DeadLetters() Source { return s }
+
+func (s *fakeDeadLetters) Receive(_ context.Context, limit int) ([]Envelope, error) {
+	if batch := s.take(limit); len(batch) > 0 {
+		return batch, nil
+	}
+	return nil, s.end
+}
+
+func copyFor(consumer string) Envelope {
+	return Envelope{Copy: DeadLetterCopy{Consumer: consumer, Time: time.Now()}}
+}
+
+func (f *inboxFixture) reject(c *Consumer, keys ...string) {
+	for _, key := range keys {
+		require.ErrorIs(f.t, handleOnce(f.t.Context(), c, Message{Key: key}, returning(GiveUp(NotSent(errInjected)))).dead, ErrDead)
+	}
+}
+
+func (f *inboxFixture) readmit(c *Consumer, keys ...string) {
+	for _, key := range keys {
+		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: c.name, Key: key, Fingerprint: (&Message{}).fingerprint()})
+		require.NoError(f.t, err)
+	}
+}
+
+func TestReplayAcknowledgesOnlyAppliedMessages(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"plain", "external"} {
+		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+			c, letters, ours := f.Consumer("c", allModes[mode]...), newFakeDeadLetters(t), copyFor("c")
+			f.reject(c, "retried0", "rejected0", "failing0", "later0", "foreign0", "unlabeled0")
+			f.readmit(c, "retried0", "failing0", "later0", "foreign0", "unlabeled0")
+			handleOnce(t.Context(), c, Message{Key: "conflict0", Body: []byte("other"), Entity: "e", Sequence: 2}, returning(nil))
+			handleOnce(t.Context(), f.Consumer("c", WithExternal(0)), Message{Key: "uncertain0"}, returning(errInjected))
+			_, err := f.Inbox().Stop(t.Context(), "c", "stopped0", "")
+			require.NoError(t, err)
+			for _, prefix := range []string{"retried", "retried", "rejected", "failing", "later", "conflict", "uncertain", "stopped"} {
+				letters.publish(prefix, 1, ours)
+			}
+			letters.publish("foreign", 1, copyFor("other"))
+			letters.publish("unlabeled", 1, copyFor(""))
+			letters.publish("invalid", 1, Envelope{Copy: ours.Copy, Invalid: errInjected})
+			letters.publish("stale", 1, Envelope{Copy: ours.Copy, Message: Message{Entity: "e", Sequence: 1}})
+
+			var mu sync.Mutex
+			var ran []string
+			h := func(ctx context.Context, w *Work) ([]byte, error) {
+				mu.Lock()
+				defer mu.Unlock()
+				ran = append(ran, w.Message.Key)
+				w.Txn.Then(OpIncrement("count", 1))
+				return nil, map[string]error{"failing0": errInjected, "later0": RetryLater(errInjected)}[w.Message.Key]
+			}
+			report, err := c.Replay(t.Context(), letters, h)
+			require.NoError(t, err)
+			require.Equal(t, "applied 1, duplicates 1, skipped 10 (conflict 1, failed 2, invalid 1, other_consumer 1, "+
+				"rejected 1, stale 1, stopped 1, uncertain 1, unlabeled 1)", report.String())
+			require.ElementsMatch(t, []string{"retried0", "failing0", "later0"}, ran)
+			require.Equal(t, []string{"retried0", "retried0"}, letters.keys("ack"))
+			require.Regexp(t, "dead letter left intact.*key=rejected0 .*reason=rejected", f.log.String())
+
+			report, err = c.Replay(t.Context(), letters, countMessage, WithUnlabeled())
+			require.NoError(t, err)
+			require.Equal(t, 3, report.Applied, "a message that failed again needs no second retry")
+			require.Equal(t, "4", f.value("count"))
+			require.Empty(t, letters.keys("dead"))
+		})
+	}
+}
+
+func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, letters := f.Consumer("c"), newFakeDeadLetters(t)
+		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
+		require.NoError(t, err)
+		f.reject(c, "retried0")
+		handleOnce(t.Context(), c, Message{Key: "applied0"}, countMessage)
+		letters.publish("applied", 1, copyFor("c"))
+		letters.publish("retried", 1, copyFor("c"))
+		letters.publish("undated", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c"}})
+		time.Sleep(20 * time.Second)
+		f.readmit(c, "retried0")
+
+		report, err := c.Replay(t.Context(), letters, countMessage)
+		require.NoError(t, err)
+		require.Equal(t, ReplayReport{Applied: 1, Skipped: map[SkipReason]int{SkipTooOld: 2}}, report)
+		require.Equal(t, "2", f.value("count"))
+	})
+}
+
+func TestIncompleteReplayReturnsAnError(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, letters := f.Consumer("c"), newFakeDeadLetters(t)
+		letters.publish("m", 3, copyFor("c"))
+
+		_, err := f.Inbox().Pause(t.Context(), "c")
+		require.NoError(t, err)
+		_, err = c.Replay(t.Context(), letters, countMessage)
+		require.ErrorIs(t, err, ErrPaused)
+		_, err = f.Inbox().Resume(t.Context(), "c")
+		require.NoError(t, err)
+
+		report, err := c.Replay(within(t, time.Second), letters, func(ctx context.Context, _ *Work) ([]byte, error) {
+			return nil, simulateWork(ctx, time.Hour)
+		}, WithDrainTimeout(0))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Equal(t, 3, report.Skipped[SkipInterrupted])
+		require.Empty(t, letters.keys("ack"))
+
+		letters.end = fmt.Errorf("read from the broker: %w", io.EOF)
+		_, err = c.Replay(t.Context(), letters, countMessage)
+		require.ErrorIs(t, err, letters.end)
+
+		letters.end = io.EOF
+		_, err = c.Replay(t.Context(), letters, countMessage)
+		require.NoError(t, err)
+		require.Equal(t, "3", f.value("count"))
+	})
+}

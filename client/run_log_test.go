@@ -1,0 +1,71 @@
+package client
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestEveryLogLineAboutAMessageHasItsCorrelationID(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		source, failed := newFakeSource(t), map[string]bool{}
+		source.fault = func(_ context.Context, call, _ string) (err error) {
+			source.locked(func() {
+				if (call == "dead" || call == "heartbeat") && !failed[call] {
+					failed[call], err = true, errInjected
+				}
+			})
+			return err
+		}
+		source.publish("m", 1, Envelope{Message: Message{CorrelationID: "order-7"}, HeartbeatInterval: 100 * time.Millisecond})
+		runUntilEmpty(t, f.Consumer("c", WithMaxAttempts(2)), source, func(context.Context, *Work) ([]byte, error) { panic("boom") })
+		lines := 0
+		for line := range strings.Lines(f.log.String()) {
+			if strings.Contains(line, "key=m0") {
+				lines++
+				require.Contains(t, line, "correlation=order-7")
+			}
+		}
+		require.GreaterOrEqual(t, lines, 7)
+	})
+}
+
+func TestRunLogsAClusterOutage(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		source := newFakeSource(t)
+		source.publish("m", 2, Envelope{OrderKey: "k"})
+		runUntilEmpty(t, f.Consumer("c"), source, func(ctx context.Context, w *Work) ([]byte, error) {
+			if w.Message.Key == "m0" {
+				f.stopServing()
+				time.AfterFunc(100*time.Second, f.serve)
+			} else {
+				time.Sleep(3 * outageCheckInterval) // A slow handler is not an outage.
+			}
+			return countMessage(ctx, w)
+		})
+		require.Equal(t, 2, strings.Count(f.log.String(), "the cluster is not responding"))
+		require.Equal(t, 1, strings.Count(f.log.String(), "the cluster is responding again"))
+	})
+}
+
+func TestHeadersReachTheHandlerWithoutChangingTheFingerprint(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		source := newFakeSource(t)
+		for _, trace := range []string{"first", "second"} {
+			source.publish("m", 1, Envelope{OrderKey: "k",
+				Message: Message{Topic: "payments", Headers: Headers{"Traceparent": {trace}, "empty": nil}}})
+		}
+		var seen []string
+		runUntilEmpty(t, f.Consumer("c"), source, func(ctx context.Context, w *Work) ([]byte, error) {
+			h := w.Message.Headers
+			seen = append(seen, w.Message.Topic+" "+h.Get("traceparent")+h.Get("empty")+h.Get("missing"))
+			return countMessage(ctx, w)
+		})
+		require.Equal(t, []string{"payments first", "payments second"}, seen)
+		require.Equal(t, "1", f.value("count"))
+		require.Empty(t, source.keys("dead"))
+	})
+}

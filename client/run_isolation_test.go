@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // withSuspectTurn replaces the process's semaphore, on which virtual time cannot wait.
@@ -83,6 +84,7 @@ func TestRunSetsAsideOnlyTheMessageThatCrashesItsWorker(t *testing.T) {
 }
 
 func TestRandomCrashesSetNothingAside(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		source, random, kills := newFakeSource(t), rand.New(rand.NewPCG(1, 2)), 0

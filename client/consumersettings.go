@@ -35,6 +35,19 @@ type ConsumerSettings struct {
 	Declared bool
 	// Paused reports whether the consumer is paused, individually or by [Inbox.PauseAll].
 	Paused bool
+	// Counts holds the consumer's totals at the time of the read.
+	Counts ConsumerCounts
+}
+
+// ConsumerCounts holds the totals of one consumer.
+type ConsumerCounts struct {
+	// Known is false if the node runs version 0.2.0 or older, which reports no counts.
+	Known bool
+	// Records and Bytes are the usage of the consumer's quotas.
+	Records, Bytes uint64
+	// InProgress, Released and Uncertain count the unfinished messages by state.
+	InProgress, Released, Uncertain uint64
+	Stopped, DeadLetters            uint64
 }
 
 // DeclareConsumer replaces all retention periods of a consumer, with immediate effect on existing
@@ -90,8 +103,10 @@ func consumersQuery(name string, filter *kvoncev1.ListConsumers) *kvoncev1.Inbox
 }
 
 func consumerSettingsOf(c *kvoncev1.Consumer, _ uint64) ConsumerSettings {
-	s := c.GetSpans()
-	return ConsumerSettings{Name: string(c.GetName()), Declared: c.GetDeclared(), Paused: c.GetPaused(), Spans: Spans{
+	s, n := c.GetSpans(), c.GetCounts()
+	counts := ConsumerCounts{Known: n != nil, Records: n.GetRecords(), Bytes: n.GetBytes(), InProgress: n.GetInProgress(),
+		Released: n.GetReleased(), Uncertain: n.GetUncertain(), Stopped: n.GetStopped(), DeadLetters: n.GetDeadLetters()}
+	return ConsumerSettings{Name: string(c.GetName()), Declared: c.GetDeclared(), Paused: c.GetPaused(), Counts: counts, Spans: Spans{
 		Retention: between(0, s.GetRetentionMs()), ResultRetention: between(0, s.GetResultRetentionMs()),
 		RedeliveryHorizon: between(0, s.GetRedeliveryHorizonMs()), EntityRetention: between(0, s.GetEntityRetentionMs())}}
 }

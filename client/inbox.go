@@ -235,7 +235,8 @@ type listing[W, T any] struct {
 func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var last W
-		remaining := readOptionsOf(options).limit
+		o := readOptionsOf(options)
+		remaining := o.limit
 		for {
 			r, err := x.query(ctx, l.op, options, l.after(last, remaining))
 			view := r.GetRead().GetInbox()
@@ -246,6 +247,9 @@ func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) 
 				var none T
 				yield(none, err)
 				return
+			}
+			if o.onPage != nil {
+				o.onPage(r.GetClusterTimeMs())
 			}
 			page := l.elements(view)
 			for _, last = range page {

@@ -59,6 +59,10 @@ func unixMs(t time.Time) uint64 {
 	return uint64(max(1, t.UnixMilli()))
 }
 
+// OnPage makes a listing of [Inbox] call f after reading each page. It shows progress even while a
+// filter matches nothing.
+func OnPage(f func()) ReadOption { return func(o *readOptions) { o.onPage = func(uint64) { f() } } }
+
 // FindMessages iterates over a consumer's messages that are in state s and match the filter, oldest
 // first. It reads in pages and stops after an error. A node of version 0.3.0 or older supports only
 // MinAge; any other filter then fails with the code UNKNOWN_COMMAND.

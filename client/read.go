@@ -17,6 +17,8 @@ type readOptions struct {
 	keysOnly bool
 	// consistent streams all pages from one revision.
 	consistent bool
+	// onPage, if set, receives the cluster time of each page of an inbox listing.
+	onPage func(clusterTime uint64)
 	// invalid is the error from an invalid option, or nil.
 	invalid error
 }

@@ -76,6 +76,11 @@ func (a *app) candidates(before []string, last string) []string {
 		return flagValues[before[n-1]]
 	}
 	c, rest, err := a.command(before)
+	if c != nil && before[len(before)-1] == "--reason" {
+		if fs, _ := a.flags(c); fs.Lookup("key-prefix") != nil { // elsewhere, a reason is free text
+			return letterReasons
+		}
+	}
 	switch dashed := strings.HasPrefix(last, "-"); {
 	case errors.Is(err, errNoCommand) && dashed:
 		return flagNames(a.globalFlags(""))

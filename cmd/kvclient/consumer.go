@@ -12,8 +12,8 @@ import (
 )
 
 var inboxConsumersCommand = &command{
-	name: "inbox consumers", summary: "List consumers, their retention settings and whether they are paused.",
-	details: "Plain output reports paused consumers on standard error; -o table and -o json have a field.",
+	name: "inbox consumers", summary: "List consumers with their retention settings, pauses and message counts.",
+	details: "The counts need -o table or -o json. Plain output reports paused consumers on standard error.",
 	prepare: withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			return a.listConsumers(ctx, x, options)
@@ -25,7 +25,7 @@ var inboxConsumersCommand = &command{
 // in retentionHeading.
 const (
 	retentionHeading = "NAME DECLARED RETENTION RESULT-RETENTION REDELIVERY-HORIZON ENTITY-RETENTION"
-	consumerHeading  = retentionHeading + " PAUSED"
+	consumerHeading  = retentionHeading + " PAUSED RECORDS IN-PROGRESS RELEASED UNCERTAIN STOPPED DEAD-LETTERS BYTES"
 )
 
 func (a *app) listConsumers(ctx context.Context, x client.Inbox, options []client.ReadOption) error {
@@ -58,14 +58,27 @@ func (a *app) hintIfUnknown(ctx context.Context, x client.Inbox, name string, op
 }
 
 func consumerRow(c *client.ConsumerSettings) []string {
-	return []string{quoted(c.Name), strconv.FormatBool(c.Declared), c.Retention.String(), c.ResultRetention.String(),
+	row := []string{quoted(c.Name), strconv.FormatBool(c.Declared), c.Retention.String(), c.ResultRetention.String(),
 		c.RedeliveryHorizon.String(), c.EntityRetention.String(), strconv.FormatBool(c.Paused)}
+	n := c.Counts
+	for _, count := range []uint64{n.Records, n.InProgress, n.Released, n.Uncertain, n.Stopped, n.DeadLetters, n.Bytes} {
+		if n.Known {
+			row = append(row, number(count))
+		} else {
+			row = append(row, emptyPlaceholder)
+		}
+	}
+	return row
 }
 
 func consumerFields(c *client.ConsumerSettings) fields {
 	f := fields{"declared": c.Declared, "retention_ms": c.Retention.Milliseconds(), "result_retention_ms": c.ResultRetention.Milliseconds(),
 		"redelivery_horizon_ms": c.RedeliveryHorizon.Milliseconds(), "entity_retention_ms": c.EntityRetention.Milliseconds(),
 		"paused": c.Paused}
+	if n := c.Counts; n.Known {
+		f["counts"] = fields{"records": n.Records, "bytes": n.Bytes, "in_progress": n.InProgress, "released": n.Released,
+			"uncertain": n.Uncertain, "stopped": n.Stopped, "dead_letters": n.DeadLetters}
+	}
 	f.bytes("name", []byte(c.Name))
 	return f
 }

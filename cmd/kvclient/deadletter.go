@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,26 +17,47 @@ import (
 
 var inboxDeadLettersCommand = &command{
 	name: "inbox dead-letters", args: "CONSUMER", summary: "List a consumer's dead letters.", minArgs: 1, maxArgs: 1,
-	details: "With -o table, LAST is the time since the latest occurrence, and TEXT explains the reason.",
-	prepare: withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
-			a.hintIfUnknown(ctx, x, args[0], options...)
-			return printRecords(a, "dead_letters", letterHeading, x.DeadLetters(ctx, args[0], options...), letterRow, func(d *client.DeadLetter) fields { return letterFields(d, false) })
-		})
-	}),
+	details:  "With -o table, LAST is the time since the latest occurrence, and TEXT explains the reason.",
+	examples: "kvclient inbox dead-letters payments -o table\nkvclient inbox dead-letters payments --error timeout --since 2h\n",
+	prepare: func(fs *pflag.FlagSet) runner {
+		var filters filterFlags
+		filters.defineForLetters(fs)
+		keyList := fs.Bool("key-list", false, keyListUsage)
+		return withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+			filter, err := filters.parse()
+			if err != nil {
+				return err
+			}
+			return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+				a.hintIfUnknown(ctx, x, args[0], options...)
+				return a.printLetters(x.FindDeadLetters(ctx, args[0], filter, options...), *keyList)
+			})
+		})(fs)
+	},
 }
 
-// Column headings for a dead letter. Lists show only the columns in letterHeading.
+func (a *app) printLetters(all iter.Seq2[client.DeadLetter, error], keyList bool) error {
+	if keyList {
+		return printKeyList(a, all, func(d *client.DeadLetter) client.MessageRef { return client.MessageRef{Key: d.Key, Version: d.Version} })
+	}
+	heading, row := listColumns(a, letterHeading, letterTable, letterDetails, letterRow)
+	return printRecords(a, "dead_letters", heading, all, row, func(d *client.DeadLetter) fields { return letterFields(d, false) })
+}
+
+// Column headings for a dead letter. Lists show the columns in letterHeading, and as a table also
+// those in letterTable.
 const (
 	letterHeading = "KEY FINGERPRINT REASON COUNT LAST CORRELATION-ID REDRIVEN-AS TEXT"
-	letterDetails = " FIRST ORIGINAL PAYLOAD-BYTES PAYLOAD RETRIED"
+	letterDetails = " FIRST ORIGINAL PAYLOAD-BYTES PAYLOAD RETRIED FIRST-AT LAST-AT DOWNSTREAM-KEY REPLACED-BY NEVER-SENT VERSION"
+	letterTable   = " LAST-AT RETRIED DOWNSTREAM-KEY"
 )
 
 func letterRow(d *client.DeadLetter) []string {
 	return []string{
 		quoted(d.Key), optionalText(hex.EncodeToString(d.Fingerprint)), d.Reason, number(d.Count), formatAge(d.Last), optionalText(d.CorrelationID), optionalText(d.RedrivenAs),
 		optionalText(d.Text), formatAge(d.First), optionalText(hex.EncodeToString(d.Original)), number(d.PayloadBytes), optionalText(string(d.Payload)),
-		strconv.FormatBool(d.Retried),
+		strconv.FormatBool(d.Retried), formatTime(d.FirstAt), formatTime(d.LastAt), optionalText(d.DownstreamKey),
+		optionalText(hex.EncodeToString(d.ReplacedBy)), strconv.FormatBool(d.NeverSent), optionalText(d.Version),
 	}
 }
 
@@ -45,6 +67,17 @@ func letterFields(d *client.DeadLetter, withPayload bool) fields {
 		"correlation_id": d.CorrelationID, "count": d.Count, "first_ms": d.First.Milliseconds(), "last_ms": d.Last.Milliseconds(), "payload_bytes": d.PayloadBytes,
 		"retried": d.Retried, "downstream_key": d.DownstreamKey,
 	}
+	if len(d.ReplacedBy) > 0 {
+		f["replaced_by"] = hex.EncodeToString(d.ReplacedBy)
+	}
+	if d.NeverSent {
+		f["never_sent"] = true
+	}
+	if d.Version != "" {
+		f["version"] = d.Version
+	}
+	f.time("first_at", d.FirstAt)
+	f.time("last_at", d.LastAt)
 	f.bytes("key", []byte(d.Key))
 	f.bytes("redriven_as", []byte(d.RedrivenAs))
 	if withPayload {
@@ -53,46 +86,64 @@ func letterFields(d *client.DeadLetter, withPayload bool) fields {
 	return f
 }
 
-// letterFlag implements --fingerprint, which selects one of a message's dead letters.
+// letterFlag implements --fingerprint, which selects one of a message's dead letters, and for a
+// verdict also --if-version.
 type letterFlag struct {
 	fingerprint string
-	set         func(flag string) bool
-	// preferReason restricts the selection to dead letters with this reason, if any exist.
-	preferReason string
+	version     versionFlag
+	fs          *pflag.FlagSet
+	// Each function in prefer narrows the selection to the dead letters that it accepts, if any.
+	prefer []func(*client.DeadLetter) bool
+	// siblings holds all dead letters of the key, once withLetter has read them.
+	siblings []client.DeadLetter
 }
 
 func (l *letterFlag) define(fs *pflag.FlagSet) {
-	l.set = fs.Changed
+	l.fs = fs
 	fs.StringVar(&l.fingerprint, "fingerprint", "", "fingerprint in `hex`, to select one of several dead letters with this key")
 }
 
-// withLetter calls f with the dead letter selected by the CONSUMER and KEY arguments and by
-// --fingerprint.
+func (l *letterFlag) defineForVerdict(fs *pflag.FlagSet) {
+	l.define(fs)
+	l.version.define(fs)
+}
+
+// withLetter calls f with the dead letter selected by the CONSUMER and KEY arguments and by the
+// flags. The verdicts of the Inbox that f receives are conditional on --if-version.
 func (l *letterFlag) withLetter(ctx context.Context, a *app, args []string, options []client.ReadOption, f func(context.Context, client.Inbox, client.DeadLetter) error) error {
 	fingerprint, err := hex.DecodeString(l.fingerprint)
 	if err != nil {
 		return usagef("--fingerprint is %q, must be hexadecimal", l.fingerprint)
 	}
+	if err := requireValues(l.fs, "if-version"); err != nil {
+		return err
+	}
 	return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 		var found []client.DeadLetter
+		l.siblings = nil
 		for d, err := range x.DeadLettersOf(ctx, args[0], args[1], options...) {
 			if err != nil {
 				return err
 			}
-			if !l.set("fingerprint") || bytes.Equal(d.Fingerprint, fingerprint) {
+			if l.siblings = append(l.siblings, d); !l.fs.Changed("fingerprint") || bytes.Equal(d.Fingerprint, fingerprint) {
 				found = append(found, d)
 			}
 		}
-		d, err := singleLetter(l.preferred(found))
+		found = preferred(found, func(d *client.DeadLetter) bool { return d.Version == l.version.version })
+		for _, prefer := range l.prefer {
+			found = preferred(found, prefer)
+		}
+		d, err := singleLetter(found)
 		if err != nil {
 			return err
 		}
-		return f(ctx, x, d)
+		return f(ctx, l.version.apply(x), d)
 	})
 }
 
-func (l *letterFlag) preferred(found []client.DeadLetter) []client.DeadLetter {
-	matching := slices.DeleteFunc(slices.Clone(found), func(d client.DeadLetter) bool { return d.Reason != l.preferReason })
+// preferred returns the dead letters that match, or all of them if none does.
+func preferred(found []client.DeadLetter, match func(*client.DeadLetter) bool) []client.DeadLetter {
+	matching := slices.DeleteFunc(slices.Clone(found), func(d client.DeadLetter) bool { return !match(&d) })
 	if len(matching) == 0 {
 		return found
 	}
@@ -106,11 +157,15 @@ func singleLetter(found []client.DeadLetter) (client.DeadLetter, error) {
 	case 1:
 		return found[0], nil
 	}
+	return client.DeadLetter{}, usagef("this key has several dead letters; select one with --fingerprint: %s", fingerprints(found))
+}
+
+func fingerprints(letters []client.DeadLetter) string {
 	var names []string
-	for _, d := range found {
+	for _, d := range letters {
 		names = append(names, fmt.Sprintf("%q", hex.EncodeToString(d.Fingerprint)))
 	}
-	return client.DeadLetter{}, usagef("this key has several dead letters; select one with --fingerprint: %s", strings.Join(names, ", "))
+	return strings.Join(names, ", ")
 }
 
 var inboxDeadLetterCommand = &command{
@@ -126,28 +181,6 @@ var inboxDeadLetterCommand = &command{
 	},
 }
 
-var inboxRetryCommand = &command{
-	name: "inbox retry", args: "CONSUMER KEY", minArgs: 2, maxArgs: 2,
-	summary: "Readmit a rejected message under its original key.",
-	details: "This does not deliver the message: move it back from the broker's dead-letter queue afterwards.\n" +
-		"Exits with 3 if there is no dead letter, and with 4 if it was redriven or its reason is not rejected.",
-	examples: "kvclient inbox retry payments order-9527\n",
-	prepare: func(fs *pflag.FlagSet) runner {
-		l := letterFlag{preferReason: "rejected"}
-		l.define(fs)
-		return func(ctx context.Context, a *app, args []string) error {
-			return l.withLetter(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
-				m, err := x.Retry(ctx, d)
-				if err != nil {
-					return err
-				}
-				a.hint("the key is readmitted; the broker must now redeliver the message")
-				return a.printResult("OK\n", fields{}, m)
-			})
-		}
-	},
-}
-
 var inboxRedriveCommand = &command{
 	name: "inbox redrive", args: "CONSUMER KEY", minArgs: 2, maxArgs: 2,
 	summary:  "Assign a new message key to a dead letter and print its payload.",
@@ -155,7 +188,7 @@ var inboxRedriveCommand = &command{
 	examples: "kvclient inbox redrive payments order-9527 --as order-9527/2 | your-producer --key order-9527/2\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var l letterFlag
-		l.define(fs)
+		l.defineForVerdict(fs)
 		as := fs.String("as", "", "new, unused message `key` for the redriven message (required)")
 		request := fs.String("request-key", "kvclient", "idempotency `key` of this redrive; a second redrive with a different --request-key fails")
 		return func(ctx context.Context, a *app, args []string) error {
@@ -187,21 +220,4 @@ func (a *app) printPayload(r client.Redriven) error {
 		return failure("redrive", "PAYLOAD_CUT", client.Applied, "only the first %d of %d bytes were stored; get the message from its producer", stored, r.PayloadBytes)
 	}
 	return a.printResult(a.formatValue(r.Payload), f, r.Meta)
-}
-
-var inboxDiscardCommand = &command{
-	name: "inbox discard", args: "CONSUMER KEY", summary: "Delete a dead letter. Exits with 3 if not found.", minArgs: 2, maxArgs: 2,
-	prepare: func(fs *pflag.FlagSet) runner {
-		var l letterFlag
-		l.define(fs)
-		return func(ctx context.Context, a *app, args []string) error {
-			return l.withLetter(ctx, a, args, nil, func(ctx context.Context, x client.Inbox, d client.DeadLetter) error {
-				m, err := x.Discard(ctx, d)
-				if err != nil {
-					return err
-				}
-				return a.printResult("OK\n", fields{}, m)
-			})
-		}
-	},
 }

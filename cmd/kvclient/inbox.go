@@ -16,20 +16,28 @@ import (
 )
 
 var inboxCommand = group("inbox", "Inspect and manage messages, consumers and dead letters.",
-	"kvclient inbox list payments --older-than 1h\nkvclient inbox resolve payments order-9527 --applied --result paid\nkvclient help inbox resolve\n", inboxCommands)
+	"kvclient inbox list payments --older-than 1h\nkvclient inbox retry payments --all\nkvclient inbox resolve payments order-9527 --applied --result paid\nkvclient help inbox resolve\n", inboxCommands)
 
 var inboxCommands = []*command{
-	inboxGetCommand, inboxListCommand, inboxResolveCommand, inboxDeadLettersCommand, inboxDeadLetterCommand,
+	inboxGetCommand, inboxListCommand, inboxStopCommand, inboxUnstopCommand, inboxResolveCommand,
+	inboxDeadLettersCommand, inboxDeadLetterCommand,
 	inboxRetryCommand, inboxRedriveCommand, inboxDiscardCommand, inboxPauseCommand, inboxResumeCommand,
 	inboxConsumersCommand, inboxConsumerCommand, inboxStatsCommand, inboxProcessCommand,
 }
 
 // withInbox checks that no argument is empty and calls f with the inbox administration API.
 func (a *app) withInbox(ctx context.Context, args []string, f func(context.Context, client.Inbox) error) error {
+	if err := requireNames(args); err != nil {
+		return err
+	}
+	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c.Inbox()) })
+}
+
+func requireNames(args []string) error {
 	if slices.Contains(args, "") {
 		return usagef("consumer names and message keys must not be empty")
 	}
-	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, c.Inbox()) })
+	return nil
 }
 
 type inboxReader func(ctx context.Context, a *app, args []string, options []client.ReadOption) error
@@ -54,7 +62,8 @@ func withListFlags(run inboxReader) func(*pflag.FlagSet) runner {
 	return func(fs *pflag.FlagSet) runner {
 		limit := fs.Uint64("limit", 0, "maximum number of entries to list; 0 for all")
 		return withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-			return run(ctx, a, args, append(options, client.Limit(*limit)))
+			// A long listing must not time out while it makes progress.
+			return run(ctx, a, args, append(options, client.Limit(*limit), client.OnPage(func() { a.watchdog.Renew() })))
 		})(fs)
 	}
 }
@@ -62,7 +71,9 @@ func withListFlags(run inboxReader) func(*pflag.FlagSet) runner {
 var inboxGetCommand = &command{
 	name: "inbox get", args: "CONSUMER KEY", summary: "Show the record of a message. Exits with 3 if not found.", minArgs: 2, maxArgs: 2,
 	details: "age is the time in the current state, and known is the time since the first delivery.\n" +
-		"attempts counts grants; failures counts those that reported an error, most recently last-error.",
+		"attempts counts grants; failures counts those that reported an error, most recently last-error.\n" +
+		"lost-grants counts leases that expired without a release, and crashes those of them during which\n" +
+		"the worker ran no other message. Times are in UTC.",
 	examples: "kvclient inbox get payments order-9527\n",
 	prepare: withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
@@ -70,42 +81,80 @@ var inboxGetCommand = &command{
 			if err != nil {
 				return err
 			}
-			return a.printRecord(messageHeading+messageDetails, messageRow(&m), messageFields(&m))
+			return a.printMessage(&m)
 		})
 	}),
 }
 
+func (a *app) printMessage(m *client.MessageRecord) error {
+	return a.printRecord(messageHeading+messageDetails, messageRow(m), messageFields(m))
+}
+
+// stateStopped is the value of --state that lists the stopped messages, whatever their state.
+const stateStopped = "stopped"
+
+const keyListUsage = "print only keys and versions, in the format that --keys-from reads"
+
 var inboxListCommand = &command{
 	name: "inbox list", args: "CONSUMER", summary: "List a consumer's messages in one state (default uncertain), oldest first.", minArgs: 1, maxArgs: 1,
-	examples: "kvclient inbox list payments -o table\nkvclient inbox list payments --state in_progress --older-than 1h\n",
+	details: "-o table adds columns, and -o json has every field.",
+	examples: "kvclient inbox list payments -o table\nkvclient inbox list payments --state in_progress --older-than 1h\n" +
+		"kvclient inbox list payments --state released --error timeout\n",
 	prepare: func(fs *pflag.FlagSet) runner {
-		state := fs.String("state", string(client.MessageUncertain), "message state: "+strings.Join(messageStates(), ", ")+
+		var l messageListFlags
+		fs.StringVar(&l.state, "state", string(client.MessageUncertain), "message state: "+strings.Join(messageStates(), ", ")+
 			"; released means waiting for another attempt")
 		cli.Enum(fs, "state", messageStates()...)
-		age := fs.Duration("older-than", 0, "list only messages that have been in the state at least this long")
-		return withListFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
-			if *age < 0 {
-				return usagef("--older-than is %v, must not be negative", *age)
-			}
-			return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
-				a.hintIfUnknown(ctx, x, args[0], options...)
-				return printRecords(a, "messages", messageHeading, x.Messages(ctx, args[0], client.MessageState(*state), *age, options...), messageRow, messageFields)
-			})
-		})(fs)
+		fs.BoolVar(&l.keyList, "key-list", false, keyListUsage)
+		l.filters.define(fs, "entered the state")
+		return withListFlags(l.run)(fs)
 	},
+}
+
+type messageListFlags struct {
+	state   string
+	keyList bool
+	filters filterFlags
+}
+
+func (l *messageListFlags) run(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
+	filter, err := l.filters.parse()
+	if err != nil {
+		return err
+	}
+	if l.state == stateStopped && filter != (client.InboxFilter{}) {
+		return usagef("--state stopped cannot be combined with filters")
+	}
+	return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
+		a.hintIfUnknown(ctx, x, args[0], options...)
+		all := x.Stopped(ctx, args[0], options...)
+		if l.state != stateStopped {
+			all = x.FindMessages(ctx, args[0], client.MessageState(l.state), filter, options...)
+		}
+		if l.keyList {
+			return printKeyList(a, all, func(m *client.MessageRecord) client.MessageRef {
+				return client.MessageRef{Key: m.Key, Version: m.Version}
+			})
+		}
+		heading, row := listColumns(a, messageHeading, messageTable, messageDetails, messageRow)
+		return printRecords(a, "messages", heading, all, row, messageFields)
+	})
 }
 
 func messageStates() (names []string) {
 	for _, s := range client.MessageStates() {
 		names = append(names, string(s))
 	}
-	return names
+	return append(names, stateStopped)
 }
 
-// Column headings for a message. Lists show only the columns in messageHeading.
+// Column headings for a message. Lists show the columns in messageHeading, and as a table also
+// those in messageTable.
 const (
 	messageHeading = "KEY STATE AGE ATTEMPTS CORRELATION-ID DOWNSTREAM-KEY"
-	messageDetails = " KNOWN LEASE FENCE FINGERPRINT ENTITY SEQUENCE RESULT FAILURES MAYBE-SENT LAST-ERROR"
+	messageDetails = " KNOWN LEASE FENCE FINGERPRINT ENTITY SEQUENCE RESULT FAILURES MAYBE-SENT LAST-ERROR" +
+		" SINCE CREATED-AT LOST-GRANTS CRASHES STOPPED STOPPED-AT STOP-REASON VERSION"
+	messageTable = " SINCE FAILURES LOST-GRANTS CRASHES STOPPED LAST-ERROR"
 )
 
 func messageRow(m *client.MessageRecord) []string {
@@ -117,6 +166,8 @@ func messageRow(m *client.MessageRecord) []string {
 		quoted(m.Key), string(m.State), formatAge(m.Age), number(m.Attempts), optionalText(m.CorrelationID), optionalText(m.DownstreamKey),
 		formatAge(m.Known), formatAge(m.Lease), number(m.Fence), optionalText(hex.EncodeToString(m.Fingerprint)), optionalText(m.Entity), number(m.Sequence), result,
 		number(m.Failures), strconv.FormatBool(m.MaybeSent), optionalText(m.LastError),
+		formatTime(m.Since), formatTime(m.CreatedAt), number(m.LostGrants), number(m.Crashes),
+		strconv.FormatBool(m.Stopped), formatTime(m.StoppedAt), optionalText(m.StopReason), optionalText(m.Version),
 	}
 }
 
@@ -127,6 +178,18 @@ func messageFields(m *client.MessageRecord) fields {
 		"correlation_id": m.CorrelationID, "fingerprint": hex.EncodeToString(m.Fingerprint), "sequence": m.Sequence, "result_gone": m.ResultGone,
 		"failures": m.Failures, "last_error": m.LastError, "maybe_sent": m.MaybeSent,
 	}
+	if m.Stopped {
+		f["stopped"], f["stop_reason"] = true, m.StopReason
+	}
+	if m.LostGrants > 0 {
+		f["lost_grants"], f["crashes"] = m.LostGrants, m.Crashes
+	}
+	if m.Version != "" {
+		f["version"] = m.Version
+	}
+	f.time("since", m.Since)
+	f.time("created_at", m.CreatedAt)
+	f.time("stopped_at", m.StoppedAt)
 	f.bytes("key", []byte(m.Key))
 	f.bytes("entity", []byte(m.Entity))
 	f.bytes("result", m.Result)
@@ -151,63 +214,12 @@ func optionalText(s string) string {
 // formatAge formats a duration for display, truncated to whole seconds.
 func formatAge(d time.Duration) string { return d.Truncate(time.Second).String() }
 
-var inboxResolveCommand = &command{
-	name: "inbox resolve", args: "CONSUMER KEY", summary: "Record the outcome of an uncertain message.",
-	details: "Exits with 4 if the message is not uncertain, or if a worker may still complete it.",
-	examples: "kvclient inbox resolve payments order-9527 --applied --result paid\nkvclient inbox resolve payments order-9527 --not-applied\n" +
-		"kvclient inbox resolve payments order-9527 --dead --reason 'refunded by hand'\n", minArgs: 2, maxArgs: 2,
-	prepare: func(fs *pflag.FlagSet) runner {
-		v := resolveFlags{set: fs.Changed}
-		fs.BoolVar(&v.applied, "applied", false, "the external side effect happened; complete the message")
-		fs.StringVar(&v.result, "result", "", "result to return for duplicates (requires --applied)")
-		fs.BoolVar(&v.notApplied, "not-applied", false, "the side effect did not happen; the next delivery processes the message")
-		fs.BoolVar(&v.dead, "dead", false, "dead-letter the message so that it is never processed")
-		fs.StringVar(&v.reason, "reason", "", "reason to record in the dead letter (requires --dead)")
-		return func(ctx context.Context, a *app, args []string) error {
-			if err := v.check(); err != nil {
-				return err
-			}
-			return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) {
-				return v.resolve(ctx, x, args[0], args[1])
-			})
-		}
-	},
-}
-
-// resolveFlags holds the flags of "inbox resolve", which an operator uses to specify a message's
-// outcome.
-type resolveFlags struct {
-	applied, notApplied, dead bool
-	result, reason            string
-	set                       func(flag string) bool
-}
-
-func (v *resolveFlags) check() error {
-	n := 0
-	for _, given := range []bool{v.applied, v.notApplied, v.dead} {
-		if given {
-			n++
-		}
+// formatTime formats a time for display, in UTC. The zero time means unknown.
+func formatTime(t time.Time) string {
+	if t.IsZero() {
+		return emptyPlaceholder
 	}
-	switch {
-	case n != 1:
-		return usagef("exactly one of --applied, --not-applied and --dead must be given")
-	case v.set("result") && !v.applied:
-		return usagef("--result requires --applied")
-	case v.set("reason") && !v.dead:
-		return usagef("--reason requires --dead")
-	}
-	return nil
-}
-
-func (v *resolveFlags) resolve(ctx context.Context, x client.Inbox, consumer, key string) (client.Meta, error) {
-	switch {
-	case v.applied:
-		return x.ResolveApplied(ctx, consumer, key, []byte(v.result))
-	case v.dead:
-		return x.ResolveDead(ctx, consumer, key, v.reason)
-	}
-	return x.ResolveNotApplied(ctx, consumer, key)
+	return t.UTC().Format(time.RFC3339)
 }
 
 // updateInbox runs an inbox call that returns no data, and prints OK if it succeeds.
@@ -229,9 +241,9 @@ var inboxStatsCommand = &command{
 			if err != nil {
 				return err
 			}
-			const heading = "RECORDS IN-PROGRESS COMPLETED RELEASED UNCERTAIN STALE DEAD DEAD-LETTERS CONSUMERS ENTITIES BYTES"
+			const heading = "RECORDS IN-PROGRESS COMPLETED RELEASED UNCERTAIN STALE DEAD DEAD-LETTERS CONSUMERS ENTITIES BYTES STOPPED"
 			counts := []uint64{s.GetRecords(), s.GetInProgress(), s.GetCompleted(), s.GetReleased(), s.GetUncertain(), s.GetStale(), s.GetDead(),
-				s.GetDeadLetters(), s.GetConsumers(), s.GetEntities(), s.GetBytes()}
+				s.GetDeadLetters(), s.GetConsumers(), s.GetEntities(), s.GetBytes(), s.GetStopped()}
 			f, row := fields{}, []string{}
 			for i, name := range strings.Fields(heading) {
 				f[strings.ToLower(strings.ReplaceAll(name, "-", "_"))] = counts[i]

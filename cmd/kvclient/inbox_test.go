@@ -19,17 +19,41 @@ import (
 func TestInboxUsageErrorsSendNothing(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"inbox":                                            "requires a subcommand",
-		"inbox fly":                                        `unknown command "inbox fly"`,
-		"inbox get payments":                               "inbox get takes the arguments CONSUMER KEY",
-		"inbox list payments --state lost":                 `--state is "lost", must be in_progress`,
-		"inbox list payments --older-than -1s":             "--older-than is -1s",
-		"inbox list payments --consistency eventual":       "--consistency is",
-		"inbox resolve payments k":                         "exactly one of --applied",
-		"inbox resolve payments k --applied --dead":        "exactly one of --applied",
-		"inbox resolve payments k --dead --result v":       "--result requires --applied",
-		"inbox resolve payments k --applied --reason v":    "--reason requires --dead",
-		"inbox dead-letter payments k --fingerprint xy":    "must be hexadecimal",
+		"inbox":                                                             "requires a subcommand",
+		"inbox fly":                                                         `unknown command "inbox fly"`,
+		"inbox get payments":                                                "inbox get takes the arguments CONSUMER KEY",
+		"inbox list payments --state lost":                                  `--state is "lost", must be in_progress`,
+		"inbox list payments --older-than -1s":                              "--older-than is -1s",
+		"inbox list payments --consistency eventual":                        "--consistency is",
+		"inbox resolve payments k":                                          "exactly one of --applied",
+		"inbox resolve payments k --applied --dead":                         "exactly one of --applied",
+		"inbox resolve payments k --dead --result v":                        "--result requires --applied",
+		"inbox resolve payments k --applied --reason v":                     "--reason requires --dead",
+		"inbox dead-letter payments k --fingerprint xy":                     "must be hexadecimal",
+		"inbox resolve payments --applied":                                  "exactly one of a KEY or --keys-from",
+		"inbox resolve payments --all --applied":                            "--all",
+		"inbox resolve payments --keys-from - --applied --result --dry-run": "--result is followed by --dry-run",
+		"inbox resolve payments k --applied --if-version=":                  "--if-version is empty",
+		"inbox retry payments":                                              "exactly one of a KEY, --keys-from, or --all",
+		"inbox retry payments k --all":                                      "exactly one of",
+		"inbox retry payments k --dry-run":                                  "--dry-run cannot be combined",
+		"inbox retry payments --all --corrected":                            "--corrected requires a KEY",
+		"inbox retry payments k --corrected --corrected-fingerprint 01":     "only one of",
+		"inbox retry payments k --corrected-body -":                         "is empty",
+		"inbox retry payments --since noon":                                 "must be a time",
+		"inbox retry payments --since 1h --until 2h":                        "must be earlier",
+		"inbox discard payments":                                            "exactly one of",
+		"inbox discard payments --yes":                                      "exactly one of",
+		"inbox discard payments --older-than 0 --yes":                       "exactly one of",
+		"inbox discard payments --all":                                      "add --yes",
+		"inbox discard payments --error timeout":                            "add --yes",
+		"inbox discard payments --all --error timeout --yes":                "--all cannot be combined",
+		"inbox discard payments --error= --yes":                             "--error is empty",
+		"inbox discard payments --reason= --until 1h --yes":                 "--reason is empty",
+		"inbox discard payments --yes --key-prefix --dry-run":               "--key-prefix is followed by --dry-run",
+		"inbox discard payments --keys-from=":                               "--keys-from is empty",
+		"inbox discard payments --keys-from -":                              "has no keys",
+		"inbox list payments --state stopped --error x":                     "cannot be combined with filters",
 		"inbox pause":                                      "either a consumer or --all",
 		"inbox resume":                                     "either a consumer or --all",
 		"inbox resume payments --all":                      "either a consumer or --all",
@@ -43,6 +67,7 @@ func TestInboxUsageErrorsSendNothing(t *testing.T) {
 		require.Empty(t, r.stdout)
 	}
 	require.Equal(t, exitUsage, kvclient("", "inbox", "get", "payments", "").code)
+	require.Equal(t, exitUsage, kvclient("", "inbox", "discard", "payments", "", "--yes").code)
 	require.Equal(t, exitUsage, kvclient("{", "inbox", "process", "payments", "k").code)
 	require.Equal(t, exitUnavailable, kvclient("", "inbox", "get", "payments", "k").code, "a valid command must get as far as connecting")
 }
@@ -129,6 +154,20 @@ func TestJSONFieldsMatchHTTPAPI(t *testing.T) {
 		{consumerFields(&client.ConsumerSettings{}), kvjson.Consumer(&kvoncev1.Consumer{})},
 	} {
 		require.Equal(t, slices.Sorted(maps.Keys(c.fromCLI)), slices.Sorted(maps.Keys(c.fromHTTP)))
+	}
+}
+
+func TestTimeFlagFormats(t *testing.T) {
+	now := time.Date(2026, 3, 1, 16, 30, 0, 0, time.UTC)
+	for _, text := range []string{"2026-03-01T14:30:00Z", "2026-03-01t14:30:00.000z", "2026-03-01 14:30", "2026-03-01 14:30:00 UTC",
+		"2026-03-01T15:30+01:00", "2026-03-01 09:30:00 -0500", "2h", "120 m"} {
+		got, err := timeFlag("since", text, now)
+		require.NoError(t, err, text)
+		require.Equal(t, now.Add(-2*time.Hour), got.UTC(), text)
+	}
+	for _, text := range []string{"14:30", "01/03/2026", "2026-03-01 14:30 CET", "-2h", "0", "1772375400", "0001-01-01"} {
+		_, err := timeFlag("since", text, now)
+		require.Error(t, err, text)
 	}
 }
 

@@ -34,6 +34,8 @@ func (f fields) age(a client.Age) fields {
 
 func (f fields) bytes(name string, b []byte) { kvjson.Object(f).Bytes(name, b) }
 
+func (f fields) time(name string, t time.Time) { kvjson.Object(f).Time(name, t) }
+
 // keyValue returns the JSON object for a key.
 func keyValue(kv client.KeyValue, withValue bool) fields {
 	return fields(kvjson.KeyValue(wireKeyValue(kv), withValue))

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"iter"
+	"slices"
 	"strings"
 )
 
@@ -19,6 +20,23 @@ func (a *app) printRecord(heading string, row []string, f fields) error {
 		a.printf("%-18s %s\n", strings.ToLower(name), row[i])
 	}
 	return nil
+}
+
+// listColumns returns the heading and row function of a list. The given row function returns the
+// columns of heading and details. A table adds those of the details that are named in extra. Plain
+// output does not, because scripts parse it.
+func listColumns[T any](a *app, heading, extra, details string, row func(*T) []string) (string, func(*T) []string) {
+	if a.output != "table" {
+		return heading, row
+	}
+	all, shown := strings.Fields(heading+details), strings.Fields(heading+extra)
+	return heading + extra, func(x *T) (cells []string) {
+		full := row(x)
+		for _, name := range shown {
+			cells = append(cells, full[slices.Index(all, name)])
+		}
+		return cells
+	}
 }
 
 // printRecords prints records as tab-separated lines (plain output), as a table, or as a JSON

@@ -51,7 +51,7 @@ func (c *Consumer) replayStore(ctx context.Context, h Handler) (store.Store[Mess
 		c.calls.begin()
 		r, err := c.client.Inbox().Message(ctx, c.name, m.Key)
 		c.calls.end(ctx.Err() == nil)
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, ErrNotFound) || r.State == MessageUnrecorded {
 			return false, nil
 		}
 		return r.State != MessageCompleted || r.Age < retention/2, err

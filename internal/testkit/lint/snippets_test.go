@@ -59,7 +59,7 @@ var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, 
 	tls.Dial, x509.NewCertPool, os.ReadFile, time.Now, clienttest.Twice}
 
 var (
-	source                            client.Source
+	source                            client.DeadLetterSource
 	debit                             client.Handler
 	js                                jetstream.JetStream
 	awsConfig                         aws.Config

@@ -150,7 +150,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: A message of consumer {{ $labels.consumer }} in {{ $labels.job }} is unfinished after {{ $value | humanizeDuration }}.
+          summary: A message of consumer {{ $labels.consumer }} in {{ $labels.job }} is unfinished after {{ $value | humanizeDuration }}. See docs/operations/incidents.md.
       - alert: KvonceConsumersPaused
         expr: max by (job) (kvonce_inbox_paused unless kvonce_ready == 0) == 1
         for: 1h
@@ -163,7 +163,7 @@ groups:
             > min_over_time(max by (job) (kvonce_inbox_dead_letters unless kvonce_ready == 0)[1h:1m])
         labels: { severity: warning }
         annotations:
-          summary: Cluster {{ $labels.job }} has new dead letters.
+          summary: Cluster {{ $labels.job }} has new dead letters. See docs/operations/incidents.md.
       - alert: KvonceMessagesAlmostForgotten
         expr: |
           sum by (job) (increase(kvonce_inbox_duplicate_age_ratio_count[1h]))

@@ -126,7 +126,7 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
-            exp_annotations: { summary: "Cluster kvonce has new dead letters." }
+            exp_annotations: { summary: "Cluster kvonce has new dead letters. See docs/operations/incidents.md." }
   - name: messages are almost forgotten
     interval: 15s
     input_series:
@@ -364,7 +364,7 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
-            exp_annotations: { summary: "Cluster kvonce has new dead letters." }
+            exp_annotations: { summary: "Cluster kvonce has new dead letters. See docs/operations/incidents.md." }
   - name: a joining node replays resolved messages
     interval: 15s
     input_series:
@@ -406,7 +406,7 @@ tests:
         eval_time: 40m
         exp_alerts:
           - exp_labels: { job: kvonce, consumer: payments, severity: warning }
-            exp_annotations: { summary: "A message of consumer payments in kvonce is unfinished after 40m 0s." }
+            exp_annotations: { summary: "A message of consumer payments in kvonce is unfinished after 40m 0s. See docs/operations/incidents.md." }
   - name: a node that is catching up has an old stuck message and an old pause
     interval: 1m
     input_series:

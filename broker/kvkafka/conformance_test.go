@@ -20,14 +20,16 @@ func TestMain(m *testing.M) {
 }
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	conformance.Run(t, kafkadriver.Start(t))
 }
 
 func TestConformanceDetectsACommitPastAGap(t *testing.T) {
+	t.Parallel()
 	conformance.ExpectLoss(t, kafkadriver.Start(t), commitPastGap)
 }
 
-var dialOnly = kafkadriver.DialOnly
+var dialOnly, fastOptions, headersOf = kafkadriver.DialOnly, kafkadriver.FastOptions, kafkadriver.Headers
 
 func connect(_ context.Context, endpoint conformance.Endpoint) (client.Source, func(), error) {
 	kafka, err := kgo.NewClient(ClientOptions(kafkadriver.WorkerOptions(endpoint)...)...)

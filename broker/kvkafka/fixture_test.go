@@ -31,26 +31,9 @@ func startBroker(t testing.TB, opts ...kfake.Opt) *kfake.Cluster {
 	return broker
 }
 
-// fastOptions shortens franz-go's waits.
-func fastOptions() []kgo.Opt {
-	return []kgo.Opt{
-		kgo.HeartbeatInterval(100 * time.Millisecond), kgo.AutoCommitInterval(100 * time.Millisecond),
-		kgo.FetchMaxWait(200 * time.Millisecond), kgo.MetadataMinAge(50 * time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
-	}
-}
-
 func testConfig(kafka *kgo.Client, topic string) Config {
 	return Config{Client: kafka, Topics: []string{topic}, DeadLetterTopic: topic + deadSuffix,
 		Key: func(r *kgo.Record) (string, error) { return headersOf(r)[conformance.KeyHeader], nil }}
-}
-
-func headersOf(record *kgo.Record) map[string]string {
-	headers := map[string]string{}
-	for _, h := range record.Headers {
-		headers[h.Key] = string(h.Value)
-	}
-	return headers
 }
 
 // numbered returns records whose business keys and record keys count from 0.

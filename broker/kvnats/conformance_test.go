@@ -19,8 +19,9 @@ import (
 func TestMain(m *testing.M) { conformance.Main(m, connect) }
 
 func TestConformance(t *testing.T) {
-	const ackWait = 5 * time.Second
+	const ackWait = 4 * time.Second
 	slow.Test(t)
+	t.Parallel()
 	server := brokerserver.StartNATS(t)
 	conformance.Run(t, conformance.Driver{
 		Addr: server.Addr, RedeliveryTimeout: ackWait,
@@ -35,7 +36,9 @@ func connect(_ context.Context, endpoint conformance.Endpoint) (client.Source, f
 	if err != nil {
 		return nil, nil, err
 	}
-	return NewSource(configFor(js, endpoint.Queue)), js.Conn().Close, nil
+	config := configFor(js, endpoint.Queue)
+	config.OrderKey = func(m jetstream.Msg) string { return m.Headers().Get(conformance.OrderHeader) }
+	return NewSource(config), js.Conn().Close, nil
 }
 
 func configFor(js jetstream.JetStream, name string) Config {
@@ -79,8 +82,16 @@ func newQueue(t *testing.T, js jetstream.JetStream, name string, change func(*se
 }
 
 func (q *queue) Publish(ctx context.Context, messages []conformance.Message) error {
+	return q.publishTo(ctx, q.Stream, messages)
+}
+
+func (q *queue) PublishDeadLetters(ctx context.Context, messages []conformance.Message) error {
+	return q.publishTo(ctx, q.DeadLetterSubject, messages)
+}
+
+func (q *queue) publishTo(ctx context.Context, subject string, messages []conformance.Message) error {
 	for _, m := range messages {
-		msg := &nats.Msg{Subject: q.Stream, Data: m.Body, Header: nats.Header{}}
+		msg := &nats.Msg{Subject: subject, Data: m.Body, Header: nats.Header{}}
 		for name, value := range m.Headers {
 			msg.Header.Set(name, value)
 		}
@@ -100,10 +111,14 @@ func (q *queue) Backlog(ctx context.Context) (int, error) {
 }
 
 func (q *queue) TakeDeadLetters(ctx context.Context) (letters []conformance.Message, _ error) {
-	for ; ; q.taken++ {
+	info, err := q.dead.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for ; q.taken < info.State.LastSeq; q.taken++ {
 		msg, err := q.dead.GetMsg(ctx, q.taken+1)
 		if errors.Is(err, jetstream.ErrMsgNotFound) {
-			return letters, nil
+			continue // a replay has deleted it
 		}
 		if err != nil {
 			return nil, err
@@ -114,4 +129,5 @@ func (q *queue) TakeDeadLetters(ctx context.Context) (letters []conformance.Mess
 		}
 		letters = append(letters, letter)
 	}
+	return letters, nil
 }

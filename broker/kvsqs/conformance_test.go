@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,33 +19,39 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const (
-	testVisibility      = 6 * time.Second
-	testMaxReceiveCount = 10
-	// suffixVariable names the environment variable that selects the type of queue for the worker
-	// processes.
-	suffixVariable = "KVONCE_TEST_QUEUE_SUFFIX"
+	testVisibility      = 5 * time.Second
+	testMaxReceiveCount = 1000 // as the manual advises
 )
+
+// suffixes maps each kind of queue to the ending of its names.
+var suffixes = map[string]string{"standard": "", "FIFO": ".fifo"}
 
 func TestMain(m *testing.M) {
 	conformance.Main(m, func(_ context.Context, e conformance.Endpoint) (client.Source, func(), error) {
-		return NewSource(motoConfig(e.Addr, e.Queue+os.Getenv(suffixVariable))), func() {}, nil
+		config := motoConfig(e.Addr, e.Queue+suffixes[e.Broker])
+		if e.Broker == "standard" {
+			config.OrderKey = func(m types.Message) string {
+				return aws.ToString(m.MessageAttributes[conformance.OrderHeader].StringValue)
+			}
+		}
+		return NewSource(config), func() {}, nil
 	})
 }
 
 func TestConformance(t *testing.T) {
-	for kind, suffix := range map[string]string{"standard": "", "FIFO": ".fifo"} {
+	slow.Test(t)
+	t.Parallel()
+	for kind, suffix := range suffixes {
 		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
 			addr := brokerserver.StartMoto(t)
-			t.Setenv(suffixVariable, suffix)
 			conformance.Run(t, conformance.Driver{
-				Addr:              addr,
-				NewQueue:          func(t *testing.T, name string) conformance.Queue { return newMotoQueue(t, addr, name+suffix) },
-				Ordered:           suffix != "",
-				RedeliveryTimeout: testVisibility,
-				RedeliveryBudget:  testMaxReceiveCount * time.Second,
+				Name: kind, Addr: addr, Ordered: suffix != "", RedeliveryTimeout: testVisibility,
+				NewQueue: func(t *testing.T, name string) conformance.Queue { return newMotoQueue(t, addr, name+suffix) },
 			})
 		})
 	}
@@ -110,8 +115,16 @@ func newMotoQueue(t *testing.T, addr, name string) *motoQueue {
 }
 
 func (q *motoQueue) Publish(ctx context.Context, messages []conformance.Message) error {
+	return q.send(ctx, q.QueueURL, messages)
+}
+
+func (q *motoQueue) PublishDeadLetters(ctx context.Context, messages []conformance.Message) error {
+	return q.send(ctx, q.DeadLetterQueueURL, messages)
+}
+
+func (q *motoQueue) send(ctx context.Context, url string, messages []conformance.Message) error {
 	for batch := range slices.Chunk(messages, maxBatchSize) {
-		input := &sqs.SendMessageBatchInput{QueueUrl: &q.QueueURL}
+		input := &sqs.SendMessageBatchInput{QueueUrl: &url}
 		for _, m := range batch {
 			input.Entries = append(input.Entries, q.entry(m))
 		}

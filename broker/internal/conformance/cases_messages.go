@@ -3,7 +3,6 @@ package conformance
 import (
 	"bytes"
 	"cmp"
-	"slices"
 	"strings"
 	"time"
 
@@ -82,55 +81,5 @@ func slowHandler(s *scenario) {
 	})
 	s.waitForHeld(len(slow))
 	s.downstream.set(always(accept))
-	s.requireBalance()
-}
-
-// dependencyOutage makes every downstream call time out. The outage lasts long enough to exceed
-// both the attempt limit and the broker's redelivery budget.
-func dependencyOutage(s *scenario) {
-	worker := s.startWorker()
-	s.downstream.set(always(timeOut))
-	batch := s.publish(s.newBatch(concurrency+2, 2))
-	s.waitFor("retries beyond the attempt limit", func() bool {
-		return worker.mostFor(eventHandled, batch...) > MaxAttempts
-	})
-	outageEnd := time.After(s.driver.RedeliveryBudget + timerMargin)
-	s.waitForSteady("a redelivery", s.driver.RedeliveryTimeout+timerMargin, func() int {
-		return worker.count(eventReceived)
-	})
-	<-outageEnd
-	require.Empty(s.t, s.applied())
-	s.downstream.set(always(accept))
-	s.requireBalance()
-}
-
-// retryAndRedrive republishes dead letters after a bug fix. The messages are applied only after an
-// operator runs `inbox retry`.
-func retryAndRedrive(s *scenario) {
-	rejected, exhausted := newMessage("rejected", "a"), newMessage("exhausted", "b")
-	responses := map[string]response{rejected.id(): reject, exhausted.id(): fail}
-	s.downstream.set(func(id string) response { return responses[id] })
-	s.publishPoison(rejected, exhausted)
-	s.startWorker()
-	s.requireBalance()
-
-	s.downstream.set(always(accept))
-	redrive(s)
-
-	for letter, err := range s.admin.Inbox().DeadLetters(s.ctx, s.name) {
-		require.NoError(s.t, err)
-		_, err = s.admin.Inbox().Retry(s.ctx, letter)
-		require.NoError(s.t, err)
-	}
-	s.ledger.healthy, s.ledger.poison = s.ledger.poison, nil
-	redrive(s)
-}
-
-// redrive publishes each dead letter twice, to simulate a redrive that was interrupted and then
-// repeated.
-func redrive(s *scenario) {
-	s.publish(slices.Repeat(s.ledger.deadLetters, 2))
-	s.ledger.deadLetters = nil
-	s.startWorker()
 	s.requireBalance()
 }

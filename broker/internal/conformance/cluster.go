@@ -16,16 +16,19 @@ import (
 
 // cluster is three kvnode processes with authentication enabled. It is the default [Store].
 type cluster struct {
-	nodes *localcluster.Cluster
-	admin *client.Client
+	t          *testing.T
+	nodes      *localcluster.Cluster
+	admin      *client.Client
+	adminToken string
+	kvclient   string // the path of the binary
 }
 
 // startCluster uses long election timeouts, so the cluster can share the machine with other tests.
 func startCluster(t *testing.T) *cluster {
-	binary := clustertest.Build(t)
+	binary, kvclient := clustertest.Build(t), clustertest.BuildClient(t)
 	flags := append(clustertest.Steady(), "--disk-stall-timeout=10m")
 	nodes := clustertest.Start(t, localcluster.Config{Binary: binary, Flags: flags})
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), size.waitTimeout)
 	defer cancel()
 
 	token, changes := newUser("admin", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})
@@ -39,7 +42,7 @@ func startCluster(t *testing.T) *cluster {
 	enable := &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}}
 	_, err = admin.ChangeAccess(ctx, append(changes, enable)...)
 	require.NoError(t, err)
-	return &cluster{nodes: nodes, admin: admin}
+	return &cluster{t: t, nodes: nodes, admin: admin, adminToken: token, kvclient: kvclient}
 }
 
 // NewConsumer returns a token with only the permissions that one consumer needs, followed by the
@@ -72,15 +75,8 @@ func (c *cluster) Uncertain(ctx context.Context, consumer string) (keys []string
 }
 
 func (c *cluster) Readmit(ctx context.Context, consumer string) error {
-	for letter, err := range c.admin.Inbox().DeadLetters(ctx, consumer) {
-		if err == nil {
-			_, err = c.admin.Inbox().Retry(ctx, letter)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	_, err := c.runbook(ctx, "retry-all", consumer, "")
+	return err
 }
 
 func newUser(name string, grants ...*kvoncev1.Grant) (token string, changes []*kvoncev1.AccessChange) {

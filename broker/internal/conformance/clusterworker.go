@@ -29,7 +29,7 @@ func openCluster(ctx context.Context, w Worker) (Consumer, error) {
 		client.WithObserver(func(d client.Decision) { w.Observe(d.Status, d.Key) }),
 	}
 	if w.config.External {
-		options = append(options, client.WithExternal(24*time.Hour), client.WithLease(lease))
+		options = append(options, client.WithExternal(24*time.Hour), client.WithLease(w.config.Lease))
 	}
 	return clusterConsumer{w, kv.Consumer(w.Consumer, options...)}, nil
 }

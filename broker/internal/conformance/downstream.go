@@ -14,14 +14,20 @@ import (
 type response string
 
 const (
-	accept  response = "accept"
-	hold    response = "hold"    // apply the effect, but do not respond until the policy changes
-	timeOut response = "timeout" // apply the effect, but report a failure
-	fail    response = "fail"    // the handler returns an error
-	reject  response = "reject"  // the handler rejects the message permanently
-	crash   response = "panic"   // the handler panics
-	badTxn  response = "bad-txn" // the handler builds a transaction that fails
+	accept      response = "accept"
+	hold        response = "hold"         // apply the effect, but do not respond until the policy changes
+	stall       response = "stall"        // like hold, but without the effect
+	timeOut     response = "timeout"      // apply the effect, but report a failure
+	fail        response = "fail"         // the handler returns an error with client.NotSent
+	failUnknown response = "fail-unknown" // the handler returns a plain error
+	retryLater  response = "retry-later"  // like fail, with client.RetryLater
+	reject      response = "reject"       // the handler rejects the message permanently
+	crash       response = "panic"        // the handler panics
+	die         response = "die"          // the handler kills its process
+	badTxn      response = "bad-txn"      // the handler builds a transaction that fails
 )
+
+func (r response) blocks() bool { return r == hold || r == stall }
 
 // policy chooses the response to a call about the message with the given ID.
 type policy func(id string) response
@@ -76,7 +82,7 @@ func (d *downstream) respond(ctx context.Context, c *call) response {
 		if c.idempotencyKey != "" && (r == accept || r == hold || r == timeOut) {
 			d.effects[*c] = true
 		}
-		if r != hold || ctx.Err() != nil {
+		if !r.blocks() || ctx.Err() != nil {
 			return r
 		}
 		d.mu.Unlock()
@@ -96,13 +102,29 @@ func (d *downstream) set(p policy) {
 	d.policy, d.changed = p, make(chan struct{})
 }
 
+// acceptOnly installs a policy that accepts the next n calls and holds all later ones. The channel
+// is closed by the last accepted call.
+func (d *downstream) acceptOnly(n int) <-chan struct{} {
+	reached := make(chan struct{})
+	d.set(func(string) response { // d.mu guards n
+		if n--; n < 0 {
+			return hold
+		}
+		if n == 0 {
+			close(reached)
+		}
+		return accept
+	})
+	return reached
+}
+
 // held returns the IDs of the messages whose handlers are blocked under the current policy.
 func (d *downstream) held() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	held := map[string]bool{}
 	for c := range d.waiting {
-		if d.policy(c.id) == hold {
+		if d.policy(c.id).blocks() {
 			held[c.id] = true
 		}
 	}

@@ -19,8 +19,14 @@ import (
 // KeyHeader is the header that contains a test message's business key.
 const KeyHeader = "business-key"
 
+// OrderHeader is the header from which an adapter takes its order key, unless Driver.Ordered is
+// set. Most test messages do not have it.
+const OrderHeader = "order-key"
+
 // Driver connects the suite to a running broker.
 type Driver struct {
+	// Name is passed to workers, for test binaries that have several drivers.
+	Name string
 	// Addr is the broker's host and port. Workers reach it through a TCP proxy.
 	Addr string
 	// NewQueue creates an empty queue and its dead-letter queue. name is unique and consists of
@@ -31,9 +37,8 @@ type Driver struct {
 	// RedeliveryTimeout is how long the broker waits for a heartbeat before it redelivers a
 	// message.
 	RedeliveryTimeout time.Duration
-	// RedeliveryBudget is how long it would take to exhaust the queue's delivery limit if a
-	// consumer returned the message to the broker once per second. It is 0 if there is no limit.
-	RedeliveryBudget time.Duration
+	// KeepsReplayed reports that the broker cannot delete a dead letter after its replay.
+	KeepsReplayed bool
 }
 
 // Message is a message as the broker stores it. Its body and headers are valid UTF-8.
@@ -49,6 +54,8 @@ type Message struct {
 type Queue interface {
 	// Publish stores the messages in order, each with a new broker ID, and waits for confirmation.
 	Publish(ctx context.Context, messages []Message) error
+	// PublishDeadLetters is like Publish, but for the dead-letter queue.
+	PublishDeadLetters(ctx context.Context, messages []Message) error
 	// Backlog counts the unacknowledged messages. It may omit messages that are held by a running
 	// worker, if the broker cannot report them.
 	Backlog(ctx context.Context) (int, error)
@@ -59,6 +66,7 @@ type Queue interface {
 
 // Endpoint specifies the queue that a worker process consumes.
 type Endpoint struct {
+	Broker string // Driver.Name
 	Addr   string // the proxy's address; all of the worker's broker connections must use it
 	Queue  string // the name passed to NewQueue
 	Defect string // the name passed to ExpectLoss, or empty

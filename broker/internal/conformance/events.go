@@ -14,11 +14,13 @@ import (
 // A worker reports events on its standard output, one per line. The status of each inbox call,
 // such as "duplicate", is also an event.
 const (
-	eventOpened   = "source-opened"
-	eventReceived = "delivery-received"
-	eventSettled  = "delivery-settled"
-	eventHandled  = "handler-returned"
-	eventDraining = "worker-draining"
+	eventOpened       = "source-opened"
+	eventReceived     = "delivery-received"
+	eventSettled      = "delivery-settled"
+	eventHandled      = "handler-returned"
+	eventDraining     = "worker-draining"
+	eventDying        = "worker-dying"
+	eventDeadLettered = "delivery-dead-lettered"
 )
 
 func emit(event, key string) { fmt.Printf("%s %.40s\n", event, key) }
@@ -75,19 +77,30 @@ func (s observedSource) Receive(ctx context.Context, limit int) ([]client.Envelo
 	}
 	for i, envelope := range envelopes {
 		emit(eventReceived, envelope.Message.Key)
-		envelopes[i].Settler = observedSettler{envelope.Settler}
+		envelopes[i].Settler = observedSettler{envelope.Settler, envelope.Message.Key}
 	}
 	return envelopes, err
 }
 
-type observedSettler struct{ client.Settler }
+type observedSettler struct {
+	client.Settler
+	key string
+}
+
+func (s observedSettler) DeadLetter(ctx context.Context, reason error) error {
+	err := s.Settler.DeadLetter(ctx, reason)
+	if err == nil {
+		emit(eventDeadLettered, s.key)
+	}
+	return err
+}
 
 func (s observedSettler) Ack(ctx context.Context) error {
-	defer emit(eventSettled, "")
+	defer emit(eventSettled, s.key)
 	return s.Settler.Ack(ctx)
 }
 
 func (s observedSettler) Release(ctx context.Context) error {
-	defer emit(eventSettled, "")
+	defer emit(eventSettled, s.key)
 	return s.Settler.Release(ctx)
 }

@@ -25,6 +25,22 @@ func ids(messages []Message) (list []string) {
 	return list
 }
 
+// index maps each ID to its first position in a list.
+type index map[string]int
+
+func positions(list []string) index {
+	x := make(index, len(list))
+	for i, id := range slices.Backward(list) {
+		x[id] = i
+	}
+	return x
+}
+
+func (x index) lacks(id string) bool {
+	_, ok := x[id]
+	return !ok
+}
+
 // violation is a way in which a ledger can fail to balance.
 type violation string
 
@@ -49,8 +65,11 @@ type ledger struct {
 	consumer          string
 	ordered, external bool
 
-	healthy []Message // must be applied; in publication order, without duplicates
-	poison  []Message // must be dead-lettered
+	healthy   []Message // must be applied; in publication order, without duplicates
+	poison    []Message // must be dead-lettered
+	strays    []Message // were put into the dead-letter queue by someone else, and must stay there
+	replayed  []Message // are healthy, but may still have copies in the dead-letter queue
+	maybeSent []string  // the keys of the poison messages that must be uncertain
 
 	applied     []string       // message IDs in commit order
 	effects     map[string]int // side effects by message ID
@@ -61,14 +80,16 @@ type ledger struct {
 // audit returns no findings if the ledger balances.
 func (l *ledger) audit() findings {
 	found := findings{}
-	accounted := slices.Concat(l.applied, ids(l.deadLetters))
-	for _, id := range ids(slices.Concat(l.healthy, l.poison)) {
-		if !slices.Contains(accounted, id) {
+	accounted := positions(slices.Concat(l.applied, ids(l.deadLetters)))
+	for _, id := range ids(slices.Concat(l.healthy, l.poison, l.strays)) {
+		if accounted.lacks(id) {
 			found.add(lost, id)
 		}
 	}
 	for _, key := range l.uncertain {
-		found.add(leftUncertain, key)
+		if !slices.Contains(l.maybeSent, key) {
+			found.add(leftUncertain, key)
+		}
 	}
 	l.auditApplied(found)
 	l.auditDeadLetters(found)
@@ -76,13 +97,13 @@ func (l *ledger) audit() findings {
 }
 
 func (l *ledger) auditApplied(found findings) {
-	published := ids(l.healthy)
+	published, first := positions(ids(l.healthy)), positions(l.applied)
 	latest := map[string]int{} // For each group, the index in the published slice of the last applied message.
 	for i, id := range l.applied {
-		switch position := slices.Index(published, id); {
-		case position < 0:
+		switch position := published[id]; {
+		case published.lacks(id):
 			found.add(wronglyApplied, id)
-		case slices.Contains(l.applied[:i], id):
+		case first[id] < i:
 			found.add(appliedTwice, id)
 		case l.external && l.effects[id] != 1:
 			found.add(wrongEffects, id)
@@ -93,7 +114,7 @@ func (l *ledger) auditApplied(found findings) {
 		}
 	}
 	for id := range l.effects {
-		if !slices.Contains(published, id) {
+		if published.lacks(id) {
 			found.add(wrongEffects, id)
 		}
 	}
@@ -102,23 +123,28 @@ func (l *ledger) auditApplied(found findings) {
 // auditDeadLetters checks the dead letters. It allows several copies of a message, because copying
 // and acknowledging are not atomic.
 func (l *ledger) auditDeadLetters(found findings) {
-	expected := ids(l.poison)
+	labelled := slices.Concat(l.poison, l.replayed)
+	expected, strays := positions(ids(labelled)), positions(ids(l.strays))
 	for _, letter := range l.deadLetters {
-		switch position := slices.Index(expected, letter.id()); {
-		case position < 0:
-			found.add(wronglyDead, letter.id()+": "+letter.Headers[adapter.ReasonHeader])
-		case !l.intact(l.poison[position], letter):
-			found.add(alteredDeadLetter, letter.id())
+		switch id := letter.id(); {
+		case !strays.lacks(id):
+			if stray := l.strays[strays[id]]; !l.intact(stray, letter, stray.Headers[adapter.ConsumerHeader]) {
+				found.add(alteredDeadLetter, id)
+			}
+		case expected.lacks(id):
+			found.add(wronglyDead, id+": "+letter.Headers[adapter.ReasonHeader])
+		case !l.intact(labelled[expected[id]], letter, l.consumer) || letter.Headers[adapter.ReasonHeader] == "":
+			found.add(alteredDeadLetter, id)
 		}
 	}
 }
 
-func (l *ledger) intact(original, letter Message) bool {
+func (l *ledger) intact(original, letter Message, consumer string) bool {
 	for name, value := range original.Headers {
 		if letter.Headers[name] != value {
 			return false
 		}
 	}
 	return bytes.Equal(original.Body, letter.Body) && (!l.ordered || original.Group == letter.Group) &&
-		letter.Headers[adapter.ReasonHeader] != "" && letter.Headers[adapter.ConsumerHeader] == l.consumer
+		letter.Headers[adapter.ConsumerHeader] == consumer
 }

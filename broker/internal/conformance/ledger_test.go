@@ -17,7 +17,8 @@ func balancedLedger() *ledger {
 		consumer: "payments", ordered: true, external: true,
 		healthy: []Message{first, second}, poison: []Message{newMessage("3", "b")},
 		applied: []string{first.id(), second.id()}, effects: map[string]int{first.id(): 1, second.id(): 1},
-		deadLetters: []Message{letter, letter},
+		strays: []Message{newMessage("4", "c")}, deadLetters: []Message{letter, letter, newMessage("4", "c")},
+		maybeSent: []string{"3"}, uncertain: []string{"3"},
 	}
 }
 
@@ -28,7 +29,9 @@ func TestAuditDetectsEachViolation(t *testing.T) {
 		change func(*ledger)
 	}{
 		"missing commit":      {lost, func(l *ledger) { l.applied = l.applied[1:] }},
-		"missing dead letter": {lost, func(l *ledger) { l.deadLetters = nil }},
+		"missing dead letter": {lost, func(l *ledger) { l.deadLetters = l.deadLetters[2:] }},
+		"missing stray":       {lost, func(l *ledger) { l.deadLetters = l.deadLetters[:2] }},
+		"relabelled stray":    {alteredDeadLetter, func(l *ledger) { l.deadLetters[2].Headers[adapter.ConsumerHeader] = "x" }},
 		"second commit":       {appliedTwice, func(l *ledger) { l.applied = append(l.applied, l.applied[0]) }},
 		"poison applied":      {wronglyApplied, func(l *ledger) { l.applied = append(l.applied, l.poison[0].id()) }},
 		"reordered":           {outOfOrder, func(l *ledger) { slices.Reverse(l.applied) }},
@@ -39,7 +42,7 @@ func TestAuditDetectsEachViolation(t *testing.T) {
 		"truncated body":      {wronglyDead, func(l *ledger) { l.deadLetters[0].Body = l.poison[0].Body[:4] }},
 		"missing header":      {alteredDeadLetter, func(l *ledger) { delete(l.deadLetters[0].Headers, "trace-id") }},
 		"missing group":       {alteredDeadLetter, func(l *ledger) { l.deadLetters[0].Group = "" }},
-		"missing labels":      {alteredDeadLetter, func(l *ledger) { l.deadLetters = l.poison }},
+		"missing labels":      {alteredDeadLetter, func(l *ledger) { l.deadLetters[0] = l.poison[0] }},
 		"uncertain record":    {leftUncertain, func(l *ledger) { l.uncertain = []string{"1"} }},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
@@ -17,14 +19,34 @@ const logTailBytes = 4096
 // process is the test's handle on a worker process.
 type process struct {
 	*eventCounts
-	cmd       *exec.Cmd
-	log       lockedbuffer.Buffer
-	signalled bool
-	exited    atomic.Bool
+	cmd      *exec.Cmd
+	log      lockedbuffer.Buffer
+	stopping bool
+	exited   atomic.Bool
 }
 
 // startWorker starts a worker process and waits until it has opened its source.
 func (s *scenario) startWorker() *process {
+	p := s.launchWorker()
+	s.waitFor("the worker to open its source", func() bool { return p.count(eventOpened) > 0 })
+	return p
+}
+
+// replay runs one replay in a worker process.
+func (s *scenario) replay() (*process, client.ReplayReport) {
+	s.config.ReportFile = filepath.Join(s.t.TempDir(), "report.json")
+	defer func() { s.config.ReportFile = "" }()
+	p := s.launchWorker()
+	p.stopping = true
+	s.waitForCleanExit(p)
+	encoded, err := os.ReadFile(s.config.ReportFile)
+	require.NoError(s.t, err)
+	var report client.ReplayReport
+	require.NoError(s.t, json.Unmarshal(encoded, &report))
+	return p, report
+}
+
+func (s *scenario) launchWorker() *process {
 	binary, err := os.Executable()
 	require.NoError(s.t, err)
 	config, err := json.Marshal(s.config)
@@ -54,37 +76,38 @@ func (s *scenario) startWorker() *process {
 		}
 	})
 	s.workers = append(s.workers, p)
-	s.waitFor("the worker to open its source", func() bool { return p.count(eventOpened) > 0 })
 	return p
 }
 
 // terminate sends SIGTERM and waits until the worker starts to drain.
 func (s *scenario) terminate(p *process) {
-	p.signalled = true
+	p.stopping = true
 	require.NoError(s.t, p.cmd.Process.Signal(syscall.SIGTERM))
 	s.waitFor("the worker to drain", func() bool { return p.count(eventDraining) > 0 || p.exited.Load() })
 }
 
 func (s *scenario) waitForCleanExit(p *process) {
 	s.waitFor("the worker to exit", p.exited.Load)
-	require.Zero(s.t, p.cmd.ProcessState.ExitCode(), "exit code after SIGTERM")
+	require.Zero(s.t, p.cmd.ProcessState.ExitCode(), "the worker's exit code")
 }
 
 func (s *scenario) kill(p *process) {
-	p.signalled = true
+	p.stopping = true
 	require.NoError(s.t, p.cmd.Process.Kill())
 	s.waitFor("the worker to die", p.exited.Load)
 }
 
-// running returns the workers that have not been signalled to stop.
+// running returns the workers that are not expected to exit.
 func (s *scenario) running() (workers []*process) {
 	for _, p := range s.workers {
-		if !p.signalled {
+		if !p.expectsExit() {
 			workers = append(workers, p)
 		}
 	}
 	return workers
 }
+
+func (p *process) expectsExit() bool { return p.stopping || p.count(eventDying) > 0 }
 
 // holdsMessages reports whether the worker has unsettled deliveries.
 func (p *process) holdsMessages() bool { return p.count(eventSettled) < p.count(eventReceived) }

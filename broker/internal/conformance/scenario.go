@@ -14,10 +14,8 @@ import (
 )
 
 const (
-	caseTimeout  = 6 * time.Minute
-	waitTimeout  = 2 * time.Minute
 	minPollDelay = 10 * time.Millisecond
-	maxPollDelay = 500 * time.Millisecond
+	maxPollDelay = 250 * time.Millisecond
 
 	// maxDrainRounds limits the rounds of the drain method. Another round is needed whenever
 	// stopping the workers returns messages to the queue.
@@ -31,6 +29,7 @@ type scenario struct {
 	t          *testing.T
 	ctx        context.Context
 	driver     Driver
+	mode       mode
 	name       string // shared by the queue, the consumer and the user
 	queue      Queue
 	proxy      *Proxy
@@ -41,13 +40,14 @@ type scenario struct {
 }
 
 func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) *scenario {
+	caseTimeout := 3 * size.waitTimeout
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	t.Cleanup(cancel)
 	// The random suffix is needed because the broker may outlive one run of the suite.
 	name += "-" + strings.ToLower(rand.Text()[:8])
 	c, _ := store.(*cluster)
 	s := &scenario{
-		cluster: c, store: store, t: t, ctx: ctx, driver: driver, name: name,
+		cluster: c, store: store, t: t, ctx: ctx, driver: driver, mode: m, name: name,
 		queue: driver.NewQueue(t, name), proxy: NewProxy(t, driver.Addr), downstream: newDownstream(),
 		ledger: ledger{consumer: name, ordered: driver.Ordered, external: m == external},
 	}
@@ -56,8 +56,8 @@ func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) 
 	settings, err := store.NewConsumer(ctx, name)
 	require.NoError(t, err)
 	s.config = workerConfig{
-		Endpoint: Endpoint{Addr: s.proxy.Addr(), Queue: name}, Settings: settings,
-		Downstream: server.URL, External: m == external, DrainTimeout: caseTimeout,
+		Endpoint: Endpoint{Broker: driver.Name, Addr: s.proxy.Addr(), Queue: name}, Settings: settings,
+		Downstream: server.URL, External: m == external, Lease: lease, DrainTimeout: caseTimeout,
 	}
 	return s
 }
@@ -104,15 +104,25 @@ func (s *scenario) publishAndHold() []string {
 // waitFor polls a condition. It fails immediately if a worker has exited on its own.
 func (s *scenario) waitFor(what string, condition func() bool) {
 	s.t.Helper()
-	deadline := time.Now().Add(waitTimeout)
+	deadline := time.Now().Add(size.waitTimeout)
 	for delay := minPollDelay; !condition(); delay = min(2*delay, maxPollDelay) {
 		for _, p := range s.running() {
-			require.False(s.t, p.exited.Load(), "a worker exited during the wait for %s", what)
+			require.False(s.t, p.exited.Load() && !p.expectsExit(), "a worker exited during the wait for %s", what)
 		}
 		if time.Now().After(deadline) {
 			s.t.Fatalf("timed out waiting for %s; backlog: %d; ledger: %v", what, s.backlog(), s.audit())
 		}
 		time.Sleep(delay)
+	}
+}
+
+// waitForSignal returns as soon as the channel is closed.
+func (s *scenario) waitForSignal(what string, signal <-chan struct{}) {
+	s.t.Helper()
+	select {
+	case <-signal:
+	case <-time.After(size.waitTimeout):
+		s.t.Fatalf("timed out waiting for %s; backlog: %d", what, s.backlog())
 	}
 }
 
@@ -128,8 +138,8 @@ func (s *scenario) waitForHeld(n int) (held []string) {
 func (s *scenario) waitForApplied(want []string) {
 	s.t.Helper()
 	s.waitFor("messages to be applied", func() bool {
-		applied := s.applied()
-		return !slices.ContainsFunc(want, func(id string) bool { return !slices.Contains(applied, id) })
+		applied := positions(s.applied())
+		return !slices.ContainsFunc(want, applied.lacks)
 	})
 }
 

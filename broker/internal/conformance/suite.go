@@ -33,6 +33,11 @@ var portableCases = []testCase{
 	{"sigkill", external, workerCrash},
 	{"broker-disconnect", transactional, brokerDisconnect},
 	{"rebalance", transactional, rebalance},
+	{"crash-loop", transactional, crashLoop},
+	{"random-kills", transactional, randomKills},
+	{"outage-breaker", transactional, breakerOutage},
+	{"outage-retry-later", external, retryLaterOutage},
+	{"replay", transactional, replay},
 	{"detects-early-ack", transactional, detectEarlyAck},
 }
 
@@ -40,10 +45,12 @@ var portableCases = []testCase{
 var inboxCases = []testCase{
 	{"duplicates-external", external, duplicates},
 	{"hot-key", transactional, hotKey},
-	{"dependency-outage", external, dependencyOutage},
+	{"crash-loop-external", external, crashLoop},
+	{"random-kills-external", external, randomKills},
+	{"outage-breaker-external", external, breakerOutage},
+	{"stuck-message", external, stuckMessage},
 	{"rebalance-external", external, rebalance},
 	{"pause", external, pauseAndResume},
-	{"retry-and-redrive", transactional, retryAndRedrive},
 }
 
 // clusterCases disturb the whole cluster, so they run one at a time.

@@ -27,6 +27,7 @@ const workerVariable = "KVONCE_CONFORMANCE_WORKER"
 const (
 	concurrency  = 8
 	lease        = 6 * time.Second
+	shortLease   = 3 * time.Second // for cases that wait for a lease to expire
 	closeTimeout = 5 * time.Second
 )
 
@@ -38,7 +39,11 @@ type workerConfig struct {
 	External     bool
 	ReadFirst    bool // append by calling Work.Get and then writing the key
 	AckEarly     bool
+	Breaker      bool
+	MaxCrashes   int // 0 for the default
+	Lease        time.Duration
 	DrainTimeout time.Duration
+	ReportFile   string // if set, the worker replays the dead letters and writes its report there
 }
 
 // Main runs a package's tests and returns. In a worker process, it runs the worker and exits.
@@ -86,11 +91,37 @@ func (c workerConfig) run(connect Connect, open OpenStore) error {
 	if err != nil {
 		return err
 	}
+	if c.ReportFile != "" {
+		return c.replay(ctx, consumer, source)
+	}
 	if c.AckEarly {
 		source = earlyAckSource{source}
 	}
-	return consumer.Run(ctx, observedSource{source},
-		client.WithConcurrency(concurrency), client.WithDrainTimeout(c.DrainTimeout))
+	return consumer.Run(ctx, observedSource{source}, c.runOptions()...)
+}
+
+func (c workerConfig) replay(ctx context.Context, consumer Consumer, source client.Source) error {
+	deadLetters, ok := source.(client.DeadLetterSource)
+	if !ok {
+		return fmt.Errorf("%T does not support Replay", source)
+	}
+	report, err := consumer.Replay(ctx, deadLetters, c.runOptions()...)
+	if err != nil {
+		return err
+	}
+	encoded, err := json.Marshal(report)
+	return errors.Join(err, os.WriteFile(c.ReportFile, encoded, 0o600))
+}
+
+func (c workerConfig) runOptions() []client.RunOption {
+	options := []client.RunOption{client.WithConcurrency(concurrency), client.WithDrainTimeout(c.DrainTimeout)}
+	if c.Breaker {
+		options = append(options, client.WithBreaker(time.Hour))
+	}
+	if c.MaxCrashes > 0 {
+		options = append(options, client.WithMaxCrashes(c.MaxCrashes))
+	}
+	return options
 }
 
 // call calls the downstream service and acts on its response. The call is a side effect only if it
@@ -107,10 +138,29 @@ func (w Worker) call(ctx context.Context, m client.Message, idempotencyKey strin
 		return Change{ID: id, Fail: r == badTxn}, nil
 	case reject:
 		return Change{}, client.GiveUp(client.NotSent(errors.New("not a valid header value:\r\n\x00\xff")))
+	case fail:
+		return Change{}, client.NotSent(errors.New("connection refused"))
+	case retryLater:
+		return Change{}, client.RetryLater(client.NotSent(errors.New("connection refused")))
 	case crash:
 		panic("handler bug")
+	case die:
+		return Change{}, killSelf(m.Key)
 	}
 	return Change{}, fmt.Errorf("downstream response: %s", r)
+}
+
+// killSelf ends the process as an out-of-memory kill would. It returns only if that fails.
+func killSelf(key string) error {
+	emit(eventDying, key)
+	self, err := os.FindProcess(os.Getpid())
+	if err == nil {
+		err = self.Kill()
+	}
+	if err != nil {
+		return err
+	}
+	select {} // the signal may take a moment
 }
 
 func post(ctx context.Context, target string) (response, error) {

@@ -19,7 +19,7 @@ import (
 const DeadSuffix = "-dead"
 
 const (
-	sessionTimeout = 5 * time.Second
+	sessionTimeout = 4 * time.Second
 	partitions     = 6
 )
 
@@ -29,7 +29,7 @@ func Start(t *testing.T) conformance.Driver {
 	require.NoError(t, err)
 	t.Cleanup(broker.Close)
 	return conformance.Driver{
-		Addr: broker.ListenAddrs()[0], Ordered: true, RedeliveryTimeout: sessionTimeout,
+		Name: "kafka", Addr: broker.ListenAddrs()[0], Ordered: true, KeepsReplayed: true, RedeliveryTimeout: sessionTimeout,
 		NewQueue: func(t *testing.T, name string) conformance.Queue { return newQueue(t, broker, name) },
 	}
 }
@@ -88,6 +88,10 @@ func newQueue(t *testing.T, broker *kfake.Cluster, topic string) *queue {
 
 func (q *queue) Publish(ctx context.Context, messages []conformance.Message) error {
 	return q.produce(ctx, q.topic, messages)
+}
+
+func (q *queue) PublishDeadLetters(ctx context.Context, messages []conformance.Message) error {
+	return q.produce(ctx, q.topic+DeadSuffix, messages)
 }
 
 func (q *queue) produce(ctx context.Context, topic string, messages []conformance.Message) error {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
@@ -19,14 +18,14 @@ import (
 // DeadSuffix turns a queue's name into that of its dead-letter queue.
 const DeadSuffix = "-dead"
 
-// Start runs a broker until the test ends. Its queues have the default delivery limit of 20 and no
-// dead-letter exchange, so the broker drops any message that is returned too often.
+// Start runs a broker until the test ends. Its queues have no delivery limit, as the manual
+// advises, so workers must set MaxRedeliveries to -1.
 func Start(t *testing.T) conformance.Driver {
 	addr := brokerserver.StartRabbitMQ(t).Addr
 	return conformance.Driver{
-		Addr:             addr,
-		NewQueue:         func(t *testing.T, name string) conformance.Queue { return newQueue(t, addr, name) },
-		RedeliveryBudget: 21 * time.Second,
+		Name:     "rabbitmq",
+		Addr:     addr,
+		NewQueue: func(t *testing.T, name string) conformance.Queue { return newQueue(t, addr, name) },
 	}
 }
 
@@ -54,10 +53,8 @@ func newQueue(t *testing.T, addr, name string) *queue {
 	channel, err := conn.Channel()
 	require.NoError(t, err)
 	require.NoError(t, channel.Confirm(false))
-	for name, arguments := range map[string]amqp.Table{
-		name:              {"x-queue-type": "quorum"},
-		name + DeadSuffix: {"x-queue-type": "quorum", "x-delivery-limit": -1},
-	} {
+	arguments := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1}
+	for _, name := range []string{name, name + DeadSuffix} {
 		_, err = channel.QueueDeclare(name, true, false, false, false, arguments)
 		require.NoError(t, err)
 	}
@@ -66,6 +63,10 @@ func newQueue(t *testing.T, addr, name string) *queue {
 
 func (q *queue) Publish(ctx context.Context, messages []conformance.Message) error {
 	return q.publish(ctx, q.name, messages)
+}
+
+func (q *queue) PublishDeadLetters(ctx context.Context, messages []conformance.Message) error {
+	return q.publish(ctx, q.name+DeadSuffix, messages)
 }
 
 func (q *queue) publish(ctx context.Context, queue string, messages []conformance.Message) (err error) {

@@ -81,6 +81,8 @@ type DeadLetterCopy struct {
 	// Time is when the message was published. If the broker does not keep that, it is when the
 	// message was dead-lettered. It is zero if both are unknown.
 	Time time.Time
+	// Reason is the start of the text of the error that was passed to [Settler.DeadLetter], if known.
+	Reason string
 	// ID helps an operator find the copy, such as a partition and an offset. It may be empty.
 	ID string
 }

@@ -212,6 +212,9 @@ func (x Inbox) query(ctx context.Context, op string, options []ReadOption, reque
 	o := readOptionsOf(options)
 	o.read.Kind = &kvoncev1.Read_Inbox{Inbox: request}
 	_, r, err := x.client.read(ctx, op, o)
+	if request.GetStopped() != nil {
+		err = explainUnknownCall(err, 4)
+	}
 	return r, err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/watchdog"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -169,6 +170,19 @@ func TestTimeFlagFormats(t *testing.T) {
 		_, err := timeFlag("since", text, now)
 		require.Error(t, err, text)
 	}
+}
+
+func TestBulkProgressAndUnknownOutcomes(t *testing.T) {
+	var out, errs strings.Builder
+	a := &app{stdout: &cli.Output{Writer: &out}, stderr: &errs, watchdog: watchdog.New(t.Context(), time.Hour)}
+	defer a.watchdog.End()
+	r := newBulkReport(a, "resolved", false, 5)
+	r.nextProgress = time.Time{}
+	unknown := failure("resolve", client.CodeUnanswered, client.Unknown, "no response")
+	r.item(client.BulkItem{Key: "a", Err: unknown})
+	require.Equal(t, "kvclient: 1 of 5 keys so far\n", errs.String())
+	require.Equal(t, exitUnknown, exitCode(r.finish(&client.BulkSummary{Failed: 1}, unknown)))
+	require.Regexp(t, "^a\tunknown\t-\t.*no response.*\n0 resolved, 0 skipped, 1 failed\n$", out.String())
 }
 
 // A producer that reads from a pipe must not mistake a truncated payload for the whole message.

@@ -42,6 +42,8 @@ func (r *bulkReport) item(item client.BulkItem) {
 		}
 	}
 	switch {
+	case item.Skipped == client.BulkAlreadyDone && r.a.output != "json":
+		// In a repeated command, these would bury the items that need attention.
 	case item.Skipped != "":
 		r.print(&item, "skipped")
 	case client.OutcomeOf(item.Err) == client.Unknown:

@@ -92,7 +92,8 @@ type correctionFlags struct {
 func (c *correctionFlags) define(fs *pflag.FlagSet) {
 	c.fs = fs
 	fs.BoolVar(&c.conflict, "corrected", false, "admit the corrected body that has already arrived and become the key's key_conflict dead letter")
-	fs.StringVar(&c.file, "corrected-body", "", "admit the corrected body in this `file`, byte for byte, or - for standard input")
+	fs.StringVar(&c.file, "corrected-body", "", "admit the corrected body in this `file`, byte for byte, or - for standard input; "+
+		"only if the workers set no fingerprint of their own")
 	fs.StringVar(&c.hex, "corrected-fingerprint", "", "admit the corrected body with this fingerprint in `hex`")
 }
 

@@ -104,7 +104,7 @@ func decodeText(b []byte) string {
 // messages, and it does not take an empty version as none, because that would drop a condition.
 func parseKeyLine(line string) (ref client.MessageRef, err error) {
 	key, version, hasVersion := strings.Cut(line, "\t")
-	ref = client.MessageRef{Key: key, Version: strings.TrimSpace(version)}
+	ref = client.MessageRef{Key: key, Version: strings.Trim(strings.TrimSpace(version), `"`)}
 	switch {
 	case strings.Contains(ref.Version, "\t"):
 		return ref, errors.New("has more than two columns; list the keys with --key-list, or keep the first column")

@@ -18,7 +18,7 @@ func TestKeyListEncodings(t *testing.T) {
 		"CR":                 "a\ré\tv1\r",
 		"blank lines":        "\n \na\n\t\né\tv1 \n\n",
 		"concatenated files": "\ufeffa\n\ufeffa\né\tv1\n",
-		"quoted":             `"a"` + "\n" + `"\u00e9"` + "\tv1\n",
+		"quoted":             `"a"` + "\n" + `"\u00e9"` + "\t\"v1\"\n",
 		"UTF-16 LE":          "\xff\xfea\x00\r\x00\n\x00\xe9\x00\t\x00v\x001\x00",
 		"UTF-16 BE":          "\xfe\xff\x00a\x00\n\x00\xe9\x00\t\x00v\x001",
 	} {

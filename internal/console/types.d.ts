@@ -14,7 +14,8 @@ interface View {
   trail?(query: Query): Child[];
   /** Rendered once, so that refreshes leave the input alone and a denied user can still search. */
   search?(query: Query): Child;
-  load(query: Query): Promise<Child[]>;
+  /** It calls `loadMore` if the content is incomplete, so that the next load follows at once. */
+  load(query: Query, loadMore: () => void): Promise<Child[]>;
   refreshMs?: number;
 }
 
@@ -27,10 +28,34 @@ interface Action {
   input?: { label: string; value: string; hint: string; warn?(value: string): string | false };
   /** Runs first, and throws if the action no longer applies. It changes nothing. */
   check?(): Promise<void>;
-  run(input: string): Promise<unknown>;
-  /** Reported after success. */
-  done: string;
+  run(input: string, job: Job): Promise<unknown>;
+  /** Reported after success. Without it, `run` returns an Outcome. */
+  done?: string;
+  /** The number of requests, for an action that shows its progress and can be cancelled. */
+  total?: number;
 }
+
+interface Job { cancelled(): boolean; progress(finished: number): void }
+interface Outcome { level: Level; content: Child[] }
+
+type ListID = "uncertain" | "released" | "in_progress" | "stopped" | "dead_letters";
+
+/** A message or a dead letter in a listing. */
+interface Row {
+  consumer: Bytes;
+  key: Bytes;
+  list: ListID;
+  error: string;
+  pattern: string;
+  /** Unix milliseconds, if known. */
+  at: number | undefined;
+  ageMs: number;
+  message?: Message;
+  letter?: DeadLetter;
+}
+
+/** What the overview has observed since it was opened. */
+interface Trends { leaderChanges: number; indexMinuteAgo: number }
 
 interface Problem { code?: string; outcome?: string; detail?: string }
 interface Page { next?: string }
@@ -44,10 +69,13 @@ interface Member {
   role: string;
   ready: boolean;
   behind: number;
+  applied_index: number;
   version: string;
   leaderless: string;
   digest_alarm: boolean;
   clock_alarm: boolean;
+  plain_text_exposed: boolean;
+  open_to_all: boolean;
   conflicting_cluster: string;
   warnings: { name: string; message: string }[];
   storage: { disk_free_bytes: number; disk_total_bytes: number; archive_disk_bytes: number };
@@ -72,16 +100,26 @@ interface Cluster {
   keys: number;
   messages: { uncertain: number; dead_letters: number; in_progress: number; completed: number };
   waiting: { reason: string }[];
+  backlogs: { longest_pending_ms: number }[];
   quotas: Quota[];
 }
 
-interface Counts { records: number; bytes: number; in_progress: number; released: number; uncertain: number; dead_letters: number }
+interface Counts extends Record<ListID, number> { records: number; bytes: number }
 interface Consumer { paused: boolean; retention_ms: number; counts: Counts }
 
 interface Message {
   state: string;
   age_ms: number;
   known_ms: number;
+  since?: string;
+  created_at?: string;
+  version?: string;
+  lost_grants?: number;
+  crashes?: number;
+  stopped?: boolean;
+  stop_reason?: string;
+  stopped_at?: string;
+  external: boolean;
   lease_ms: number;
   attempts: number;
   failures: number;
@@ -101,11 +139,18 @@ interface DeadLetter {
   reason: "key_conflict" | "rejected" | "resolved";
   text: string;
   count: number;
+  first_ms: number;
   last_ms: number;
+  first_at?: string;
+  last_at?: string;
+  version?: string;
+  replaced_by?: string;
+  never_sent?: boolean;
   payload_bytes: number;
   retried: boolean;
 }
 
+interface MessagePage extends Page { messages: Message[] }
 interface LetterPage extends Page { dead_letters: DeadLetter[] }
 interface KeyValue { create_revision: number; mod_revision: number; version: number; ttl_ms?: number }
 

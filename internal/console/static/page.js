@@ -1,12 +1,15 @@
 // Shows the view that the URL names, and keeps it up to date.
 
-import { ApiError, hasToken, setToken } from "./console/api.js";
+import { ApiError, get, hasToken, setToken } from "./console/api.js";
+import { visible } from "./console/bytes.js";
 import { clients } from "./console/clients.js";
 import { lastCluster, readCluster } from "./console/cluster.js";
 import { consumer, inbox } from "./console/consumers.js";
 import { byId, h, patch } from "./console/dom.js";
 import { describeDelay, describeFailure, signInForm } from "./console/failure.js";
+import { findMessages } from "./console/find.js";
 import { key, keys } from "./console/keys.js";
+import { forgetListing } from "./console/listing.js";
 import { message } from "./console/message.js";
 import { overview } from "./console/overview.js";
 import { currentRoute } from "./console/route.js";
@@ -15,7 +18,7 @@ import { empty } from "./console/widgets.js";
 const defaultRefreshMs = 2000;
 /** Long before a request times out, the page should stop looking live. */
 const slowMs = 4000;
-const views = new Map(Object.entries({ "": overview, inbox, consumer, message, keys, key, clients }));
+const views = new Map(Object.entries({ "": overview, inbox, consumer, find: findMessages, message, keys, key, clients }));
 
 /** @type {View} */
 const notFound = {
@@ -62,8 +65,9 @@ async function refresh() {
   const slow = setTimeout(() => {
     if (!signal.aborted && !byId("problem").hasChildNodes()) patch(byId("problem"), [describeDelay(loadedAt)]);
   }, slowMs);
+  let delayMs = view.refreshMs ?? defaultRefreshMs;
   try {
-    const content = await view.load(query);
+    const content = await view.load(query, () => (delayMs = 0));
     if (signal.aborted) return;
     show(content);
   } catch (error) {
@@ -73,7 +77,7 @@ async function refresh() {
   }
   setTimeout(() => {
     if (!signal.aborted && !document.hidden) void refresh();
-  }, view.refreshMs ?? defaultRefreshMs);
+  }, delayMs);
 }
 
 /** @param {Child[]} content */
@@ -84,6 +88,29 @@ function show(content) {
   patch(byId("content"), content);
   if (!loadedAt) scrollTo(0, scrollPositions.get(location.href) ?? 0);
   loadedAt = new Date();
+  showUser();
+}
+
+/**
+ * The request for the user of the current credentials, unless it has failed.
+ * @type {Promise<unknown> | undefined}
+ */
+let userRequest;
+
+function forgetUser() {
+  userRequest = undefined;
+  patch(byId("user"), []);
+}
+
+function showUser() {
+  if (userRequest) return;
+  const mine = (userRequest = get("whoami"));
+  mine.then((body) => {
+    const { user } = /** @type {{user: string}} */ (body);
+    if (userRequest === mine) patch(byId("user"), [user && `Signed in as ${visible(user)}`]);
+  }, () => {
+    if (userRequest === mine) forgetUser();
+  });
 }
 
 /**
@@ -94,12 +121,16 @@ function showFailure(error) {
   const status = error instanceof ApiError ? error.status : undefined;
   const permanent = status !== undefined && status >= 400 && status < 500;
   if (permanent) loadedAt = undefined;
+  if (status === 401) forgetUser();
+  if (status === 403) showUser();
   patch(byId("problem"), [describeFailure(error, loadedAt)]);
   if (!loadedAt) patch(byId("content"), [(status === 401 || status === 403) && signInForm(start)]);
   return !permanent;
 }
 
 function start() {
+  forgetUser();
+  forgetListing();
   navigate();
   // The other views use it only for the header and for links to other nodes, and work without it.
   if (currentRoute().name !== "") readCluster().catch(() => undefined);
@@ -111,7 +142,10 @@ addEventListener("hashchange", ({ oldURL }) => {
   navigate();
   byId("title").focus();
 });
-addEventListener("console:changed", () => void refresh());
+addEventListener("console:changed", () => {
+  forgetListing();
+  void refresh();
+});
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden) void refresh();
 });

@@ -10,12 +10,19 @@ import { Cluster, eventually } from "./cluster.js";
 const cluster = new Cluster();
 let browser;
 
+/** Runs in the page. Most of a test's time would otherwise be spent waiting for the next refresh. */
+function shortenRefreshes() {
+  const schedule = window.setTimeout;
+  window.setTimeout = (run, ms, ...rest) => schedule(run, ms === 1000 || ms === 2000 ? 400 : ms, ...rest);
+}
+
 async function open(t, user, route, { node = "n1", ...options } = {}) {
   const page = await newTab(browser, cluster.url(node), options);
   t.after(async () => {
     await page.close();
     assert.deepEqual(page.problems, []);
   });
+  await page.addInitScript(shortenRefreshes);
   await page.goto(`${cluster.url(node)}#/${route}`);
   if (user) await signIn(page, cluster.tokens[user]);
   return page;
@@ -50,6 +57,15 @@ async function tabTo(page, text) {
 const audited = (user, action, ...about) => eventually(() => assert.ok(cluster.auditEvents().some((event) =>
   event.user === user && event.action === action && event.outcome === "APPLIED" && String(event.about ?? "") === String(about))));
 
+const inParallel = (n, send) => Promise.all(Array.from({ length: 64 }, async (_, worker) => {
+  for (let i = worker; i < n; i += 64) await send(i);
+}));
+
+/** The banner of a cluster whose nodes are healthy, after the tests that leave dead letters. */
+const onlyDeadLetters = /Needs attention\. n\d is the leader of 3 nodes\.\s+\d+ dead letters must be [^\n]*\s+Writes\/s/;
+
+const letters = async (consumer) => (await cluster.call("GET", `inbox/dead-letters/${consumer}`)).dead_letters;
+
 describe("console", () => {
   before(async () => {
     await cluster.start();
@@ -69,9 +85,9 @@ describe("console", () => {
     await signIn(page, "wrong");
     await sees(page, "token is not recognized");
     await signIn(page, ` ${cluster.tokens.operator} `);
-    await sees(page, "No keys.");
+    await sees(page, "No keys.", "Signed in as operator");
     await page.reload();
-    await sees(page, "No keys.");
+    await sees(page, "No keys.", "Signed in as operator");
     await follow(page, "Inbox");
     await sees(page, "No consumers.");
     await go(page, "nowhere");
@@ -96,12 +112,13 @@ describe("console", () => {
 
   test("an operator resolves an uncertain message with only the keyboard", async (t) => {
     await cluster.makeUncertain("payments/order-1", "card network timed out");
-    const { downstream_key: downstreamKey } = await cluster.call("GET", "inbox/message/payments/order-1");
-    const page = await open(t, "operator", "");
+    const { downstream_key: downstreamKey, created_at: createdAt } = await cluster.call("GET", "inbox/message/payments/order-1");
+    const page = await open(t, "operator", "", { timezoneId: "Asia/Tokyo" });
     await sees(page, "1 uncertain message must be resolved");
     await tabTo(page, "order-1");
     await page.keyboard.press("Enter");
-    await sees(page, downstreamKey, "card network timed out", /Attempts\s+2/);
+    await sees(page, downstreamKey, "card network timed out", /Attempts\s+2/,
+      `${createdAt.slice(0, 19).replace("T", " ")} UTC`);
 
     await tabTo(page, "Resolve as applied");
     await page.waitForResponse(/inbox\/message/);
@@ -124,7 +141,7 @@ describe("console", () => {
     await audited("operator", "inbox resolve", "payments", "order-1", "WAS_APPLIED");
   });
 
-  test("a verdict about an earlier attempt is not sent", async (t) => {
+  test("a verdict about an earlier attempt is rejected", async (t) => {
     await cluster.makeUncertain("payments/order-2");
     const page = await open(t, "operator", "message?consumer=payments&key=order-2");
     await press(page, "Resolve as not applied");
@@ -139,9 +156,14 @@ describe("console", () => {
     assert.equal((await cluster.begin("payments/order-2")).status, "granted");
   });
 
-  test("Escape cancels a verdict that is not sent yet", async (t) => {
+  test("without versions, Escape cancels a verdict while the console checks the attempt", async (t) => {
     await cluster.makeUncertain("payments/order-4");
-    const page = await open(t, "operator", "message?consumer=payments&key=order-4");
+    const page = await open(t, undefined, "message?consumer=payments&key=order-4");
+    await page.evaluate(() => { // as below feature level 4
+      const { parse } = JSON;
+      JSON.parse = (text) => parse(text, (name, value) => (name === "version" ? undefined : value));
+    });
+    await signIn(page, cluster.tokens.operator);
     await press(page, "Resolve as applied");
     await page.evaluate(() => {
       const send = window.fetch;
@@ -176,7 +198,7 @@ describe("console", () => {
     await cluster.makeDeadLetter("emails/b", "template is missing", "{}");
     await cluster.fail("emails/c", "connection refused");
     const page = await open(t, "operator", "inbox");
-    await sees(page, /emails\s+active\s+0\s+1\s+0\s+2\s+3/);
+    await sees(page, /emails\s+active\s+0\s+1\s+0\s+0\s+2\s+3/);
     await follow(page, "emails");
     await sees(page, "connection refused");
     await follow(page, "Dead letters (2)");
@@ -198,6 +220,93 @@ describe("console", () => {
     await sees(page, "is discarded");
     assert.deepEqual((await cluster.call("GET", "inbox/dead-letters/emails")).dead_letters, []);
     await audited("operator", "inbox discard", "emails", "b");
+  });
+
+  test("500 dead letters are filtered and retried with one confirmation", async (t) => {
+    const errorOf = (i) => (i < 500 ? `dial tcp 10.0.0.${i % 7}:5432: connection refused (order-${i})` : `account ${i} is closed`);
+    await inParallel(530, (i) => cluster.makeDeadLetter(`ledger/order-${i}`, errorOf(i), "{}"));
+    const page = await open(t, "operator", "");
+    await sees(page, "Needs attention.", /53\d dead letters must be retried/);
+    await go(page, "consumer?consumer=ledger");
+    await sees(page, /dial tcp #: connection refused \(#\)\s+500\s.*account # is closed\s+30\s/s, "530 dead letters, newest first");
+    const times = () => page.locator('td[data-label="Last delivery"]').allInnerTexts();
+    const newest = await times();
+    await follow(page, "Show oldest first");
+    await sees(page, "530 dead letters, oldest first");
+    const sorted = [...await times(), ...newest.toReversed()];
+    assert.deepEqual([sorted.length, sorted], [100, sorted.toSorted()]);
+
+    await page.getByLabel("Error contains").fill("Connection refused");
+    await page.getByLabel("Status").selectOption("waiting");
+    await page.getByLabel("From (UTC)").fill("2020-01-01 00:00");
+    await page.waitForResponse(/dead-letters/);
+    await page.waitForResponse(/dead-letters/); // the input survives a refresh
+    await press(page, "Filter");
+    await act(page, "Retry 500 dead letters", /ledger.*Connection refused.*waiting.*2020-01-01 00:00.*does not deliver/s);
+    await sees(page, "500 of 500 dead letters readmitted.", "Failing (500)", "No messages.");
+    for (const { text, retried } of await letters("ledger")) assert.equal(retried, text.includes("refused"), text);
+    await audited("operator", "inbox retry", "ledger", "order-499");
+  });
+
+  test("a bulk action skips what has changed, shows its progress and can be cancelled", async (t) => {
+    const page = await open(t, "operator", "consumer?consumer=ledger&list=dead_letters");
+    await follow(page, "account # is closed");
+    await press(page, "Discard 30 dead letters");
+    const { fingerprint } = (await letters("ledger")).find(({ key }) => key === "order-500");
+    await cluster.call("POST", "inbox/retry/ledger/order-500", { fingerprint });
+    await press(page.getByRole("dialog"), "Discard 30 dead letters");
+    await sees(page, "29 of 30 dead letters discarded.", "1 skipped (changed after the list was read): order-500");
+    assert.equal((await letters("ledger")).length, 501);
+
+    await follow(page, "Clear the filter");
+    let sent = 0;
+    let release;
+    const cancelled = new Promise((resolve) => (release = resolve));
+    await page.evaluate(() => (AbortSignal.timeout = () => undefined)); // however long the requests are held
+    await page.route(/inbox\/discard/, async (route) => {
+      if (++sent > 10) await cancelled;
+      await route.continue();
+    });
+    await act(page, "Discard 501 dead letters", /501 of them were retried.*deleted permanently/s);
+    await sees(page, "10 of 501 sent");
+    await press(page.getByRole("dialog"), "Cancel");
+    release();
+    await sees(page, "18 of 501 dead letters discarded.", "483 not sent because you cancelled", "Dead letters (483)");
+  });
+
+  test("an operator finds a crashing message by its downstream key, stops it and rejects it", async (t) => {
+    const attempt = () => cluster.begin("refunds/r-17", { external: true, span_ms: 86_400_000, lease_ms: 1000, alone: true });
+    const { downstream_key: downstreamKey } = await attempt();
+    const page = await open(t, "operator", "inbox");
+    await follow(page, "Find messages by key prefix or downstream key");
+    const search = async (text) => {
+      await page.getByLabel("Key prefix or downstream key").fill(text);
+      await press(page, "Find");
+    };
+    await search("order-499");
+    await sees(page, /order-499\s+ledger\s+Failing.*order-499\s+ledger\s+Dead letters/s);
+    await eventually(async () => assert.equal((await attempt()).status, "granted"));
+    await search(`${downstreamKey}-step`);
+    await eventually(async () => assert.deepEqual(await rowNames(page), ["r-17"]));
+    await follow(page, "r-17");
+    await sees(page, /Lost grants\s+1/, /Crashes\s+1/);
+
+    await act(page, "Stop", /No new attempt starts/);
+    await sees(page, "An operator has stopped this message");
+    assert.equal((await attempt()).stopped, true);
+    await go(page, "");
+    await sees(page, "Needs attention.", /stopped/);
+    await go(page, "consumer?consumer=refunds&list=stopped");
+    await follow(page, "r-17");
+    await act(page, "Reject permanently", /dead-lettered/);
+    await sees(page, /State\s+dead/);
+
+    await go(page, "message?consumer=refunds&key=r-18");
+    await sees(page, "No record of this message");
+    await act(page, "Stop", /No new attempt starts/);
+    await act(page, "Unstop", /continues from its current state/);
+    await sees(page, "r-18 is no longer stopped");
+    assert.equal((await cluster.begin("refunds/r-18")).status, "granted");
   });
 
   test("an operator pauses and resumes consumers", async (t) => {
@@ -276,6 +385,9 @@ describe("console", () => {
     await showsOnlyText(9);
     await go(page, `consumer?consumer=${encoded}`);
     await showsOnlyText(3);
+    await go(page, `consumer?consumer=${encoded}&error=${encoded}&find=${encoded}`);
+    await press(page, "Discard 1 dead letter");
+    await showsOnlyText(6);
     await go(page, `keys?prefix=${encoded.slice(0, 6)}`);
     await showsOnlyText(2);
     await assert.rejects(page.evaluate(() => (document.body.innerHTML = "<b>")), /TrustedHTML/);
@@ -364,6 +476,7 @@ describe("console", () => {
         ["overview", "", "Quotas"], ["inbox", "inbox", "Pause all"], ["consumer", "consumer?consumer=orders", "secret-key"],
         ["dead-letters", `consumer?consumer=${device}`, "Last delivery"],
         ["dead-letter", `message?consumer=${device}&key=${long}`, "Payload"], ["keys", "keys", "Revision"],
+        ["find", "find?find=order-", "Next page"],
         ["key", "key?key=shop/secret-key", "Created at"], ["clients", "clients", "Expires in"],
         ["uncertain", "message?consumer=orders&key=secret-key", "Resolve as applied"],
       ]) {
@@ -384,6 +497,10 @@ describe("console", () => {
     await sees(followerPage, /n\d is the leader/);
     await sees(leaderPage, /State\s+uncertain/, `node ${leader}`);
 
+    await leaderPage.evaluate(() => { // the console's own timeout is 15 s
+      const { timeout } = AbortSignal;
+      AbortSignal.timeout = (ms) => timeout.call(AbortSignal, window.patient ? ms : 2000);
+    });
     cluster.signal(leader, "SIGSTOP"); // a killed node could be back before either page notices
     try {
       await sees(followerPage, `${leader}: unreachable`, new RegExp(`(?!${leader})n\\d is the leader`));
@@ -393,11 +510,12 @@ describe("console", () => {
     } finally {
       cluster.signal(leader, "SIGKILL");
     }
+    await leaderPage.evaluate(() => (window.patient = true));
     await eventually(async () => assert.equal(await leaderPage.getByRole("alert").innerText(), ""));
     await cluster.leader();
     await act(leaderPage, "Resolve as applied", /cannot be undone/);
     await sees(leaderPage, /State\s+completed/);
-    await sees(followerPage, "Healthy.");
+    await sees(followerPage, onlyDeadLetters);
   });
 
   test("a node that restarts without a quorum does not report an empty cluster", async (t) => {
@@ -411,19 +529,17 @@ describe("console", () => {
     } finally {
       for (const node of others) cluster.signal(node, "SIGCONT");
     }
-    await sees(page, "Healthy.", /Keys\s+[1-9]/);
+    await sees(page, onlyDeadLetters, /Keys\s+[1-9]/);
   });
 
-  test("100,000 keys and many messages load one page at a time", async (t) => {
-    const messages = Number(process.env.KVONCE_TEST_MESSAGES ?? 1000); // each takes a request
+  test("100,000 keys and many messages are shown one page at a time", async (t) => {
+    const messages = Number(process.env.KVONCE_TEST_MESSAGES ?? 1100); // each takes a request
     const id = (i) => String(i).padStart(6, "0");
     const node = await cluster.leader();
-    const inParallel = (n, send) => Promise.all(Array.from({ length: 64 }, async (_, worker) => {
-      for (let i = worker; i < n; i += 64) assert.equal((await send(i)).httpStatus, 200);
-    }));
-    await inParallel(1000, (i) => cluster.call("POST", "txn",
-      { then: Array.from({ length: 100 }, (_, j) => ({ put: { key: `many/${id(100 * i + j)}`, value: "v" } })) }, { node }));
-    await inParallel(messages, (i) => cluster.call("POST", `inbox/begin/many/${id(i)}`, { owner: "worker" }, { node }));
+    const post = async (path, body) => assert.equal((await cluster.call("POST", path, body, { node })).httpStatus, 200);
+    await inParallel(1000, (i) => post("txn",
+      { then: Array.from({ length: 100 }, (_, j) => ({ put: { key: `many/${id(100 * i + j)}`, value: "v" } })) }));
+    await inParallel(messages, (i) => post(`inbox/begin/many/${id(i)}`, { owner: "worker" }));
 
     const page = await open(t, "operator", "keys?prefix=many/");
     await sees(page, "many/000049");
@@ -439,7 +555,8 @@ describe("console", () => {
     assert.equal(await page.getByRole("link", { name: "Next page" }).count(), 0);
 
     await go(page, "consumer?consumer=many");
-    await sees(page, `In progress (${messages.toLocaleString("en")})`);
+    await sees(page, `In progress (${messages.toLocaleString("en")})`, `${messages.toLocaleString("en")} messages, oldest`,
+      "does not refresh");
     const first = await rowNames(page);
     await follow(page, "Next page");
     await sees(page, "First page");

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { get, pathTo } from "../static/console/api.js";
 import { bytesOf, fromText, toLine } from "../static/console/bytes.js";
-import { readCluster, traffic } from "../static/console/cluster.js";
+import { readCluster, traffic, trends } from "../static/console/cluster.js";
 import { duration, size } from "../static/console/format.js";
 import { healthReasons } from "../static/console/health.js";
 import { href, parseQuery } from "../static/console/route.js";
@@ -39,11 +39,11 @@ test("a response without JSON has an unknown outcome", async (t) => {
   await assert.rejects(get("cluster"), { status: 502, outcome: "unknown" });
 });
 
-test("traffic comes from successive readings of one leader", async (t) => {
+test("traffic and trends come from successive readings of one leader", async (t) => {
   const read = (time, leader, term, fast, slow) => {
     const writes = { count: fast + slow, at_most: [{ seconds: 0.01, count: fast }, { seconds: 0.02, count: fast + slow }] };
     t.mock.method(performance, "now", () => time);
-    t.mock.method(globalThis, "fetch", () => Response.json({ leader, term, writes }));
+    t.mock.method(globalThis, "fetch", () => Response.json({ leader, term, writes, leader_changes: term, nodes: [{ applied_index: fast }] }));
     return readCluster();
   };
   await read(0, "n1", 1, 1000, 1000);
@@ -53,6 +53,7 @@ test("traffic comes from successive readings of one leader", async (t) => {
   await read(60_000, "n2", 2, 9999, 9999);
   const points = traffic().map(({ rate, p50, p99 }) => [rate, p50, p99].map((n) => n?.toFixed(1)).join());
   assert.deepEqual(points, [",,", "50.0,10.0,19.8", "0.0,,", ",,", ",,"]);
+  assert.deepEqual(trends(), { leaderChanges: 1, indexMinuteAgo: 1000 });
 });
 
 test("health names each reason once, critical ones first", () => {
@@ -61,7 +62,8 @@ test("health names each reason once, critical ones first", () => {
     last_backup_unix_ms: Date.now() - 3 * day, backup_every_ms: day, ...changes,
   });
   const reasons = (nodes, leader = "n1") =>
-    healthReasons({ leader, nodes, loaded: true, messages: { uncertain: 0 } }).map(({ level, text }) => `${level}: ${text}`);
+    healthReasons({ leader, nodes, loaded: true, messages: {}, backlogs: [], quotas: [] }, {})
+      .map(({ level, text }) => `${level}: ${text}`);
   const full = { warnings: [{ name: "inbox_records", message: "nearly full" }] };
 
   assert.deepEqual(reasons([node("n1"), node("n2", { last_backup_unix_ms: Date.now() })]), []);
@@ -75,11 +77,11 @@ test("health names each reason once, critical ones first", () => {
     "critical: This node finds no leader, so it cannot serve reads or writes. An election needs a quorum: start or " +
       "reconnect a majority of the voters.",
     "critical: n2: digest mismatch: the replicas differ, and no majority agrees.",
-    "critical: n2: the clock is skewed.",
     "critical: n2: the certificate has expired.",
     "critical: n4: split cluster: n9 leads another.",
     "warning: n1: the certificate expires in 1 d.",
     "warning: n1, n2: nearly full.",
+    "warning: n2: the clock is skewed.",
     "warning: n3: unreachable.",
     "warning: n4: not ready: cannot reach n3.",
     "warning: A scheduled backup is overdue: the last one was 3 d ago.",

@@ -10,7 +10,7 @@ try {
   await cluster.makeUncertain("payments/order-9527");
   await cluster.makeDeadLetter("emails/welcome-1841", "550 mailbox does not exist", "{}");
   for (let i = 0; i < 38; i++) await cluster.call("POST", "inbox/process/payments/order-9526", {});
-  const page = await newTab(browser, cluster.url("n1"), { viewport: { width: 1200, height: 785 } });
+  const page = await newTab(browser, cluster.url("n1"), { viewport: { width: 1200, height: 808 } });
   await page.goto(cluster.url("n1"));
   await signIn(page, cluster.tokens.root);
   console.log("generating load for a minute");

@@ -9,19 +9,34 @@ import { name, preview } from "./widgets.js";
 const aboutMessage = (consumer, key) => [["Consumer", name(consumer)], ["Message", name(key)]];
 
 /**
+ * Sends a verdict that applies only to the version that the operator saw. There is none below
+ * feature level 4.
+ * @param {string} call
+ * @param {Bytes} consumer
+ * @param {Bytes} key
+ * @param {Message | DeadLetter | undefined} seen
+ * @param {object} body
+ * @returns {Promise<unknown>}
+ */
+export const sendVerdict = (call, consumer, key, seen, body = {}) =>
+  post(pathTo(`inbox/${call}`, consumer, key), { ...body, ...(seen?.version && { if_version: seen.version }) });
+
+/**
  * A dialog can stay open while another operator resolves the message and a new attempt makes it
  * uncertain again. The verdict would then be about the wrong attempt, which the fencing token shows.
+ * From feature level 4, the cluster checks the version instead.
  * @param {Bytes} consumer
  * @param {Bytes} key
  * @param {Message} seen
  */
 async function requireSameAttempt(consumer, key, seen) {
+  if (seen.version) return;
   const now = /** @type {Message} */ (await get(pathTo("inbox/message", consumer, key)).catch((/** @type {unknown} */ error) => {
     const detail = `cannot check the message's state (${error instanceof Error ? error.message : String(error)})`;
     throw new ApiError(0, { detail, outcome: "not_applied" });
   }));
   if (now.fence !== seen.fence || now.state !== seen.state) {
-    throw new ApiError(409, { detail: "the message has changed since you opened it; review it again", outcome: "not_applied" });
+    throw new ApiError(409, { code: "VERSION_CHANGED", outcome: "not_applied" });
   }
 }
 
@@ -35,8 +50,11 @@ function isJSON(text) {
   }
 }
 
-const redeliver = "kvonce does not deliver the message. If it is in the broker's dead-letter queue, move it back to " +
-  "its source queue; otherwise have the sender repeat it. It is skipped if its entity has a later message by then.";
+const redeliver = "kvonce does not deliver the message. If it is in the broker's dead-letter queue, replay that " +
+  "queue; otherwise have the sender repeat it. It is skipped if its entity has a later message by then.";
+
+export const redeliverMany = "kvonce does not deliver the messages: replay the broker's dead-letter queue, or have " +
+  "the senders repeat them.";
 
 /**
  * @param {Bytes} consumer
@@ -48,11 +66,12 @@ const redeliver = "kvonce does not deliver the message. If it is in the broker's
 export function resolutions(consumer, key, message, warning) {
   /** @type {Pick<Action, "subject" | "check">} */
   const common = {
-    subject: [...aboutMessage(consumer, key), ["Downstream key", h("code", {}, message.downstream_key)], ["Warning", warning]],
+    subject: [...aboutMessage(consumer, key), ["Downstream key", message.downstream_key && h("code", {}, message.downstream_key)],
+      ["Warning", warning]],
     check: () => requireSameAttempt(consumer, key, message),
   };
   /** @type {(body: object) => Promise<unknown>} */
-  const resolve = (body) => post(pathTo("inbox/resolve", consumer, key), body);
+  const resolve = (body) => sendVerdict("resolve", consumer, key, message, body);
   return [{
     ...common, label: "Resolve as applied",
     consequence: "The message becomes completed and is not processed again. If the side effect did not occur, it is " +
@@ -73,8 +92,8 @@ export function resolutions(consumer, key, message, warning) {
     done: `${toLine(key)} is resolved as not applied. Now have the broker or sender deliver it again.`,
   }, {
     ...common, label: "Reject permanently", destructive: true,
-    consequence: "The message is dead-lettered, and later deliveries are rejected. It cannot be retried under this " +
-      "key. Nothing is undone downstream.",
+    consequence: "The message is dead-lettered, and later deliveries are rejected. If it may have been sent, it " +
+      "cannot be retried under this key. Nothing is undone downstream.",
     input: { label: "Reason", value: "", hint: "Stored in the dead letter." },
     run: (reason) => resolve({ verdict: "dead", reason }),
     done: `${toLine(key)} is dead-lettered.`,
@@ -82,10 +101,10 @@ export function resolutions(consumer, key, message, warning) {
 }
 
 /** @type {(consumer: Bytes, key: Bytes, letter: DeadLetter) => Action} */
-export const retry = (consumer, key, { fingerprint }) => ({
+export const retry = (consumer, key, letter) => ({
   label: "Retry", subject: aboutMessage(consumer, key),
   consequence: `The key is readmitted and its failure count is reset, so the next delivery runs the handler. ${redeliver}`,
-  run: () => post(pathTo("inbox/retry", consumer, key), { fingerprint }),
+  run: () => sendVerdict("retry", consumer, key, letter, { fingerprint: letter.fingerprint }),
   done: `${toLine(key)} is readmitted. Now have the broker or sender deliver it again.`,
 });
 
@@ -106,8 +125,29 @@ export const discard = (consumer, key, letter) => ({
     ["Error", preview(letter.text)], ["Payload", preview(toLine(bytesOf(letter, "payload")))],
   ],
   consequence: `The dead letter and its payload are deleted permanently. ${afterDiscard(letter)}`,
-  run: () => post(pathTo("inbox/discard", consumer, key), { fingerprint: letter.fingerprint }),
+  run: () => sendVerdict("discard", consumer, key, letter, { fingerprint: letter.fingerprint }),
   done: `The dead letter of ${toLine(key)} is discarded.`,
+});
+
+/**
+ * A stop is not conditional, because a stuck message gets a new version with every attempt.
+ * @type {(consumer: Bytes, key: Bytes) => Action}
+ */
+export const stop = (consumer, key) => ({
+  label: "Stop", subject: aboutMessage(consumer, key),
+  consequence: "No new attempt starts, whatever the message's content. A worker that holds a lease may still finish. " +
+    "Workers hold the message, and messages that are ordered behind it wait, until you resolve or unstop it.",
+  input: { label: "Reason", value: "", hint: "Shown to other operators." },
+  run: (reason) => post(pathTo("inbox/stop", consumer, key), { reason }),
+  done: `${toLine(key)} is stopped.`,
+});
+
+/** @type {(consumer: Bytes, key: Bytes, message: Message) => Action} */
+export const unstop = (consumer, key, message) => ({
+  label: "Unstop", subject: aboutMessage(consumer, key),
+  consequence: "The message continues from its current state, so workers can attempt it again unless it is uncertain or dead.",
+  run: () => sendVerdict("unstop", consumer, key, message),
+  done: `${toLine(key)} is no longer stopped.`,
 });
 
 const whilePaused = "Workers finish the messages that they have started, and others wait in the broker, whose " +

@@ -1,7 +1,8 @@
 // Converts byte strings to and from text, JSON and URLs.
 
 /** @type {(text: string) => Bytes} */
-export const fromText = (text) => Array.from(new TextEncoder().encode(text), (b) => String.fromCharCode(b)).join("");
+export const fromText = (text) =>
+  /^[ -~]*$/.test(text) ? text : Array.from(new TextEncoder().encode(text), (b) => String.fromCharCode(b)).join("");
 
 /**
  * Reads a field that the API sends as `name`, or as `name_base64` if it is not UTF-8.

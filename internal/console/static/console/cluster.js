@@ -1,8 +1,8 @@
-// Reads the cluster's status, and derives throughput and latency from successive readings.
+// Reads the cluster's status, and derives throughput, latency and trends from successive readings.
 
 import { get } from "./api.js";
 
-/** @typedef {{time: number, epoch: string, writes: Histogram}} Reading */
+/** @typedef {{time: number, epoch: string, writes: Histogram, index: number, leaderChanges: number}} Reading */
 /** @typedef {{time: number, rate: number | undefined, p50: number | undefined, p99: number | undefined}} Traffic */
 
 export const historyMs = 300_000;
@@ -23,8 +23,19 @@ export async function readCluster() {
   const time = performance.now();
   // There are no counters without a leader, or if it runs version 0.1.0.
   const epoch = cluster.writes.at_most.length ? `${cluster.leader} ${cluster.term}` : "";
-  readings = [...readings.filter((r) => r.time > time - historyMs), { time, epoch, writes: cluster.writes }];
+  const index = Math.max(0, ...cluster.nodes.map((node) => node.applied_index));
+  readings = [...readings.filter((r) => r.time > time - historyMs),
+    { time, epoch, writes: cluster.writes, index, leaderChanges: cluster.leader_changes }];
   return (last = cluster);
+}
+
+/** @returns {Trends} */
+export function trends() {
+  const [first, now] = [readings[0], readings.at(-1)];
+  return {
+    leaderChanges: (now?.leaderChanges ?? 0) - (first?.leaderChanges ?? 0),
+    indexMinuteAgo: readings.findLast((r) => r.time <= (now?.time ?? 0) - 60_000)?.index ?? 0,
+  };
 }
 
 /** @returns {Traffic[]} One point per reading, oldest first. */

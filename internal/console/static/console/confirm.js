@@ -3,6 +3,7 @@
 import { ApiError } from "./api.js";
 import { visible } from "./bytes.js";
 import { byId, h, patch } from "./dom.js";
+import { count } from "./format.js";
 import { banner, hint, labelled } from "./widgets.js";
 
 /**
@@ -43,16 +44,18 @@ function openDialog(action) {
   };
   form.onsubmit = async (event) => {
     event.preventDefault();
-    confirm.disabled = cancel.disabled = true; // a request that is sent cannot be taken back
-    failure.replaceChildren(hint("Sending…"));
-    const { level, text, final } = await attempt(action, input.value, () => !dialog.open);
+    confirm.disabled = true;
+    cancel.disabled = !action.total; // a request that is sent cannot be taken back, but later ones can
+    if (action.total) cancel.focus();
+    const job = { cancelled: () => !dialog.open, progress: showProgress(failure, action.total) };
+    const { level, content, final } = await attempt(action, input.value, job);
     confirm.disabled = cancel.disabled = false;
     if (final || !dialog.open) {
       dialog.close();
-      byId("notice").replaceChildren(banner(level, text));
+      byId("notice").replaceChildren(banner(level, ...content));
       byId("notice").focus();
     } else {
-      failure.replaceChildren(banner(level, text));
+      failure.replaceChildren(banner(level, ...content));
       cancel.focus();
     }
     dispatchEvent(new Event("console:changed"));
@@ -62,25 +65,42 @@ function openDialog(action) {
 }
 
 /**
+ * @param {HTMLElement} parent
+ * @param {number | undefined} total
+ * @returns {Job["progress"]}
+ */
+function showProgress(parent, total) {
+  const bar = h("progress", { max: total, value: 0, "aria-label": "Progress" });
+  const text = h("p", { class: "hint", "aria-live": "off" }, "Sending…");
+  parent.replaceChildren(...(total ? [bar, text] : [text]));
+  return (finished) => {
+    bar.value = finished;
+    text.textContent = `${count(finished)} of ${count(total ?? 0)} sent. Keep this tab open.`;
+  };
+}
+
+/**
  * @param {Action} action
  * @param {string} input
- * @param {() => boolean} dismissed
- * @returns {Promise<{level: Level, text: string, final: boolean}>} `final` is false if the operator
- *   can correct the input or try again.
+ * @param {Job} job
+ * @returns {Promise<Outcome & {final: boolean}>} `final` is false if the operator can correct the
+ *   input or try again.
  */
-async function attempt(action, input, dismissed) {
+async function attempt(action, input, job) {
   try {
     await action.check?.();
-    if (dismissed()) return { level: "ok", text: `${action.label} was cancelled.`, final: true };
-    await action.run(input);
-    return { level: "ok", text: action.done, final: true };
+    if (job.cancelled()) return { level: "ok", content: [`${action.label} was cancelled.`], final: true };
+    const result = await action.run(input, job);
+    return { ...(action.done ? { level: "ok", content: [action.done] } : /** @type {Outcome} */ (result)), final: true };
   } catch (error) {
-    const detail = visible(error instanceof Error ? error.message : String(error));
+    let detail = visible(error instanceof Error ? error.message : String(error));
     if (error instanceof ApiError && error.outcome !== "unknown") {
-      return { level: "critical", text: `${action.label} was rejected: ${detail}.`, final: error.status === 409 };
+      const changed = error.code === "VERSION_CHANGED";
+      if (changed) detail = "the message has changed since you opened it; review it again";
+      return { level: "critical", content: [`${action.label} was rejected: ${detail}.`], final: changed || error.status === 409 };
     }
     const text = `The outcome of "${action.label}" is unknown (${detail}). It may have taken effect, or may still do so. ` +
       "Check the current state before you try again.";
-    return { level: "warning", text, final: true };
+    return { level: "warning", content: [text], final: true };
   }
 }

@@ -5,20 +5,11 @@ import { find, get, pathTo } from "./api.js";
 import { bytesOf, toLine } from "./bytes.js";
 import { actionButton } from "./confirm.js";
 import { h } from "./dom.js";
-import { ago, count, duration, none, size } from "./format.js";
-import { letterReasons, letterStatus } from "./message.js";
+import { count, duration, size } from "./format.js";
+import { readListing } from "./listing.js";
+import { filterForm, listingView, lists } from "./lists.js";
 import { href } from "./route.js";
-import {
-  badge, banner, empty, hint, labelled, link, messageLink, name, pageSize, pager, preview, searchForm, spaceHint, table,
-} from "./widgets.js";
-
-/** Each list is named after its field in Counts, which for messages is also their state. */
-const lists = /** @type {const} */ ([
-  { id: "uncertain", label: "Uncertain", about: "The side effect may have occurred. These wait until you resolve them." },
-  { id: "released", label: "Failing", about: "These wait for another delivery, after a failed attempt or an operator's retry." },
-  { id: "in_progress", label: "In progress", about: "A worker has started these. If its lease has expired, it may have crashed." },
-  { id: "dead_letters", label: "Dead letters", about: "These were rejected. They stay until you retry or discard them." },
-]);
+import { badge, banner, empty, hint, labelled, link, name, pageSize, pager, searchForm, spaceHint, table } from "./widgets.js";
 
 /** @type {(consumer: Consumer) => HTMLElement} */
 const status = (consumer) => (consumer.paused ? badge("warning", "paused") : badge("ok", "active"));
@@ -27,9 +18,11 @@ const status = (consumer) => (consumer.paused ? badge("warning", "paused") : bad
 export const inbox = {
   section: "inbox",
   title: () => "Inbox",
-  search: () => searchForm(
-    [{ label: "Consumer", name: "consumer", required: true }, { label: "Message key (optional)", name: "key" }],
-    "Look up", (values) => href(values.key ? "message" : "consumer", values)),
+  search: () => h("div", {},
+    searchForm(
+      [{ label: "Consumer", name: "consumer", required: true }, { label: "Message key (optional)", name: "key" }],
+      "Look up", (values) => href(values.key ? "message" : "consumer", values)),
+    h("p", {}, link("find", {}, "Find messages by key prefix or downstream key"))),
   async load({ after }) {
     const [page, stats] = /** @type {[Page & {consumers: Consumer[]}, {all_paused: boolean}]} */ (await Promise.all([
       get("inbox/consumers", { after, limit: pageSize }), get("inbox/stats")]));
@@ -60,17 +53,19 @@ export const consumer = {
   trail: () => [link("inbox", {}, "Inbox")],
   search: (query) => searchForm([{ label: "Message key", name: "key", required: true }],
     "Look up", ({ key }) => href("message", { consumer: query.consumer, key })),
-  async load({ consumer: consumerName = "", list: listId, after }) {
+  async load(query, loadMore) {
+    const { consumer: consumerName = "", list: listId } = query;
     const { hash } = location;
     const found = /** @type {Consumer | undefined} */ (await find(pathTo("inbox/consumer", consumerName)));
     if (!found) return [empty("No such consumer: it is not declared and has no messages."), spaceHint(consumerName)];
     const list = lists.find(({ id }) => id === listId) ?? lists.find(({ id }) => found.counts[id]) ?? lists[0];
+    query = { ...query, list: list.id };
     // Without this, the view would switch to another list when the counts change.
-    if (list.id !== listId && location.hash === hash) {
-      history.replaceState(null, "", href("consumer", { consumer: consumerName, list: list.id }));
-    }
-    const content = await (list.id === "dead_letters" ? letters(consumerName, after) : messages(consumerName, list.id, after));
-    return [summary(consumerName, found), tabs(consumerName, found.counts, list.id), hint(list.about), ...content];
+    if (list.id !== listId && location.hash === hash) history.replaceState(null, "", href("consumer", query));
+    const listing = await readListing(query, [{ consumer: consumerName, list: list.id }]);
+    if (!listing.done) loadMore();
+    return [summary(consumerName, found), tabs(consumerName, found.counts, list.id), hint(list.about), filterForm(query),
+      ...listingView(listing, query)];
   },
 };
 
@@ -87,34 +82,3 @@ const tabs = (consumerName, counts, current) => h("nav", { class: "tabs", "aria-
   ...lists.map(({ id, label }) => h("a",
     { href: href("consumer", { consumer: consumerName, list: id }), "aria-current": id === current && "page" },
     `${label} (${count(counts[id])})`)));
-
-/** @type {(after: Bytes | undefined) => HTMLElement} */
-const nothing = (after) => empty(after ? "No more messages." : "No messages.");
-
-/** @type {(consumerName: Bytes, state: string, after: Bytes | undefined) => Promise<Child[]>} */
-async function messages(consumerName, state, after) {
-  const page = /** @type {Page & {messages: Message[]}} */ (
-    await get(pathTo("inbox/messages", consumerName), { state, after, limit: pageSize }));
-  return [page.messages.length === 0 ? nothing(after) : table(page.messages, {
-    Message: (m) => messageLink(consumerName, bytesOf(m, "key")),
-    Since: (m) => ago(m.age_ms),
-    Attempts: (m) => count(m.attempts),
-    Failures: (m) => count(m.failures),
-    "Last error": (m) => preview(m.last_error),
-    "Downstream key": (m) => (m.downstream_key ? h("code", {}, m.downstream_key) : none),
-  }), pager(page)];
-}
-
-/** @type {(consumerName: Bytes, after: Bytes | undefined) => Promise<Child[]>} */
-async function letters(consumerName, after) {
-  const page = /** @type {LetterPage} */ (
-    await get(pathTo("inbox/dead-letters", consumerName), { after, limit: pageSize }));
-  return [page.dead_letters.length === 0 ? nothing(after) : table(page.dead_letters, {
-    Message: (d) => messageLink(consumerName, bytesOf(d, "key")),
-    Status: letterStatus,
-    Reason: (d) => preview(letterReasons[d.reason]),
-    Error: (d) => preview(d.text),
-    Deliveries: (d) => count(d.count),
-    "Last delivery": (d) => ago(d.last_ms),
-  }), pager(page)];
-}

@@ -42,6 +42,7 @@ export function byId(id) {
 
 /**
  * Gives an element new children, reusing the old ones so that focus and selection survive a refresh.
+ * A form is replaced, unless it has the same ID: then it stays as it is, with what the user typed.
  * @param {Element} parent
  * @param {Child[]} children
  */
@@ -51,6 +52,7 @@ export function patch(parent, children) {
   for (const extra of present.slice(wanted.length)) extra.remove();
   wanted.forEach((next, i) => {
     const old = present[i];
+    if (old instanceof HTMLFormElement && next instanceof HTMLFormElement && old.id && old.id === next.id) return;
     if (!old) parent.append(next);
     else if (old.nodeName !== next.nodeName || next instanceof HTMLFormElement) old.replaceWith(next);
     else if (old instanceof Element && next instanceof Element) update(old, next);

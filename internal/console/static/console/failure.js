@@ -4,10 +4,11 @@ import { ApiError, hasToken, setToken } from "./api.js";
 import { visible } from "./bytes.js";
 import { lastCluster } from "./cluster.js";
 import { h } from "./dom.js";
+import { utc } from "./format.js";
 import { banner, hint } from "./widgets.js";
 
 /** @type {(loadedAt: Date | undefined) => Child} */
-const staleness = (loadedAt) => loadedAt && `The data below is from ${loadedAt.toLocaleTimeString()}.`;
+const staleness = (loadedAt) => loadedAt && `The data below is from ${utc(loadedAt.getTime())}.`;
 
 /** @type {(level: Level, title: string, ...details: Child[]) => HTMLElement} */
 const report = (level, title, ...details) =>

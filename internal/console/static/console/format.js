@@ -1,4 +1,4 @@
-// Formats numbers for people.
+// Formats numbers and times for people.
 
 export const none = "–";
 
@@ -41,6 +41,18 @@ export function duration(ms) {
 
 /** @type {(ms: number) => string} */
 export const ago = (ms) => `${duration(ms)} ago`;
+
+/** @type {(text: string | undefined) => number | undefined} */
+export const parseTime = (text) => (text === undefined ? undefined : Date.parse(text));
+
+/** @type {(unixMs: number) => string} */
+export const utc = (unixMs) => new Date(unixMs).toISOString().replace("T", " ").replace(/\.\d+Z$/, " UTC");
+
+/**
+ * The time of an event. If it is unknown, the age is a lower bound, since it excludes outages.
+ * @type {(unixMs: number | undefined, ageMs: number) => string}
+ */
+export const when = (unixMs, ageMs) => (unixMs === undefined ? `at least ${ago(ageMs)}` : utc(unixMs));
 
 /** @type {(ms: number) => string} */
 export const latency = (ms) => (ms < 1000 ? `${Number(ms.toPrecision(2))} ms` : `${Number((ms / 1000).toPrecision(2))} s`);

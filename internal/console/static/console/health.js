@@ -1,47 +1,71 @@
-// Judges the cluster's health. The thresholds are those of deploy/alerts.yaml.
+// Judges the cluster's health. The thresholds and levels are those of deploy/alerts.yaml.
 
+import { bytesOf, toLine } from "./bytes.js";
 import { ago, duration, plural } from "./format.js";
 
 /** @typedef {{level: Level, text: string}} Reason */
 
 const certificateWarningMs = 14 * 86_400_000;
+const stuckMs = 1_800_000;
+const maxLeaderChanges = 5;
+const criticalWarnings = ["clock_mark", "cluster_disk_full"];
 
 /** @type {(level: Level, text: string | false) => Reason[]} */
 const reason = (level, text) => (text ? [{ level, text }] : []);
 
 /**
  * @param {Cluster} cluster
+ * @param {Trends} trends
  * @returns {Reason[]} Empty if the cluster is healthy, and otherwise with the critical ones first.
  */
-export function healthReasons(cluster) {
+export function healthReasons(cluster, trends) {
   if (cluster.nodes.length === 0) {
     return reason("warning", "This node is not a member yet. It waits for the other initial nodes, or for " +
       "'kvclient member add'. To see a running cluster, open one of its members.");
   }
-  const uncertain = cluster.loaded ? cluster.messages.uncertain : 0;
   const backup = backups(cluster);
   const overdue = backup.everyMs > 0 && backup.ageMs !== undefined && backup.ageMs > 2 * backup.everyMs;
   const all = [
     ...reason("critical", !cluster.leader && "This node finds no leader, so it cannot serve reads or writes. An " +
       "election needs a quorum: start or reconnect a majority of the voters."),
     ...reason("warning", !cluster.loaded && "This node has not caught up since it started, so its counts are unknown."),
-    ...mergeNodeReasons(cluster.nodes),
-    ...reason("warning", uncertain > 0 && `${plural(uncertain, "uncertain message")} must be resolved by an operator.`),
+    ...reason("critical", cluster.leader !== "" && !cluster.nodes.some((node) => node.ready) && "No node is ready."),
+    ...mergeNodeReasons(cluster.nodes, trends),
+    ...reason("warning", trends.leaderChanges > maxLeaderChanges && `The leader has changed ${trends.leaderChanges} times within minutes.`),
+    ...(cluster.loaded ? inboxReasons(cluster) : []),
     ...reason("warning", overdue && `A scheduled backup is overdue: the last one was ${ago(backup.ageMs ?? 0)}.`),
   ];
   return [...all.filter((r) => r.level === "critical"), ...all.filter((r) => r.level !== "critical")];
 }
 
 /**
- * Lists each reason once, with the nodes that it applies to.
- * @param {Member[]} nodes
+ * Paused consumers and stopped messages are among the nodes' warnings.
+ * @param {Cluster} cluster
  * @returns {Reason[]}
  */
-function mergeNodeReasons(nodes) {
+function inboxReasons({ messages, backlogs, quotas }) {
+  const { uncertain, dead_letters: letters } = messages;
+  return [
+    ...quotas.flatMap(({ name, used, limit }) =>
+      reason("critical", name.startsWith("inbox_") && limit > 0 && used >= limit && `The quota ${name} is full, so messages are rejected.`)),
+    ...reason("warning", uncertain > 0 && `${plural(uncertain, "uncertain message")} must be resolved by an operator.`),
+    ...reason("warning", letters > 0 && `${plural(letters, "dead letter")} must be retried and delivered again, or discarded.`),
+    ...backlogs.flatMap((backlog) => reason("warning", backlog.longest_pending_ms > stuckMs &&
+      `A message of ${toLine(bytesOf(backlog, "consumer"))} is stuck: it is unfinished after ${duration(backlog.longest_pending_ms)}.`)),
+  ];
+}
+
+/**
+ * Lists each reason once, with the nodes that it applies to.
+ * @param {Member[]} nodes
+ * @param {Trends} trends
+ * @returns {Reason[]}
+ */
+function mergeNodeReasons(nodes, trends) {
   /** @type {Map<string, {level: Level, ids: string[]}>} */
   const merged = new Map();
   for (const node of nodes) {
-    for (const { level, text } of nodeReasons(node)) {
+    for (const { level, text } of nodeReasons(node, trends)) {
       merged.set(text, { level, ids: [...(merged.get(text)?.ids ?? []), node.id] });
     }
   }
@@ -50,19 +74,23 @@ function mergeNodeReasons(nodes) {
 
 /**
  * @param {Member} node
+ * @param {Trends} trends
  * @returns {Reason[]}
  */
-function nodeReasons(node) {
+function nodeReasons(node, trends) {
   if (!node.answers) return reason("warning", "unreachable");
   const remaining = node.certificate_expiry_unix_ms ? node.certificate_expiry_unix_ms - Date.now() : Infinity;
   return [
     ...reason("critical", node.conflicting_cluster && `split cluster: ${node.conflicting_cluster}`),
     ...reason("critical", node.digest_alarm && "digest mismatch: the replicas differ, and no majority agrees"),
-    ...reason("critical", node.clock_alarm && "the clock is skewed"),
+    ...reason("warning", node.clock_alarm && "the clock is skewed"),
     ...reason("critical", remaining <= 0 && "the certificate has expired"),
     ...reason("warning", remaining > 0 && remaining < certificateWarningMs && `the certificate expires in ${duration(remaining)}`),
     ...reason("warning", !node.ready && `not ready: ${node.leaderless || "starting, catching up or waiting for a leader"}`),
-    ...node.warnings.flatMap((warning) => reason(warning.name === "clock_mark" ? "critical" : "warning", warning.message)),
+    ...reason("warning", node.applied_index < trends.indexMinuteAgo && "more than a minute behind"),
+    ...reason("warning", node.plain_text_exposed && remaining < Infinity && "other hosts can still connect without TLS"),
+    ...reason("warning", node.open_to_all && "authentication is disabled, so other hosts have full access"),
+    ...node.warnings.flatMap((warning) => reason(criticalWarnings.includes(warning.name) ? "critical" : "warning", warning.message)),
   ];
 }
 

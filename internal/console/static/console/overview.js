@@ -2,7 +2,7 @@
 
 import { bytesOf } from "./bytes.js";
 import { chart } from "./chart.js";
-import { readCluster, traffic } from "./cluster.js";
+import { readCluster, traffic, trends } from "./cluster.js";
 import { h } from "./dom.js";
 import { ago, compact, count, duration, latency, none, plural, size } from "./format.js";
 import { backups, healthReasons } from "./health.js";
@@ -22,7 +22,7 @@ export const overview = {
 
 /** @type {(cluster: Cluster) => HTMLElement} */
 function health(cluster) {
-  const reasons = healthReasons(cluster);
+  const reasons = healthReasons(cluster, trends());
   const level = reasons[0]?.level ?? "ok";
   const leader = ` ${cluster.leader} is the leader of ${plural(cluster.nodes.length, "node")}.`;
   return banner(level,

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { none } from "./format.js";
 import { currentRoute, href, parseQuery } from "./route.js";
 
-/** Lists show one page at a time, so their cost does not depend on their length. */
+/** Lists show one page at a time, so the size of the document does not depend on their length. */
 export const pageSize = "50";
 const previewLength = 120;
 
@@ -86,26 +86,35 @@ export function pager(page, cursor = "after") {
 }
 
 /**
- * @param {{label: string, name: string, value?: Bytes | undefined, required?: boolean}[]} fields
+ * @typedef {{label: string, name: string, value?: Bytes | undefined, required?: boolean, options?: string[],
+ *   placeholder?: string, pattern?: string}} Field
+ */
+
+/** @type {(field: Field) => HTMLInputElement | HTMLSelectElement} */
+function control({ value = "", required, options, placeholder, pattern }) {
+  if (options) {
+    return h("select", {}, ...["", ...options].map((option) => h("option", { value: option, selected: option === value }, option || "any")));
+  }
+  return h("input", {
+    value: toLine(value), required, placeholder, pattern, autocomplete: "off", autocapitalize: "off", spellcheck: "false",
+  });
+}
+
+/**
+ * @param {Field[]} fields
  * @param {string} action
  * @param {(values: Query) => string} target Returns the URL to open.
  * @returns {HTMLElement}
  */
 export function searchForm(fields, action, target) {
-  const inputs = fields.map((field) => ({
-    ...field,
-    element: h("input", {
-      value: toLine(field.value ?? ""), required: field.required, autocomplete: "off", autocapitalize: "off",
-      spellcheck: "false",
-    }),
-  }));
+  const inputs = fields.map((field) => ({ ...field, element: control(field) }));
   const form = h("form", { role: "search" },
     ...inputs.map(({ label, element }) => h("label", {}, label, element)), h("button", {}, action));
   form.onsubmit = (event) => {
     event.preventDefault();
     // An unedited value may contain escapes, so it keeps its original bytes.
     location.hash = target(Object.fromEntries(inputs.map(({ name, value, element }) =>
-      [name, element.value === element.defaultValue ? value : fromText(element.value)])));
+      [name, element.value === toLine(value ?? "") ? value : fromText(element.value)])));
   };
   return form;
 }

@@ -10,6 +10,7 @@ generated() {
 	go mod tidy
 	go -C examples mod tidy
 	go -C bench mod tidy
+	go -C "$sql_tests" mod tidy
 	go generate ./...
 	local unformatted
 	unformatted=$(gofmt -l .)
@@ -23,6 +24,14 @@ lint_with_faults() {
 	mapfile -t tagged < <(packages '^//go:build.*faults' '*.go')
 	go vet -tags faults "${tagged[@]}"
 	go tool staticcheck -tags faults "${tagged[@]}"
+}
+
+lint_sql_tests() {
+	local staticcheck
+	staticcheck=$(go tool -n staticcheck)
+	cd "$sql_tests"
+	go vet ./...
+	"$staticcheck" ./...
 }
 
 # The cache is temporary, so that npx leaves nothing behind.

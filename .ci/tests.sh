@@ -72,13 +72,31 @@ adapters() {
 	fi
 }
 
+sql_tests=client/sqlinbox/integration
+
+# SQLite needs cgo. With the race detector, this build shares most packages with that of the race step.
+sql_inbox() {
+	cd "$sql_tests"
+	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -bench . -benchtime 1x . \
+		-args -keys 1000 -messages 50 -rounds 1
+	none_skipped ''
+	passed TestConnectionCutAtCommit/{postgres,mysql,sqlite}
+}
+
+sql_inbox_with_brokers() {
+	cd "$sql_tests"
+	full_run ./brokers
+	none_skipped Test
+	passed TestConformance/{kafka,rabbitmq}
+}
+
 examples() {
 	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
 	cd examples
 	go vet ./...
 	full_run -count=1 ./...
 	none_skipped Test
-	go test ./postgres -run '^$' -bench Inbox -benchtime 2000x
+	go test ./external -run '^$' -bench Inbox -benchtime 2000x
 }
 
 # The benchmarks themselves are run manually, because they build etcd and need an idle machine.

@@ -11,6 +11,11 @@ tools() {
 		apt-get install -y -qq protobuf-compiler strace iproute2 nftables nats-server postgresql systemd chromium \
 			nginx-light >/dev/null
 	fi
+	# This MariaDB package has only the server's program, so no system service starts.
+	if [ ! -x /usr/sbin/mariadbd ] || [ ! -e /usr/include/sqlite3.h ]; then
+		apt-get update -qq
+		apt-get install -y -qq --no-install-recommends mariadb-server-core libsqlite3-dev >/dev/null
+	fi
 	command -v promtool >/dev/null || install_promtool
 	command -v npx >/dev/null || { apt-get update -qq && apt-get install -y -qq npm >/dev/null; }
 	install_conda rabbitmq rabbitmq-server=4.2.5 # Debian's version has no default delivery limit

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/kvonce/kvonce/client/internal/store"
@@ -25,3 +26,7 @@ func ReplayStore(
 	}
 	return newReplay(s, config).run(ctx, source.DeadLetters())
 }
+
+// Validate returns an error that matches [ErrInvalid] if no inbox would accept the message, because
+// it has no key, has a sequence number but no entity, or exceeds a limit.
+func (m *Message) Validate() error { return cmp.Or(m.validateFingerprint(), m.validate()) }

@@ -61,7 +61,7 @@ jobs:
         with:
           go-version-file: go.mod
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update -qq && apt-get install -y -qq iproute2 nftables
+      - run: apt-get update -qq && apt-get install -y -qq iproute2 nftables postgresql
       - run: go run ./jepsen/cmd/jepsen ${{ matrix.arguments }} --out results
       - uses: actions/upload-artifact@v4
         if: failure()

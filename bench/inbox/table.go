@@ -26,7 +26,7 @@ const processMessage = `
 // deleteExpired has a lower bound so that it does not scan rows that were deleted earlier.
 const deleteExpired = `delete from inbox where finished_at >= $1 and finished_at < $2`
 
-// inboxTable is the inbox pattern in PostgreSQL, as in examples/postgres, with expiry added.
+// inboxTable is the inbox pattern in PostgreSQL, as in examples/external, with expiry added.
 type inboxTable struct {
 	traffic
 	db      *postgres

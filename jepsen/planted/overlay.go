@@ -20,6 +20,12 @@ var moduleRoot = sync.OnceValues(func() (string, error) {
 	return strings.TrimSpace(string(out)), err
 })
 
+// TestDir returns the directory in which to run the fault's test. It may belong to a nested module.
+func (f *Fault) TestDir() (string, error) {
+	root, err := moduleRoot()
+	return filepath.Join(root, f.Package), err
+}
+
 // Overlay looks up the named fault and calls its Overlay method.
 func Overlay(name, dir string) (flag string, err error) {
 	faults, err := Faults(name)

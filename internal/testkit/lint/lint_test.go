@@ -43,6 +43,8 @@ var allowedImports = map[string][]string{
 	"client":                              {"client/internal/journal", "client/internal/store", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
 	"client/internal/journal":             {"internal/durable", "transport/kvoncev1"},
 	"client/internal/store":               {},
+	"client/sqlinbox":                     {"client", "client/internal/store", "internal/backoff", "internal/inboxlimits"},
+	"internal/testkit/sqlserver":          {},
 	"client/clienttest":                   {"client"},
 	"client/idempotent":                   {"client", "internal/inboxlimits", "internal/wire/accept", "internal/wire/idempotencykey", "internal/wire/kvjson", "internal/wire/problem"},
 	"internal/raftguard":                  {"internal/durable"},

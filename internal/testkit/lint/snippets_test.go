@@ -28,6 +28,7 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -53,6 +54,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/clienttest"
 	"github.com/kvonce/kvonce/client/idempotent"
+	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
 var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, otel.GetTracerProvider,
@@ -66,8 +68,10 @@ var (
 	url, queueURL, deadLetterQueueURL string
 )
 `
-	function = `
-func _(ctx context.Context, t *testing.T, c *client.Client, mux *http.ServeMux, charge http.HandlerFunc, userOf func(*http.Request) string) error {
+	// sqlVariables replaces the handler, and adds the variables of the SQL inbox's guide.
+	sqlVariables = "db *sql.DB, inbox *sqlinbox.Inbox, debit sqlinbox.Handler, message client.Message"
+	function     = `
+func _(ctx context.Context, t *testing.T, c *client.Client, mux *http.ServeMux, charge http.HandlerFunc, userOf func(*http.Request) string, %s) error {
 	{
 //line %s:%d
 %s
@@ -87,9 +91,13 @@ func TestDocExamplesCompile(t *testing.T) {
 	for _, page := range markdownFiles(t, "../../../docs") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
+		variables := ""
+		if strings.HasSuffix(page, "sql-inbox.md") {
+			variables = sqlVariables
+		}
 		for _, at := range goBlock.FindAllSubmatchIndex(text, -1) {
 			line := 1 + strings.Count(string(text[:at[2]]), "\n")
-			source += fmt.Sprintf(function, page, line, text[at[2]:at[3]])
+			source += fmt.Sprintf(function, variables, page, line, text[at[2]:at[3]])
 			found++
 		}
 	}

@@ -113,9 +113,13 @@ func failedCheckers(verdicts []history.Verdict) (by []string) {
 // caughtByTest runs the test that must fail when the fault is planted. A compile error or a timeout
 // does not count as catching the fault.
 func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string, error) {
+	dir, err := f.TestDir()
+	if err != nil {
+		return "", err
+	}
 	test := exec.CommandContext(ctx, "go", "test", "-count=1", "-vet=off", "-timeout", testTimeout.String(),
-		"-run", "^"+f.Test+"$", overlay, module+"/"+f.Package)
-	test.Env = append(os.Environ(), slow.Variable+"=1")
+		"-run", "^"+f.Test+"$", overlay)
+	test.Dir, test.Env = dir, append(os.Environ(), slow.Variable+"=1")
 	out, err := test.CombinedOutput()
 	switch {
 	case strings.Contains(string(out), "--- FAIL: "+f.Test+" ("):

@@ -1,4 +1,4 @@
-package postgres
+package external
 
 import (
 	"bytes"
@@ -48,7 +48,7 @@ func runRepair(ctx context.Context, c *client.Client, source client.Source, debi
 func TestRepairProgramIsTheDocumentedOne(t *testing.T) {
 	documented := doctest.Blocks(t, incidents, "repair-handler")[0].Text
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
-	require.Contains(t, words(doctest.Read(t, "examples/postgres/lostdata_test.go")), words(documented))
+	require.Contains(t, words(doctest.Read(t, "examples/external/lostdata_test.go")), words(documented))
 }
 
 func TestLostCommitsAreRepairedByReplayingTheStream(t *testing.T) {

@@ -1,9 +1,9 @@
-// Package postgres shows a handler with an external side effect: a charge in PostgreSQL. A worker
+// Package external shows a handler with an external side effect: a charge in PostgreSQL. A worker
 // can crash after the database commits and before kvonce records it. Storing the message's business
 // key in a unique column makes every retry find the original charge. Unlike the grant's idempotency
 // key, the business key does not depend on the consumer's name, so another consumer can restore
 // rows that the database has lost.
-package postgres
+package external
 
 import (
 	"context"

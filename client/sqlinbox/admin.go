@@ -1,0 +1,47 @@
+package sqlinbox
+
+import (
+	"context"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+// Retry readmits a rejected message, with no failures counted, so that [Inbox.Replay] or its next
+// delivery applies it. It returns [client.ErrNotFound] if there is no such rejected message.
+func (x *Inbox) Retry(ctx context.Context, key string) error {
+	return x.changeOne(ctx, "rejected", key, "release", x.rowID(key), stateDead)
+}
+
+// RetryAll readmits all of the consumer's rejected messages, and returns their number.
+func (x *Inbox) RetryAll(ctx context.Context) (int64, error) {
+	return x.change(ctx, "release_all", []byte(x.consumer))
+}
+
+// ResolveApplied records that all changes of an uncertain message were made. Later deliveries are
+// duplicates with the given result. It returns [client.ErrNotFound] if the message is not
+// uncertain.
+func (x *Inbox) ResolveApplied(ctx context.Context, key string, result []byte) error {
+	return x.changeOne(ctx, "uncertain", key, "resolve", result, x.retention.Milliseconds(), x.rowID(key))
+}
+
+// ResolveNotApplied readmits an uncertain message. First undo the changes that its handler
+// committed. It returns [client.ErrNotFound] if the message is not uncertain.
+func (x *Inbox) ResolveNotApplied(ctx context.Context, key string) error {
+	return x.changeOne(ctx, "uncertain", key, "release", x.rowID(key), statePending)
+}
+
+func (x *Inbox) changeOne(ctx context.Context, kind, key, statement string, args ...any) error {
+	rows, err := x.change(ctx, statement, args...)
+	if err == nil && rows == 0 {
+		return failure(client.CodeNotFound, "there is no %s message with the key %q", kind, label(key))
+	}
+	return err
+}
+
+func (x *Inbox) change(ctx context.Context, statement string, args ...any) (rows int64, err error) {
+	err = x.housekeep(ctx, func(s session) error {
+		rows, err = s.exec(statement, args...)
+		return err
+	})
+	return rows, err
+}

@@ -1,0 +1,108 @@
+package sqlinbox
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/inboxlimits"
+)
+
+const op = "sql inbox"
+
+// These are the cluster's codes, so the errors match the sentinel errors of package client.
+const (
+	codeConflict        client.Code = "CONFLICT"
+	codeStale           client.Code = "STALE"
+	codeDead            client.Code = "DEAD"
+	codeUncertain       client.Code = "UNCERTAIN"
+	codeNotAllowed      client.Code = "NOT_ALLOWED"
+	codeInvalidArgument client.Code = "INVALID_ARGUMENT"
+	codeResultTooLarge  client.Code = "RESULT_TOO_LARGE"
+)
+
+var errConnectionLost = errors.New("the connection to the database was lost")
+
+// errorPatterns classifies a database's errors by their SQLSTATE, number or text, because the types
+// of the errors belong to the drivers.
+var errorPatterns = map[Dialect]struct{ denied, misconfigured, transient *regexp.Regexp }{
+	Postgres: {
+		denied:        regexp.MustCompile(`SQLSTATE (28...|42501)`),
+		misconfigured: regexp.MustCompile(`SQLSTATE (42...|3D000|3F000)`),
+		// Connections, deadlocks and serialization, resources, shutdowns, lock timeouts, standbys.
+		transient: regexp.MustCompile(`SQLSTATE (08...|40...|53...|57P0.|55P03|25006)`),
+	},
+	MySQL: {
+		denied:        regexp.MustCompile(`Error (1044|1045|1142|1143|1227|1698)\b`),
+		misconfigured: regexp.MustCompile(`Error (1046|1049|1054|1064|1146|1665)\b`),
+		// Serialization, lock timeouts, deadlocks; resources; shutdowns; read-only replicas.
+		transient: regexp.MustCompile(`Error (1020|1205|1213|3572|1021|1040|1114|1053|1927|1290|1836)\b`),
+	},
+	SQLite: {
+		denied:        regexp.MustCompile(`readonly database|not authorized`),
+		misconfigured: regexp.MustCompile(`no such (table|column)|has no column|syntax error|not a database`),
+		transient:     regexp.MustCompile(`database (table )?is locked|disk is full|disk I/O error`),
+	},
+}
+
+// errorText returns the text to match with errorPatterns. Not every driver prints the SQLSTATE.
+func errorText(err error) string {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return "SQLSTATE " + coded.SQLState()
+	}
+	return err.Error()
+}
+
+// isTransient reports whether err is caused by the state of the database or by other transactions.
+func (c *config) isTransient(err error) bool {
+	return errors.Is(err, errConnectionLost) || errorPatterns[c.dialect].transient.MatchString(errorText(err))
+}
+
+// classify returns the code for an error of one of the inbox's own statements.
+func (c *config) classify(err error) client.Code {
+	switch patterns, text := errorPatterns[c.dialect], errorText(err); {
+	case patterns.denied.MatchString(text):
+		return codeNotAllowed
+	case patterns.misconfigured.MatchString(text), text == "sql: database is closed":
+		return client.CodeInvalidOption
+	}
+	return client.CodeUnavailable
+}
+
+// databaseError wraps an error of one of the inbox's own statements. It returns nil for nil.
+func (c *config) databaseError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &client.Error{Op: op, Code: c.classify(err), Outcome: client.NotApplied, Cause: err}
+}
+
+func failure(code client.Code, format string, args ...any) *client.Error {
+	return &client.Error{Op: op, Code: code, Outcome: client.NotApplied, Message: fmt.Sprintf(format, args...)}
+}
+
+func misconfigured(format string, args ...any) error {
+	return failure(client.CodeInvalidOption, format, args...)
+}
+
+func handlerFailed(cause error) *client.Error {
+	return &client.Error{Op: op, Code: client.CodeHandlerFailed, Outcome: client.NotApplied, Cause: cause}
+}
+
+// outermost returns the error that this package created. Those inside it are a handler's.
+func outermost(err error) *client.Error {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return e
+	}
+	return &client.Error{}
+}
+
+func codeOf(err error) client.Code { return outermost(err).Code }
+
+// label shortens text for a log or a table.
+func label(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), inboxlimits.LabelBytes)], "")
+}

@@ -1,0 +1,147 @@
+package sqlinbox
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/internal/store"
+)
+
+// failures is a row of the failures table. It is written outside the message's transaction, so that
+// it survives a rollback or a crash. It never decides whether a message was applied.
+type failures struct {
+	count     int
+	history   store.History
+	running   []byte // the task whose tracked attempt has not ended, if any
+	alone     bool   // whether that attempt runs alone
+	lastError []byte
+}
+
+var errUnclaimed = errors.New("the claim is rolled back")
+
+// housekeepWithGrace lets the task record the end of an attempt during a shutdown.
+func (t *task) housekeepWithGrace(ctx context.Context, f func(session) error) error {
+	ctx, cancel := withGrace(ctx)
+	defer cancel()
+	return t.housekeep(ctx, f)
+}
+
+// checkUndecided returns nil if the message could be applied now. It waits for a concurrent
+// attempt, which is therefore not mistaken for a lost one.
+func (t *task) checkUndecided(ctx context.Context) error {
+	err := t.housekeepWithGrace(ctx, func(s session) error {
+		if err := s.claim(t.newRecord(&t.message)); err != nil {
+			return err
+		}
+		return errUnclaimed
+	})
+	if errors.Is(err, errUnclaimed) {
+		return nil
+	}
+	return err
+}
+
+// updateFailures changes the message's row in the failures table.
+func (t *task) updateFailures(ctx context.Context, change func(*failures)) error {
+	if t.name == nil {
+		t.name = newToken()
+	}
+	var f failures
+	err := t.housekeepWithGrace(ctx, func(s session) error {
+		id := t.rowID(t.message.Key)
+		args := []any{id, []byte(t.consumer), []byte(t.message.Key), t.retention.Milliseconds()}
+		err := s.upsert("lock_failures", args, &f.count, &f.history.Lost, &f.history.Crashes, &f.running, &f.alone, &f.lastError)
+		if err != nil {
+			return err
+		}
+		change(&f)
+		_, err = s.exec("save_failures", f.count, f.history.Lost, f.history.Crashes, f.running, f.alone, f.lastError, id)
+		return err
+	})
+	t.running = bytes.Equal(f.running, t.name) || t.running && err != nil
+	return err
+}
+
+// track records an attempt before it starts, unless the loop refuses it. An attempt that another
+// task left running was lost.
+func (t *task) track(ctx context.Context) (refusal, err error) {
+	if err := t.checkUndecided(ctx); err != nil {
+		return nil, err
+	}
+	err = t.updateFailures(ctx, func(f *failures) {
+		if t.endAttempt(f); len(f.running) > 0 {
+			f.history.Lost++
+			if f.alone {
+				f.history.Crashes++
+			}
+		}
+		f.running, f.alone = nil, false
+		if refusal = t.supervisor.Admit(f.history); refusal == nil {
+			f.running, f.alone = t.name, t.supervisor.Alone()
+		}
+	})
+	return refusal, err
+}
+
+func (t *task) endAttempt(f *failures) {
+	if bytes.Equal(f.running, t.name) {
+		f.running, f.alone = nil, false
+	}
+}
+
+// fail handles an error of the handler or of its changes.
+func (t *task) fail(ctx context.Context, err error) store.Result {
+	// The handler may have committed the row, or another copy may have succeeded since the
+	// rollback.
+	if err := t.checkUndecided(ctx); err != nil {
+		return t.resultOf(err)
+	}
+	cause := err
+	if e := outermost(err); e.Code == client.CodeHandlerFailed {
+		cause = e.Cause
+	}
+	t.waits = 0
+	switch t.supervisor.Judge(cause) {
+	case store.Reject:
+		return t.reject(ctx, cause)
+	case store.Excuse:
+		t.excused++
+		return store.Result{Action: store.Retry, Err: handlerFailed(cause), Delay: t.retryDelay(t.excused)}
+	}
+	var count int
+	if err := t.updateFailures(ctx, func(f *failures) {
+		t.endAttempt(f)
+		f.count++
+		count, f.lastError = f.count, []byte(label(cause.Error()))
+	}); err != nil {
+		return t.resultOf(err)
+	}
+	if t.maxAttempts > 0 && count >= t.maxAttempts {
+		return t.reject(ctx, fmt.Errorf("%w (limit %d): %w", client.ErrAttemptsExhausted, t.maxAttempts, cause))
+	}
+	return store.Result{Action: store.Retry, Err: handlerFailed(cause), Delay: t.retryDelay(count)}
+}
+
+// reject marks the message as dead, unless its row has been decided in the meantime. The mark is in
+// the messages table, so that healthy traffic never reads the failures table.
+func (t *task) reject(ctx context.Context, reason error) store.Result {
+	r := t.newRecord(&t.message)
+	err := t.housekeepWithGrace(ctx, func(s session) error {
+		if err := s.claim(r); err != nil {
+			return err
+		}
+		if _, err := s.exec("reject", []byte(label(reason.Error())), r.id); err != nil {
+			return err
+		}
+		_, err := s.exec("delete_failures", r.id)
+		return err
+	})
+	if err == nil {
+		t.running = false
+		err = &client.Error{Op: op, Code: codeDead, Outcome: client.NotApplied, Cause: reason}
+	}
+	return t.resultOf(err)
+}

@@ -1,0 +1,164 @@
+package sqlinbox
+
+import (
+	"context"
+	"database/sql"
+	"log/slog"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/inboxlimits"
+)
+
+const (
+	// DefaultRetention is how long a key is retained without [WithRetention].
+	DefaultRetention = 14 * 24 * time.Hour
+	// MaxResultBytes limits a handler's result.
+	MaxResultBytes = 1 << 20
+
+	defaultPrefix = "kvonce_inbox"
+)
+
+// validPrefix leaves room for the longest index name within PostgreSQL's 63 bytes.
+var validPrefix = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,39}$`)
+
+// Inbox records one consumer's message keys in a database. It is safe for concurrent use and does
+// not need to be closed.
+type Inbox struct {
+	config
+	db         *sql.DB
+	consumer   string
+	statements map[string]string
+}
+
+// Handler applies a message through tx. It runs only if the message is new, and its result is
+// stored and returned for duplicates. It must not commit or roll back tx, run DDL, or continue
+// after an error of the database.
+//
+// An error or a panic rolls back the changes and the key. For [Inbox.Run], wrap an error with
+// [client.GiveUp] or [client.RetryLater] to change how it is retried.
+type Handler func(ctx context.Context, tx *sql.Tx, m client.Message) (result []byte, err error)
+
+// Option configures an [Inbox].
+type Option func(*config)
+
+type config struct {
+	dialect         Dialect
+	prefix          string
+	retention       time.Duration
+	isolation       sql.IsolationLevel
+	maxAttempts     int
+	maxAttemptsSet  bool
+	initial, limit  time.Duration // of the backoff
+	logger          *slog.Logger
+	observeDecision func(client.Decision)
+}
+
+// WithTablePrefix replaces "kvonce_inbox" in the table names. The prefix has up to 40 lowercase
+// letters, digits and underscores. Consumers can share tables.
+func WithTablePrefix(prefix string) Option { return func(c *config) { c.prefix = prefix } }
+
+// WithRetention sets how long a message's key is retained, by the database's clock. A later
+// duplicate is applied again. An entity's sequence is retained twice as long.
+func WithRetention(d time.Duration) Option { return func(c *config) { c.retention = d } }
+
+// WithIsolation sets the isolation level of the transactions that [Inbox.Run] passes to its
+// handler. The default is the database's. Deduplication is safe at every level. SQLite ignores the
+// option.
+func WithIsolation(level sql.IsolationLevel) Option { return func(c *config) { c.isolation = level } }
+
+// WithMaxAttempts is like [client.WithMaxAttempts]. Deadlocks, serialization failures, lock
+// timeouts and lost connections do not count, unless one message keeps causing them while others
+// succeed.
+func WithMaxAttempts(n int) Option {
+	return func(c *config) { c.maxAttempts, c.maxAttemptsSet = n, true }
+}
+
+// WithBackoff is like [client.WithBackoff].
+func WithBackoff(initial, limit time.Duration) Option {
+	return func(c *config) { c.initial, c.limit = initial, limit }
+}
+
+// WithLogger sets the logger. The default is [slog.Default].
+func WithLogger(logger *slog.Logger) Option { return func(c *config) { c.logger = logger } }
+
+// WithObserver calls f after each attempt, like [client.WithObserver]. f must not block.
+func WithObserver(f func(client.Decision)) Option { return func(c *config) { c.observeDecision = f } }
+
+func newConfig(dialect Dialect, options []Option) (config, error) {
+	c := config{dialect: dialect, prefix: defaultPrefix, retention: DefaultRetention,
+		maxAttempts: client.DefaultMaxAttempts, initial: time.Second, limit: time.Minute, logger: slog.Default()}
+	for _, option := range options {
+		option(&c)
+	}
+	switch {
+	case dialect != Postgres && dialect != MySQL && dialect != SQLite:
+		return c, misconfigured("unknown dialect %q; use postgres, mysql or sqlite", dialect)
+	case !validPrefix.MatchString(c.prefix):
+		return c, misconfigured("WithTablePrefix(%q) must match %v", c.prefix, validPrefix)
+	case c.retention < time.Millisecond || c.retention.Milliseconds() > inboxlimits.DurationMs:
+		return c, misconfigured("WithRetention(%v) must be between 1 ms and 100 years", c.retention)
+	case c.isolation < 0 || c.isolation > sql.LevelSerializable ||
+		c.isolation == sql.LevelWriteCommitted || c.isolation == sql.LevelSnapshot:
+		return c, misconfigured("WithIsolation(%v) must be one of the four standard levels", c.isolation)
+	case c.maxAttempts < 0:
+		return c, misconfigured("WithMaxAttempts(%d) must not be negative", c.maxAttempts)
+	case c.initial <= 0 || c.limit < c.initial:
+		return c, misconfigured("WithBackoff(%v, %v) needs 0 < initial <= limit", c.initial, c.limit)
+	case c.logger == nil:
+		return c, misconfigured("WithLogger needs a logger")
+	}
+	return c, nil
+}
+
+func (c *config) retryDelay(failures int) time.Duration {
+	return backoff.New(c.initial, c.limit).Delay(failures - 1)
+}
+
+// Open returns the inbox of a consumer, whose name has at most 1,024 bytes. All processes that
+// share a subscription must use the same name.
+//
+// Open checks the dialect, the tables and the permissions, and fails with [client.ErrInvalid] or
+// [client.ErrNotAllowed] if they are wrong, or with [client.ErrUnavailable] if it cannot check
+// them. It creates nothing; see [CreateSchema].
+func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, options ...Option) (*Inbox, error) {
+	c, err := newConfig(dialect, options)
+	switch {
+	case err != nil:
+		return nil, err
+	case db == nil:
+		return nil, misconfigured("the database must not be nil")
+	case consumer == "" || len(consumer) > inboxlimits.ConsumerBytes:
+		return nil, misconfigured("the consumer name has %d bytes; it must have 1 to %d",
+			len(consumer), inboxlimits.ConsumerBytes)
+	}
+	x := &Inbox{config: c, db: db, consumer: consumer, statements: c.loadStatements()}
+	if err := x.checkSchema(ctx); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// report passes the result of an attempt to the log and the observer.
+func (x *Inbox) report(m *client.Message, duplicate bool, err error, start time.Time) {
+	status, level := "processed", slog.LevelDebug
+	switch code := codeOf(err); {
+	case code == codeConflict || code == codeUncertain || code == codeDead:
+		status, level = strings.ToLower(string(code)), slog.LevelWarn
+	case err != nil:
+		status = strings.ToLower(string(code))
+	case duplicate:
+		status = "duplicate"
+	}
+	d := client.Decision{Consumer: x.consumer, Key: m.Key, CorrelationID: m.CorrelationID, Call: "process",
+		Status: status, Outcome: client.OutcomeOf(err), Elapsed: time.Since(start)}
+	if ctx := context.Background(); x.logger.Enabled(ctx, level) {
+		x.logger.Log(ctx, level, "inbox decision", "decision", d)
+	}
+	if x.observeDecision != nil {
+		x.observeDecision(d)
+	}
+}

@@ -1,0 +1,108 @@
+package integration
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+func TestEachRowHasItsOwnExpiry(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		lasting, brief := b.open(), b.open(sqlinbox.WithRetention(time.Millisecond))
+		b.consume(lasting, newQueue(ordered(0, "shared", 1)), credit)
+		expiry := time.UnixMilli(b.number("SELECT expires_at FROM kvonce_inbox_messages"))
+		require.WithinDuration(t, time.Now().Add(sqlinbox.DefaultRetention), expiry, 10*time.Minute)
+
+		b.start(brief, newQueue(ordered(1, "shared", 2), ordered(2, "brief", 1)), credit)
+		b.await("the automatic cleanup", func() bool {
+			return b.observed("processed") == 3 && b.rows("messages") == 1 && b.rows("entities") == 1
+		})
+		b.consume(lasting, newQueue(ordered(0, "shared", 1), ordered(1, "shared", 2)), credit)
+		b.requireBalances(payments(3)...)
+		require.Equal(t, 1, b.observed("stale"), "the entity outlives its message")
+		require.Greater(t, b.number("SELECT expires_at FROM kvonce_inbox_entities"), expiry.Add(time.Hour).UnixMilli())
+	})
+}
+
+func TestSeveralWorkersCleanUpTogether(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		b.fill(0, 2200, 0, 0)
+		b.fill(2200, 100, time.Now().Add(time.Hour).UnixMilli(), 0)
+		b.exec("INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES ('id', 'c', 'k', 0)")
+		var deleted atomic.Int64
+		var cleaners sync.WaitGroup
+		for range 3 {
+			inbox := b.open()
+			cleaners.Go(func() {
+				n, err := inbox.Cleanup(t.Context())
+				assert.NoError(t, err)
+				deleted.Add(n)
+			})
+		}
+		cleaners.Wait()
+		require.EqualValues(t, 2201, deleted.Load())
+		require.EqualValues(t, 100, b.rows("messages"))
+	})
+}
+
+func TestCleanupDoesNotWaitForOpenTransactions(t *testing.T) {
+	onEach(t, serverDialects, func(t *testing.T, b *bank) {
+		inbox := b.open()
+		for i, entity := range []string{"busy", "idle"} {
+			_, err := b.once(inbox, ordered(i, entity, 1), credit)
+			require.NoError(t, err)
+		}
+		b.exec("UPDATE kvonce_inbox_messages SET expires_at = 0", "UPDATE kvonce_inbox_entities SET expires_at = 0")
+		tx := b.begin()
+		_, err := inbox.Once(t.Context(), tx, ordered(2, "busy", 2), credit)
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		deleted, err := inbox.Cleanup(ctx)
+		require.NoError(t, err)
+		require.EqualValues(t, 3, deleted)
+		require.NoError(t, tx.Commit())
+		require.EqualValues(t, 1, b.rows("entities"))
+	})
+}
+
+// Once the row is gone, the message is new again. Exactly one of the waiting copies applies it.
+func TestCopiesWaitForACleanupInProgress(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		q := newQueue(payment(0))
+		b.start(b.open(noFailures), q, credit, client.WithConcurrency(3))
+		b.await("the acknowledgement", q.drained)
+		tx := b.begin()
+		require.NoError(t, execute(tx, "DELETE FROM kvonce_inbox_messages"))
+		q.publish(payment(0), payment(0), payment(0))
+		b.awaitBlocked("messages")
+		require.NoError(t, tx.Commit())
+		b.await("the acknowledgements", q.drained)
+		requireDeadLetters(t, q)
+		b.requireBalances(payment(0), payment(0))
+	})
+}
+
+func TestCleanupRacesDuplicates(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox, q := b.open(noFailures, sqlinbox.WithRetention(time.Millisecond)), newQueue()
+		b.start(inbox, q, credit, client.WithConcurrency(3))
+		for round := 0; round < 30 || b.observed("processed") < 5 || b.observed("duplicate") < 5; round++ {
+			q.publish(payment(0), payment(0), payment(0))
+			_, err := inbox.Cleanup(t.Context())
+			require.NoError(t, err)
+			b.await("the acknowledgements", q.drained)
+		}
+		requireDeadLetters(t, q)
+		_, amount := parse(payment(0))
+		require.Equal(t, amount*int64(b.observed("processed")), b.number("SELECT SUM(balance) FROM accounts"))
+	})
+}

@@ -1,0 +1,93 @@
+package sqlinbox
+
+import (
+	"context"
+	"database/sql"
+	"encoding/hex"
+	"strings"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+// Once runs h inside the caller's transaction, unless the message was already applied. A duplicate
+// is not an error: the receipt has Duplicate set and the stored result. Nothing is recorded until
+// the caller commits tx, so acknowledge the message only after that.
+//
+// The key and the changes of h share a savepoint. An error or a panic rolls back both, and leaves
+// the rest of tx intact. Once never retries: after a deadlock, a serialization failure or an error
+// whose outcome is [client.Unknown], roll back tx and start again.
+//
+// If h does not run because of the message's record, the error matches [client.ErrConflict],
+// [client.ErrStale], [client.ErrDead] or [client.ErrUncertain]. Call [Inbox.Cleanup] regularly,
+// unless a process calls [Inbox.Run] on the same tables.
+func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m client.Message, h Handler) (client.Receipt, error) {
+	if tx == nil || h == nil {
+		return client.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")
+	}
+	if err := m.Validate(); err != nil {
+		return client.Receipt{}, err
+	}
+	start, r, s := time.Now(), x.newRecord(&m), session{Inbox: x, ctx: ctx, tx: tx}
+	// Calls can nest, and MySQL would replace a savepoint of the same name.
+	err := s.inSavepoint("kvonce_"+hex.EncodeToString(r.token[:8]), func() error {
+		return s.process(r, func() ([]byte, error) { return h(ctx, tx, m) })
+	})
+	duplicate, err := r.conclude(err)
+	x.report(&m, duplicate, err, start)
+	if err != nil {
+		return client.Receipt{}, err
+	}
+	return client.Receipt{Duplicate: duplicate, Result: r.result}, nil
+}
+
+// inSavepoint undoes the changes of f unless it returns nil.
+func (s session) inSavepoint(name string, f func() error) (err error) {
+	if err := s.openSavepoint(name); err != nil {
+		return err
+	}
+	released := false
+	defer func() {
+		if released {
+			return
+		}
+		// The caller may still commit after ctx is done.
+		ctx, cancel := withGrace(s.ctx)
+		defer cancel()
+		_, undoErr := s.tx.ExecContext(ctx, "ROLLBACK TO SAVEPOINT "+name)
+		if undoErr == nil {
+			_, undoErr = s.tx.ExecContext(ctx, "RELEASE SAVEPOINT "+name)
+		}
+		if undoErr != nil && err == errDuplicate {
+			err = s.databaseError(undoErr)
+		} else if undoErr != nil {
+			outermost(err).Outcome = client.Unknown
+		}
+	}()
+	if err := f(); err != nil {
+		return err
+	}
+	_, err = s.tx.ExecContext(s.ctx, "RELEASE SAVEPOINT "+name)
+	released = err == nil
+	return s.databaseError(err)
+}
+
+// openSavepoint fails outside a transaction. A *sql.Tx can be outside one after a deadlock on
+// MySQL, or after a COMMIT or ROLLBACK statement.
+func (s session) openSavepoint(name string) error {
+	outside := failure(codeInvalidArgument, "the transaction has already ended")
+	if s.dialect == SQLite { // There, a savepoint would start a transaction.
+		if _, err := s.tx.ExecContext(s.ctx, "BEGIN"); err == nil {
+			_, outside.Cause = s.tx.ExecContext(s.ctx, "ROLLBACK")
+			return outside
+		}
+	}
+	_, err := s.tx.ExecContext(s.ctx, "SAVEPOINT "+name)
+	if err == nil && s.dialect == MySQL { // There, a savepoint outside a transaction is ignored.
+		_, err = s.tx.ExecContext(s.ctx, "ROLLBACK TO SAVEPOINT "+name)
+	}
+	if err != nil && (err == sql.ErrTxDone || errorText(err) == "SQLSTATE 25P01" || strings.Contains(err.Error(), "Error 1305")) {
+		return outside
+	}
+	return s.databaseError(err)
+}

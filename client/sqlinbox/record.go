@@ -1,0 +1,177 @@
+package sqlinbox
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"database/sql"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+// States of a row in the messages table.
+const (
+	statePending  = "pending" // other transactions see it only if it was committed by mistake
+	stateDone     = "done"
+	stateStale    = "stale"
+	stateDead     = "dead"
+	stateReleased = "released" // readmitted by an operator
+)
+
+var (
+	// errDuplicate rolls back an attempt that found its message done.
+	errDuplicate = errors.New("the message is a duplicate")
+	errEnded     = errors.New("the transaction ended or failed before the handler returned; " +
+		"a handler must not commit, roll back or ignore an error of the database")
+)
+
+// record is one attempt's view of a message's row.
+type record struct {
+	message   *client.Message
+	id, token []byte
+	result    []byte
+	// stale is set if the attempt marked the message as stale, which must be committed.
+	stale error
+}
+
+func (x *Inbox) newRecord(m *client.Message) *record {
+	return &record{message: m, id: x.rowID(m.Key), token: newToken()}
+}
+
+func newToken() []byte {
+	token := make([]byte, 16)
+	rand.Read(token)
+	return token
+}
+
+// rowID returns the primary key for a message key or an entity. A hash compares byte for byte under
+// every collation, and fits into every index.
+func (x *Inbox) rowID(name string) []byte {
+	input := make([]byte, 0, 8+len(x.consumer)+len(name))
+	for _, part := range []string{x.consumer, name} {
+		input = append(binary.BigEndian.AppendUint32(input, uint32(len(part))), part...)
+	}
+	sum := sha256.Sum256(input)
+	return sum[:]
+}
+
+// process calls handle between the two statements that claim and finish the message's row. The
+// changes must be kept if it returns nil, and rolled back otherwise.
+func (s session) process(r *record, handle func() ([]byte, error)) (err error) {
+	if err := s.claim(r); err != nil {
+		return err
+	}
+	if err := s.advanceEntity(r); err != nil {
+		return err
+	}
+	if r.stale != nil {
+		return s.finish(r, stateStale)
+	}
+	if r.result, err = handle(); err != nil {
+		return handlerFailed(err)
+	}
+	if len(r.result) > MaxResultBytes {
+		e := failure(codeResultTooLarge, "the result has %d bytes, but the limit is %d", len(r.result), MaxResultBytes)
+		e.Limit = MaxResultBytes
+		return e
+	}
+	return s.finish(r, stateDone)
+}
+
+// claim returns nil if the message's row is now pending with this attempt's token. It waits for a
+// concurrent attempt to end.
+func (s session) claim(r *record) error {
+	fingerprint := r.message.Fingerprint
+	if len(fingerprint) == 0 {
+		sum := sha256.Sum256(r.message.Body)
+		fingerprint = sum[:]
+	}
+	var token, recorded, result []byte
+	var state string
+	args := []any{r.id, []byte(s.consumer), []byte(r.message.Key), fingerprint, r.token, s.retention.Milliseconds()}
+	switch err := s.upsert("claim", args, &token, &state, &recorded, &result); {
+	case err != nil || bytes.Equal(token, r.token):
+		return err
+	case !bytes.Equal(recorded, fingerprint):
+		return failure(codeConflict, "a different message has the same key")
+	case state == stateDone:
+		r.result = result
+		return errDuplicate
+	case state == stateStale:
+		return staleError()
+	case state == stateDead:
+		return failure(codeDead, "the message was rejected permanently: %s", result)
+	case state == stateReleased:
+		return s.reclaim(r, token)
+	}
+	e := failure(codeUncertain, "a handler committed before it finished, so the message may be partly applied")
+	e.Outcome = client.Unknown
+	return e
+}
+
+// reclaim takes over a readmitted row. An uncertain attempt may have advanced the entity, which
+// must not make its own message stale.
+func (s session) reclaim(r *record, previousToken []byte) error {
+	_, err := s.exec("reclaim", r.token, s.retention.Milliseconds(), r.id)
+	if err == nil && r.message.Entity != "" {
+		_, err = s.exec("reclaim_entity", r.token, s.rowID(r.message.Entity), previousToken)
+	}
+	return err
+}
+
+// advanceEntity locks the message's entity, and either advances its sequence or sets r.stale.
+func (s session) advanceEntity(r *record) error {
+	m := r.message
+	if m.Entity == "" {
+		return nil
+	}
+	var token []byte
+	var text string
+	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), fmt.Sprintf("%020d", m.Sequence),
+		r.token, 2 * s.retention.Milliseconds()}
+	if err := s.upsert("advance", args, &token, &text); err != nil || bytes.Equal(token, r.token) {
+		return err
+	}
+	r.stale = staleError()
+	log := s.logger.With("consumer", s.consumer, "key", label(m.Key), "correlation", label(m.CorrelationID),
+		"entity", m.Entity, "sequence", m.Sequence)
+	if last, _ := strconv.ParseUint(text, 10, 64); last == m.Sequence || m.Sequence == 0 {
+		log.Warn("dropped a stale message: its sequence is 0 or was already applied; increase it for every message")
+	} else {
+		log.Info("dropped a stale message: its sequence is not above the last one applied for its entity")
+	}
+	return nil
+}
+
+func staleError() error {
+	return failure(codeStale, "a message with the same or a higher sequence was already applied for this entity")
+}
+
+// finish finds no row if the handler has lost the transaction in which the row was claimed.
+func (s session) finish(r *record, state string) error {
+	rows, err := s.exec("finish", state, r.result, r.id, r.token)
+	if err == nil && rows != 1 || errors.Is(err, sql.ErrTxDone) {
+		e := handlerFailed(errEnded)
+		e.Outcome = client.Unknown
+		return e
+	}
+	if err != nil && errorText(err) == "SQLSTATE 25P02" { // PostgreSQL has aborted the transaction.
+		return handlerFailed(errEnded)
+	}
+	return err
+}
+
+// conclude converts the error of a transaction or savepoint that ran process into the caller's.
+func (r *record) conclude(err error) (duplicate bool, _ error) {
+	switch {
+	case errors.Is(err, errDuplicate):
+		return true, nil
+	case err == nil:
+		return false, r.stale
+	}
+	return false, err
+}

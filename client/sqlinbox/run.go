@@ -1,0 +1,116 @@
+package sqlinbox
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/internal/store"
+)
+
+// defaultConcurrency lets several workers share the 100 connections of a default PostgreSQL server.
+const defaultConcurrency = 16
+
+// Run consumes messages from source until ctx is cancelled. Each message gets a transaction that
+// contains its key and the changes of h, and is acknowledged only after the commit. Ordering,
+// retries, dead letters and shutdown are as for [client.Consumer.Run]. Run also deletes expired
+// rows.
+//
+// Each running handler holds one connection. The default concurrency is 16, or the pool's limit if
+// that is lower, and 1 for SQLite. Let the pool keep that many idle connections.
+//
+// Run waits while the database is unavailable. It stops with an error, and leaves the messages in
+// their queue, if one of the inbox's tables or permissions is missing.
+func (x *Inbox) Run(ctx context.Context, source client.Source, h Handler, options ...client.RunOption) error {
+	if source == nil || h == nil {
+		return misconfigured("the source and the handler must not be nil")
+	}
+	w := x.newWorker(ctx, h)
+	defer w.close()
+	cleaning, stop := context.WithCancel(ctx)
+	var cleaner sync.WaitGroup
+	cleaner.Go(func() { x.keepClean(cleaning) })
+	defer cleaner.Wait()
+	defer stop()
+	return client.RunStore(ctx, w.store(), source, x.runOptions(options)...)
+}
+
+// Replay runs h over this consumer's messages in the dead-letter target of source, like
+// [client.Consumer.Replay]. It skips rejected and uncertain messages, so first readmit them with
+// [Inbox.Retry], [Inbox.RetryAll] or [Inbox.ResolveNotApplied].
+func (x *Inbox) Replay(
+	ctx context.Context, source client.DeadLetterSource, h Handler, options ...client.RunOption,
+) (client.ReplayReport, error) {
+	if source == nil || h == nil {
+		return client.ReplayReport{}, misconfigured("the source and the handler must not be nil")
+	}
+	w := x.newWorker(ctx, h)
+	defer w.close()
+	return client.ReplayStore(ctx, w.store(), source, x.runOptions(options)...)
+}
+
+func (x *Inbox) runOptions(options []client.RunOption) []client.RunOption {
+	concurrency := defaultConcurrency
+	if x.dialect == SQLite { // It allows only one writer.
+		concurrency = 1
+	} else if limit := x.db.Stats().MaxOpenConnections; limit > 0 {
+		concurrency = min(concurrency, limit)
+	}
+	return slices.Concat([]client.RunOption{client.WithConcurrency(concurrency)}, options)
+}
+
+// worker is the state of one Run or Replay call.
+type worker struct {
+	*Inbox
+	handler  Handler
+	prepared map[string]*sql.Stmt
+	// health is the number of applied messages minus the number of transient errors.
+	health atomic.Int64
+}
+
+// newWorker prepares the statements of healthy traffic, which saves a round trip for each on MySQL.
+// That is optional, so an error is ignored. PostgreSQL drivers have a cache for this, which users
+// of a connection pooler must be able to turn off.
+func (x *Inbox) newWorker(ctx context.Context, h Handler) *worker {
+	w := &worker{Inbox: x, handler: h, prepared: map[string]*sql.Stmt{}}
+	for _, name := range []string{"claim", "claim_read", "advance", "advance_read", "finish"} {
+		if text := x.statements[name]; text != "" && x.dialect != Postgres {
+			if statement, err := x.db.PrepareContext(ctx, text); err == nil {
+				w.prepared[name] = statement
+			}
+		}
+	}
+	return w
+}
+
+func (w *worker) close() {
+	for _, statement := range w.prepared {
+		statement.Close()
+	}
+}
+
+func (w *worker) store() store.Store[client.Message] {
+	return store.Store[client.Message]{
+		Consumer: w.consumer, Logger: w.logger, ExplicitAttemptLimit: w.maxAttemptsSet, CanReplay: w.canReplay,
+		NewTask: func(m client.Message, s store.Supervisor) store.Task {
+			return (&task{worker: w, message: m, supervisor: s}).attempt
+		},
+	}
+}
+
+// canReplay accepts a message that is older than the retention only if it still has a row, and that
+// row cannot expire before the attempt.
+func (x *Inbox) canReplay(ctx context.Context, m client.Message, age time.Duration) (bool, error) {
+	if age < x.retention {
+		return true, nil
+	}
+	var rows int
+	err := x.housekeep(ctx, func(s session) error {
+		return s.query("count_retained", []any{x.rowID(m.Key), x.retention.Milliseconds() / 2}, &rows)
+	})
+	return rows > 0, err
+}

@@ -1,0 +1,93 @@
+-- The statements that the Go, Python and TypeScript clients share.
+--
+-- A line "-- name: NAME [DIALECT...]" starts a statement, for all dialects if it names none. Other
+-- lines that start with "--" are comments. A client replaces {now} with the statement "now",
+-- {table} with a table's name, "kvonce_inbox" with its table prefix, and each question mark with
+-- its driver's placeholder.
+
+-- name: now postgres
+CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)
+-- name: now mysql
+(TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000)
+-- name: now sqlite
+CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)
+
+-- The update changes nothing. It locks an existing row, so cleanup cannot remove it before it is read.
+-- name: claim postgres sqlite
+INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, expires_at)
+VALUES (?, ?, ?, ?, 'pending', ?, {now} + ?)
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING token, state, fingerprint, result
+-- name: claim mysql
+INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, expires_at)
+VALUES (?, ?, ?, ?, 'pending', ?, {now} + ?)
+ON DUPLICATE KEY UPDATE token = token
+-- name: claim_read mysql
+SELECT token, state, fingerprint, result FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE
+
+-- name: reclaim
+UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = {now} + ? WHERE id = ?
+-- name: reclaim_entity
+UPDATE kvonce_inbox_entities SET token = ? WHERE id = ? AND token = ?
+
+-- Sequences have 20 decimal digits, so they compare as text. The token shows who advanced the entity.
+-- name: advance postgres sqlite
+INSERT INTO kvonce_inbox_entities AS e (id, consumer, entity, last_sequence, token, expires_at)
+VALUES (?, ?, ?, ?, ?, {now} + ?)
+ON CONFLICT (id) DO UPDATE SET
+  token = CASE WHEN e.last_sequence < excluded.last_sequence THEN excluded.token ELSE e.token END,
+  last_sequence = CASE WHEN e.last_sequence < excluded.last_sequence THEN excluded.last_sequence ELSE e.last_sequence END,
+  expires_at = CASE WHEN e.expires_at < excluded.expires_at THEN excluded.expires_at ELSE e.expires_at END
+RETURNING token, last_sequence
+-- name: advance mysql
+INSERT INTO kvonce_inbox_entities (id, consumer, entity, last_sequence, token, expires_at)
+VALUES (?, ?, ?, ?, ?, {now} + ?)
+ON DUPLICATE KEY UPDATE
+  token = IF(last_sequence < VALUES(last_sequence), VALUES(token), token),
+  last_sequence = GREATEST(last_sequence, VALUES(last_sequence)),
+  expires_at = GREATEST(expires_at, VALUES(expires_at))
+-- name: advance_read mysql
+SELECT token, last_sequence FROM kvonce_inbox_entities WHERE id = ? FOR UPDATE
+
+-- name: finish
+UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'
+
+-- {keep} is "AND state <> 'pending'" for the messages table, and empty for the others.
+-- name: cleanup postgres
+DELETE FROM {table} WHERE id = ANY (ARRAY(
+  SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))
+-- name: cleanup mysql
+DELETE t FROM (
+  SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
+) AS expired STRAIGHT_JOIN {table} AS t FORCE INDEX (PRIMARY) ON t.id = expired.id
+-- name: cleanup sqlite
+DELETE FROM {table} WHERE id IN (SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500)
+
+-- This statement fails on any other kind of database.
+-- name: check_dialect postgres
+SELECT current_setting('server_version')
+-- name: check_dialect mysql
+SELECT @@version
+-- name: check_dialect sqlite
+SELECT sqlite_version()
+
+-- name: check_version
+SELECT COALESCE(MAX(version), 0) FROM kvonce_inbox_schema
+
+-- The next two checks return 0 if the table is not safe to use.
+-- name: check_unique postgres
+SELECT COUNT(*) FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
+WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate AND i.indnkeyatts = 1 AND a.attname = 'id'
+-- name: check_unique mysql
+SELECT COUNT(*) = 1 AND SUM(column_name = 'id' AND sub_part IS NULL) = 1 FROM information_schema.statistics
+WHERE table_schema = DATABASE() AND table_name = '{table}' AND index_name = 'PRIMARY'
+-- name: check_unique sqlite
+SELECT COUNT(*) = 1 AND SUM(name = 'id') = 1 FROM pragma_table_info('{table}') WHERE pk > 0
+
+-- name: check_engine postgres
+SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence = 'p'
+-- name: check_engine mysql
+SELECT COUNT(*) FROM information_schema.tables
+WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'
+-- name: check_engine sqlite
+SELECT COUNT(*) FROM pragma_journal_mode WHERE journal_mode <> 'off'

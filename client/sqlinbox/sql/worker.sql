@@ -1,0 +1,38 @@
+-- The statements that only the Go package uses, in the format of statements.sql.
+
+-- name: reject
+UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?
+
+-- name: lock_failures postgres sqlite
+INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES (?, ?, ?, {now} + ?)
+ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at
+RETURNING failures, lost, crashes, running, alone, last_error
+-- name: lock_failures mysql
+INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES (?, ?, ?, {now} + ?)
+ON DUPLICATE KEY UPDATE expires_at = VALUES(expires_at)
+-- name: lock_failures_read mysql
+SELECT failures, lost, crashes, running, alone, last_error FROM kvonce_inbox_failures WHERE id = ? FOR UPDATE
+
+-- name: save_failures
+UPDATE kvonce_inbox_failures SET failures = ?, lost = ?, crashes = ?, running = ?, alone = ?, last_error = ? WHERE id = ?
+-- name: delete_failures
+DELETE FROM kvonce_inbox_failures WHERE id = ?
+
+-- name: count_retained
+SELECT COUNT(*) FROM kvonce_inbox_messages
+WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > {now} + ?)
+
+-- name: release
+UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL WHERE id = ? AND state = ?
+-- name: release_all
+UPDATE kvonce_inbox_messages SET state = 'released' WHERE expires_at IS NULL AND state = 'dead' AND consumer = ?
+-- name: resolve
+UPDATE kvonce_inbox_messages SET state = 'done', result = ?, expires_at = {now} + ? WHERE id = ? AND state = 'pending'
+
+-- These statements need the permissions of the others, but change nothing.
+-- name: check_insert
+INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0
+-- name: check_update
+UPDATE {table} SET expires_at = expires_at WHERE 1 = 0
+-- name: check_delete
+DELETE FROM {table} WHERE 1 = 0

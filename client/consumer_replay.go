@@ -20,7 +20,9 @@ import (
 // [SkipReason]; that is not an error. A message that fails again is not retried.
 //
 // Replay is safe to interrupt and to repeat. It returns an error if it did not reach the end, for
-// example because the consumer is paused. The report is valid in either case.
+// example because the consumer is paused, or could not remove a dead letter. It also stops when 5
+// messages in a row fail after they may have had an external side effect, unless [WithBreaker] is
+// 0. The report is valid in either case.
 func (c *Consumer) Replay(
 	ctx context.Context, source DeadLetterSource, h Handler, options ...RunOption,
 ) (ReplayReport, error) {

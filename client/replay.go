@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -66,15 +67,22 @@ const (
 // where it is, instead of retrying a failure or dead-lettering the message again.
 type replay struct {
 	runner *runner
+	// unknownLimit is how many attempts in a row may have an unknown outcome, or 0 for any number.
+	unknownLimit int
 
 	mu           sync.Mutex
+	unknown      int
 	report       ReplayReport
 	lastProgress time.Time
 }
 
 func newReplay(s store.Store[Message], config runConfig) *replay {
-	config.breaker = new(time.Duration(0))
-	x := &replay{runner: newRunner(s, config), lastProgress: time.Now()}
+	x := &replay{lastProgress: time.Now()}
+	if config.maxOpen(false) > 0 {
+		x.unknownLimit = breakerThreshold
+	}
+	config.breaker = new(time.Duration(0)) // A replay has no retries with which to probe.
+	x.runner = newRunner(s, config)
 	x.report.Skipped = map[SkipReason]int{}
 	x.runner.process, x.runner.finite = x.process, true
 	return x
@@ -82,9 +90,13 @@ func newReplay(s store.Store[Message], config runConfig) *replay {
 
 func (x *replay) run(ctx context.Context, deadLetters Source) (ReplayReport, error) {
 	err := x.runner.run(ctx, deadLetters)
-	if err == nil && ctx.Err() != nil {
+	switch ackErr := x.runner.firstAckError.Load(); {
+	case err != nil:
+	case ctx.Err() != nil:
 		err = &Error{Op: "replay", Code: CodeNotSent, Outcome: NotApplied, Cause: contextError(ctx),
 			Message: "the remaining dead letters were not replayed"}
+	case ackErr != nil:
+		err = sourceError("removing the dead letter of an applied message", *ackErr)
 	}
 	return x.report, err
 }
@@ -117,18 +129,26 @@ func (x *replay) screen(p *pendingMessage) (SkipReason, error) {
 	if err := cmp.Or(p.Invalid, p.Message.validate()); err != nil {
 		return SkipInvalid, err
 	}
-	age := time.Duration(math.MaxInt64)
-	if !p.Copy.Time.IsZero() {
-		age = time.Since(p.Copy.Time)
-	}
-	switch ok, err := r.store.CanReplay(r.active, p.Message, age); {
+	switch ok, err := r.store.CanReplay(r.active, p.Message, p.Copy.keyAge()); {
 	case err != nil:
 		r.fail(err)
 		return SkipInterrupted, err
 	case !ok:
-		return SkipTooOld, errors.New("it is older than the retention, so it could be applied twice")
+		return SkipTooOld, errors.New("its record may have expired, so it could be applied twice")
 	}
 	return "", nil
+}
+
+// decidedByRecord matches the text of an [*Error] that reports the state of a message's record.
+var decidedByRecord = regexp.MustCompile(`^[a-z ]+: (CONFLICT|DEAD|UNCERTAIN)\b`)
+
+// keyAge returns how long ago the message's key may have been used. If the key already had a record
+// when the copy was made, the copy's own age sets no limit on that.
+func (c *DeadLetterCopy) keyAge() time.Duration {
+	if c.Time.IsZero() || c.Consumer != "" && c.Reason == "" || decidedByRecord.MatchString(c.Reason) {
+		return math.MaxInt64
+	}
+	return time.Since(c.Time)
 }
 
 // attempt retries p only while something other than the message is in the way.
@@ -138,6 +158,7 @@ func (x *replay) attempt(p *pendingMessage) (store.Result, SkipReason) {
 	s.tracked = true // so the handler runs only if the store admits the message
 	result, ok := r.attempt(s, false)
 	for ; ok; result, ok = r.retry(s, result) {
+		x.watchForOutage(result, s.failed)
 		if result.Action == store.Ack && result.Err == nil {
 			return result, ""
 		}
@@ -149,6 +170,23 @@ func (x *replay) attempt(p *pendingMessage) (store.Result, SkipReason) {
 		}
 	}
 	return result, SkipInterrupted
+}
+
+// watchForOutage ends the replay if its attempts keep failing after they may have had an external
+// side effect. Otherwise an outage could make every dead letter uncertain.
+func (x *replay) watchForOutage(result store.Result, failed bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	switch {
+	case result.Applied:
+		x.unknown = 0
+	case failed && OutcomeOf(result.Err) == Unknown:
+		if x.unknown++; x.unknown == x.unknownLimit {
+			x.runner.fail(&Error{Op: "replay", Code: CodeHandlerFailed, Outcome: Unknown, Cause: result.Err,
+				Message: fmt.Sprintf("%d messages in a row failed and may have been sent; "+
+					"check the downstream system, or continue with WithBreaker(0)", x.unknown)})
+		}
+	}
 }
 
 func skipReason(result store.Result, failed bool) SkipReason {

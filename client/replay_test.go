@@ -31,7 +31,7 @@ func (s *fakeDeadLetters) Receive(_ context.Context, limit int) ([]Envelope, err
 }
 
 func copyFor(consumer string) Envelope {
-	return Envelope{Copy: DeadLetterCopy{Consumer: consumer, Time: time.Now()}}
+	return Envelope{Copy: DeadLetterCopy{Consumer: consumer, Time: time.Now(), Reason: "no key"}}
 }
 
 func (f *inboxFixture) reject(c *Consumer, keys ...string) {
@@ -101,7 +101,7 @@ func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
 		handleOnce(t.Context(), c, Message{Key: "applied0"}, countMessage)
 		letters.publish("applied", 1, copyFor("c"))
 		letters.publish("retried", 1, copyFor("c"))
-		letters.publish("undated", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c"}})
+		letters.publish("undated", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Reason: "no key"}})
 		time.Sleep(20 * time.Second)
 		f.readmit(c, "retried0")
 
@@ -139,5 +139,62 @@ func TestIncompleteReplayReturnsAnError(t *testing.T) {
 		_, err = c.Replay(t.Context(), letters, countMessage)
 		require.NoError(t, err)
 		require.Equal(t, "3", f.value("count"))
+	})
+}
+
+func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, letters := f.Consumer("c"), newFakeDeadLetters(t)
+		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
+		require.NoError(t, err)
+		handleOnce(t.Context(), c, Message{Key: "m0", Body: []byte("original")}, countMessage)
+		time.Sleep(8 * time.Second)
+		conflict := handleOnce(t.Context(), c, Message{Key: "m0"}, countMessage).dead
+		rejection := handleOnce(t.Context(), f.Consumer("other"), payment, returning(GiveUp(errInjected))).dead
+		doubt := handleOnce(t.Context(), f.Consumer("bank", WithExternal(0)), payment, returning(errInjected)).err
+		for _, reason := range []string{conflict.Error(), rejection.Error(), doubt.Error(), ""} {
+			letters.publish("m", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Time: time.Now(), Reason: reason}})
+		}
+		_, err = f.Inbox().Discard(t.Context(), DeadLetter{Consumer: "c", Key: "m0", Fingerprint: (&Message{}).fingerprint()})
+		require.NoError(t, err)
+		time.Sleep(6 * time.Second)
+
+		report, err := c.Replay(t.Context(), letters, countMessage)
+		require.NoError(t, err)
+		require.Equal(t, ReplayReport{Skipped: map[SkipReason]int{SkipTooOld: 4}}, report)
+		require.Equal(t, "1", f.value("count"))
+	})
+}
+
+func TestReplayStopsBeforeAnOutageMakesEverythingUncertain(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, letters := f.Consumer("c", WithExternal(0)), newFakeDeadLetters(t)
+		letters.publish("m", 12, copyFor("c"))
+		for _, step := range []struct {
+			err     error
+			options []RunOption
+			stops   bool
+			reason  SkipReason
+			count   int
+		}{
+			{err: NotSent(errBankDown), reason: SkipFailed, count: 12},
+			{err: errBankDown, stops: true, reason: SkipUncertain, count: breakerThreshold},
+			{err: errBankDown, options: []RunOption{WithBreaker(0)}, reason: SkipUncertain, count: 12},
+		} {
+			report, err := c.Replay(t.Context(), letters, returning(step.err), append(step.options, WithConcurrency(1))...)
+			require.Equal(t, step.stops, err != nil, err)
+			require.Equal(t, step.count, report.Skipped[step.reason])
+		}
+	})
+}
+
+func TestReplayReportsADeadLetterThatItCouldNotRemove(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		letters := newFakeDeadLetters(t)
+		letters.publish("m", 2, copyFor("c"))
+		letters.fault = func(_ context.Context, call, _ string) error { return map[string]error{"ack": errInjected}[call] }
+		report, err := f.Consumer("c").Replay(t.Context(), letters, countMessage)
+		require.ErrorIs(t, err, errInjected)
+		require.Equal(t, 2, report.Applied)
 	})
 }

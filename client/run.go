@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/store"
@@ -31,7 +32,8 @@ type runner struct {
 	// process attempts a message until it is finished, and reports whether to acknowledge it.
 	process func(*pendingMessage) bool
 	// finite is set if the source ends with io.EOF.
-	finite bool
+	finite        bool
+	firstAckError atomic.Pointer[error]
 
 	pending  *pendingSet
 	pool     *goroutinePool

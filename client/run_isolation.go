@@ -24,6 +24,11 @@ const (
 	isolationPatience = time.Minute
 	// Each further crash doubles the patience, so a suspect is isolated even among slow handlers.
 	maxPatienceDoublings = 8
+	// aloneFactor times the patience is how long a suspect's own handler may hold up the others.
+	aloneFactor = 5
+	// clearedTolerance is how many further lost attempts disprove that a handler which returned an
+	// error is harmless.
+	clearedTolerance = 2
 )
 
 // processSuspectTurn lets only one suspect run at a time in the whole process. Otherwise the crash
@@ -37,6 +42,8 @@ type suspicion struct {
 	// hasTurn and alone describe the current attempt. hasTurn without alone means that the patience
 	// ran out.
 	hasTurn, alone bool
+	// sharing gives the other handlers their slots back if the attempt takes too long.
+	sharing *time.Timer
 	// cleared reports that the handler has returned an error, so its retries need no isolation.
 	cleared bool
 }
@@ -60,7 +67,8 @@ func (s *supervisor) Admit(h store.History) error {
 		// This warning is never throttled: after a crash, it is the line that names the cause.
 		r.log.logger.Warn("running a message alone, because it was in flight when a worker crashed",
 			s.Message.logArgs("crashes_while_alone", h.Crashes)...)
-	case h.Lost >= suspectAt && !s.suspicion.hasTurn && !s.suspicion.cleared:
+	case h.Lost < suspectAt, s.suspicion.hasTurn, s.suspicion.cleared && h.Lost < suspectAt+clearedTolerance:
+	default:
 		s.suspicion.patience = isolationPatience << min(h.Lost-suspectAt, maxPatienceDoublings)
 		return store.ErrNotAlone
 	}
@@ -109,11 +117,13 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 	if alone || ctx.Err() != nil {
 		h.waitingSince = time.Time{}
 	}
-	if !alone {
-		if h.slots.Acquire(ctx, 1) != nil {
-			h.suspectTurn.release()
-			return false
-		}
+	switch {
+	case alone:
+		h.shareAfter(s, aloneFactor*s.suspicion.patience)
+	case h.slots.Acquire(ctx, 1) != nil:
+		h.suspectTurn.release()
+		return false
+	default:
 		s.runner.log.warn("other handlers did not finish in time; a suspect message runs next to them",
 			s.Message.logArgs("waited", s.suspicion.patience)...)
 	}
@@ -121,8 +131,18 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 	return true
 }
 
+// shareAfter keeps a suspect that hangs from stopping the worker. The suspect keeps its turn, so no
+// other suspect can cause a crash that would count against it.
+func (h *handlerSlots) shareAfter(s *supervisor, d time.Duration) {
+	args := s.Message.logArgs("running_for", d)
+	s.suspicion.sharing = time.AfterFunc(d, func() {
+		s.runner.log.logger.Warn("a message that runs alone has not finished; resuming the other messages", args...)
+		h.slots.Release(h.size - 1)
+	})
+}
+
 func (h *handlerSlots) release(s *supervisor) {
-	if s.suspicion.alone {
+	if s.suspicion.alone && s.suspicion.sharing.Stop() {
 		h.slots.Release(h.size)
 	} else {
 		h.slots.Release(1)

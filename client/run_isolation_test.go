@@ -241,3 +241,36 @@ func TestShutdownReleasesWaitingSuspects(t *testing.T) {
 		require.Len(t, f.keys("release"), 5)
 	})
 }
+
+func TestHungSuspectDelaysOtherMessagesForABoundedTime(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		x := &suspectScript{lost: 1, alone: map[string]bool{}, work: takeByPrefix(map[string]time.Duration{"suspect": time.Hour})}
+		f.publish("suspect", 1, Envelope{})
+		f.startWith(x.newTask)
+		f.publish("m", 10, Envelope{})
+		f.advance(5*time.Minute - time.Second)
+		require.Empty(t, f.keys("ack"))
+		f.advance(time.Second)
+		require.Len(t, f.keys("ack"), 10)
+		f.advance(time.Hour)
+		require.True(t, f.empty())
+	})
+}
+
+func TestRunSetsAsideAMessageThatFailsOnceBeforeEachCrash(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		source := newFakeSource(t)
+		source.publish("poison", 1, Envelope{})
+		crashes := f.restartUntilEmpty("c", source, func(crash func()) Handler {
+			var warm atomic.Bool
+			return func(context.Context, *Work) ([]byte, error) {
+				if warm.Swap(true) {
+					crash()
+				}
+				return nil, RetryLater(errBankDown)
+			}
+		})
+		require.Equal(t, 7, crashes)
+		require.Len(t, source.keys("dead"), 1)
+	})
+}

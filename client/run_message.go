@@ -156,6 +156,7 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 
 func (r *runner) ack(p *pendingMessage) {
 	if err := r.settle(p, p.Settler.Ack); err != nil {
+		r.firstAckError.CompareAndSwap(nil, new(err))
 		r.log.warn("failed to acknowledge a message; expect a redelivery", p.Message.logArgs("err", err)...)
 	}
 }

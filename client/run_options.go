@@ -42,8 +42,9 @@ func WithDrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c
 // memory. The default is 3; 0 turns crash isolation off. It requires feature level 4.
 //
 // A message that was in flight during two crashes runs with no other handler active, and only
-// crashes during such attempts count. At the limit, the message is dead-lettered, or becomes
-// uncertain if it may have had an external side effect.
+// crashes during such attempts count. The other handlers resume if it takes over 5 minutes. At the
+// limit, the message is dead-lettered, or becomes uncertain if it may have had an external side
+// effect.
 func WithMaxCrashes(n int) RunOption { return func(c *runConfig) { c.maxCrashes = n } }
 
 // WithBreaker keeps an outage of the handler's dependency from dead-lettering healthy messages.

@@ -52,9 +52,9 @@ type MessageRecord struct {
 	State MessageState
 	// Age is the time spent in the current state. Known is the time since the key was first seen.
 	Age, Known time.Duration
-	// Since is when the message entered its state, and CreatedAt when the key was first seen. Unlike
-	// the durations, these UTC times include outages. They are zero if unknown, as for any time
-	// before the cluster reached feature level 4.
+	// Since is when the message entered its state, and CreatedAt when the key was first seen.
+	// Unlike the durations, these UTC times include outages. They are zero if unknown, as for any
+	// time before the cluster reached feature level 4.
 	Since, CreatedAt time.Time
 	// StoppedAt is when an operator stopped the message, or zero if it is not stopped.
 	StoppedAt time.Time
@@ -154,9 +154,10 @@ func between(from, to uint64) time.Duration {
 // the given result, and a worker that still has a grant can no longer complete the message.
 //
 // A message that is held by [Inbox.Stop] can be resolved in any unfinished state, or without a
-// record. Otherwise the call returns [ErrRefused] if the message is not uncertain, and [ErrNotFound]
-// if it has no record. It also returns ErrRefused while the message is leased. A message cannot be
-// resolved twice, so if the outcome of this call is unknown, check its state with [Inbox.Message].
+// record. Otherwise the call returns [ErrRefused] if the message is not uncertain, and
+// [ErrNotFound] if it has no record. It also returns ErrRefused while the message is leased. A
+// message cannot be resolved twice, so if the outcome of this call is unknown, check its state with
+// [Inbox.Message].
 func (x Inbox) ResolveApplied(ctx context.Context, consumer, key string, result []byte) (Meta, error) {
 	return x.resolve(ctx, consumer, key, &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_WAS_APPLIED, Result: result})
 }

@@ -45,11 +45,13 @@ const (
 	PauseAll Kind = 78
 	// ResumeAll resumes every consumer, including those that were paused individually.
 	ResumeAll Kind = 79
-	// Stop makes Process, Begin and Extend wait for one message, so that an operator can resolve it.
+	// Stop makes Process, Begin and Extend wait for one message, so that an operator can resolve
+	// it.
 	Stop Kind = 80
 	// Unstop ends the stop of a message.
 	Unstop Kind = 81
-	// RetryCorrected is like Retry, but admits a different fingerprint in place of the rejected one.
+	// RetryCorrected is like Retry, but admits a different fingerprint in place of the rejected
+	// one.
 	RetryCorrected Kind = 82
 )
 

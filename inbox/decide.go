@@ -451,7 +451,8 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
 // reason has changed, the copy omits any earlier redrive, because that redrive does not resolve the
-// new rejection. A replaced message keeps its reason, although it now conflicts with its correction.
+// new rejection. A replaced message keeps its reason, although it now conflicts with its
+// correction.
 func (d *DeadLetter) rejectedAgain(fresh *DeadLetter) DeadLetter {
 	next := *d
 	if d.ReplacedBy != "" {

@@ -113,8 +113,8 @@ const (
 	// DetailReplaced accompanies KeyTaken. It means that the dead letter cannot be retried or
 	// redriven because a corrected body was admitted in its place.
 	DetailReplaced = "replaced"
-	// DetailCorrectionUsed accompanies KeyTaken. It means that the corrected body cannot be admitted
-	// because it was itself redriven or rejected.
+	// DetailCorrectionUsed accompanies KeyTaken. It means that the corrected body cannot be
+	// admitted because it was itself redriven or rejected.
 	DetailCorrectionUsed = "correction used"
 	// DetailFinished accompanies NotResolvable. It means that the message cannot be stopped because
 	// it is completed or stale.

@@ -16,7 +16,8 @@ func TestG1G3G4InboxMatchesReferenceModel(t *testing.T) {
 	statuses, codes := map[Status]int{}, map[Code]int{}
 	unseen := func() (names []string) {
 		for status, name := range statusNames {
-			if statuses[status] == 0 && status != CompareFailed && status != DeadMessage { // the script tests cover these two
+			// The script tests cover these two.
+			if statuses[status] == 0 && status != CompareFailed && status != DeadMessage {
 				names = append(names, name)
 			}
 		}
@@ -31,6 +32,7 @@ func TestG1G3G4InboxMatchesReferenceModel(t *testing.T) {
 		rapid.Check(t, func(t *rapid.T) {
 			w := &world{b: New(), o: &oracle{consumers: map[ConsumerKey]*Consumer{}}, lim: testLimits(), statuses: statuses, codes: codes}
 			w.lim.Records, w.lim.Entities, w.lim.Letters, w.lim.Consumers, w.lim.Retention = 5, 1, 1, 2, 70
+			w.lim.TrackLeases = rapid.Bool().Draw(t, "level 4")
 			w.at = Moment{Wall: 1000, EntryWall: 1000}
 			for range 100 {
 				w.step(t)
@@ -78,7 +80,7 @@ func (w *world) step(t *rapid.T) {
 }
 
 func (w *world) call(t *rapid.T) {
-	c := draw(t, w.o.fence)
+	c := draw(t, w.o.fence, w.lim.TrackLeases)
 	want, code := w.oracleResponse(&c)
 	got, _ := apply(w.b, w.at, w.lim, &c, effect{answer: "ok"})
 	if got.Problem != nil {
@@ -99,6 +101,8 @@ func (w *world) oracleResponse(c *Call) (Answer, Code) {
 		return w.o.deliver(w.at, w.lim, c)
 	case Resolve:
 		return w.o.resolve(w.at, c)
+	case Stop, Unstop:
+		return w.o.stop(w.lim, c)
 	case SetConsumer:
 		return w.o.declare(w.lim, c)
 	}
@@ -107,8 +111,12 @@ func (w *world) oracleResponse(c *Call) (Answer, Code) {
 
 // draw generates a random call for a small set of messages. The call uses one of the most recently
 // issued fencing tokens.
-func draw(t *rapid.T, fence uint64) Call {
-	c := Call{Kind: rapid.SampledFrom([]Kind{Process, Begin, Begin, Begin, Extend, Complete, Abandon, Resolve, SetConsumer}).Draw(t, "kind")}
+func draw(t *rapid.T, fence uint64, level4 bool) Call {
+	kinds := []Kind{Process, Begin, Begin, Begin, Extend, Complete, Abandon, Resolve, SetConsumer}
+	if level4 {
+		kinds = append(kinds, Begin, Stop, Unstop)
+	}
+	c := Call{Kind: rapid.SampledFrom(kinds).Draw(t, "kind")}
 	c.Name = rapid.SampledFrom([]string{"a", "a", "a", "b", "c"}).Draw(t, "consumer")
 	if c.Kind == SetConsumer {
 		if c.Declared = rollDie(t, 2, "declared") == 0; c.Declared {
@@ -129,12 +137,14 @@ func draw(t *rapid.T, fence uint64) Call {
 		if c.Verdict == WasApplied {
 			c.Result = []byte("found")
 		}
+	case Stop, Unstop:
 	default:
 		c.Fence = max(1, fence-min(fence, uint64(rollDie(t, 3, "fence"))))
 	}
 	switch c.Kind {
 	case Begin:
 		c.Owner[0], c.External, c.Lease = byte(1+rollDie(t, 3, "worker")), rollDie(t, 2, "external") == 0, lease
+		c.Alone = level4 && rollDie(t, 2, "alone") == 0
 		if c.External {
 			c.Span = rapid.SampledFrom([]uint64{0, 19, 60, 60, 90}).Draw(t, "span")
 		}

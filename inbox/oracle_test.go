@@ -14,6 +14,7 @@ type oracle struct {
 	entities  []*Entity
 	letters   []*DeadLetter
 	consumers map[ConsumerKey]*Consumer
+	stops     []Key
 }
 
 // messageHistory is the history of a message, from the first use of its key until it expires.
@@ -27,6 +28,7 @@ type messageHistory struct {
 	result     string
 	resultGone bool // the result was dropped
 	expired    bool
+	anyContent bool // the message was resolved without a record
 	leaseEnded bool // the lease of an uncertain message has expired
 }
 
@@ -37,6 +39,7 @@ type grantRecord struct {
 	external, clean bool // clean is true if nothing was sent downstream
 	span            uint64
 	time, wall      uint64
+	alone, lost     bool // lost is true if another worker took the grant over
 }
 
 func (o *oracle) find(k Key) *messageHistory {
@@ -87,6 +90,14 @@ func (m *messageHistory) response(s Status) Answer {
 		if m.last().external {
 			a.Downstream = m.call.Key.Downstream()
 		}
+		for _, g := range m.grants {
+			if g.lost {
+				a.LostGrants++
+			}
+			if g.lost && g.alone {
+				a.Crashes++
+			}
+		}
 	case s == InProgressMessage:
 		a.Until = m.last().until
 	}
@@ -125,27 +136,89 @@ func (o *oracle) advanceEntity(c *Call, now uint64) {
 	}
 }
 
+func (m *messageHistory) leased(at Moment) bool {
+	return !m.expired && m.end == 0 && !m.released && at.Time < m.last().until
+}
+
+// holds reports whether c repeats the Begin call that got the current grant.
+func (m *messageHistory) holds(at Moment, lim *Limits, c *Call) bool {
+	g := m.last()
+	return m.leased(at) && c.Kind == Begin && g.owner == c.Owner && m.call.Fingerprint == c.Fingerprint &&
+		(m.grantsSinceFirstSend() == nil || g.span == 0 || m.withinWindow(at, lim, 0, g.span))
+}
+
+// wait asks for a later delivery of a message, whose history may be nil.
+func (m *messageHistory) wait(until uint64) Answer {
+	a := cmp.Or(m, &messageHistory{}).response(InProgressMessage)
+	a.Until = until
+	return a
+}
+
+// entityLeasedUntil returns the end of the first lease that work on c's entity must wait for, or 0.
+func (o *oracle) entityLeasedUntil(at Moment, lim *Limits, c *Call, external bool) uint64 {
+	var ends []uint64
+	for _, m := range o.messages {
+		if m.leased(at) && m.call.ConsumerKey == c.ConsumerKey && m.call.Entity == c.Entity && (external || m.last().external) {
+			ends = append(ends, m.last().until)
+		}
+	}
+	if !lim.TrackLeases || c.Entity == "" || len(ends) == 0 {
+		return 0
+	}
+	return slices.Min(ends)
+}
+
+// stop handles Stop and Unstop.
+func (o *oracle) stop(lim *Limits, c *Call) (Answer, Code) {
+	switch m := o.find(c.Key); {
+	case c.Kind == Unstop:
+		o.unstop(c.Key)
+	case m != nil && (m.end == Processed || m.end == StaleMessage):
+		return Answer{}, NotResolvable
+	case !slices.Contains(o.stops, c.Key):
+		if code := o.addConsumer(lim, c); code != 0 {
+			return Answer{}, code
+		}
+		o.fence++
+		o.stops = append(o.stops, c.Key)
+	}
+	return Answer{Status: Changed}, 0
+}
+
+func (o *oracle) unstop(k Key) {
+	o.stops = slices.DeleteFunc(o.stops, func(s Key) bool { return s == k })
+	o.sweep()
+}
+
 // deliver handles Process and Begin.
 func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Answer, Code) {
 	m := o.find(c.Key)
 	lease := cmp.Or(c.Lease, lim.Lease)
+	if m != nil && m.holds(at, lim, c) {
+		return m.response(Granted), 0
+	}
+	if slices.Contains(o.stops, c.Key) {
+		a := m.wait(at.Time + stopPollDelay)
+		a.Stopped = true
+		return a, 0
+	}
 	if m == nil && slices.ContainsFunc(o.letters, func(d *DeadLetter) bool { return d.Key == c.Key && d.Fingerprint == c.Fingerprint }) {
 		return o.conflict(at, lim, c, &messageHistory{})
 	}
 	if m != nil {
-		live := m.end == 0 && !m.released && at.Time < m.last().until
 		switch {
-		case m.call.Fingerprint != c.Fingerprint:
+		case m.call.Fingerprint != c.Fingerprint && !m.anyContent:
 			return o.conflict(at, lim, c, m)
 		case m.end != 0:
 			return o.replay(m), 0
-		case live && c.Kind == Begin && m.last().owner == c.Owner && (m.grantsSinceFirstSend() == nil || m.last().span == 0 || m.withinWindow(at, lim, 0, m.last().span)):
-			return m.response(Granted), 0
-		case live:
+		case m.leased(at):
 			return m.response(InProgressMessage), 0
 		case m.grantsSinceFirstSend() != nil && !c.External:
 			return m.response(UncertainMessage), 0
 		}
+	}
+	if until := o.entityLeasedUntil(at, lim, c, c.External); until > 0 && !o.isSuperseded(c) && lease <= lim.MaxLease {
+		return m.wait(until), 0
 	}
 	pending := m != nil && m.grantsSinceFirstSend() != nil
 	switch {
@@ -169,6 +242,9 @@ func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Answer, Code) {
 	} else if c.Entity != m.call.Entity && !o.entityFits(lim, c) {
 		return Answer{}, Full
 	}
+	if lim.TrackLeases && len(m.grants) > 0 && !m.released && m.last().owner != c.Owner {
+		m.last().lost = true
+	}
 	return o.take(at, c, m, lease), 0
 }
 
@@ -189,7 +265,7 @@ func (o *oracle) take(at Moment, c *Call, m *messageHistory, lease uint64) Answe
 	}
 	o.fence++
 	m.fence = o.fence
-	m.grants = append(m.grants, &grantRecord{c.Owner, at.Time + lease, c.External, false, c.Span, at.Time, at.EntryWall})
+	m.grants = append(m.grants, &grantRecord{c.Owner, at.Time + lease, c.External, false, c.Span, at.Time, at.EntryWall, c.Alone, false})
 	return m.response(Granted)
 }
 
@@ -197,6 +273,7 @@ func (o *oracle) take(at Moment, c *Call, m *messageHistory, lease uint64) Answe
 func (o *oracle) finish(at Moment, c *Call, m *messageHistory) Answer {
 	m.end, m.since, m.result = Processed, at.Time, string(c.Result)
 	o.advanceEntity(&m.call, at.Time)
+	o.unstop(m.call.Key)
 	a := m.response(Processed)
 	a.Status = Processed
 	return a
@@ -212,6 +289,10 @@ func (o *oracle) admit(lim *Limits, c *Call) Code {
 	if alive >= lim.Records || !o.entityFits(lim, c) {
 		return Full
 	}
+	return o.addConsumer(lim, c)
+}
+
+func (o *oracle) addConsumer(lim *Limits, c *Call) Code {
 	if o.consumers[c.ConsumerKey] == nil {
 		if uint64(len(o.consumers)) >= lim.Consumers {
 			return Full
@@ -238,6 +319,9 @@ func (o *oracle) conflict(at Moment, lim *Limits, c *Call, m *messageHistory) (A
 	}
 	if uint64(len(o.letters)) >= lim.Letters {
 		return Answer{}, Full
+	}
+	if lim.TrackLeases {
+		o.fence++ // the serial number
 	}
 	o.letters = append(o.letters, &DeadLetter{Key: c.Key, Fingerprint: c.Fingerprint, Count: 1, First: at.Time, Last: at.Time})
 	return a, 0
@@ -271,6 +355,8 @@ func (o *oracle) useGrant(at Moment, lim *Limits, c *Call) (Answer, Code) {
 		m.end, m.since = StaleMessage, at.Time
 		if m.grantsSinceFirstSend() != nil {
 			m.end = UncertainMessage
+		} else {
+			o.unstop(c.Key)
 		}
 	}
 	return m.response(m.end), 0
@@ -281,9 +367,12 @@ func (o *oracle) extend(at Moment, lim *Limits, c *Call, m *messageHistory) (Ans
 	if lease > lim.MaxLease {
 		return Answer{}, Invalid
 	}
-	if g.external && m.grantsSinceFirstSend()[0].span != 0 && !m.withinWindow(at, lim, lease, g.span) {
+	stopped := slices.Contains(o.stops, c.Key)
+	overtaken := lim.TrackLeases && !m.leased(at) &&
+		(o.entityLeasedUntil(at, lim, &m.call, g.external) > 0 || g.external && o.isSuperseded(&m.call))
+	if stopped || overtaken || g.external && m.grantsSinceFirstSend()[0].span != 0 && !m.withinWindow(at, lim, lease, g.span) {
 		a := m.response(InProgressMessage)
-		a.Status = NotExtended
+		a.Status, a.Stopped = NotExtended, stopped
 		return a, 0
 	}
 	g.until = max(g.until, at.Time+lease)
@@ -306,13 +395,19 @@ func (o *oracle) abandon(at Moment, c *Call, m *messageHistory) Answer {
 	return m.response(Abandoned)
 }
 
-// resolve applies an operator's verdict to an uncertain message.
+// resolve applies an operator's verdict to an uncertain or stopped message.
 func (o *oracle) resolve(at Moment, c *Call) (Answer, Code) {
-	m := o.find(c.Key)
+	m, stopped := o.find(c.Key), slices.Contains(o.stops, c.Key)
 	switch {
-	case m == nil:
+	case m == nil && !stopped:
 		return Answer{}, NotFound
-	case m.end != UncertainMessage && (m.end != 0 || m.grantsSinceFirstSend() == nil), at.Time < m.last().until:
+	case m == nil && c.Verdict == WasNotApplied:
+		o.unstop(c.Key)
+		return Answer{Status: Changed}, 0
+	case m == nil:
+		m = &messageHistory{call: Call{Key: c.Key}, anyContent: true}
+		o.messages = append(o.messages, m)
+	case m.end != UncertainMessage && (m.end != 0 || m.grantsSinceFirstSend() == nil && !stopped), at.Time < m.last().until:
 		return Answer{}, NotResolvable
 	}
 	o.fence++
@@ -322,8 +417,9 @@ func (o *oracle) resolve(at Moment, c *Call) (Answer, Code) {
 	} else {
 		m.end, m.released = 0, true
 		for _, g := range m.grants {
-			g.clean = true
+			g.clean, g.lost = true, false
 		}
+		o.unstop(c.Key)
 	}
 	return Answer{Status: Changed, Fence: m.fence, Attempts: uint64(len(m.grants)), Since: at.Time}, 0
 }
@@ -405,12 +501,13 @@ func (o *oracle) tick(now uint64, budget int) {
 	}
 }
 
-// sweep deletes undeclared consumers that have no messages, entities or dead letters.
+// sweep deletes undeclared consumers that have no messages, entities, dead letters or stops.
 func (o *oracle) sweep() {
 	for k, c := range o.consumers {
 		used := slices.ContainsFunc(o.messages, func(m *messageHistory) bool { return !m.expired && m.call.ConsumerKey == k }) ||
 			slices.ContainsFunc(o.entities, func(e *Entity) bool { return e.ConsumerKey == k }) ||
-			slices.ContainsFunc(o.letters, func(d *DeadLetter) bool { return d.ConsumerKey == k })
+			slices.ContainsFunc(o.letters, func(d *DeadLetter) bool { return d.ConsumerKey == k }) ||
+			slices.ContainsFunc(o.stops, func(s Key) bool { return s.ConsumerKey == k })
 		if !used && !c.Declared {
 			delete(o.consumers, k)
 		}

@@ -171,8 +171,9 @@ type Record struct {
 	Attempts uint64
 	// Failures counts the grants that were released with a failure reason since the Created time.
 	Failures uint64
-	// LostGrants counts the grants that expired without a release and were taken over. Crashes counts
-	// those that were requested with [Call.Alone]. Both are 0 in completed and stale records.
+	// LostGrants counts the grants that expired without a release and were taken over. Crashes
+	// counts those that were requested with [Call.Alone]. Both are 0 in completed and stale
+	// records.
 	LostGrants, Crashes uint64
 	// LastError is the most recent failure reason. It is empty in completed and stale records.
 	LastError string

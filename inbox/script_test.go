@@ -89,8 +89,8 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 	return s.call(t, td, kind)
 }
 
-// look remembers the version of a message, or of a dead letter if the command names its content, and
-// prints whether that differs from the version that it remembered before.
+// look remembers the version of a message, or of a dead letter if the command names its content,
+// and prints whether that differs from the version that it remembered before.
 func (s *script) look(t *testing.T, td *datadriven.TestData) string {
 	c, _, _, _ := s.args(t, td, Discard)
 	r, _ := s.b.Get(c.Key)

@@ -77,8 +77,8 @@ func (x *call) unstop() Decision {
 	return respond(Answer{Status: Changed}).with(Change{unstop: s})
 }
 
-// decideStopped makes a delivery of a stopped message wait, whatever its fingerprint. A dead message
-// does not wait, because it cannot run until it is retried.
+// decideStopped makes a delivery of a stopped message wait, whatever its fingerprint. A dead
+// message does not wait, because it cannot run until it is retried.
 func (x *call) decideStopped(r *Record) (Decision, bool) {
 	if _, stopped := x.b.Stopped(x.Key); !stopped || r != nil && r.State.terminal() {
 		return Decision{}, false

@@ -16,8 +16,8 @@ type Usage struct {
 	InProgress, Released, Uncertain, Letters uint64
 	// Stopped counts the stopped messages.
 	Stopped uint64
-	// MemoryBytes is the part of Bytes that counts against [Limits.MemoryBytes]. Entities counts the
-	// entities that are tracked for message ordering.
+	// MemoryBytes is the part of Bytes that counts against [Limits.MemoryBytes]. Entities counts
+	// the entities that are tracked for message ordering.
 	MemoryBytes, Entities uint64
 }
 

@@ -127,6 +127,7 @@ func TestOperatorCommandsWorkWhileQuotasAreExhausted(t *testing.T) {
 				Resolve: &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_GIVEN_UP}}}),
 			"redrive": messageRequest("dead", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{
 				Redrive: &kvoncev1.Redrive{NewMessageKey: []byte("again"), RedriveKey: "1"}}}),
+			"stop":     messageRequest("unseen", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Stop{Stop: &kvoncev1.Stop{}}}),
 			"pause":    unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: pause}}),
 			"settings": unregistered(settingsCommand("window", 100)),
 			"access":   changes(user("anna")...),

@@ -19,8 +19,8 @@ type Waiting struct {
 }
 
 // Waiting returns up to limit messages that need an operator's decision, with uncertain messages
-// first. It omits dead letters that were retried or redriven. A caller without the operate
-// permission gets no messages.
+// first. It omits dead letters that were retried, replaced or redriven. A caller without the
+// operate permission gets no messages.
 func (s *Service) Waiting(ctx context.Context, limit int) []Waiting {
 	if k := s.loadedReplica(); k != nil && s.authorizeCluster(ctx, access.Operate) == nil {
 		return waitingIn(k.View().Inbox(), limit)
@@ -39,7 +39,7 @@ func waitingIn(box *inbox.Inbox, limit int) []Waiting {
 			return len(uncertain) < limit
 		})
 		box.Letters(c.ConsumerKey, "", "", func(d *inbox.DeadLetter) bool {
-			if d.Redrive == "" && !d.Retried && len(dead) < limit {
+			if d.Redrive == "" && !d.Retried && d.ReplacedBy == "" && len(dead) < limit {
 				dead = append(dead, Waiting{c.Name, d.Message, cmp.Or(d.Text, strings.ToLower(kvoncev1.DeadLetter_Reason(d.Reason).String()))})
 			}
 			return len(dead) < limit

@@ -21,8 +21,8 @@ var calls = map[string]func(*fields) *kvoncev1.InboxCall{
 // ParseCall parses the body of the named inbox call, such as "process". The body holds everything
 // except the consumer and the message key. An error names the invalid field and what was expected.
 //
-// A blank body is an error even if every field is optional. It usually comes from an unset variable,
-// and would use up a message's key or drop a verdict's condition.
+// A blank body is an error even if every field is optional. It usually comes from an unset
+// variable, and would use up a message's key or drop a verdict's condition.
 func ParseCall(name string, b []byte) (*kvoncev1.InboxCall, error) {
 	parse, ok := calls[name]
 	if !ok {

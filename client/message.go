@@ -106,7 +106,8 @@ var (
 	ErrDead = named("ErrDead", "message was permanently rejected")
 	// ErrFenced means that the fencing token is stale: another worker has taken over the message.
 	ErrFenced = named("ErrFenced", "grant is no longer held")
-	// ErrNotExtended means that a renewed lease would outlast the idempotency window.
+	// ErrNotExtended means that a renewed lease would outlast the idempotency window, that the
+	// message is stopped, or that another message of its entity has started.
 	ErrNotExtended = named("ErrNotExtended", "lease cannot be extended")
 	// ErrNotGivenUp means that [GiveUp] failed, because an earlier attempt may have had a side
 	// effect.

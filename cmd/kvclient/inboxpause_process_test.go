@@ -114,7 +114,7 @@ func TestPauseAndResume(t *testing.T) {
 	listed := u.operator.cli(exitOK, "inbox consumers")
 	require.Equal(t, "kvclient: consumer payments is paused\n", listed.stderr)
 	require.Len(t, strings.Fields(listed.stdout), 2*6, "plain output keeps its released columns")
-	require.Regexp(t, `PAUSED\nmail .* false\npayments .* true\n`, u.operator.cli(exitOK, "inbox consumers -o table").stdout)
+	require.Regexp(t, `PAUSED .*\nmail .*s +false .*\npayments .*s +true .*\n`, u.operator.cli(exitOK, "inbox consumers -o table").stdout)
 	require.Contains(t, u.operator.get("/v1/inbox/consumer/payments"), `"paused":true`)
 	u.monitor.awaitMetric(`consumer_paused{consumer="payments"} 1`)
 	u.anonymous.awaitMetric("inbox_paused 1")

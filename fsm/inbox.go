@@ -39,7 +39,8 @@ func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
 	} else {
 		s.addOptionalQuotas(&limits)
 	}
-	*d = s.inbox.Decide(inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall}, &limits, c.Inbox)
+	at := inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall, Index: s.index}
+	*d = s.inbox.Decide(at, &limits, c.Inbox)
 	if d.Problem != nil {
 		return inboxFailure(d.Problem)
 	}

@@ -44,6 +44,21 @@ func TestStopsAndConditionsAreUnknownBelowLevel4(t *testing.T) {
 	}
 }
 
+// Cluster time can stand still, so only the log index tells the two dead letters apart.
+func TestRecreatedDeadLetterHasAnotherVersion(t *testing.T) {
+	w := newWorld(t)
+	w.apply(&Entry{Rise: StopLevel})
+	w.run(message(messageCall(inbox.Process, "m", "x")))
+	conflict := message(messageCall(inbox.Process, "m", "y"))
+	w.run(conflict)
+	d, ok := w.s.Inbox().DeadLetter(conflict.Inbox.Key, "y")
+	require.True(t, ok)
+	discard := message(inbox.Call{Kind: inbox.Discard, Key: d.Key, Fingerprint: "y", IfVersion: d.Version()})
+	require.Equal(t, inbox.Changed, w.status(discard))
+	w.run(conflict)
+	require.Equal(t, InboxFailure+Failure(inbox.VersionChanged), w.run(discard).Failure)
+}
+
 func TestStopSurvivesSnapshotAndRestore(t *testing.T) {
 	w := newWorld(t)
 	w.apply(&Entry{Rise: StopLevel})

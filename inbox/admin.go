@@ -34,7 +34,7 @@ func (x *call) applyVerdict(r *Record, s *StopRecord) Decision {
 		next.State, next.LostGrants, next.Crashes = Released, 0, 0
 		next.clearExternal()
 	case r.AnyFingerprint:
-		next.State, c.letter = Dead, x.unclaimedLetter(&next)
+		next.State, c.letter = Dead, x.unclaimedLetter()
 	default:
 		next.State = Dead
 		d := x.deadLetterRejected(&next, ReasonResolved, c)

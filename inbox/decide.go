@@ -433,7 +433,7 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 		return reject(p)
 	}
 	if !ok || old.Retried || old.Reason != next.Reason {
-		next.Serial = x.newSerial(&c)
+		next.Serial = x.newSerial()
 	}
 	next.Original, next.Last = r.Fingerprint, x.at.Time
 	next.Count++

@@ -155,7 +155,6 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 		"explicit zero failures":          {KindRecord, append(open(func(r *Record) { r.Failures, r.LostGrants, r.Crashes = 0, 0, 0 }).bytes, 0, 0)},
 		"explicit zero crashes":           {KindRecord, append(open(func(r *Record) { r.LostGrants, r.Crashes = 0, 0 }).bytes, 0, 0, 0, 0)},
 		"replaced and redriven":           letter(func(d *DeadLetter) { d.ReplacedBy = "h" }),
-		"serial beyond the counter":       letter(func(d *DeadLetter) { d.Serial = 10 }),
 		"stop with unknown consumer":      stop(func(s *StopRecord) { s.Name = "nobody" }),
 		"stop without serial":             stop(func(s *StopRecord) { s.Serial = 0 }),
 		"unknown paused consumer":         {KindPause, pauseMark("nobody").Append(nil)},

@@ -1,6 +1,6 @@
 package inbox
 
-// Moment is the time at which a call is evaluated. Values are in milliseconds and do not exceed
+// Moment is the time at which a call is evaluated. Times are in milliseconds and do not exceed
 // MaxTime.
 type Moment struct {
 	// Time is cluster time, a lower bound on elapsed real time.
@@ -8,6 +8,8 @@ type Moment struct {
 	// Wall is the highest wall time of any log entry up to and including the current one; see also
 	// [Inbox.LowerWall]. EntryWall is the wall time of the current entry.
 	Wall, EntryWall uint64
+	// Index is the log index of the current entry.
+	Index uint64
 }
 
 // Limits holds the settings that [Inbox.Decide] depends on.

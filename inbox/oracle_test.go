@@ -320,9 +320,6 @@ func (o *oracle) conflict(at Moment, lim *Limits, c *Call, m *messageHistory) (A
 	if uint64(len(o.letters)) >= lim.Letters {
 		return Answer{}, Full
 	}
-	if lim.TrackLeases {
-		o.fence++ // the serial number
-	}
 	o.letters = append(o.letters, &DeadLetter{Key: c.Key, Fingerprint: c.Fingerprint, Count: 1, First: at.Time, Last: at.Time})
 	return a, 0
 }

@@ -362,8 +362,8 @@ type DeadLetter struct {
 	NeverSent bool
 	// ReplacedBy is the fingerprint that [RetryCorrected] admitted in place of this message.
 	ReplacedBy string
-	// Serial comes from the fencing token counter, and distinguishes this rejection or retry from
-	// earlier ones. It is 0 if the dead letter has not changed since feature level 3.
+	// Serial is the log index of the latest rejection or retry, which distinguishes it from earlier
+	// ones. It is 0 if that was below feature level 4.
 	Serial uint64
 }
 

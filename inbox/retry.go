@@ -75,7 +75,7 @@ func (x *call) readmit(r *Record, fingerprint string, c Change) Decision {
 		next.Attempts, next.Entity, next.Sequence = r.Attempts, r.Entity, r.Sequence
 	}
 	c.record, c.fence = next, next.Fence
-	c.letter.Serial = x.newSerial(&c)
+	c.letter.Serial = x.newSerial()
 	if c.conflict != nil {
 		c.conflict.Serial = c.letter.Serial
 	}

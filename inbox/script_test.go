@@ -114,6 +114,7 @@ func (s *script) call(t *testing.T, td *datadriven.TestData, kind Kind) string {
 	c, e, times, debit := s.args(t, td, kind)
 	var out, last string
 	for range times {
+		s.at.Index++
 		d, ran := apply(s.b, s.at, s.lim, c, e)
 		if ran {
 			s.balance -= debit

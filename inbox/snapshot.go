@@ -197,7 +197,7 @@ func (b *Inbox) loadLetter(d *DeadLetter) error {
 	if err := b.bindConsumer(&d.ConsumerKey, d.RedrivenAt); err != nil {
 		return err
 	}
-	if d.Serial > b.fence || !d.valid() {
+	if !d.valid() {
 		return fmt.Errorf("dead letter %q of consumer %q is invalid", d.Message, d.Name)
 	}
 	if !b.letters.Push(letterKey{d.Key, d.Fingerprint}, d) {
@@ -217,8 +217,7 @@ func (d *DeadLetter) valid() bool {
 	case d.NeverSent && d.Reason != ReasonResolved, d.unclaimed() && (!d.NeverSent || d.Fingerprint != ""):
 		return false
 	}
-	corrected := d.Reason == ReasonConflict && d.Serial > 0
-	return !d.Retried || !redriven && !replaced && (d.retryable() || corrected)
+	return !d.Retried || !redriven && !replaced && (d.retryable() || d.Reason == ReasonConflict)
 }
 
 func (b *Inbox) loadPause(m pauseMark) error {

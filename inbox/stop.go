@@ -106,12 +106,12 @@ func (x *call) resolveUnrecorded(s *StopRecord) Decision {
 
 // unclaimedLetter returns the dead letter for a message that is rejected before its first delivery.
 // It returns nil if that would replace another dead letter.
-func (x *call) unclaimedLetter(r *Record) *DeadLetter {
+func (x *call) unclaimedLetter() *DeadLetter {
 	if _, taken := x.b.letters.Get(letterKey{Key: x.Key}); taken {
 		return nil
 	}
 	return &DeadLetter{Key: x.Key, Reason: ReasonResolved, Text: x.Reason, First: x.at.Time, Last: x.at.Time,
-		NeverSent: true, Serial: r.Fence}
+		NeverSent: true, Serial: x.newSerial()}
 }
 
 // unclaimed reports whether the dead letter still waits for the first delivery of its message.

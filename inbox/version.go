@@ -29,6 +29,7 @@ func MessageVersion(r *Record, s *StopRecord) string {
 // affect an operator's decision.
 func (d *DeadLetter) Version() string {
 	b := canon.AppendUint(canon.AppendBytes(d.Key.append(nil), d.Fingerprint), d.Serial)
+	b = canon.AppendUint(b, d.First) // a restored cluster can reuse a log index
 	return versionOf(KindDeadLetter, canon.AppendBytes(canon.AppendBool(b, d.Retried), d.Redrive))
 }
 
@@ -60,16 +61,10 @@ func (x *call) checkVersion() *Problem {
 	return nil
 }
 
-// newSerial returns the serial number for a dead letter that the change creates or alters. A change
-// of the message's record has a fencing token that no earlier rejection used. Any other change
-// takes the next one.
-func (x *call) newSerial(c *Change) uint64 {
-	switch {
-	case !x.lim.TrackLeases:
+// newSerial returns the serial number for a dead letter that the call creates or alters.
+func (x *call) newSerial() uint64 {
+	if !x.lim.TrackLeases {
 		return 0
-	case c.record != nil:
-		return c.record.Fence
 	}
-	c.fence = x.b.fence + 1
-	return c.fence
+	return x.at.Index
 }

@@ -81,6 +81,13 @@ func (w *world) step(t *rapid.T) {
 
 func (w *world) call(t *rapid.T) {
 	c := draw(t, w.o.fence, w.lim.TrackLeases)
+	if c.Fence != 0 && rollDie(t, 2, "holder") == 0 { // a random key and token rarely match a grant
+		for _, m := range w.o.messages {
+			if !m.expired && m.end == 0 && !m.released {
+				c.Key, c.Fence = m.call.Key, m.fence
+			}
+		}
+	}
 	want, code := w.oracleResponse(&c)
 	got, _ := apply(w.b, w.at, w.lim, &c, effect{answer: "ok"})
 	if got.Problem != nil {

@@ -426,7 +426,7 @@ func (x *call) conflict(r *Record) Decision {
 func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) Decision {
 	old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint})
 	if ok {
-		next = old.rejectedAgain(&next)
+		next = x.rejectedAgain(old, &next)
 	} else if p := x.checkLetterQuota(); p != nil {
 		return reject(p)
 	} else if p := x.checkByteQuotas(next.size()+uint64(len(x.Payload)), true); p != nil {
@@ -452,10 +452,10 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
 // reason has changed, the copy omits any earlier redrive, because that redrive does not resolve the
 // new rejection. A replaced message keeps its reason, although it now conflicts with its
-// correction.
-func (d *DeadLetter) rejectedAgain(fresh *DeadLetter) DeadLetter {
+// correction. From feature level 4 so does a redriven one, which could otherwise be redriven twice.
+func (x *call) rejectedAgain(d, fresh *DeadLetter) DeadLetter {
 	next := *d
-	if d.ReplacedBy != "" {
+	if d.ReplacedBy != "" || x.lim.TrackLeases && d.Redrive != "" && fresh.Reason == ReasonConflict {
 		return next
 	}
 	next.Retried, next.NeverSent = false, fresh.NeverSent

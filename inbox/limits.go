@@ -43,6 +43,7 @@ type Limits struct {
 	//   - Records and grants count lost grants and crashes.
 	//   - External work and other work on one entity wait for each other's leases.
 	//   - Dead letters have a serial number, for their version.
+	//   - A conflict does not erase the redrive of a dead letter.
 	TrackLeases bool
 }
 

@@ -37,6 +37,9 @@ func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 }
 
 func (x *Inbox) deleteBatch(ctx context.Context, suffix string) (rows int64, err error) {
+	// A connection that hangs must neither end the cleanup permanently nor go unnoticed.
+	ctx, cancel := context.WithTimeout(ctx, cleanupInterval)
+	defer cancel()
 	err = x.housekeep(ctx, func(s session) error {
 		result, err := s.tx.ExecContext(ctx, x.forTable("cleanup", suffix))
 		if err == nil {

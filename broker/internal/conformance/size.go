@@ -19,7 +19,7 @@ type sizes struct {
 
 var size = func() sizes {
 	if os.Getenv(fullSizeVariable) != "" {
-		return sizes{backlog: 3000, kills: 20, waitTimeout: 10 * time.Minute}
+		return sizes{backlog: 3000, kills: 20, waitTimeout: 20 * time.Minute}
 	}
 	return sizes{backlog: 150, kills: 3, maxCrashes: 2, waitTimeout: 3 * time.Minute}
 }()

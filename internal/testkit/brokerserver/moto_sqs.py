@@ -22,6 +22,7 @@ POLL_INTERVAL = 0.1
 app = create_backend_app("sqs")
 lock = threading.Condition()
 receive = models.SQSBackend.receive_message
+send = models.SQSBackend.send_message
 
 
 def serialized_app(environ, start_response):
@@ -59,8 +60,19 @@ def long_poll(backend, name, count, wait, *args):
         lock.wait(POLL_INTERVAL)
 
 
+def send_without_counting(backend, name, *args, **options):
+    """A FIFO send reads the queue's attributes, and those with counts would scan the whole queue."""
+    queue = backend.get_queue(name)
+    queue.BASE_ATTRIBUTES = [a for a in queue.BASE_ATTRIBUTES if not a.startswith("ApproximateNumberOf")]
+    try:
+        return send(backend, name, *args, **options)
+    finally:
+        del queue.BASE_ATTRIBUTES
+
+
 models.SQSBackend.receive_message = long_poll
-# The emulator is the bottleneck of the suite, and these changes save half of its CPU time.
+# The emulator is the bottleneck of the suite, and these changes only save CPU time.
+models.SQSBackend.send_message = send_without_counting
 models.camelcase_to_underscores = functools.cache(models.camelcase_to_underscores)
 models.generate_receipt_handle = lambda: secrets.token_hex(92)
 models.SQSBackend.is_message_valid_based_on_retention_period = lambda *_: True

@@ -24,7 +24,7 @@ import (
 //	   a limit on the share of one consumer in the quotas for memory, dead letters and entities;
 //	   protection of the keys in a lock's queue;
 //	   users and reserved slots of clients; ExpireClients; ResetClockMark;
-//	   quota exemptions for operators' commands; wall times of inbox records
+//	   quota exemptions for operators' commands; wall times of inbox records;
 //	   counts of lost grants and crashes; leases that cover an entity; the inbox calls Stop, Unstop
 //	   and RetryCorrected; verdicts that are conditional on a version
 const FeatureLevel = 4

@@ -6,6 +6,9 @@ import { byId, h, patch } from "./dom.js";
 import { count } from "./format.js";
 import { banner, hint, labelled } from "./widgets.js";
 
+/** Drawing after every request would take CPU time from the requests. */
+const progressMs = 250;
+
 /**
  * @param {Action} action
  * @param {boolean} disabled
@@ -73,9 +76,14 @@ function showProgress(parent, total) {
   const bar = h("progress", { max: total, value: 0, "aria-label": "Progress" });
   const text = h("p", { class: "hint", "aria-live": "off" }, "Sending…");
   parent.replaceChildren(...(total ? [bar, text] : [text]));
+  let latest = 0;
+  const draw = () => {
+    bar.value = latest;
+    text.textContent = `${count(latest)} of ${count(total ?? 0)} sent. Keep this tab open.`;
+  };
   return (finished) => {
-    bar.value = finished;
-    text.textContent = `${count(finished)} of ${count(total ?? 0)} sent. Keep this tab open.`;
+    if (latest === bar.value) setTimeout(draw, progressMs); // otherwise a redraw is pending
+    latest = finished;
   };
 }
 

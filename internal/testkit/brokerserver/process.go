@@ -19,7 +19,7 @@ import (
 // skipped. If it is set, a missing server fails the test.
 const Variable = "KVONCE_TEST_BROKERS"
 
-const startTimeout = 3 * time.Minute
+const startTimeout = 8 * time.Minute
 
 // installation holds the directory that contains a server's programs, and a temporary home
 // directory for the server's processes.

@@ -8,14 +8,16 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"maps"
 	"path/filepath"
 	"strings"
 
 	"golang.org/x/tools/go/packages"
 )
 
-// Compile type-checks the packages that the faults modify, together with their tests and the loaded
-// packages that depend on them. All other packages are loaded once and shared between the faults.
+// Compile type-checks the packages that the faults modify, together with their tests. If a fault
+// changes a declaration, it also checks the loaded packages that depend on them. All other packages
+// are loaded once and shared between the faults.
 func Compile(ctx context.Context, faults ...*Fault) error {
 	root, err := moduleRoot()
 	if err != nil {
@@ -28,7 +30,7 @@ func Compile(ctx context.Context, faults ...*Fault) error {
 		}
 	}
 	loaded, err := packages.Load(&packages.Config{
-		Context: ctx, Dir: root, Tests: true, BuildFlags: []string{"-tags=faults"},
+		Context: ctx, Dir: root, ParseFile: parseDeclarations, Tests: true, BuildFlags: []string{"-tags=faults"},
 		Mode: packages.NeedName | packages.NeedCompiledGoFiles | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedTypesSizes,
 	}, dirs...)
 	if err != nil {
@@ -41,6 +43,21 @@ func Compile(ctx context.Context, faults ...*Fault) error {
 		}
 	}
 	return all
+}
+
+// parseDeclarations parses a file without the bodies of its functions, which importers do not need.
+// The loader then reports errors such as unused imports, but still determines all types.
+func parseDeclarations(fset *token.FileSet, name string, text []byte) (*ast.File, error) {
+	file, err := parser.ParseFile(fset, name, text, parser.SkipObjectResolution)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range file.Decls {
+		if function, ok := d.(*ast.FuncDecl); ok {
+			function.Body = nil
+		}
+	}
+	return file, nil
 }
 
 func (f *Fault) compile(root string, loaded []*packages.Package) error {
@@ -64,43 +81,67 @@ func (f *Fault) compile(root string, loaded []*packages.Package) error {
 // compiler type-checks packages with the contents of some files replaced. Packages must be checked
 // in dependency order.
 type compiler struct {
-	texts   map[string]map[string]string // replacement contents, by directory and file name
-	checked map[*packages.Package]*types.Package
+	texts   map[string]map[string]string         // replacement contents, by directory and file name
+	checked map[*packages.Package]*types.Package // the packages whose importers must be checked too
 }
 
-// check type-checks p if the fault modifies p or one of its imports. Other packages are skipped.
+// check type-checks p if the fault modifies p or the declarations of one of its imports. Other
+// packages are skipped.
 func (c *compiler) check(p *packages.Package) error {
 	if !strings.HasPrefix(p.PkgPath, module) || strings.HasSuffix(p.PkgPath, ".test") || len(p.CompiledGoFiles) == 0 {
 		return nil
 	}
 	dir, _ := filepath.Split(p.CompiledGoFiles[0])
-	touched := c.texts[dir] != nil
-	for _, i := range p.Imports {
-		touched = touched || c.checked[i] != nil
+	texts := c.texts[dir]
+	if strings.HasSuffix(p.Name, "_test") {
+		texts = nil // an external test package shares the directory, but not the modified files
 	}
-	if !touched {
+	importsChanged := false
+	for _, i := range p.Imports {
+		importsChanged = importsChanged || c.checked[i] != nil
+	}
+	if !importsChanged && texts == nil {
 		return nil
 	}
 	fset := token.NewFileSet()
-	files, err := c.parse(fset, p, dir)
+	files, err := parseFiles(fset, p, dir, texts)
 	if err != nil {
 		return err
 	}
 	config := types.Config{Importer: importer{p, c.checked}, Sizes: p.TypesSizes}
-	c.checked[p], err = config.Check(p.PkgPath, fset, files, nil)
+	checked, err := config.Check(p.PkgPath, fset, files, nil)
+	if importsChanged || !maps.Equal(declarations(checked), declarations(p.Types)) {
+		c.checked[p] = checked
+	}
 	return err
 }
 
-func (c *compiler) parse(fset *token.FileSet, p *packages.Package, dir string) (files []*ast.File, err error) {
+// declarations returns the set of a package's declarations, including methods and constant values.
+func declarations(p *types.Package) map[string]bool {
+	all := map[string]bool{}
+	for _, name := range p.Scope().Names() {
+		object := p.Scope().Lookup(name)
+		all[object.String()] = true
+		if constant, ok := object.(*types.Const); ok {
+			all[name+" = "+constant.Val().ExactString()] = true
+		}
+		if named, ok := object.Type().(*types.Named); ok {
+			for method := range named.Methods() {
+				all[method.String()] = true
+			}
+		}
+	}
+	return all
+}
+
+// parseFiles parses the files of p, with the given replacements for files in dir.
+func parseFiles(fset *token.FileSet, p *packages.Package, dir string, changed map[string]string) (files []*ast.File, err error) {
 	texts := map[string]any{}
 	for _, path := range p.CompiledGoFiles {
 		texts[path] = nil // nil makes the parser read the file from disk
 	}
-	// An external test package shares the directory, but does not include the modified files.
-	if !strings.HasSuffix(p.Name, "_test") {
-		for name, text := range c.texts[dir] {
-			texts[dir+name] = text
-		}
+	for name, text := range changed {
+		texts[dir+name] = text
 	}
 	for path, text := range texts {
 		file, err := parser.ParseFile(fset, path, text, parser.SkipObjectResolution)

@@ -39,6 +39,8 @@ var quiet = slog.New(slog.DiscardHandler)
 func (m *harness) monitor(ctx context.Context) {
 	leaders := map[string]uint64{}
 	restores := map[string]uint64{}
+	surveyor := m.cluster.Surveyor()
+	defer surveyor.Close()
 	tick := time.NewTicker(surveyInterval)
 	defer tick.Stop()
 	for i := 0; ; i++ {
@@ -47,7 +49,7 @@ func (m *harness) monitor(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		all := m.cluster.Survey(ctx)
+		all := surveyor.Survey(ctx)
 		for id, s := range all {
 			if len(s.GetIncarnation()) == 0 || m.cluster.Node(id).Standalone() {
 				delete(all, id) // the node is not a member of this cluster

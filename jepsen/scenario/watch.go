@@ -41,10 +41,12 @@ func (m *harness) watchReadiness(ctx context.Context, n *cluster.Node) {
 	}
 }
 
-// watchArchive records the time at which a node's archive first contains records.
+// watchArchive records the time at which a node's archive first contains records. Reading the
+// metrics is expensive, so it does that only if a checker needs the result.
 func (m *harness) watchArchive(ctx context.Context, n *cluster.Node) {
 	for ; ctx.Err() == nil; workload.Sleep(ctx, time.Second) {
-		if n.Running() && n.HasArchived(ctx) {
+		needed := m.scenario.Expect.Archived > 0 || m.recorder.Has(history.Deliver)
+		if needed && n.Running() && n.HasArchived(ctx) {
 			m.recorder.Event(history.Event{Type: history.Archived, Node: n.ID()})
 			return
 		}

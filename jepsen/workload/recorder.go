@@ -17,10 +17,11 @@ type Recorder struct {
 	mu     sync.Mutex
 	ops    []history.Operation
 	events []history.Event
+	kinds  map[history.Kind]bool
 }
 
 // NewRecorder returns a Recorder whose clock starts now.
-func NewRecorder() *Recorder { return &Recorder{began: time.Now()} }
+func NewRecorder() *Recorder { return &Recorder{began: time.Now(), kinds: map[history.Kind]bool{}} }
 
 // Now returns the nanoseconds since the start of the run. It never returns 0, which marks an
 // unfinished operation.
@@ -34,6 +35,14 @@ func (r *Recorder) Operation(op history.Operation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ops = append(r.ops, op)
+	r.kinds[op.Kind] = true
+}
+
+// Has reports whether an operation of the given kind has been recorded.
+func (r *Recorder) Has(kind history.Kind) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.kinds[kind]
 }
 
 // Event records an event with the current time.

@@ -234,10 +234,10 @@ func TestStatusDistinguishesDegradedFromUnavailable(t *testing.T) {
 
 // drillUnderKills runs a drill while repeatedly killing the leader, and returns the drill's result
 // and exit code.
-func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (drill.Result, int) {
+func drillUnderKills(t *testing.T, c *localcluster.Cluster) (drill.Result, int) {
 	b := newBinary(t, c)
 	done := make(chan result, 1)
-	go func() { done <- b.run("", "drill", "--duration", seconds) }()
+	go func() { done <- b.run("", "drill", "--duration", "5s") }()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	killed := make(chan error, 1)
@@ -262,16 +262,16 @@ func drillUnderKills(t *testing.T, c *localcluster.Cluster, seconds string) (dri
 	return d, r.code
 }
 
-// maxDrills is the maximum number of drills that a test runs to get a conclusive result. On a busy
-// machine, a single drill may include too few leader kills.
-const maxDrills = 4
+// maxDrills is the maximum number of drills that a test runs to get a conclusive result. A drill
+// uses all CPUs, so it is short, and a single one may include too few leader kills.
+const maxDrills = 20
 
 func TestG1DrillCounterStaysExactWhenLeadersAreKilled(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	changes, replayed := 0, int64(0)
 	for try := 0; try < maxDrills && (changes < 3 || replayed < 1); try++ {
-		d, code := drillUnderKills(t, c, "15s")
+		d, code := drillUnderKills(t, c)
 		t.Logf("%+v", d)
 		require.True(t, d.Exact)
 		require.Zero(t, code)
@@ -287,9 +287,9 @@ func TestG1DrillDetectsDuplicates(t *testing.T) {
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
 	c := clustertest.Start(t, localcluster.Config{Binary: clustertest.Build(t, overlay), RestartDelay: 200 * time.Millisecond})
-	d, code := drillUnderKills(t, c, "20s")
+	d, code := drillUnderKills(t, c)
 	for try := 1; try < maxDrills && d.Exact; try++ {
-		d, code = drillUnderKills(t, c, "20s")
+		d, code = drillUnderKills(t, c)
 	}
 	t.Logf("%+v", d)
 	require.False(t, d.Exact)

@@ -32,6 +32,10 @@ func makePackages(t *testing.T, version string) string {
 	for name, path := range map[string]string{"kvnode": clustertest.Build(t), "kvclient": clustertest.BuildClient(t)} {
 		p["contents"] = append(p["contents"].([]any), map[string]string{"src": path, "dst": filepath.Join(p["bindir"].(string), name)})
 	}
+	// Compressing the binaries would take most of the test's time.
+	require.NotContains(t, p, "deb")
+	require.NotContains(t, p, "rpm")
+	p["deb"], p["rpm"] = map[string]string{"compression": "none"}, map[string]string{"compression": "zstd:1"}
 	formats := p["formats"].([]any)
 	for _, own := range []string{"formats", "bindir", "dependencies"} { // goreleaser keys that nfpm does not have
 		delete(p, own)

@@ -6,10 +6,12 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/localcluster"
@@ -61,15 +63,19 @@ func TestNodesSurviveRandomBytesOnEveryPort(t *testing.T) {
 	k := open(t, c)
 	l := startLoad(k, "n", 16)
 	var sent atomic.Int64
-	for range 20 {
-		for _, address := range ports(c) {
-			for _, head := range []string{"", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "KVR1\xff\xff\xff\xff", "KVR1\x00\x00\x00\x10"} {
-				b := make([]byte, 512)
-				_, _ = rand.Read(b) // never fails
-				sent.Add(sendRaw(t, address, append([]byte(head), b...)))
+	var senders sync.WaitGroup // they mostly wait, while the load uses all CPUs
+	for _, address := range ports(c) {
+		senders.Go(func() {
+			for range 20 {
+				for _, head := range []string{"", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "KVR1\xff\xff\xff\xff", "KVR1\x00\x00\x00\x10"} {
+					b := make([]byte, 512)
+					_, _ = rand.Read(b) // never fails
+					sent.Add(sendRaw(t, address, append([]byte(head), b...)))
+				}
 			}
-		}
+		})
 	}
+	senders.Wait()
 	l.progress(t, 500)
 	l.finish(t, k, "n")
 	require.Positive(t, sent.Load())
@@ -86,11 +92,13 @@ func sendRaw(t *testing.T, address string, b []byte) int64 {
 	ctx, cancel := context.WithTimeout(context.Background(), clustertest.ReadyTimeout)
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
-	require.NoError(t, err)
-	require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Millisecond)))
+	if !assert.NoError(t, err) {
+		return 0
+	}
+	assert.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Millisecond)))
 	n, _ := conn.Write(b)            // the node may close the connection mid-write
 	_, _ = io.Copy(io.Discard, conn) // read until EOF or the deadline
-	require.NoError(t, conn.Close())
+	assert.NoError(t, conn.Close())
 	return int64(n)
 }
 

@@ -104,10 +104,12 @@ benchmark_tests() { go -C bench test ./...; }
 
 fuzzed_packages() { packages '^func Fuzz' '*_test.go'; }
 
+# The fuzzer scans every coverage counter after each input. "go test -fuzz" would instrument all
+# dependencies too, which makes an input up to ten times as expensive.
 compile_for_fuzzing() {
 	local package
 	for package in $(fuzzed_packages); do
-		go test -c -vet=off -fuzz . -o "$logs/fuzz/$package/test" "$package"
+		go test -c -vet=off -ldflags='-s -w' -gcflags="$module/...=-d=libfuzzer" -o "$logs/fuzz/$package/test" "$package"
 	done
 }
 
@@ -143,6 +145,7 @@ compile_for_race() {
 race() {
 	local all
 	mapfile -t all < <(concurrent_packages)
-	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" "${all[@]}"
+	# The node's tests take longest and wait much of the time, so they start first.
+	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" ./internal/node "${all[@]}"
 	passed TestCertificatesAreRenewedUnderLoad # shows that the slow tests of whole nodes ran
 }

@@ -195,7 +195,7 @@ func explore(r modelRules) (states int, violation error) {
 }
 
 func TestAheadLogIsSafeInAllInterleavings(t *testing.T) {
-	slow.Test(t)
+	slow.Sequential(t)
 	states, err := explore(modelRules{commitStored: true, termsLast: true})
 	require.NoError(t, err)
 	t.Logf("%d states", states)

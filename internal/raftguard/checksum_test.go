@@ -108,7 +108,7 @@ func ignoreNotFound(err error) error {
 // The test flips random bits throughout the file. Each flip must either be harmless, because it hit
 // an unused page, or be reported as corruption. The store must never panic or return wrong data.
 func TestG6BoltBitFlipsAreDetected(t *testing.T) {
-	slow.Test(t)
+	slow.Sequential(t)
 	t.Parallel()
 	whole := readUsedPages(t, writeBoltFile(t, 300))
 	dir := t.TempDir()

@@ -183,7 +183,7 @@ func TestWALToleratesStaleEndMark(t *testing.T) {
 
 // Each flipped bit must either leave the entries unchanged or be reported as corruption.
 func TestG6WALBitFlipsAreDetected(t *testing.T) {
-	slow.Test(t)
+	slow.Sequential(t)
 	t.Parallel()
 	dir := writeWAL(t, 300)
 	random := rand.New(rand.NewPCG(1, 2))

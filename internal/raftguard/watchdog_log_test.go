@@ -2,6 +2,7 @@ package raftguard
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -160,14 +161,14 @@ func (s *sparse) FirstIndex() (uint64, error) {
 	if len(s.has) == 0 {
 		return 0, nil
 	}
-	return s.indexes()[0], nil
+	return slices.Min(slices.Collect(maps.Keys(s.has))), nil
 }
 
 func (s *sparse) LastIndex() (uint64, error) {
 	if len(s.has) == 0 {
 		return 0, nil
 	}
-	return s.indexes()[len(s.has)-1], nil
+	return slices.Max(slices.Collect(maps.Keys(s.has))), nil
 }
 
 func (s *sparse) DeleteRange(low, high uint64) error {

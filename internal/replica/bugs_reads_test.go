@@ -24,7 +24,7 @@ func TestBugD3FirstReadAfterClusterRestartIsNotStale(t *testing.T) {
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.SnapshotAll(l) // nodes restart from a state older than the writes below
-		for i := range 10 {
+		for i := range slow.Rounds(10) {
 			c.Settled(transport.Caller{}, Put("k", fmt.Sprint(i)))
 			for _, m := range c.Nodes {
 				c.Crash(m)
@@ -44,7 +44,7 @@ func TestBugD3FirstReadAfterClusterRestartIsNotStale(t *testing.T) {
 func TestBugD4ReadsAreNotStaleAfterRepeatedLeaderCrashes(t *testing.T) {
 	slow.Test(t)
 	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
-		for i := range 200 {
+		for i := range slow.Rounds(200) {
 			l := c.Leader()
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", fmt.Sprint(i))).Code)
 			c.Crash(l) // crash before the followers learn that the entry is committed
@@ -63,7 +63,7 @@ func TestBugD7ReadyNodeServesLatestData(t *testing.T) {
 		l := c.Leader()
 		c.WaitRecords()
 		c.SnapshotAll(l)
-		for i := range 10 {
+		for i := range slow.Rounds(10) {
 			c.Settled(transport.Caller{}, Put("k", fmt.Sprint(i)))
 			for _, m := range c.Nodes {
 				c.Restart(m)

@@ -15,6 +15,9 @@ import (
 const (
 	// Variable is the environment variable that enables slow tests.
 	Variable = "KVONCE_SLOW_TESTS"
+	// sample is the value of Variable with which CI repeats slow tests under the race detector,
+	// after it has run them in full. See Sequential and Rounds.
+	sample = "sample"
 	// ListVariable is an environment variable that names a file. A run without slow tests appends
 	// the directory and name of each skipped or shortened test to that file. CI then reruns only
 	// those tests.
@@ -27,6 +30,25 @@ func Test(t testing.TB) {
 	if !Enabled(t) {
 		t.Skip("slow: it runs when " + Variable + " is set")
 	}
+}
+
+// Sequential is like Test, for a test that computes on one goroutine. A sample run skips it,
+// because the race detector has nothing to find in it.
+func Sequential(t testing.TB) {
+	t.Helper()
+	Test(t)
+	if os.Getenv(Variable) == sample {
+		t.Skip("sequential: it runs when " + Variable + " is 1")
+	}
+}
+
+// Rounds returns how many of its n identical rounds a slow test should run: all of them, or 10% but
+// at least two in a sample run.
+func Rounds(n int) int {
+	if os.Getenv(Variable) == sample {
+		return max(2, n/quickDivisor)
+	}
+	return n
 }
 
 // Cases returns how many of its n random cases a test should run: all of them if slow tests are

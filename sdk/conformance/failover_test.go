@@ -5,11 +5,13 @@ package conformance
 import (
 	"crypto/rand"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -27,8 +29,7 @@ func TestFailover(t *testing.T) {
 		l := startLoad(t, c, drivers, drivers...)
 		for range 6 {
 			leader := clustertest.WaitReady(t, c.Cluster)
-			c.kill(t, leader)
-			l.awaitProgress()
+			l.during(func() { c.kill(t, leader) })
 			c.start(t, leader)
 		}
 		l.verify()
@@ -39,9 +40,8 @@ func TestFailover(t *testing.T) {
 	t.Run("frozen nodes", func(t *testing.T) {
 		l := startLoad(t, c, drivers, drivers...)
 		for _, n := range c.members {
-			require.NoError(t, n.Pause(t.Context()))
-			l.awaitProgress()
-			require.NoError(t, n.Continue(t.Context()))
+			l.during(func() { require.NoError(t, n.Pause(t.Context())) })
+			l.during(func() { require.NoError(t, n.Continue(t.Context())) })
 			clustertest.WaitReady(t, c.Cluster)
 		}
 		l.verify()
@@ -49,12 +49,12 @@ func TestFailover(t *testing.T) {
 }
 
 // load is a set of workers that all increment one counter and deliver the same sequence of
-// messages.
+// messages. To save CPU time, they run at full speed only around a fault.
 type load struct {
 	t       *testing.T
 	cluster *cluster
 	name    string // name of both the counter and the consumer
-	rounds  []*atomic.Int64
+	workers []*pacer
 	stop    func()
 	failed  atomic.Bool
 	watches []*call // watches on the counter
@@ -76,6 +76,7 @@ func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver)
 	var workers sync.WaitGroup
 	l.stop = func() {
 		stopping.Store(true)
+		l.hurry(0)
 		workers.Wait()
 	}
 	t.Cleanup(l.stop)
@@ -83,10 +84,10 @@ func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver)
 		for range workersPerDriver {
 			// Each worker has its own client, so that some workers are likely to be connected to
 			// whichever node fails.
-			client, rounds := connect(t, d, c), new(atomic.Int64)
-			l.rounds = append(l.rounds, rounds)
+			client, pace := connect(t, d, c), &pacer{wake: make(chan struct{}, 1)}
+			l.workers = append(l.workers, pace)
 			workers.Go(func() {
-				for ; !stopping.Load(); rounds.Add(1) {
+				for ; !stopping.Load(); pace.endRound() {
 					if !assert.NoError(t, l.round(client)) {
 						l.failed.Store(true)
 						return
@@ -118,15 +119,48 @@ func (l *load) round(c *client) error {
 	return delivery.decode(new(int))
 }
 
+// pacer counts a worker's rounds, and slows the worker down once it has reached its target.
+type pacer struct {
+	rounds, target atomic.Int64
+	wake           chan struct{}
+}
+
+func (p *pacer) endRound() {
+	if p.rounds.Add(1) >= p.target.Load() {
+		select {
+		case <-p.wake:
+		case <-time.After(5 * time.Second):
+		}
+	}
+}
+
+// hurry makes every worker run its next rounds without a pause.
+func (l *load) hurry(rounds int64) {
+	for _, w := range l.workers {
+		w.target.Store(w.rounds.Load() + rounds)
+		select {
+		case w.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// during injects a fault while every worker has requests in flight, and waits until they recover.
+func (l *load) during(fault func()) {
+	l.t.Helper()
+	l.hurry(math.MaxInt32)
+	before := l.workers[0].rounds.Load()
+	eventually(l.t, "the workers are busy", func() bool { return l.failed.Load() || l.workers[0].rounds.Load() > before })
+	fault()
+	l.awaitProgress()
+}
+
 // awaitProgress waits until every worker has finished a round that started after this call.
 func (l *load) awaitProgress() {
 	l.t.Helper()
-	var targets []int64
-	for _, rounds := range l.rounds {
-		targets = append(targets, rounds.Load()+2)
-	}
-	for i, rounds := range l.rounds {
-		eventually(l.t, "every worker makes progress", func() bool { return l.failed.Load() || rounds.Load() >= targets[i] })
+	l.hurry(2)
+	for _, w := range l.workers {
+		eventually(l.t, "every worker makes progress", func() bool { return l.failed.Load() || w.rounds.Load() >= w.target.Load() })
 	}
 	require.False(l.t, l.failed.Load(), "a worker failed")
 	l.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 	"unicode/utf8"
 
@@ -72,16 +73,24 @@ func testValues(e *env) {
 func testKeys(e *env) {
 	e.cluster.unprefixedKeys.Lock()
 	defer e.cluster.unprefixedKeys.Unlock()
-	for _, key := range awkwardKeys {
-		for _, form := range forms(key) {
-			e.put(form, "41").succeeds()
-			e.increment(form).returns("42")
-			e.compareAndSwap(form, "42", "swapped").returns(true)
-			require.Equal(e, "swapped", e.value(key), "%q", key)
-			require.Equal(e, key, string(resultOf[entry](e.get(form)).Key))
-			e.send("delete", object{"key": form}).succeeds()
-			require.Equal(e, missing, e.value(key), "%q", key)
+	// The nodes commit concurrent writes together, which costs much less than one at a time.
+	for keys := range slices.Chunk(awkwardKeys, 8) {
+		variants := map[string]string{}
+		for _, key := range keys {
+			variants[fmt.Sprintf("%x", key)] = key
 		}
+		runConcurrently(e.T, variants, func(t *testing.T, key string) {
+			c := &client{t: t, driver: e.driver, name: e.client.name}
+			for _, form := range forms(key) {
+				c.put(form, "41").succeeds()
+				c.increment(form).returns("42")
+				c.compareAndSwap(form, "42", "swapped").returns(true)
+				require.Equal(t, "swapped", e.cluster.value(t, key))
+				require.Equal(t, key, string(resultOf[entry](c.get(form)).Key))
+				c.send("delete", object{"key": form}).succeeds()
+				require.Equal(t, missing, e.cluster.value(t, key))
+			}
+		})
 	}
 }
 

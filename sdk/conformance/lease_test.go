@@ -18,6 +18,7 @@ func testLeaseRenewal(e *env) {
 		p.next(extendRoute, faults...)
 		delivery := e.deliver(c, object{"lease_ms": lease.Milliseconds()}, steps("wait", "check", "effect"), returning("done"))
 		delivery.started()
+		time.Sleep(lease) // Polling for this long would cost more CPU time than most cases.
 		eventually(e.T, "the first lease is over", func() bool { return e.message().KnownMs > lease.Milliseconds() })
 		requireRejected(e, failure{Code: "IN_PROGRESS"}, object{"wait_ms": 0})
 		delivery.proceed()

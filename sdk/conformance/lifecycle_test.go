@@ -143,7 +143,7 @@ func TestReleasedVersion(t *testing.T) {
 	c.programs = currentVersion(t)
 	l := startLoad(t, c, drivers)
 	for _, n := range c.members {
-		require.NoError(t, n.Restart(t.Context()))
+		l.during(func() { require.NoError(t, n.Restart(t.Context())) })
 		clustertest.WaitReady(t, c.Cluster)
 		l.awaitProgress()
 	}

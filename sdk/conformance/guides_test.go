@@ -34,7 +34,6 @@ func TestGuides(t *testing.T) {
 	}
 	if dir := os.Getenv(nodeVariable); dir != "" {
 		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir) })
-		t.Run("typescript install", testTypeScriptInstall)
 	}
 }
 
@@ -49,21 +48,20 @@ func testPythonGuide(t *testing.T, python string) {
 
 func testTypeScriptGuide(t *testing.T, nodeDir string) {
 	g := loadGuide(t, typescriptGuide, "ts")
-	dir, err := os.MkdirTemp(nodeDir, ".guide") // imports resolve only below this directory
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	p := project{t: t, dir: dir, env: g.env}
+	p := nodeProject(t, nodeDir, g.env)
 	p.write("all.mts", g.runnable+g.compileOnly)
 	p.write("guide.mts", g.runnable)
 	p.write("tsconfig.json", `{"files": ["all.mts", "guide.mts"],
-		"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2022", "types": ["node"]}}`)
+		"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2022", "types": ["node"],
+			"skipDefaultLibCheck": true}}`)
 	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))
 	g.checkOutput(t, p.run("node", "guide.mjs"))
 }
 
+// .ci/sdk runs the install commands of the TypeScript guide.
 func testPythonInstall(t *testing.T, python string) {
 	p := project{t: t, dir: t.TempDir()}
-	p.run(python, "-m", "venv", "--system-site-packages", "env")
+	p.run(python, "-m", "venv", "--system-site-packages", "--without-pip", "env") // inherits pip
 	bin := filepath.Join(p.dir, "env", "bin")
 	p.env = []string{
 		"PATH=" + bin + ":" + os.Getenv("PATH"), "PYTHONPATH=", "PIP_REQUIRE_VIRTUALENV=1", "PIP_NO_INDEX=1", "PIP_NO_CACHE_DIR=1",
@@ -71,14 +69,6 @@ func testPythonInstall(t *testing.T, python string) {
 	}
 	p.install(pythonGuide)
 	require.Contains(t, p.run(filepath.Join(bin, "python"), "-c", "import kvonce; print(kvonce.__file__)"), p.dir)
-}
-
-// The build tools come from npm's cache, which an earlier run of 'npm ci' for the SDK has filled.
-func testTypeScriptInstall(t *testing.T) {
-	p := project{t: t, dir: t.TempDir(), env: []string{"npm_config_offline=true", "npm_config_audit=false"}}
-	p.write("package.json", `{"private": true}`)
-	p.install(typescriptGuide)
-	p.run("node", "--input-type=module", "--eval", `import { Client } from "kvonce"`)
 }
 
 // guide holds the code from a documentation page, rewritten to use a dedicated test cluster.
@@ -123,6 +113,14 @@ type project struct {
 	t   *testing.T
 	dir string
 	env []string
+}
+
+// nodeProject creates a project below nodeDir, because imports resolve only there.
+func nodeProject(t *testing.T, nodeDir string, env []string) project {
+	dir, err := os.MkdirTemp(nodeDir, ".project")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	return project{t: t, dir: dir, env: env}
 }
 
 func (p project) write(name, text string) {

@@ -1,5 +1,4 @@
 import { randomUUID } from "node:crypto";
-import { isGeneratorFunction } from "node:util/types";
 
 import { type Data, percentEncode, toBytes, toKey } from "./bytes.js";
 import { Entry, KeyInfo } from "./entry.js";
@@ -27,13 +26,13 @@ import {
   checkDurationOrZero,
   checkEndpoints,
   checkFields,
+  checkFunction,
   checkIdempotencyKey,
   checkInt64,
   checkLease,
   checkSignal,
   checkToken,
   optional,
-  typeName,
 } from "./validate.js";
 import { type Access, Watch } from "./watch.js";
 import { planWatch, RANGE_OPTIONS, type RangeOptions, WATCH_OPTIONS, type WatchOptions } from "./watchoptions.js";
@@ -159,6 +158,8 @@ export class Client {
    *
    * By default, if fn throws or the process crashes, the message becomes uncertain and does not run
    * again until an operator resolves it. See `NotSent`, `idempotencyWindowMs` and `rerunnable`.
+   *
+   * Never call it inside a database transaction, whose commit can still fail: use `SqlInbox`.
    */
   async once<T>(
     consumer: Data,
@@ -189,11 +190,6 @@ export class Client {
       signal: optional("signal", signal, checkSignal),
     };
   }
-}
-
-function checkFunction(name: string, fn: unknown): void {
-  if (typeof fn !== "function") throw invalid(`${name} must be a function, not ${typeName(fn)}`);
-  if (isGeneratorFunction(fn)) throw invalid(`${name} must not be a generator function, whose body would never run`);
 }
 
 function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {

@@ -23,6 +23,7 @@ export type { Attempt } from "./once.js";
 export type * from "./options.js";
 export type { Fetch } from "./request.js";
 export type { Stored } from "./result.js";
+export { type SqlClient, SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql.js";
 export type { Compare, Integer, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";
 export type { RangeOptions, WatchOptions } from "./watchoptions.js";

@@ -237,7 +237,7 @@ function succeeds(call: Promise<void>): Promise<boolean> {
 }
 
 /** The class, outcome and action of a nested call's error must not settle the outer message. */
-function handlerError(cause: KvonceError): HandlerError {
+export function handlerError(cause: KvonceError): HandlerError {
   const message = `the function failed: ${cause.message}`;
   return new HandlerError(message, { code: "HANDLER_FAILED", outcome: "unknown", cause });
 }

@@ -1,6 +1,8 @@
 // Run-time checks of arguments. JavaScript callers have no compiler, and a misspelled option or an
 // unset variable must not silently change what a write does.
 
+import { isGeneratorFunction } from "node:util/types";
+
 import { invalid } from "./errors.js";
 
 /** Names the type of a value for an error message, without revealing its content. */
@@ -30,6 +32,11 @@ export function optional<T>(name: string, value: unknown, check: (name: string, 
 export function checkBoolean(name: string, value: unknown): boolean {
   if (typeof value !== "boolean") throw invalid(`${name} must be true or false, not ${typeName(value)}`);
   return value;
+}
+
+export function checkFunction(name: string, fn: unknown): void {
+  if (typeof fn !== "function") throw invalid(`${name} must be a function, not ${typeName(fn)}`);
+  if (isGeneratorFunction(fn)) throw invalid(`${name} must not be a generator function, whose body would never run`);
 }
 
 export function checkSignal(name: string, value: unknown): AbortSignal {

@@ -1,6 +1,7 @@
 // Tests of the public types. `npm run lint` compiles this file; nothing runs it.
 
-import type { Client } from "kvonce";
+import type { Client, SqlInbox } from "kvonce";
+import type pg from "pg";
 
 interface Tree {
   at: Date;
@@ -25,4 +26,12 @@ export async function mistakesDoNotCompile(client: Client) {
   for await (const key of client.list({ keysOnly: true })) console.log(key.value);
   // @ts-expect-error A comparison needs a target.
   await client.txn({ compare: [{ key: "k" }] });
+}
+
+export async function onlyAClientCanBeInATransaction(inbox: SqlInbox, pool: pg.Pool, client: pg.Client) {
+  (await inbox.once(client, "k", () => new Date())) satisfies string;
+  (await inbox.once(await pool.connect(), "k", (db) => db.escapeLiteral("a"))) satisfies string;
+  (await inbox.cleanup(pool)) satisfies number;
+  // @ts-expect-error A pool runs each query on any of its connections.
+  await inbox.once(pool, "k", () => null);
 }

@@ -24,6 +24,8 @@ from ._errors import (
 from ._events import ConsistentListing, Event, EventType, WatchBatch
 from ._lease import Attempt, current_attempt
 from ._message import OnceOptions
+from ._sql import SqlDialect, SqlInbox
+from ._sql_session import SqlConnection
 from ._sync_watch import Watch
 from ._txn import Compare, Op, OpResult, TxnResult
 from ._watch import WatchOptions
@@ -55,6 +57,9 @@ __all__ = [
     "Outcome",
     "OutcomeUnknownError",
     "ResultUnavailableError",
+    "SqlConnection",
+    "SqlDialect",
+    "SqlInbox",
     "TxnResult",
     "UnavailableError",
     "UncertainError",

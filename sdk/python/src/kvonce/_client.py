@@ -200,6 +200,8 @@ class Client:
         By default, an exception or crash makes the message uncertain, so `fn` never runs twice.
         `body` or `fingerprint` detects a different message with the same key.
 
+        Never call it inside a database transaction, whose commit can still fail: use `SqlInbox`.
+
         Without `fn`, this returns a decorator. `key`, `body` and `fingerprint` are then functions
         of the decorated function's arguments, and `current_attempt()` returns the attempt.
         """

@@ -1,0 +1,115 @@
+//go:build unix
+
+package conformance
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
+)
+
+const sqlGuide = "docs/guides/sql-inbox.md"
+
+// Like TestConformance, this test is not parallel: its servers would starve the other tests' clusters.
+func TestSQLInbox(t *testing.T) {
+	in := installed(t)
+	postgres := startDatabase(t, sqlserver.StartPostgres)
+	env := []string{"PGHOST=" + postgres.Dir, "PGHOSTADDR=", "PGPORT=5432", "PGUSER=postgres", "PGDATABASE=postgres"}
+	languages := map[string]deliverer{"go": {project{dir: doctest.Path(t, "examples"), env: env},
+		[]string{"go", "run", doctest.Path(t, "sdk/conformance/testdata/deliver/main.go")}}}
+	if in.python != "" {
+		t.Run("python", func(t *testing.T) { testPythonSQL(t, in.python, env) })
+		languages["python"] = deliverer{project{env: env},
+			[]string{in.python, "-B", doctest.Path(t, "sdk/python/tests/sql_deliver.py")}}
+	}
+	if in.nodeDir != "" {
+		t.Run("typescript", func(t *testing.T) { testTypeScriptSQL(t, in.nodeDir, env) })
+		languages["typescript"] = deliverer{project{dir: in.nodeDir, env: env},
+			[]string{"node", "--input-type=module", "--eval", doctest.Read(t, "sdk/typescript/test/sqldeliver.mjs")}}
+	}
+	t.Run("shared keys", func(t *testing.T) { testSharedKeys(t, languages) })
+}
+
+func startDatabase(t *testing.T, start func(...string) (*sqlserver.Server, error)) *sqlserver.Server {
+	server, err := start()
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Close()) })
+	return server
+}
+
+func testPythonSQL(t *testing.T, python string, env []string) {
+	socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
+	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
+	for _, b := range doctest.Blocks(t, sqlGuide, "django") {
+		name, _, _ := strings.Cut(strings.TrimPrefix(b.Text, "# "), "\n") // The first line names the file.
+		p.write(name, b.Text)
+	}
+	for name, text := range map[string]string{
+		"__init__.py":            "",
+		"migrations/__init__.py": "",
+		"urls.py":                "from django.urls import path\nfrom .views import receive\nurlpatterns = [path('', receive)]",
+		"models.py": `from django.db import models
+class Account(models.Model):
+    pass
+class Payment(models.Model):
+    account = models.ForeignKey(Account, models.PROTECT)
+    amount = models.IntegerField()`,
+	} {
+		p.write("payments/"+name, text)
+	}
+	p.write("test_sql.py", doctest.Read(t, "sdk/python/tests/sql_cases.py"))
+	output := p.run(python, "-m", "pytest", "--quiet", "--tb=short", "-W", "error")
+	require.Regexp(t, `\n\d+ passed in `, output, "no test may be skipped")
+}
+
+func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
+	p := nodeProject(t, nodeDir, env)
+	p.write("recipe.mjs", doctest.Blocks(t, sqlGuide, "node-postgres")[0].Text)
+	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
+	output := p.run("node", "--test-reporter=tap", "sql.mjs")
+	require.Regexp(t, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`, output)
+}
+
+// deliverer is a program that passes messages to one language's SQL inbox. Its function returns
+// the language's name.
+type deliverer struct {
+	project
+	command []string
+}
+
+// testSharedKeys checks that the languages agree on keys, fingerprints, sequences and results.
+func testSharedKeys(t *testing.T, languages map[string]deliverer) {
+	names := slices.Sorted(maps.Keys(languages)) // Go is first, and creates the tables.
+	message := func(writer string) object {
+		return object{"key": writer + " \x00é🔑", "body": "é", "entity": writer, "sequence": 10}
+	}
+	result := func(writer string) string { return fmt.Sprintf(`{"by":"%s é"}`, writer) }
+	deliver := func(name string, messages ...object) []string {
+		argument, err := json.Marshal(messages)
+		require.NoError(t, err)
+		d := languages[name]
+		d.t = t
+		return strings.Split(strings.TrimSpace(d.run(d.command[0], append(d.command[1:], string(argument))...)), "\n")
+	}
+	for _, name := range names {
+		require.Equal(t, []string{result(name)}, deliver(name, message(name)))
+	}
+	for _, name := range names {
+		var messages []object
+		var want []string
+		for _, writer := range names {
+			m := message(writer)
+			messages = append(messages, m, m.with(object{"body": "e"}), m.with(object{"key": name + writer, "sequence": 9}))
+			want = append(want, result(writer), "CONFLICT", "STALE")
+		}
+		require.Equal(t, want, deliver(name, messages...), name)
+	}
+}

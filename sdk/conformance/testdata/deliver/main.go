@@ -1,0 +1,52 @@
+// Command deliver passes the messages in its argument to the SQL inbox, and prints each result or
+// error code. TestSQLInbox runs it in the examples module, which has a PostgreSQL driver.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+
+	_ "github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+func main() {
+	var messages []struct {
+		Key, Body, Entity string
+		Sequence          uint64
+	}
+	check(json.Unmarshal([]byte(os.Args[1]), &messages))
+	ctx, prefix := context.Background(), sqlinbox.WithTablePrefix("shared")
+	db, err := sql.Open("pgx", "")
+	check(err)
+	check(sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres, prefix))
+	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "payments", prefix)
+	check(err)
+	for _, m := range messages {
+		tx, err := db.Begin()
+		check(err)
+		message := client.Message{Key: m.Key, Body: []byte(m.Body), Entity: m.Entity, Sequence: m.Sequence}
+		receipt, err := inbox.Once(ctx, tx, message, func(context.Context, *sql.Tx, client.Message) ([]byte, error) {
+			return []byte(`{"by":"go é"}`), nil
+		})
+		check(tx.Commit())
+		if e, ok := errors.AsType[*client.Error](err); ok {
+			fmt.Println(string(e.Code))
+		} else {
+			fmt.Println(string(receipt.Result))
+		}
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}

@@ -1,0 +1,297 @@
+"""The SQL inbox, which commits a message's key in the caller's own transaction."""
+
+import hashlib
+import inspect
+import json
+import re
+import secrets
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from typing import Any, Literal, TypeVar
+
+from ._encoding import Data, Duration, dump_json, to_bytes, to_integer, to_milliseconds
+from ._errors import (
+    AuthError,
+    ConflictError,
+    HandlerError,
+    InvalidArgumentError,
+    KvonceError,
+    ResultUnavailableError,
+    UncertainError,
+    invalid,
+)
+from ._handler import check_finished, check_function
+from ._sql_session import Session, SqlConnection, describe
+from ._sql_text import STATEMENTS
+
+SqlDialect = Literal["postgres", "mysql", "sqlite"]
+C = TypeVar("C", bound=SqlConnection)
+
+_SCHEMA_VERSION = 1
+_TABLES = ("messages", "entities", "failures")
+_MAX_RESULT_BYTES = 1 << 20
+_CLEANUP_BATCH = 500  # the limit in the statement "cleanup"
+
+_DENIED = re.compile(r"\[(42501|1044|1142|1143|1370)\]|readonly database|not authorized")
+_MISCONFIGURED = re.compile(r"\[(42...|3F000|1046|1054|1064|1146|1305)\]|no such |syntax error|unrecognized token")
+
+
+class SqlInbox:
+    """One consumer's message keys, in tables of your own database. It needs no cluster.
+
+    It holds no connection, so threads can share it. Errors of the driver are raised unchanged.
+
+    Args:
+        dialect: "postgres", "mysql" (also for MariaDB) or "sqlite".
+        consumer: The name that all processes which handle the same messages share.
+        table_prefix: The start of the table names. Consumers can share tables.
+        retention: How long a key is retained. An entity's sequence is retained twice as long.
+    """
+
+    def __init__(
+        self,
+        dialect: SqlDialect,
+        consumer: Data,
+        *,
+        table_prefix: str = "kvonce_inbox",
+        retention: Duration = timedelta(days=14),
+    ) -> None:
+        if not isinstance(dialect, str) or dialect not in STATEMENTS:
+            raise invalid(f"dialect must be postgres, mysql or sqlite, not {dialect!r}")
+        if not isinstance(table_prefix, str) or not re.fullmatch(r"[a-z_][a-z0-9_]{0,39}", table_prefix):
+            raise invalid("table_prefix must be a lowercase SQL identifier of at most 40 characters")
+        self._dialect = dialect
+        self._consumer = _to_name("consumer", consumer, 1024)
+        self._prefix = table_prefix
+        self._retention_ms = to_milliseconds("retention", retention)
+        self._sql = {name: text.replace("kvonce_inbox", table_prefix) for name, text in STATEMENTS[dialect].items()}
+        self._checked = False
+
+    def schema(self) -> str:
+        """Return the statements that create the tables, for a migration tool. They can be repeated."""
+        return self._sql["schema"]
+
+    def create_schema(self, connection: SqlConnection) -> None:
+        """Create the tables unless they exist, and commit."""
+        if self._dialect == "postgres":  # Concurrent CREATE TABLE IF NOT EXISTS statements can fail.
+            statements = ["SELECT pg_advisory_xact_lock(7742362191276172133);\n" + self.schema()]
+        else:
+            statements = self.schema().split(";\n")
+        with Session(connection, self._dialect) as session, session.transaction():
+            for statement in statements:
+                session.execute(statement)
+
+    def check(self, connection: SqlConnection) -> None:
+        """Check the dialect, the tables and the permissions, and commit.
+
+        Call it at startup to fail early. Otherwise the first `once` or `cleanup` runs the checks.
+        """
+        with Session(connection, self._dialect) as session, session.transaction():
+            self._check(session)
+
+    def once(
+        self,
+        connection: C,
+        key: Data,
+        fn: Callable[[C], object],
+        *,
+        body: Data | None = None,
+        fingerprint: Data | None = None,
+        entity: Data | None = None,
+        sequence: int | None = None,
+    ) -> Any:
+        """Run `fn(connection)` in the connection's open transaction, unless the key is recorded.
+
+        The key and the function's changes share a savepoint, so an exception rolls back both. The
+        call never commits or retries. Acknowledge the message only after your commit succeeds.
+
+        Args:
+            body: The content. A different message with the same key raises ConflictError.
+            fingerprint: Data to compare instead of the body.
+            entity: What the message changes. It requires `sequence`.
+            sequence: The message is STALE unless this exceeds the entity's last applied sequence.
+
+        Returns:
+            The function's result as it was stored in JSON, for the first call and for duplicates.
+        """
+        check_function(fn, allow_async=True)
+        if inspect.iscoroutinefunction(fn):
+            raise invalid("fn is a coroutine function, but the SQL inbox supports only blocking functions")
+        record = _Record(self._consumer, key, body if fingerprint is None else fingerprint, entity, sequence)
+        # Calls can nest, and MySQL would replace a savepoint of the same name.
+        savepoint = "kvonce_" + record.token[:8].hex()
+        try:
+            with Session(connection, self._dialect) as session, session.savepoint(savepoint):
+                if not self._checked:
+                    self._check(session)
+                self._claim(session, record)
+                result = _run(fn, connection) if self._advance(session, record) else None
+                self._finish(session, record, "stale" if result is None else "done", result)
+        except _DuplicateError as duplicate:
+            result = duplicate.result
+        if result is None:  # This is raised outside the savepoint, so that the caller can commit the record.
+            raise _stale()
+        return _decode(result)
+
+    def cleanup(self, connection: SqlConnection) -> int:
+        """Delete the expired rows of all consumers, commit each batch, and return their number."""
+        if not self._checked:
+            self.check(connection)
+        with Session(connection, self._dialect) as session:
+            return sum(self._clean_table(session, table) for table in _TABLES)
+
+    def _clean_table(self, session: Session, table: str) -> int:
+        deleted = 0
+        while True:
+            start = time.monotonic()
+            if self._dialect == "mysql":  # The default level would lock the gaps into which `once` inserts.
+                session.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            with session.transaction():
+                rows = session.execute(self._for_table("cleanup", table))
+            deleted += rows
+            if rows < _CLEANUP_BATCH:
+                return deleted
+            time.sleep(time.monotonic() - start)  # A backlog must not starve other transactions.
+
+    def _claim(self, session: Session, record: "_Record") -> None:
+        """Make the message's row pending with this call's token, after any concurrent copy has ended."""
+        values = record.id, self._consumer, record.key, record.fingerprint, record.token, self._retention_ms
+        token, state, fingerprint, result = self._upsert(session, "claim", *values)
+        if token == record.token:
+            return
+        if fingerprint != record.fingerprint:
+            raise ConflictError("a different message has the same key", "CONFLICT", "not_applied", action="dead_letter")
+        if state == b"done":
+            raise _DuplicateError(result)
+        if state == b"stale":
+            raise _stale()
+        if state == b"dead":
+            text = f"the message was rejected permanently: {result.decode(errors='replace')}"
+            raise KvonceError(text, "DEAD", "not_applied", action="dead_letter")
+        if state != b"released":
+            text = "a function committed before it finished, so the message may be partly applied"
+            raise UncertainError(text, "UNCERTAIN", "unknown")
+        session.execute(self._sql["reclaim"], record.token, self._retention_ms, record.id)
+        if record.entity:  # An uncertain attempt may have advanced it, which must not make this one stale.
+            session.execute(self._sql["reclaim_entity"], record.token, record.entity_id, token)
+
+    def _advance(self, session: Session, record: "_Record") -> bool:
+        """Lock the message's entity and advance its sequence. Return False if the message is stale."""
+        if not record.entity:
+            return True
+        values = record.entity_id, self._consumer, record.entity, record.sequence, record.token, 2 * self._retention_ms
+        return self._upsert(session, "advance", *values)[0] == record.token
+
+    def _finish(self, session: Session, record: "_Record", state: str, result: bytes | None) -> None:
+        if session.execute(self._sql["finish"], state, result, record.id, record.token) != 1:
+            text = "the transaction ended before fn returned; fn must not commit, roll back or ignore a database error"
+            raise HandlerError(text, "HANDLER_FAILED", "unknown")
+
+    def _upsert(self, session: Session, name: str, row_id: bytes, *values: object) -> list[bytes]:
+        if self._dialect == "mysql":  # It has no RETURNING.
+            session.execute(self._sql[name], row_id, *values)
+            row = session.query(self._sql[name + "_read"], row_id)
+        else:
+            row = session.query(self._sql[name], row_id, *values)
+        return [to_bytes("a column", column or b"") for column in row]
+
+    def _for_table(self, name: str, table: str) -> str:
+        keep = "AND state <> 'pending'" if table == "messages" else ""
+        return self._sql[name].replace("{table}", f"{self._prefix}_{table}").replace("{keep}", keep)
+
+    def _check(self, session: Session) -> None:
+        with _explained(f"the database does not accept the {self._dialect} dialect"):
+            session.query(self._sql["check_dialect"])
+        with _explained(f"cannot read table {self._prefix}_schema; create the tables, and grant SELECT"):
+            [version] = session.query(self._sql["check_version"])
+        if version != _SCHEMA_VERSION:
+            raise _misconfigured(f"the tables have schema version {version}, but this client needs {_SCHEMA_VERSION}")
+        for table in _TABLES:
+            name = f"table {self._prefix}_{table}"
+            with _explained(f"{name} must exist and allow SELECT, INSERT, UPDATE and DELETE"):
+                for probe in ("check_insert", "check_update", "check_delete"):
+                    session.execute(self._for_table(probe, table))
+            if not session.query(self._for_table("check_unique", table))[0]:
+                raise _misconfigured(f"{name} must have the column id as its primary key")
+            if not session.query(self._for_table("check_engine", table))[0]:
+                raise _misconfigured(f"{name} must be transactional and durable: InnoDB, logged or with a journal")
+        self._checked = True
+
+
+class _Record:
+    """The validated columns of one call's message."""
+
+    def __init__(self, consumer: bytes, key: object, content: object, entity: object, sequence: object) -> None:
+        if (entity is None) != (sequence is None):
+            raise invalid("pass both entity and sequence, or neither")
+        self.key = _to_name("key", key, 4096)
+        self.id = _row_id(consumer, self.key)
+        self.fingerprint = hashlib.sha256(b"" if content is None else to_bytes("body or fingerprint", content)).digest()
+        self.entity = b"" if entity is None else _to_name("entity", entity, 4096)
+        self.entity_id = _row_id(consumer, self.entity)
+        self.sequence = "" if sequence is None else f"{to_integer('sequence', sequence, 0, 2**64 - 1):020d}"
+        self.token = secrets.token_bytes(16)
+
+
+class _DuplicateError(Exception):
+    """Rolls back the savepoint of a call that found its message done."""
+
+    def __init__(self, result: bytes) -> None:
+        self.result = result
+
+
+def _to_name(name: str, data: object, limit: int) -> bytes:
+    value = to_bytes(name, data)
+    if not 1 <= len(value) <= limit:
+        raise invalid(f"{name} has {len(value)} bytes; it must have 1 to {limit}")
+    return value
+
+
+def _row_id(consumer: bytes, name: bytes) -> bytes:
+    """A hash compares byte for byte under every collation, and fits into every index."""
+    return hashlib.sha256(b"".join(len(part).to_bytes(4, "big") + part for part in (consumer, name))).digest()
+
+
+def _run(fn: Callable[[C], object], connection: C) -> bytes:
+    try:
+        value = fn(connection)
+    except KvonceError as error:  # Its class, outcome and action describe another call.
+        raise HandlerError(f"the function failed: {error}", "HANDLER_FAILED", "unknown") from error
+    check_finished(value)
+    result = dump_json(value)
+    if len(result) > _MAX_RESULT_BYTES:
+        text = f"the result has {len(result)} bytes, but the limit is {_MAX_RESULT_BYTES}"
+        raise KvonceError(text, "RESULT_TOO_LARGE", "not_applied")
+    return result
+
+
+def _decode(result: bytes) -> Any:
+    try:
+        return json.loads(result.decode()) if result else None  # A Go handler may return no result.
+    except ValueError as error:
+        text = "the message was processed, but its result is not JSON"
+        raise ResultUnavailableError(text, "RESULT_NOT_JSON", "applied", action="ack") from error
+
+
+def _stale() -> KvonceError:
+    text = "a message with the same or a higher sequence was already applied for this entity"
+    return KvonceError(text, "STALE", "not_applied", action="ack")
+
+
+def _misconfigured(message: str) -> InvalidArgumentError:
+    return InvalidArgumentError(message, "INVALID_OPTION", "not_applied")
+
+
+@contextmanager
+def _explained(problem: str) -> Iterator[None]:
+    """Convert the driver's error if the configuration caused it, and not an outage or a lock."""
+    try:
+        yield
+    except Exception as error:
+        if _DENIED.search(describe(error)):
+            raise AuthError(f"{problem}: {error}", "NOT_ALLOWED", "not_applied") from error
+        if _MISCONFIGURED.search(describe(error)):
+            raise _misconfigured(f"{problem}: {error}") from error
+        raise

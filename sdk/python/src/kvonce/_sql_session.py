@@ -1,0 +1,117 @@
+"""The differences between DB-API drivers and Django's connection, as far as the SQL inbox meets them."""
+
+import importlib
+import inspect
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, Protocol, Self
+
+from ._errors import KvonceError, UnavailableError, invalid
+
+
+class SqlConnection(Protocol):
+    """A blocking DB-API connection, or Django's `connection`."""
+
+    def cursor(self) -> Any: ...
+    def commit(self) -> object: ...
+    def rollback(self) -> object: ...
+
+
+class Session:
+    """A cursor on the caller's connection, for the length of one call."""
+
+    def __init__(self, connection: Any, dialect: str) -> None:
+        if not hasattr(connection, "cursor") or inspect.iscoroutinefunction(getattr(connection, "commit", None)):
+            raise invalid(f"connection must be a blocking DB-API connection, not {type(connection).__name__}")
+        self._connection = connection
+        self._dialect = dialect
+        self._is_django = hasattr(connection, "in_atomic_block")
+        self._placeholder = "?" if dialect == "sqlite" and not self._is_django else "%s"
+        self._cursor = connection.cursor()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with suppress(Exception):  # A lost connection must not hide the error that reported it.
+            self._cursor.close()
+
+    def execute(self, statement: str, *values: object) -> int:
+        if values:
+            self._cursor.execute(statement.replace("?", self._placeholder), values)
+        else:
+            self._cursor.execute(statement)
+        return int(self._cursor.rowcount)
+
+    def query(self, statement: str, *values: object) -> list[Any]:
+        """Return the columns of the statement's only row."""
+        self.execute(statement, *values)
+        rows = self._cursor.fetchall()
+        if not rows:
+            raise UnavailableError("the row disappeared while it was locked; try again", "UNAVAILABLE", "not_applied")
+        return list(rows[0].values() if isinstance(rows[0], Mapping) else rows[0])
+
+    def transaction(self) -> AbstractContextManager[None]:
+        return self._atomic() if self._is_django else self._transaction()
+
+    def savepoint(self, name: str) -> AbstractContextManager[None]:
+        """Undo the block's changes if it raises. Reject a connection that is outside a transaction."""
+        if not self._is_django:
+            return self._savepoint(name)
+        if not self._connection.in_atomic_block:
+            raise _outside("set ATOMIC_REQUESTS or use transaction.atomic()")
+        return self._atomic()
+
+    def _atomic(self) -> AbstractContextManager[None]:
+        """Django must know of a rollback, to discard on_commit callbacks and to accept further queries."""
+        transaction = importlib.import_module("django.db.transaction")
+        if transaction.get_connection(self._connection.alias).connection is not self._connection.connection:
+            raise invalid("a Django connection must be this thread's entry in django.db.connections")
+        block: AbstractContextManager[None] = transaction.atomic(using=self._connection.alias)
+        return block
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            with suppress(Exception):  # The first error explains more.
+                self._connection.rollback()
+            raise
+        self._connection.commit()
+
+    @contextmanager
+    def _savepoint(self, name: str) -> Iterator[None]:
+        self._open_savepoint(name)
+        try:
+            yield
+            self.execute(f"RELEASE SAVEPOINT {name}")
+        except BaseException:
+            with suppress(Exception):  # It fails if the whole transaction has ended, as after a deadlock on MySQL.
+                self.execute(f"ROLLBACK TO SAVEPOINT {name}")
+                self.execute(f"RELEASE SAVEPOINT {name}")
+            raise
+
+    def _open_savepoint(self, name: str) -> None:
+        if getattr(self._connection, "in_transaction", True) is False and self._dialect == "sqlite":
+            raise _outside("execute BEGIN IMMEDIATE first")  # There, a savepoint would start a transaction.
+        try:
+            self.execute(f"SAVEPOINT {name}")
+            if self._dialect == "mysql":  # There, a savepoint outside a transaction is ignored.
+                self.execute(f"ROLLBACK TO SAVEPOINT {name}")
+        except Exception as error:
+            if describe(error).startswith(("[25P01]", "[1305]")):
+                raise _outside("begin one, or turn autocommit off") from error
+            raise
+
+
+def describe(error: BaseException) -> str:
+    """Return "[CODE] text", with PostgreSQL's SQLSTATE or MySQL's error number."""
+    if type(error).__module__.startswith("django.") and error.__cause__:
+        error = error.__cause__
+    number = next((arg for arg in error.args if isinstance(arg, int)), None)
+    return f"[{number or getattr(error, 'sqlstate', None) or getattr(error, 'pgcode', None)}] {error}"
+
+
+def _outside(remedy: str) -> KvonceError:
+    return invalid(f"the connection is not in a transaction; {remedy}")

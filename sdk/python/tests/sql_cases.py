@@ -1,0 +1,451 @@
+"""Tests of the SQL inbox against real databases. TestSQLInbox in sdk/conformance starts them and runs this file.
+
+PGHOST and PGUSER locate PostgreSQL, and KVONCE_TEST_MYSQL is MariaDB's socket. The working directory
+holds the Django application "payments", which consists of the code in the guide.
+"""
+
+import contextlib
+import itertools
+import json
+import os
+import sqlite3
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import django
+import kvonce
+import psycopg
+import psycopg.rows
+import psycopg2
+import pymysql
+import pytest
+from django.conf import settings
+from django.core.management import call_command
+from django.db import connections, transaction
+from django.test import Client
+
+MYSQL = {"unix_socket": os.environ["KVONCE_TEST_MYSQL"], "user": "root", "database": "sdk"}
+with pymysql.connect(**MYSQL | {"database": None}) as administrator:
+    administrator.query("CREATE DATABASE sdk")
+DATABASES = {
+    "default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"},
+    "mysql": {"ENGINE": "django.db.backends.mysql", "OPTIONS": MYSQL},
+    "sqlite": {
+        "ENGINE": "django.db.backends.sqlite3",
+        "NAME": "django.db",
+        "OPTIONS": {"transaction_mode": "IMMEDIATE", "timeout": 60, "init_command": "PRAGMA synchronous = OFF"},
+    },
+}
+with open("payments/settings.py") as recipe_settings:
+    exec(recipe_settings.read())
+settings.configure(
+    DATABASES=DATABASES,
+    INSTALLED_APPS=["payments"],
+    ROOT_URLCONF="payments.urls",
+    ALLOWED_HOSTS=["*"],
+    SECRET_KEY="test",
+    DEBUG=True,  # Django then formats every statement with its parameters.
+)
+pymysql.install_as_MySQLdb()
+django.setup()
+prefixes = (f"py{n}" for n in itertools.count())
+
+
+def open_sqlite(autocommit):
+    connection = sqlite3.connect("inbox.db", timeout=60, isolation_level=None if autocommit else "")
+    connection.execute("PRAGMA synchronous = OFF")
+    return connection
+
+
+def open_psycopg2(autocommit):
+    connection = psycopg2.connect("")
+    connection.autocommit = autocommit
+    return connection
+
+
+DRIVERS = {
+    "psycopg": ("postgres", lambda autocommit: psycopg.connect(autocommit=autocommit)),
+    "psycopg2": ("postgres", open_psycopg2),
+    "pymysql": ("mysql", lambda autocommit: pymysql.connect(**MYSQL, autocommit=autocommit)),
+    "sqlite3": ("sqlite", open_sqlite),
+    "django-postgres": ("postgres", "default"),
+    "django-mysql": ("mysql", "mysql"),
+    "django-sqlite": ("sqlite", "sqlite"),
+}
+
+
+def execute(connection, statement):
+    with contextlib.closing(connection.cursor()) as cursor:
+        cursor.execute(statement)
+        return [tuple(row) for row in cursor.fetchall()] if cursor.description else None
+
+
+class Database:
+    """A driver, with an inbox and a table of effects."""
+
+    def __init__(self, driver):
+        self.dialect, self._open = DRIVERS[driver]
+        self.is_django = isinstance(self._open, str)
+        self.prefix = next(prefixes)
+        self.inbox = self.new_inbox()
+        with self.connect() as connection:
+            self.inbox.create_schema(connection)
+        self.execute("CREATE TABLE {}_effects (n integer)")
+
+    def new_inbox(self, consumer="payments", **options):
+        return kvonce.SqlInbox(self.dialect, consumer, **{"table_prefix": self.prefix} | options)
+
+    def connect(self, autocommit=False):
+        return contextlib.nullcontext(connections[self._open]) if self.is_django else self._closing(autocommit)
+
+    def _closing(self, autocommit):
+        return contextlib.closing(self._open(autocommit))
+
+    @contextlib.contextmanager
+    def transaction(self):
+        with self.connect() as connection:
+            if self.is_django:
+                with transaction.atomic(using=self._open):
+                    yield connection
+                return
+            if self.dialect == "sqlite":
+                execute(connection, "BEGIN IMMEDIATE")
+            yield connection
+            connection.commit()
+
+    def execute(self, statement):
+        with self.connect(autocommit=True) as connection:
+            return execute(connection, statement.format(self.prefix))
+
+    def effect(self, n):
+        def apply(connection):
+            execute(connection, f"INSERT INTO {self.prefix}_effects VALUES ({n})")
+            return n
+
+        return apply
+
+    def effects(self):
+        return [n for (n,) in self.execute("SELECT n FROM {}_effects ORDER BY n")]
+
+    def deliver(self, key, n, inbox=None, **message):
+        with self.transaction() as connection:
+            return (inbox or self.inbox).once(connection, key, self.effect(n), **message)
+
+
+@pytest.fixture(scope="module", params=DRIVERS)
+def tables(request):
+    return Database(request.param)
+
+
+@pytest.fixture
+def db(tables):
+    for table in ("messages", "entities", "failures", "effects"):
+        tables.execute("DELETE FROM {}_" + table)
+    return tables
+
+
+def only(*drivers):
+    return pytest.mark.parametrize("tables", drivers, indirect=True)
+
+
+@contextlib.contextmanager
+def raises(kind, code, outcome="not_applied", action="retry", match=None):
+    with pytest.raises(kvonce.KvonceError, match=match) as caught:
+        yield
+    error = caught.value
+    assert (type(error), error.code, error.outcome, error.action) == (kind, code, outcome, action)
+
+
+def concurrently(function, arguments):
+    barrier = threading.Barrier(len(arguments), timeout=60)
+
+    def run(argument):
+        barrier.wait()
+        try:
+            return function(argument)
+        finally:
+            connections.close_all()
+
+    with ThreadPoolExecutor(len(arguments)) as pool:
+        return list(pool.map(run, arguments))
+
+
+def test_duplicates_get_the_stored_result(db):
+    for result in ({"a": (1, 2**64), "é": None}, "ignored"):
+        with db.transaction() as connection:
+            assert db.inbox.once(connection, "k", lambda _, r=result: r) == {"a": [1, 2**64], "é": None}
+    assert db.deliver("k", 1, db.new_inbox("another consumer")) == 1
+
+
+def test_concurrent_copies(db):
+    results = concurrently(lambda n: db.deliver("k", n), range(4))
+    assert db.effects() * 4 == results
+
+
+@only("psycopg", "pymysql")
+@pytest.mark.parametrize(("end", "winner"), [("commit", 1), ("rollback", 2)])
+def test_a_copy_waits_for_the_first(db, end, winner):
+    waiting = {
+        "postgres": "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ '^INSERT INTO {}_'",
+        "mysql": "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'INSERT INTO {}_messages%'",
+    }
+    with ThreadPoolExecutor(1) as pool, db.transaction() as connection:
+        db.inbox.once(connection, "k", db.effect(1))
+        copy, deadline = pool.submit(db.deliver, "k", 2), time.monotonic() + 60
+        while not db.execute(waiting[db.dialect]):
+            assert time.monotonic() < deadline
+            assert not copy.done()
+            time.sleep(0.01)
+        getattr(connection, end)()
+        assert copy.result(60) == winner
+    assert db.effects() == [winner]
+
+
+def test_a_rollback_takes_the_key_with_it(db):
+    with contextlib.suppress(ZeroDivisionError), db.transaction() as connection:
+        db.inbox.once(connection, "k", db.effect(1))
+        raise ZeroDivisionError
+    assert (db.deliver("k", 2), db.effects()) == (2, [2])
+
+
+def throw(error):
+    raise error
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [
+        (lambda _: throw(KeyboardInterrupt()), "KeyboardInterrupt"),
+        (lambda connection: execute(connection, "SELECT * FROM missing"), "missing"),
+        (lambda _: throw(kvonce.KvonceError("of another call", action="ack")), "HandlerError"),
+        (lambda _: {1}, "not JSON serializable"),
+        (lambda _: "x" * (1 << 20), "the limit is 1048576"),
+        (lambda _: (n for n in [1]), "instead of finishing"),
+    ],
+)
+def test_a_caught_exception_undoes_only_the_key_and_its_effect(db, failure, expected):
+    with db.transaction() as connection:
+        db.effect(1)(connection)
+        with pytest.raises(BaseException) as caught:  # noqa: PT011
+            db.inbox.once(connection, "k", lambda c: db.effect(2)(c) and failure(c), entity="e", sequence=1)
+        assert expected in repr(caught.value)
+        db.effect(3)(connection)
+    assert db.deliver("k", 4, entity="e", sequence=1) == 4
+    assert db.effects() == [1, 3, 4]
+
+
+def test_nested_calls(db):
+    def outer(connection):
+        assert [db.inbox.once(connection, "inner", db.effect(n)) for n in (1, 2)] == [1, 1]
+        raise ZeroDivisionError
+
+    with db.transaction() as connection, pytest.raises(ZeroDivisionError):
+        db.inbox.once(connection, "outer", outer)
+    assert (db.deliver("inner", 3), db.deliver("outer", 4), db.effects()) == (3, 4, [3, 4])
+
+
+def test_a_connection_outside_a_transaction(db):
+    outside = raises(kvonce.InvalidArgumentError, "INVALID_ARGUMENT", match="not in a transaction")
+    with db.connect(autocommit=True) as connection, outside:
+        db.inbox.once(connection, "k", db.effect(1))
+    assert (db.deliver("k", 2), db.effects()) == (2, [2])
+
+
+@only("psycopg", "pymysql", "sqlite3")
+def test_a_function_that_ends_the_transaction(db):
+    with db.transaction() as connection, raises(kvonce.HandlerError, "HANDLER_FAILED", "unknown"):
+        db.inbox.once(connection, "rolled back", lambda c: c.rollback())
+    assert db.deliver("rolled back", 1) == 1
+
+    message = {"entity": "e", "sequence": 1}
+    with db.connect() as connection:
+        execute(connection, "BEGIN" if db.dialect == "sqlite" else "SELECT 1")
+        with pytest.raises(ZeroDivisionError):
+            db.inbox.once(connection, "committed", lambda c: c.commit() or 1 / 0, **message)
+    with raises(kvonce.UncertainError, "UNCERTAIN", "unknown"):
+        db.deliver("committed", 2, **message)
+    db.execute("UPDATE {}_messages SET state = 'released' WHERE state = 'pending'")
+    assert (db.deliver("committed", 3, **message), db.effects()) == (3, [1, 3])
+
+
+def test_conflicts(db):
+    assert db.deliver("k", 1, body="a") == db.deliver("k", 2, body="b", fingerprint=b"a") == 1
+    for message in ({"body": "b"}, {}):
+        with raises(kvonce.ConflictError, "CONFLICT", action="dead_letter"):
+            db.deliver("k", 3, **message)
+    assert db.effects() == [1]
+
+
+def test_stale_messages(db):
+    assert [db.deliver(str(n), 1, entity="e", sequence=n) for n in (9, 10, 2**64 - 1)] == [1, 1, 1]
+    for sequence in (2**63, 2**63, 2**64 - 1):
+        with db.transaction() as connection, raises(kvonce.KvonceError, "STALE", action="ack"):
+            db.inbox.once(connection, f"late {sequence}", db.effect(2), entity="e", sequence=sequence)
+    assert db.execute("SELECT COUNT(*) FROM {}_messages WHERE state = 'stale'") == [(2,)]
+    assert db.deliver("9", 3, entity="e", sequence=9) == 1
+    assert db.deliver("first", 4, entity="E", sequence=0) == 4
+    assert db.effects() == [1, 1, 1, 4]
+
+
+def test_concurrent_first_messages_of_an_entity(db):
+    def deliver(n):
+        with db.transaction() as connection:
+            try:
+                return db.inbox.once(connection, str(n), db.effect(n), entity="e", sequence=1)
+            except kvonce.KvonceError as error:
+                return error.code
+
+    assert concurrently(deliver, range(3)).count("STALE") == 2
+    assert len(db.effects()) == 1
+
+
+def test_rows_that_go_wrote(db):
+    db.deliver("k", 1)
+    db.execute("UPDATE {}_messages SET result = NULL")
+    assert db.deliver("k", 2) is None
+    db.execute("UPDATE {}_messages SET result = consumer")
+    with raises(kvonce.ResultUnavailableError, "RESULT_NOT_JSON", "applied", "ack"):
+        db.deliver("k", 2)
+    db.execute("UPDATE {}_messages SET state = 'dead'")
+    with raises(kvonce.KvonceError, "DEAD", action="dead_letter", match="payments"):
+        db.deliver("k", 2)
+    assert db.effects() == [1]
+
+
+def test_awkward_keys(db):
+    keys = ["a", "A", "a ", "a\0", "á", "a\u0301", ".", "%s?'\\", b"\xff", b"\xfe", "x" * 4096, "x" * 4095 + "y"]
+    for offset in (0, 100):
+        with db.transaction() as connection:
+            for n, key in enumerate(keys):
+                assert db.inbox.once(connection, key, db.effect(n + offset), entity=key, sequence=1) == n
+    stored = {bytes(key) for (key,) in db.execute("SELECT message_key FROM {}_messages")}
+    assert stored == {key if isinstance(key, bytes) else key.encode() for key in keys}
+    assert (db.deliver("bc", 1, db.new_inbox("a")), db.deliver("c", 2, db.new_inbox("ab"))) == (1, 2)
+
+
+def test_cleanup_follows_each_rows_retention(db, monkeypatch):
+    brief = db.new_inbox(retention=0.001)
+    brief._sql["cleanup"] = brief._sql["cleanup"].replace("LIMIT 500", "LIMIT 2")
+    monkeypatch.setattr(kvonce._sql, "_CLEANUP_BATCH", 2)
+    db.deliver("pending", 0, brief)
+    db.execute("UPDATE {}_messages SET state = 'pending'")
+    db.deliver("kept", 1, entity="kept", sequence=1)
+    for n in range(5):
+        db.deliver(str(n), 2, brief, entity="brief", sequence=n)
+    time.sleep(0.01)
+    with db.connect() as connection:
+        brief.check(connection)
+        assert (brief.cleanup(connection), brief.cleanup(connection)) == (6, 0)
+    assert (db.deliver("kept", 3), db.deliver("0", 3)) == (1, 3)
+    [(outlives,)] = db.execute("SELECT MIN(e.expires_at - m.expires_at) FROM {0}_entities e, {0}_messages m")
+    assert outlives > 13 * 86_400_000
+
+
+def misconfigured(match):
+    return raises(kvonce.InvalidArgumentError, "INVALID_OPTION", match=match)
+
+
+def test_the_first_call_checks_the_configuration(db):
+    with misconfigured("cannot read table absent_schema"):
+        db.deliver("k", 1, db.new_inbox(table_prefix="absent"))
+    for dialect in {"postgres", "mysql", "sqlite"} - {db.dialect}:
+        with misconfigured(f"does not accept the {dialect} dialect"):
+            db.deliver("k", 1, kvonce.SqlInbox(dialect, "payments", table_prefix=db.prefix))
+    assert db.effects() == []
+
+
+@pytest.mark.parametrize(
+    ("driver", "damage", "problem"),
+    [
+        ("sqlite3", "UPDATE {}_schema SET version = 2", "schema version 2"),
+        ("sqlite3", "DROP TABLE {}_entities", "entities must exist"),
+        ("psycopg", "ALTER TABLE {0}_messages DROP CONSTRAINT {0}_messages_pkey", "primary key"),
+        ("psycopg", "ALTER TABLE {}_messages SET UNLOGGED", "durable"),
+        ("pymysql", "ALTER TABLE {}_messages DROP PRIMARY KEY", "primary key"),
+        ("pymysql", "ALTER TABLE {}_messages ENGINE = MyISAM", "transactional"),
+    ],
+)
+def test_check_rejects_unsafe_tables(driver, damage, problem):
+    db = Database(driver)
+    db.execute(damage)
+    with db.connect() as connection, misconfigured(problem):
+        db.inbox.check(connection)
+
+
+@only("psycopg")
+def test_check_rejects_a_missing_permission(db):
+    db.execute("CREATE ROLE {0}; GRANT SELECT ON {0}_schema, {0}_messages TO {0}")
+    with db.connect(autocommit=True) as connection, raises(kvonce.AuthError, "NOT_ALLOWED"):
+        execute(connection, f"SET ROLE {db.prefix}")
+        db.inbox.check(connection)
+
+
+@only("psycopg")
+def test_concurrent_schema_creation_and_dict_rows(db):
+    inbox = db.new_inbox(table_prefix=next(prefixes))
+
+    def start(n):
+        with psycopg.connect(autocommit=True, row_factory=psycopg.rows.dict_row) as connection:
+            inbox.create_schema(connection)
+            with connection.transaction():
+                return inbox.once(connection, "k", lambda _: n)
+
+    assert len(set(concurrently(start, range(3)))) == 1
+
+
+async def coroutine(_):
+    pass
+
+
+@only("sqlite3")
+def test_invalid_arguments(db):
+    for options in ({"consumer": ""}, {"table_prefix": "a;b"}, {"table_prefix": "a\n"}, {"retention": 0}):
+        with pytest.raises(kvonce.InvalidArgumentError):
+            db.new_inbox(**options)
+    for arguments in (
+        *({"key": key} for key in ("", "x" * 4097, 7)),
+        *({"entity": "e", "sequence": sequence} for sequence in (None, -1, 2**64)),
+        {"sequence": 1},
+        {"fn": coroutine},
+        {"connection": None},
+        {"connection": psycopg.AsyncConnection},
+    ):
+        with db.transaction() as connection, pytest.raises(kvonce.InvalidArgumentError):
+            db.inbox.once(**{"connection": connection, "key": "k", "fn": db.effect(1)} | arguments)
+
+
+@only("django-postgres")
+def test_django_discards_the_callbacks_of_a_failed_function(db):
+    called = []
+    with db.transaction() as connection:
+        with pytest.raises(ZeroDivisionError):
+            db.inbox.once(connection, "k", lambda _: transaction.on_commit(lambda: called.append(1)) or 1 / 0)
+        db.inbox.once(connection, "k", lambda _: transaction.on_commit(lambda: called.append(2)))
+    assert called == [2]
+
+
+def test_the_django_recipe():
+    from payments.models import Account, Payment
+    from payments.views import inbox
+
+    def post(key, account=1, amount=250):
+        event = json.dumps({"id": key, "account": account, "amount": amount})
+        return Client(raise_request_exception=False).post("/", event, content_type="application/json")
+
+    with connections["default"].schema_editor() as editor:
+        editor.create_model(Account)
+        editor.create_model(Payment)
+    call_command("migrate")
+    Account.objects.create(id=1)
+    responses = concurrently(post, ["evt-1"] * 4)
+    assert [response.json() for response in responses] == [{"payment": Payment.objects.get().pk}] * 4
+    assert post("evt-1", amount=999).status_code == 422
+
+    # Django's foreign keys are deferred, so the commit fails after the function has run.
+    failed = post("evt-2", account=2)
+    assert failed.status_code == 500
+    assert "_commit" in [entry.name for entry in pytest.ExceptionInfo.from_exc_info(failed.exc_info).traceback]
+    Account.objects.create(id=2)
+    assert post("evt-2", account=2).json() == {"payment": Payment.objects.get(account=2).pk}
+    assert inbox.cleanup(django.db.connection) == 0

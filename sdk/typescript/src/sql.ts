@@ -1,0 +1,335 @@
+// The SQL inbox, which commits a message's key in the caller's own PostgreSQL transaction.
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import { Buffer } from "node:buffer";
+import { createHash, randomBytes } from "node:crypto";
+import { setTimeout } from "node:timers/promises";
+
+import { type Data, toBytes } from "./bytes.js";
+import { errorFor, HandlerError, invalid, InvalidArgumentError, KvonceError, messageOf } from "./errors.js";
+import { stringify } from "./json.js";
+import { handlerError } from "./once.js";
+import { checkFinished, decodeResult, type Stored } from "./result.js";
+import { STATEMENTS } from "./sqltext.js";
+import type { Integer } from "./txn.js";
+import { checkDuration, checkFields, checkFunction, checkUint64, optional, typeName } from "./validate.js";
+
+/** The part of a node-postgres client or pool that the inbox uses. */
+export interface SqlClient {
+  query(text: string, values?: unknown[]): Promise<{ rows: object[]; rowCount: number | null }>;
+}
+
+export interface SqlInboxOptions {
+  /** The start of the table names. Consumers can share tables. Default: `kvonce_inbox`. */
+  tablePrefix?: string | undefined;
+  /** How long a key is retained. An entity's sequence is retained twice as long. Default: 14 days. */
+  retentionMs?: number | undefined;
+}
+
+export interface SqlOnceOptions {
+  /** The message's content. A different body with the same key throws ConflictError. */
+  body?: Data | undefined;
+  /** Detects conflicts in place of `body`. */
+  fingerprint?: Data | undefined;
+  /** What the message changes. It requires `sequence`. */
+  entity?: Data | undefined;
+  /** The message is `STALE` unless this exceeds the entity's last applied sequence. */
+  sequence?: Integer | undefined;
+}
+
+/** The validated columns of one call's message. */
+interface Message {
+  id: Buffer;
+  key: Buffer;
+  fingerprint: Buffer;
+  token: Buffer;
+  entity: { id: Buffer; name: Buffer; sequence: string } | undefined;
+}
+
+type Statement = keyof typeof STATEMENTS;
+
+const SCHEMA_VERSION = 1;
+const TABLES = ["messages", "entities", "failures"];
+const DAY_MS = 86_400_000;
+const MAX_RESULT_BYTES = 1 << 20;
+/** The limit in the statement "cleanup". */
+const CLEANUP_BATCH = 500;
+
+/**
+ * One consumer's message keys, in tables of your own database. It needs no cluster and holds no
+ * connection. Errors of the driver are thrown unchanged.
+ */
+export class SqlInbox {
+  readonly #consumer: Buffer;
+  readonly #prefix: string;
+  readonly #retentionMs: number;
+  #checked = false;
+
+  /** All processes that handle the same messages must use the same `consumer`. */
+  constructor(dialect: "postgres", consumer: Data, options: SqlInboxOptions = {}) {
+    const fields = checkFields("options", options, ["tablePrefix", "retentionMs"]);
+    const { tablePrefix = "kvonce_inbox", retentionMs } = fields;
+    if ((dialect as unknown) !== "postgres") throw invalid('dialect must be "postgres", the only supported one');
+    if (typeof tablePrefix !== "string" || !/^[a-z_][a-z0-9_]{0,39}$/.test(tablePrefix)) {
+      throw invalid("tablePrefix must be a lowercase SQL identifier of at most 40 characters");
+    }
+    this.#consumer = toName("consumer", consumer, 1024);
+    this.#prefix = tablePrefix;
+    this.#retentionMs = optional("retentionMs", retentionMs, checkDuration) ?? 14 * DAY_MS;
+    if (this.#retentionMs > 36_500 * DAY_MS) throw invalid("retentionMs must be at most 100 years");
+  }
+
+  /** Returns the statements that create the tables, for a migration tool. They can be repeated. */
+  schema(): string {
+    return this.#sql("schema");
+  }
+
+  /** Creates the tables unless they exist. */
+  async createSchema(db: SqlClient): Promise<void> {
+    checkClient(db);
+    // One query is one transaction. Without the lock, concurrent CREATE TABLE statements can fail.
+    await db.query("SELECT pg_advisory_xact_lock(7742362191276172133);\n" + this.schema());
+  }
+
+  /**
+   * Checks the tables and the permissions. Call it at startup to fail early. Otherwise the first
+   * `once` or `cleanup` runs the checks.
+   */
+  async check(db: SqlClient): Promise<void> {
+    checkClient(db);
+    const read = async (statement: string) => Number((await queryRow(db, statement))[0]);
+    await explained("the database does not accept the postgres dialect", db.query(this.#sql("check_dialect")));
+    const unreadable = `cannot read table ${this.#prefix}_schema; create the tables, and grant SELECT`;
+    const version = await explained(unreadable, read(this.#sql("check_version")));
+    if (version !== SCHEMA_VERSION) {
+      throw misconfigured(`the tables have schema version ${version}, but this client needs ${SCHEMA_VERSION}`);
+    }
+    for (const table of TABLES) {
+      const name = `table ${this.#prefix}_${table}`;
+      for (const probe of ["check_insert", "check_update", "check_delete"] as const) {
+        const problem = `${name} must exist and allow SELECT, INSERT, UPDATE and DELETE`;
+        await explained(problem, db.query(this.#sql(probe, table)));
+      }
+      if (!(await read(this.#sql("check_unique", table)))) {
+        throw misconfigured(`${name} must have the column id as its primary key`);
+      }
+      if (!(await read(this.#sql("check_engine", table)))) throw misconfigured(`${name} must be a logged table`);
+    }
+    this.#checked = true;
+  }
+
+  /**
+   * Runs `fn(client)` in the client's open transaction, unless the key is recorded. The first call
+   * and its duplicates return the result as it was stored in JSON.
+   *
+   * The key and the function's changes share a savepoint, so an error rolls back both. The call never
+   * commits or retries. Acknowledge the message only after your commit succeeds.
+   */
+  async once<C extends SqlClient & { totalCount?: never }, T>(
+    client: C,
+    key: Data,
+    fn: (client: C) => T,
+    options: SqlOnceOptions = {},
+  ): Promise<Stored<Awaited<T>>> {
+    checkClient(client);
+    if ("totalCount" in client) throw invalid("a Pool is not a transaction; use pool.connect(), and query BEGIN");
+    checkFunction("fn", fn);
+    const message = toMessage(this.#consumer, key, options);
+    const { result } = await inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
+      if (!this.#checked) await this.check(client);
+      const stored = await this.#claim(client, message);
+      if (stored) return { result: stored, keep: false };
+      const result = (await this.#advance(client, message)) ? await run(fn, client) : null;
+      await this.#finish(client, message, result ? "done" : "stale", result);
+      return { result, keep: true };
+    });
+    if (!result) throw stale(); // This is outside the savepoint, so that the caller can commit the record.
+    // A Go handler may return no result.
+    return (result.length === 0 ? null : decodeResult(result)) as Stored<Awaited<T>>;
+  }
+
+  /**
+   * Deletes the expired rows of all consumers in batches, and returns their number. Pass a pool, or a
+   * client outside a transaction, so that each batch commits.
+   */
+  async cleanup(db: SqlClient): Promise<number> {
+    checkClient(db);
+    if (!this.#checked) await this.check(db);
+    let deleted = 0;
+    for (const table of TABLES) {
+      for (;;) {
+        const start = performance.now();
+        const rows = (await db.query(this.#sql("cleanup", table))).rowCount ?? 0;
+        deleted += rows;
+        if (rows < CLEANUP_BATCH) break;
+        await setTimeout(performance.now() - start); // A backlog must not starve other transactions.
+      }
+    }
+    return deleted;
+  }
+
+  /**
+   * Makes the message's row pending with this call's token, after any concurrent copy has ended. For
+   * a duplicate, it returns the stored result instead.
+   */
+  async #claim(client: SqlClient, m: Message): Promise<Buffer | undefined> {
+    const values = [m.id, this.#consumer, m.key, m.fingerprint, m.token, this.#retentionMs];
+    const row = await queryRow(client, this.#sql("claim"), values);
+    const [token, state, fingerprint, result] = row as [Buffer, string, Buffer, Buffer | null];
+    if (m.token.equals(token)) return undefined;
+    const rejected = { outcome: "not_applied", action: "dead_letter" } as const;
+    if (!m.fingerprint.equals(fingerprint)) {
+      throw errorFor("a different message has the same key", { code: "CONFLICT", ...rejected });
+    }
+    if (state === "done") return result ?? Buffer.alloc(0);
+    if (state === "stale") throw stale();
+    if (state === "dead") {
+      const text = `the message was rejected permanently: ${result?.toString() ?? ""}`;
+      throw errorFor(text, { code: "DEAD", ...rejected });
+    }
+    if (state !== "released") {
+      const text = "a function committed before it finished, so the message may be partly applied";
+      throw errorFor(text, { code: "UNCERTAIN", outcome: "unknown" });
+    }
+    await client.query(this.#sql("reclaim"), [m.token, this.#retentionMs, m.id]);
+    // An uncertain attempt may have advanced the entity, which must not make this one stale.
+    if (m.entity) await client.query(this.#sql("reclaim_entity"), [m.token, m.entity.id, token]);
+    return undefined;
+  }
+
+  /** Locks the message's entity and advances its sequence. Returns false if the message is stale. */
+  async #advance(client: SqlClient, { entity, token }: Message): Promise<boolean> {
+    if (!entity) return true;
+    const values = [entity.id, this.#consumer, entity.name, entity.sequence, token, 2 * this.#retentionMs];
+    const [advancedBy] = await queryRow(client, this.#sql("advance"), values);
+    return token.equals(advancedBy as Buffer);
+  }
+
+  async #finish(client: SqlClient, m: Message, state: string, result: Buffer | null): Promise<void> {
+    if ((await client.query(this.#sql("finish"), [state, result, m.id, m.token])).rowCount === 1) return;
+    const text = "the transaction ended before fn returned; fn must not commit, roll back or ignore a database error";
+    throw new HandlerError(text, { code: "HANDLER_FAILED", outcome: "unknown" });
+  }
+
+  #sql(name: Statement, table = ""): string {
+    return STATEMENTS[name]
+      .replaceAll("{table}", `kvonce_inbox_${table}`)
+      .replaceAll("{keep}", table === "messages" ? "AND state <> 'pending'" : "")
+      .replaceAll("kvonce_inbox", this.#prefix);
+  }
+}
+
+/** The innermost savepoint that is open on each client. */
+const openSavepoints = new WeakMap<SqlClient, string | undefined>();
+/** The savepoints of the calls that the current code runs within. */
+const enclosingSavepoints = new AsyncLocalStorage<string[]>();
+
+/** Undoes the changes of `work` if it throws or does not want to keep them. */
+async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name: string, work: () => Promise<T>) {
+  const outer = openSavepoints.get(client);
+  const enclosing = enclosingSavepoints.getStore() ?? [];
+  // Savepoints form a stack, so one call's rollback would silently undo part of a concurrent call.
+  if (outer && !enclosing.includes(outer)) throw invalid("another once call is using this client; await it first");
+  openSavepoints.set(client, name);
+  const release = `RELEASE SAVEPOINT ${name}`;
+  const undo = `ROLLBACK TO SAVEPOINT ${name}; ${release}`;
+  try {
+    await client.query(`SAVEPOINT ${name}`).catch((error: unknown) => {
+      throw sqlState(error) === "25P01" ? invalid("the client is not in a transaction; query BEGIN first") : error;
+    });
+    try {
+      const outcome = await enclosingSavepoints.run([...enclosing, name], work);
+      await client.query(outcome.keep ? release : undo);
+      return outcome;
+    } catch (error) {
+      await client.query(undo).catch(() => undefined); // It fails if the whole transaction has ended.
+      throw error;
+    }
+  } finally {
+    openSavepoints.set(client, outer);
+  }
+}
+
+async function run<C>(fn: (client: C) => unknown, client: C): Promise<Buffer> {
+  let value: unknown;
+  try {
+    value = await fn(client);
+  } catch (error) {
+    throw error instanceof KvonceError ? handlerError(error) : error;
+  }
+  checkFinished(value);
+  const result = Buffer.from(stringify(value ?? null));
+  if (result.length <= MAX_RESULT_BYTES) return result;
+  const text = `the result has ${result.length} bytes, but the limit is ${MAX_RESULT_BYTES}`;
+  throw new KvonceError(text, { code: "RESULT_TOO_LARGE", outcome: "not_applied" });
+}
+
+function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
+  const fields = checkFields("options", options, ["body", "fingerprint", "entity", "sequence"]);
+  const body = optional("body", fields.body, toBytes);
+  const content = optional("fingerprint", fields.fingerprint, toBytes) ?? body ?? "";
+  const entity = optional("entity", fields.entity, toName);
+  const sequence = optional("sequence", fields.sequence, checkUint64)?.toString().padStart(20, "0");
+  if (!entity !== !sequence) throw invalid("set both entity and sequence, or neither");
+  const name = toName("key", key);
+  return {
+    id: rowId(consumer, name),
+    key: name,
+    fingerprint: createHash("sha256").update(content).digest(),
+    token: randomBytes(16),
+    entity: entity && sequence ? { id: rowId(consumer, entity), name: entity, sequence } : undefined,
+  };
+}
+
+function toName(name: string, data: unknown, limit = 4096): Buffer {
+  const value = Buffer.from(toBytes(name, data));
+  if (value.length >= 1 && value.length <= limit) return value;
+  throw invalid(`${name} has ${value.length} bytes; it must have 1 to ${limit}`);
+}
+
+/** A hash compares byte for byte under every collation, and fits into every index. */
+function rowId(...parts: Buffer[]): Buffer {
+  const hash = createHash("sha256");
+  for (const part of parts) {
+    const length = Buffer.alloc(4);
+    length.writeUInt32BE(part.length);
+    hash.update(length).update(part);
+  }
+  return hash.digest();
+}
+
+function checkClient(db: unknown): void {
+  if (typeof (db as Partial<SqlClient> | null | undefined)?.query === "function") return;
+  throw invalid(`the database must be a node-postgres client, not ${typeName(db)}`);
+}
+
+/** Returns the columns of the statement's only row. */
+async function queryRow(db: SqlClient, statement: string, values: unknown[] = []): Promise<unknown[]> {
+  const [row] = (await db.query(statement, values)).rows;
+  if (row) return Object.values(row) as unknown[];
+  throw errorFor("the row disappeared while it was locked; try again", { code: "UNAVAILABLE", outcome: "not_applied" });
+}
+
+/** Converts the driver's error if the configuration caused it, and not an outage or a lock. */
+async function explained<T>(problem: string, query: Promise<T>): Promise<T> {
+  try {
+    return await query;
+  } catch (cause) {
+    const text = `${problem}: ${messageOf(cause)}`;
+    if (sqlState(cause) === "42501") throw errorFor(text, { code: "NOT_ALLOWED", outcome: "not_applied", cause });
+    throw /^(42...|3F000)$/.test(sqlState(cause)) ? misconfigured(text, cause) : cause;
+  }
+}
+
+function sqlState(error: unknown): string {
+  return error instanceof Error && "code" in error ? String(error.code) : "";
+}
+
+function stale(): KvonceError {
+  const text = "a message with the same or a higher sequence was already applied for this entity";
+  return new KvonceError(text, { code: "STALE", outcome: "not_applied", action: "ack" });
+}
+
+function misconfigured(message: string, cause?: unknown): InvalidArgumentError {
+  return new InvalidArgumentError(message, { code: "INVALID_OPTION", outcome: "not_applied", cause });
+}

@@ -1,0 +1,239 @@
+// Tests of the SQL inbox against PostgreSQL, which PGHOST and PGUSER locate. TestSQLInbox in
+// sdk/conformance starts it, and runs this file next to recipe.mjs, which is the code in the guide.
+
+import assert from "node:assert/strict";
+import { after, beforeEach, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { KvonceError, SqlInbox } from "kvonce";
+import pg from "pg";
+
+const pool = new pg.Pool();
+after(() => pool.end());
+
+const newInbox = (options, consumer = "payments") =>
+  new SqlInbox("postgres", consumer, { tablePrefix: "ts", ...options });
+const inbox = newInbox();
+await Promise.all([1, 2, 3].map(() => inbox.createSchema(pool)));
+await pool.query("CREATE TABLE ts_effects (n integer)");
+beforeEach(() => pool.query("DELETE FROM ts_messages; DELETE FROM ts_entities; DELETE FROM ts_effects"));
+
+const column = async (text) => (await pool.query({ text, rowMode: "array" })).rows.map(([value]) => value);
+const effects = () => column("SELECT n FROM ts_effects ORDER BY n");
+const effect = (n) => (client) => client.query("INSERT INTO ts_effects VALUES ($1)", [n]).then(() => n);
+const deliver = (key, n, options, to = inbox) => transaction((client) => to.once(client, key, effect(n), options));
+const failure = (name, code, rest) => ({ name, code, outcome: "not_applied", action: "retry", ...rest });
+const invalid = (message = /./) => failure("InvalidArgumentError", "INVALID_ARGUMENT", { message });
+const misconfigured = (message) => failure("InvalidArgumentError", "INVALID_OPTION", { message });
+const stale = failure("KvonceError", "STALE", { action: "ack" });
+
+async function transaction(work) {
+  const client = await pool.connect();
+  try {
+    await client.query("BEGIN");
+    const result = await work(client);
+    await client.query("COMMIT");
+    return result;
+  } finally {
+    await client.query("ROLLBACK");
+    client.release();
+  }
+}
+
+test("duplicates get the stored result", async () => {
+  for (const result of [{ at: new Date(0), n: 2n ** 64n }, "ignored"]) {
+    const stored = await transaction((client) => inbox.once(client, "k", () => result));
+    assert.deepEqual(stored, { at: "1970-01-01T00:00:00.000Z", n: 2n ** 64n });
+  }
+  assert.equal(await deliver("k", 1, {}, newInbox({}, "another consumer")), 1);
+});
+
+for (const [end, winner] of Object.entries({ COMMIT: 1, ROLLBACK: 2 })) {
+  test(`a copy waits for the first one's ${end}`, { timeout: 60_000 }, async () => {
+    const waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ '^INSERT INTO ts_'";
+    await transaction(async (client) => {
+      await inbox.once(client, "k", effect(1));
+      const copy = deliver("k", 2);
+      while ((await column(waiting)).length === 0) await setTimeout(10);
+      await client.query(end);
+      assert.equal(await copy, winner);
+    });
+    assert.deepEqual(await effects(), [winner]);
+  });
+}
+
+for (const [name, fail, expected] of [
+  ["an error", () => Promise.reject(new RangeError()), RangeError],
+  ["a failed query", (client) => client.query("SELECT * FROM missing"), { code: "42P01" }],
+  ["an ignored failed query", (client) => client.query("SELECT * FROM missing").catch(() => 1), { code: "25P02" }],
+  [
+    "another call's error",
+    () => Promise.reject(new KvonceError("", { code: "STALE", outcome: "not_applied", action: "ack" })),
+    failure("HandlerError", "HANDLER_FAILED", { outcome: "unknown" }),
+  ],
+  ["a result that is not JSON", () => new Map(), TypeError],
+  ["an unfinished result", () => [Promise.resolve()], TypeError],
+  ["a large result", () => "x".repeat(1 << 20), failure("KvonceError", "RESULT_TOO_LARGE")],
+]) {
+  test(`${name} undoes only the key and its effect`, async () => {
+    const options = { entity: "e", sequence: 1 };
+    await transaction(async (client) => {
+      await effect(1)(client);
+      await assert.rejects(inbox.once(client, "k", (c) => effect(2)(c).then(() => fail(c)), options), expected);
+      await effect(3)(client);
+    });
+    await deliver("k", 4, options);
+    assert.deepEqual(await effects(), [1, 3, 4]);
+  });
+}
+
+test("calls on one client may nest, but not overlap", async () => {
+  await transaction(async (client) => {
+    const outer = inbox.once(client, "outer", async () => [
+      await inbox.once(client, "inner", effect(1)),
+      await inbox.once(client, "inner", effect(2)),
+    ]);
+    await assert.rejects(inbox.once(client, "other", effect(3)), invalid(/await it first/));
+    assert.deepEqual(await outer, [1, 1]);
+    await inbox.once(client, "other", effect(4));
+  });
+  assert.deepEqual(await effects(), [1, 4]);
+});
+
+test("a pool and a client outside a transaction are rejected", async () => {
+  await assert.rejects(inbox.once(pool, "k", effect(1)), invalid(/Pool/));
+  const client = new pg.Client();
+  await client.connect();
+  await assert.rejects(inbox.once(client, "k", effect(1)), invalid(/not in a transaction/)).finally(() => client.end());
+  await deliver("k", 2);
+  assert.deepEqual(await effects(), [2]);
+});
+
+test("a function that ends the transaction", async () => {
+  const options = { entity: "e", sequence: 1 };
+  const ending = (fn) => transaction((client) => inbox.once(client, "k", fn, options));
+  const ended = failure("HandlerError", "HANDLER_FAILED", { outcome: "unknown" });
+  await assert.rejects(ending((client) => client.query("ROLLBACK").then(() => 1)), ended);
+  await assert.rejects(ending((client) => client.query("COMMIT; SELECT 1 / 0")), { code: "22012" });
+  await assert.rejects(deliver("k", 2, options), failure("UncertainError", "UNCERTAIN", { outcome: "unknown" }));
+  await pool.query("UPDATE ts_messages SET state = 'released'");
+  await deliver("k", 3, options);
+  assert.deepEqual(await effects(), [3]);
+});
+
+test("conflicts", async () => {
+  await deliver("k", 1, { body: "a" });
+  assert.equal(await deliver("k", 2, { body: "b", fingerprint: Uint8Array.of(97) }), 1);
+  for (const options of [{ body: "b" }, {}]) {
+    await assert.rejects(deliver("k", 3, options), failure("ConflictError", "CONFLICT", { action: "dead_letter" }));
+  }
+  assert.deepEqual(await effects(), [1]);
+});
+
+test("stale messages", async () => {
+  for (const sequence of [9, 10, 2n ** 64n - 1n]) await deliver(`${sequence}`, 1, { entity: "e", sequence });
+  for (const sequence of [2n ** 63n, 2n ** 63n, 2n ** 64n - 1n]) {
+    const late = (client) => inbox.once(client, `late ${sequence}`, effect(2), { entity: "e", sequence });
+    await transaction((client) => assert.rejects(late(client), stale));
+  }
+  assert.deepEqual(await column("SELECT COUNT(*) FROM ts_messages WHERE state = 'stale'"), ["2"]);
+  assert.equal(await deliver("9", 3, { entity: "e", sequence: 9 }), 1);
+  const firsts = await Promise.allSettled(["a", "b", "c"].map((key) => deliver(key, 4, { entity: "E", sequence: 0 })));
+  assert.deepEqual(firsts.map(({ reason }) => reason?.code).sort(), ["STALE", "STALE", undefined]);
+  assert.deepEqual(await effects(), [1, 1, 1, 4]);
+});
+
+test("rows that Go wrote", async () => {
+  await deliver("k", 1);
+  await pool.query("UPDATE ts_messages SET result = NULL");
+  assert.equal(await deliver("k", 2), null);
+  await pool.query("UPDATE ts_messages SET result = consumer");
+  const notJson = failure("ResultUnavailableError", "RESULT_NOT_JSON", { outcome: "applied", action: "ack" });
+  await assert.rejects(deliver("k", 2), notJson);
+  await pool.query("UPDATE ts_messages SET state = 'dead'");
+  await assert.rejects(deliver("k", 2), failure("KvonceError", "DEAD", { action: "dead_letter", message: /payments/ }));
+  assert.deepEqual(await effects(), [1]);
+});
+
+test("awkward keys", async () => {
+  const keys = ["a", "A", "a ", "a\0", "á", "a\u0301", ".", "$1'\\", Uint8Array.of(0xff), Uint8Array.of(0xfe)];
+  keys.push("x".repeat(4096), "x".repeat(4095) + "y");
+  for (const offset of [0, 100]) {
+    for (const [n, key] of keys.entries()) {
+      assert.equal(await deliver(key, n + offset, { entity: key, sequence: 1 }), n);
+    }
+  }
+  const stored = await column("SELECT message_key FROM ts_messages ORDER BY 1");
+  assert.deepEqual(stored, keys.map((key) => Buffer.from(key)).sort(Buffer.compare));
+  assert.equal(await deliver("bc", 1, {}, newInbox({}, "a")), 1);
+  assert.equal(await deliver("c", 2, {}, newInbox({}, "ab")), 2);
+});
+
+test("cleanup follows each row's retention", async () => {
+  const brief = newInbox({ retentionMs: 1 });
+  await deliver("kept", 1, { entity: "kept", sequence: 1 });
+  await deliver("brief", 2, { entity: "brief", sequence: 1 }, brief);
+  await pool.query(`INSERT INTO ts_messages
+    SELECT int4send(n), '', '', '', CASE n WHEN 0 THEN 'pending' ELSE 'done' END, '', NULL, 0
+    FROM generate_series(0, 1000) n`);
+  await setTimeout(10);
+  assert.deepEqual([await brief.cleanup(pool), await brief.cleanup(pool)], [1002, 0]);
+  assert.deepEqual([await deliver("kept", 3), await deliver("brief", 3)], [1, 3]);
+  const outlives = await column("SELECT MIN(e.expires_at - m.expires_at) FROM ts_entities e, ts_messages m");
+  assert.ok(Number(outlives[0]) > 13 * 86_400_000);
+});
+
+test("the first call checks the configuration", async () => {
+  for (const [damage, expected] of [
+    ["DROP TABLE ts_schema", misconfigured(/cannot read table ts_schema/)],
+    ["UPDATE ts_schema SET version = 2", misconfigured(/schema version 2/)],
+    ["DROP TABLE ts_entities", misconfigured(/ts_entities must exist/)],
+    ["ALTER TABLE ts_messages DROP CONSTRAINT ts_messages_pkey", misconfigured(/primary key/)],
+    ["ALTER TABLE ts_messages SET UNLOGGED", misconfigured(/logged/)],
+    ["CREATE ROLE ts; GRANT SELECT ON ts_schema, ts_messages TO ts; SET ROLE ts", failure("AuthError", "NOT_ALLOWED")],
+  ]) {
+    const damaged = (client) => client.query(damage).then(() => newInbox().once(client, "k", effect(1)));
+    await assert.rejects(transaction(damaged), expected);
+  }
+});
+
+test("invalid arguments", async () => {
+  assert.throws(() => new SqlInbox("mysql", "payments"), invalid());
+  for (const options of [{ tablePrefix: "a;b" }, { retentionMs: 0 }, { retention: 1 }]) {
+    assert.throws(() => newInbox(options), invalid());
+  }
+  for (const key of ["", "x".repeat(4097), 7]) await assert.rejects(deliver(key, 1), invalid());
+  for (const options of [{ sequence: 0 }, { entity: "e" }, { entity: "e", sequence: -1 }, { leaseMs: 1 }]) {
+    await assert.rejects(deliver("k", 1, options), invalid());
+  }
+  await assert.rejects(inbox.once(undefined, "k", effect(1)), invalid());
+});
+
+test("the recipe", async (t) => {
+  await pool.query(`CREATE TABLE accounts (id integer PRIMARY KEY); INSERT INTO accounts VALUES (1);
+    CREATE TABLE payments (id serial, account integer REFERENCES accounts INITIALLY DEFERRED, amount integer)`);
+  const recipe = await import("./recipe.mjs");
+  t.after(() => recipe.pool.end());
+  const receive = (id, account = 1, amount = 250) => recipe.receive(JSON.stringify({ id, account, amount }));
+
+  const results = await Promise.all([1, 2, 3, 4].map(() => receive("ts-1")));
+  assert.deepEqual(results, Array(4).fill({ payment: 1 }));
+  await assert.rejects(receive("ts-1", 1, 999), { code: "CONFLICT" });
+
+  // The foreign key is deferred, so the commit fails after the function has used the second ID.
+  await assert.rejects(receive("ts-2", 2), { code: "23503" });
+  await pool.query("INSERT INTO accounts VALUES (2)");
+  assert.deepEqual(await receive("ts-2", 2), { payment: 3 });
+
+  // The connection is lost while the commit waits for a lock.
+  await transaction(async (client) => {
+    await client.query("SELECT FROM accounts FOR UPDATE");
+    const rejected = assert.rejects(receive("ts-3"), { code: "57P01" });
+    const cut = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+      WHERE wait_event_type = 'Lock' AND query = 'COMMIT'`;
+    while ((await column(cut)).length === 0) await setTimeout(10);
+    await rejected;
+  });
+  await receive("ts-3");
+  assert.deepEqual(await column("SELECT account FROM payments ORDER BY id"), [1, 2, 1]);
+});

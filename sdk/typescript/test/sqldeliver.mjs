@@ -1,0 +1,15 @@
+// Passes the messages in its argument to the SQL inbox, and prints each result or error code.
+
+import { SqlInbox } from "kvonce";
+import pg from "pg";
+
+const inbox = new SqlInbox("postgres", "payments", { tablePrefix: "shared" });
+const client = new pg.Client();
+await client.connect();
+for (const { key, ...options } of JSON.parse(process.argv.at(-1))) {
+  await client.query("BEGIN");
+  const delivery = inbox.once(client, key, () => ({ by: "typescript é" }), options);
+  console.log(await delivery.then(JSON.stringify, (error) => error.code));
+  await client.query("COMMIT");
+}
+await client.end();

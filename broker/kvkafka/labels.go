@@ -76,3 +76,23 @@ func restore(letter *kgo.Record, topics []string) (record *kgo.Record, hasOrigin
 	}
 	return record, false
 }
+
+type lostField = adapter.Lost[kgo.Record]
+
+// lostFields returns the fields that restore could not restore.
+func lostFields(hasOrigin bool, topics []string) []lostField {
+	lost := []lostField{
+		{Field: "producer", Vary: func(r *kgo.Record) { r.ProducerID++; r.ProducerEpoch++ }},
+		{Field: "leader epoch", Vary: func(r *kgo.Record) { r.LeaderEpoch = 1 }},
+	}
+	if hasOrigin {
+		return lost
+	}
+	for _, topic := range topics {
+		lost = append(lost, lostField{Field: "topic", Vary: func(r *kgo.Record) { r.Topic = topic }})
+	}
+	return append(lost,
+		lostField{Field: "partition", Vary: func(r *kgo.Record) { r.Partition = 0 }},
+		lostField{Field: "offset", Vary: func(r *kgo.Record) { r.Offset = 1 }},
+		lostField{Field: "timestamp", Vary: func(r *kgo.Record) { r.Timestamp = time.Unix(1, 0) }})
+}

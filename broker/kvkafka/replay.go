@@ -22,9 +22,6 @@ import (
 
 const replayCommitInterval = time.Second
 
-var errKeyNeedsOrigin = errors.New("the key depends on the record's topic, partition, offset or timestamp, " +
-	"which the dead letter lacks")
-
 // DeadLetters returns the source for [client.Consumer.Replay]. It joins no group, and keeps its
 // progress in the offsets of the group "GROUP.replay.CONSUMER". Dead letters stay in their topic
 // until Kafka deletes them, but later replays skip those that were acknowledged.
@@ -161,30 +158,17 @@ func (r *replay) fetch(ctx context.Context) error {
 
 func (r *replay) envelope(p *replayPartition, letter *kgo.Record) client.Envelope {
 	record, hasOrigin := restore(letter, r.config.Topics)
-	envelope := r.config.envelope(record)
-	if !hasOrigin && envelope.Invalid == nil && r.keyNeedsOrigin(*record, envelope.Message.Key) {
-		envelope.Invalid = errKeyNeedsOrigin
-	}
+	describe := func(record kgo.Record) client.Envelope { return r.config.envelope(&record) }
+	envelope := adapter.Restored(*record, describe, lostFields(hasOrigin, r.config.Topics))
 	envelope.Settler = replayDelivery{r, p, letter.Offset}
-	envelope.Copy = client.DeadLetterCopy{
-		Consumer: adapter.LabeledConsumer(label(letter, adapter.ConsumerHeader), r.run),
-		Time:     record.Timestamp,
-		ID:       fmt.Sprintf("%s/%d/%d", letter.Topic, letter.Partition, letter.Offset),
+	var otherSource string
+	if topic := label(letter, topicHeader); topic != "" && !slices.Contains(r.config.Topics, topic) {
+		otherSource = "topic " + topic
 	}
-	if record.Timestamp.UnixMilli() <= 0 { // the producer set none
-		envelope.Copy.Time = letter.Timestamp
-	}
+	envelope.Copy = adapter.DescribeCopy(func(name string) string { return label(letter, name) }, r.run, otherSource)
+	envelope.Copy.Time = adapter.Earliest(record.Timestamp, letter.Timestamp)
+	envelope.Copy.ID = fmt.Sprintf("%s/%d/%d", letter.Topic, letter.Partition, letter.Offset)
 	return envelope
-}
-
-// keyNeedsOrigin reports whether the key changes with the fields that could not be restored. Such
-// a key differs from the original one, so the inbox would not recognize the message.
-func (r *replay) keyNeedsOrigin(record kgo.Record, key string) bool {
-	record.Partition, record.Offset, record.Timestamp = 0, 0, time.Unix(0, 0)
-	return slices.ContainsFunc(r.config.Topics, func(topic string) bool {
-		record.Topic = topic
-		return r.config.envelope(&record).Message.Key != key
-	})
 }
 
 func (r *replay) Close(ctx context.Context) error {

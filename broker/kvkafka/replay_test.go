@@ -84,7 +84,8 @@ func TestReplayRestoresTheOriginalRecord(t *testing.T) {
 		require.Equal(t, original.Message, copies[i].Message)
 		require.Equal(t, original.OrderKey, copies[i].OrderKey)
 		require.Equal(t, client.DeadLetterCopy{
-			Consumer: "debits", Time: recordOf(original).Timestamp, ID: fmt.Sprint("payments-dead/0/", i),
+			Consumer: "debits", Reason: "rejected",
+			Time: recordOf(original).Timestamp, ID: fmt.Sprint("payments-dead/0/", i),
 		}, copies[i].Copy)
 		require.NoError(t, original.Ownership.Err())
 	}
@@ -105,7 +106,45 @@ func TestReplayOfDeadLettersWithoutAnOrigin(t *testing.T) {
 	require.Equal(t, letters[1].Timestamp.UnixMilli(), copies[1].Copy.Time.UnixMilli())
 
 	config.Topics = append(config.Topics, "refunds")
-	require.ErrorIs(t, f.drain(f.openReplay(config, "debits"))[0].Invalid, errKeyNeedsOrigin)
+	require.ErrorContains(t, f.drain(f.openReplay(config, "debits"))[0].Invalid, "original topic")
+}
+
+// envelopeOf returns what a replay of the topic "payments" makes of a dead letter.
+func envelopeOf(letter *kgo.Record, prepare func(*kgo.Record, *client.Message) error) client.Envelope {
+	key := func(*kgo.Record) (string, error) { return "key", nil }
+	r := &replay{config: Config{Topics: []string{"payments"}, Key: key, Prepare: prepare}}
+	r.run.Consumer = "debits"
+	return r.envelope(nil, letter)
+}
+
+func TestReplayInventsNoSequenceNumber(t *testing.T) {
+	for field, value := range map[string]func(*kgo.Record) int64{
+		"offset":    func(r *kgo.Record) int64 { return r.Offset },
+		"partition": func(r *kgo.Record) int64 { return int64(r.Partition) },
+		"timestamp": func(r *kgo.Record) int64 { return r.Timestamp.Unix() },
+		"producer":  func(r *kgo.Record) int64 { return r.ProducerID },
+	} {
+		e := envelopeOf(&kgo.Record{Timestamp: time.Now()}, func(r *kgo.Record, m *client.Message) error {
+			m.Entity, m.Sequence = "alice", uint64(value(r))
+			return nil
+		})
+		require.ErrorContains(t, e.Invalid, "original "+field)
+	}
+}
+
+func letterOf(original *kgo.Record) *kgo.Record {
+	return &kgo.Record{Timestamp: time.Now().Add(-time.Hour), Headers: labelChoices(original, "debits", errRejected)[0]}
+}
+
+func TestProducerTimestampNeverMakesALetterYounger(t *testing.T) {
+	for _, produced := range []time.Time{time.Now(), time.Now().AddDate(1, 0, 0), time.UnixMilli(-1)} {
+		letter := letterOf(&kgo.Record{Topic: "payments", Timestamp: produced})
+		require.Equal(t, letter.Timestamp, envelopeOf(letter, nil).Copy.Time)
+	}
+}
+
+func TestLetterFromAnotherTopicIsAnotherConsumers(t *testing.T) {
+	require.Equal(t, "debits on topic refunds", envelopeOf(letterOf(&kgo.Record{Topic: "refunds"}), nil).Copy.Consumer)
 }
 
 func TestRepeatedReplayReturnsOnlyWhatWasLeft(t *testing.T) {

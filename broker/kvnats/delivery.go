@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ const (
 	subjectHeader   = "kvonce-subject"
 	timestampHeader = "kvonce-timestamp" // when the message was published, in RFC 3339 format
 	sequenceHeader  = "kvonce-sequence"
+	sourceHeader    = "kvonce-source" // see Config.sourceName
 )
 
 // Headers that start with serverPrefix are instructions to a stream, so dead letters replace that
@@ -63,6 +65,7 @@ func (d delivery) DeadLetter(ctx context.Context, reason error) error {
 	labels := []label{ // most important first
 		{subjectHeader, d.msg.Subject()},
 		{adapter.ConsumerHeader, adapter.HeaderValue(d.source.run.Consumer)},
+		{sourceHeader, d.source.config.sourceName()},
 		{adapter.ReasonHeader, adapter.HeaderValue(reason.Error())},
 	}
 	if metadata, err := d.msg.Metadata(); err == nil {
@@ -85,6 +88,9 @@ func (d delivery) publishCopy(ctx context.Context, labels []label) error {
 	letter := nats.NewMsg(d.source.config.DeadLetterSubject)
 	letter.Data = d.msg.Data()
 	for name, values := range d.msg.Headers() {
+		if slices.Contains(labelNames, name) {
+			continue // A republished dead letter has labels that no longer apply.
+		}
 		if rest, found := strings.CutPrefix(name, serverPrefix); found {
 			name = inertPrefix + rest
 		}

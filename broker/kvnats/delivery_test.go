@@ -37,7 +37,7 @@ func TestDeadLetterDisablesServerHeaders(t *testing.T) {
 		"Orig-Msg-Id": {"1"}, "Orig-Expected-Stream": {"orders"}, "Orig-Expected-Last-Sequence": {"0"},
 		"Orig-Rollup": {"all"}, "tags": {"a", "b"},
 		"kvonce-subject": {"orders"}, "kvonce-consumer": {"debits"}, "kvonce-reason": {"two lines"},
-		"kvonce-sequence": {"1"},
+		"kvonce-sequence": {"1"}, "kvonce-source": {"orders/" + f.Consumer},
 	}, header)
 }
 

@@ -125,12 +125,16 @@ func (r *replaySource) checkPermission(operation string) error {
 }
 
 func (r *replaySource) envelope(letter *jetstream.RawStreamMsg) client.Envelope {
-	envelope := r.config.envelope(r.config.restore(letter))
-	envelope.Copy = client.DeadLetterCopy{
-		Consumer: adapter.LabeledConsumer(letter.Header.Get(adapter.ConsumerHeader), r.run),
-		Time:     publishTime(letter),
-		ID:       fmt.Sprintf("stream %s, sequence %d", r.settings.Name, letter.Sequence),
+	msg := r.config.restore(letter)
+	describe := func(msg restoredMsg) client.Envelope { return r.config.envelope(&msg) }
+	envelope := adapter.Restored(*msg, describe, msg.lostFields())
+	var otherSource string
+	if name := letter.Header.Get(sourceHeader); name != "" && name != r.config.sourceName() {
+		otherSource = "source " + name
 	}
+	envelope.Copy = adapter.DescribeCopy(letter.Header.Get, r.run, otherSource)
+	envelope.Copy.Time = adapter.Earliest(publishTime(letter), letter.Time)
+	envelope.Copy.ID = fmt.Sprintf("stream %s, sequence %d", r.settings.Name, letter.Sequence)
 	envelope.Settler = replaySettler{r, letter.Sequence}
 	return envelope
 }
@@ -160,9 +164,16 @@ func (s replaySettler) Ack(ctx context.Context) error {
 	}
 	ctx, cancel := r.requestContext(ctx)
 	defer cancel()
-	if err := r.stream.DeleteMsg(ctx, s.sequence); err != nil {
+	if err := r.stream.DeleteMsg(ctx, s.sequence); err != nil && !s.isGone(ctx) {
 		return cmp.Or(r.checkPermission("DELETE"),
 			fmt.Errorf("kvnats: delete message %d from dead-letter stream %q: %w", s.sequence, r.settings.Name, err))
 	}
 	return nil
+}
+
+// isGone reports whether the letter has expired or another replay has deleted it. The error from a
+// deletion does not tell, because it depends on the server's version and the type of storage.
+func (s replaySettler) isGone(ctx context.Context) bool {
+	_, err := s.source.stream.GetMsg(ctx, s.sequence)
+	return errors.Is(err, jetstream.ErrMsgNotFound)
 }

@@ -73,8 +73,52 @@ func TestReplayRestoresMessages(t *testing.T) {
 	require.NoError(t, restored.Invalid)
 	require.Equal(t, original.Message, restored.Message)
 	require.Equal(t, "debits", restored.Copy.Consumer)
+	require.Equal(t, "rejected", restored.Copy.Reason)
 	require.True(t, published.Equal(restored.Copy.Time))
 	require.EqualValues(t, 1, seen.Sequence.Stream)
+}
+
+func TestLetterFromAnotherSourceIsAnotherConsumers(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, defaults)
+	f.publish("body", nil)
+	require.NoError(t, f.receiveOne(f.open(), 1).Settler.DeadLetter(t.Context(), errRejected))
+	own := f.Config
+	for _, other := range [][2]string{{"refunds", own.Consumer}, {own.Stream, "refunds"}} {
+		f.Stream, f.Consumer = other[0], other[1]
+		require.Equal(t, "debits on source orders/"+own.Consumer, f.receiveOne(f.openReplay(), 1).Copy.Consumer)
+	}
+}
+
+func TestAckOfALetterThatIsAlreadyGone(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, defaults)
+	f.addLetter(f.DeadLetterSubject, "a")
+	letter := f.receiveOne(f.openReplay(), 1)
+	require.Equal(t, []string{"a"}, f.replay(f.remove))
+	f.remove(letter)
+	require.NoError(t, f.JetStream.DeleteStream(t.Context(), f.DeadLetterSubject))
+	require.Error(t, letter.Settler.Ack(t.Context()))
+}
+
+func TestReplayInventsNoEntity(t *testing.T) {
+	r := &replaySource{config: Config{
+		Key: func(jetstream.Msg) (string, error) { return "key", nil },
+		Prepare: func(msg jetstream.Msg, m *client.Message) error {
+			m.Entity = msg.Subject()
+			if metadata, err := msg.Metadata(); err == nil {
+				m.Sequence = metadata.Sequence.Stream
+			}
+			return nil
+		},
+	}}
+	letter := &jetstream.RawStreamMsg{Subject: "dead", Header: nats.Header{}}
+	require.ErrorContains(t, r.envelope(letter).Invalid, "original subject")
+	letter.Header.Set(subjectHeader, "orders")
+	require.ErrorContains(t, r.envelope(letter).Invalid, "original metadata")
+	letter.Header.Set(sequenceHeader, "7")
+	letter.Header.Set(timestampHeader, "2024-01-01T00:00:00Z")
+	require.NoError(t, r.envelope(letter).Invalid)
 }
 
 func TestRestoreALetterFromRelease030(t *testing.T) {
@@ -170,6 +214,8 @@ func TestReplayReportsMissingPermissions(t *testing.T) {
 
 	f, source = open("undeletable")
 	letter := f.receiveOne(source, 1)
+	_, err = f.poll(source, 1)
+	require.Equal(t, io.EOF, err)
 	require.Eventually(t, func() bool {
 		return errors.Is(letter.Settler.Ack(t.Context()), nats.ErrPermissionViolation)
 	}, waitTimeout, time.Millisecond)

@@ -1,7 +1,6 @@
 package kvnats
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -16,7 +15,9 @@ import (
 )
 
 var (
-	labelNames = []string{subjectHeader, adapter.ConsumerHeader, adapter.ReasonHeader, timestampHeader, sequenceHeader}
+	labelNames = []string{
+		subjectHeader, adapter.ConsumerHeader, sourceHeader, adapter.ReasonHeader, timestampHeader, sequenceHeader,
+	}
 	// knownInstructions holds the beginnings of JetStream's common header names, after
 	// serverPrefix.
 	knownInstructions = []string{"Msg-Id", "Expected-", "Rollup", "TTL"}
@@ -26,15 +27,19 @@ var (
 
 // restoredMsg presents a dead letter to the user's functions as the message that it was.
 type restoredMsg struct {
-	subject  string
+	subject  string // empty if the dead letter has no label for it
 	header   nats.Header
 	data     []byte
 	metadata *jetstream.MsgMetadata // nil if the dead letter has no labels for it
 }
 
+// sourceName identifies the source. It includes the JetStream consumer, because consumers of one
+// stream can select different subjects for different handlers.
+func (c Config) sourceName() string { return c.Stream + "/" + c.Consumer }
+
 func (c Config) restore(letter *jetstream.RawStreamMsg) *restoredMsg {
 	msg := &restoredMsg{
-		subject: cmp.Or(letter.Header.Get(subjectHeader), letter.Subject),
+		subject: letter.Header.Get(subjectHeader),
 		header:  restoreHeader(letter.Header),
 		data:    letter.Data,
 	}
@@ -45,6 +50,25 @@ func (c Config) restore(letter *jetstream.RawStreamMsg) *restoredMsg {
 		}
 	}
 	return msg
+}
+
+type lostField = adapter.Lost[restoredMsg]
+
+// lostFields returns the fields that could not be restored.
+func (m *restoredMsg) lostFields() (lost []lostField) {
+	if m.subject == "" {
+		lost = append(lost, lostField{Field: "subject", Vary: func(m *restoredMsg) { m.subject = adapter.OtherRoute }})
+	}
+	if m.metadata == nil {
+		lost = append(lost, lostField{Field: "metadata", Vary: func(m *restoredMsg) {
+			m.metadata = &jetstream.MsgMetadata{Sequence: jetstream.SequencePair{Stream: 1}, Timestamp: time.Unix(1, 0)}
+		}})
+	}
+	return append(lost, lostField{Field: "consumer sequence number", Vary: func(m *restoredMsg) {
+		metadata := *m.metadata
+		metadata.Sequence.Consumer++
+		m.metadata = &metadata
+	}})
 }
 
 // restoreHeader removes the labels and undoes the renaming. A producer can also use inertPrefix for

@@ -15,6 +15,7 @@ import (
 
 // Annotations are the headers that this package adds to a dead letter.
 const (
+	queueHeader      = "kvonce-queue"
 	exchangeHeader   = "kvonce-exchange"
 	routingKeyHeader = "kvonce-routing-key"
 	expirationHeader = "kvonce-expiration"
@@ -26,7 +27,7 @@ const (
 
 var annotationNames = []string{
 	adapter.ReasonHeader, adapter.ConsumerHeader, exchangeHeader, routingKeyHeader, expirationHeader,
-	userIDHeader, ccHeader, timestampHeader, replayHeader,
+	userIDHeader, ccHeader, timestampHeader, replayHeader, queueHeader,
 }
 
 // deathHeader lists the queues from which the broker has dead-lettered a message, latest first.
@@ -60,7 +61,7 @@ func withoutAnnotations(headers amqp.Table) amqp.Table {
 // package did not publish has none yet, but the copy cannot keep all of its fields either.
 func (c Config) renewedAnnotations(letter amqp.Delivery) amqp.Table {
 	headers := displacedFields(c.restore(letter))
-	for _, name := range []string{adapter.ReasonHeader, adapter.ConsumerHeader, timestampHeader} {
+	for _, name := range []string{adapter.ReasonHeader, adapter.ConsumerHeader, queueHeader, timestampHeader} {
 		if value, ok := letter.Headers[name]; ok {
 			headers[name] = value
 		}
@@ -68,7 +69,8 @@ func (c Config) renewedAnnotations(letter amqp.Delivery) amqp.Table {
 	return headers
 }
 
-// restore returns the message as it was before it became a dead letter.
+// restore returns the message as it was before it became a dead letter. If its route is unknown,
+// the exchange and the routing key are both empty.
 func (c Config) restore(letter amqp.Delivery) amqp.Delivery {
 	m, headers := letter, letter.Headers
 	m.Headers = withoutAnnotations(headers)
@@ -78,14 +80,33 @@ func (c Config) restore(letter amqp.Delivery) amqp.Delivery {
 	}
 	m.UserId = cmp.Or(m.UserId, text(headers, userIDHeader))
 	m.Expiration = cmp.Or(m.Expiration, text(headers, expirationHeader))
-	labeled, death := text(headers, adapter.ConsumerHeader) != "", c.death(letter)
-	switch {
-	case !labeled && death != nil:
+	m.Exchange, m.RoutingKey = text(headers, exchangeHeader), text(headers, routingKeyHeader)
+	if death := c.death(letter); death != nil && text(headers, adapter.ConsumerHeader) == "" {
 		restoreFromDeath(&m, death)
-	case labeled || text(headers, exchangeHeader) != "" || text(headers, routingKeyHeader) != "":
-		m.Exchange, m.RoutingKey = text(headers, exchangeHeader), text(headers, routingKeyHeader)
 	}
 	return m
+}
+
+type lostField = adapter.Lost[amqp.Delivery]
+
+// lostFields returns the fields that a restored message lacks. A letter without a route had no room
+// for annotations, so it may also have lost the other displaced fields.
+func lostFields(m amqp.Delivery) []lostField {
+	lost := []lostField{{Field: "delivery tag", Vary: func(m *amqp.Delivery) { m.DeliveryTag++ }}}
+	if m.Exchange != "" || m.RoutingKey != "" {
+		return lost
+	}
+	return append(lost,
+		lostField{Field: "exchange", Vary: func(m *amqp.Delivery) { m.Exchange = adapter.OtherRoute }},
+		lostField{Field: "routing key", Vary: func(m *amqp.Delivery) { m.RoutingKey = adapter.OtherRoute }},
+		lostField{Field: "user ID", Vary: func(m *amqp.Delivery) { m.UserId = cmp.Or(m.UserId, "1") }},
+		lostField{Field: "expiration", Vary: func(m *amqp.Delivery) { m.Expiration = cmp.Or(m.Expiration, "1") }},
+		lostField{Field: "CC header", Vary: func(m *amqp.Delivery) {
+			if m.Headers["CC"] == nil {
+				m.Headers = maps.Clone(m.Headers)
+				m.Headers["CC"] = []any{adapter.OtherRoute}
+			}
+		}})
 }
 
 func restoreFromDeath(m *amqp.Delivery, death amqp.Table) {
@@ -119,35 +140,26 @@ func (c Config) death(letter amqp.Delivery) (latest amqp.Table) {
 
 // describeCopy returns the owner and the age of a dead letter.
 func (c Config) describeCopy(letter amqp.Delivery, replay client.SourceConfig) client.DeadLetterCopy {
-	owner := adapter.LabeledConsumer(text(letter.Headers, adapter.ConsumerHeader), replay)
-	stored, _ := time.Parse(time.RFC3339, text(letter.Headers, timestampHeader))
-	var moved time.Time
-	if death := c.death(letter); owner == "" && death != nil {
-		moved, _ = death["time"].(time.Time)
-		// If several queues share the dead-letter queue, a replay that accepts unlabeled letters
-		// must not take those of the others.
-		if queue := text(death, "queue"); queue != c.Queue {
-			owner = "queue " + queue
-		}
+	label := func(name string) string { return text(letter.Headers, name) }
+	stored, _ := time.Parse(time.RFC3339, label(timestampHeader))
+	death := c.death(letter)
+	died, _ := death["time"].(time.Time)
+	queue, moved := label(queueHeader), time.Time{}
+	if label(adapter.ConsumerHeader) == "" && death != nil {
+		queue, moved = text(death, "queue"), died
 	}
-	return client.DeadLetterCopy{Consumer: owner, Time: earliest(stored, moved, letter.Timestamp), ID: letter.MessageId}
-}
-
-// earliest returns the earliest plausible time, or the zero time. RabbitMQ does not record when a
-// message was published, and the producer's timestamp can be anything. A time that is too early
-// only makes a replay leave the letter, but one that is too late could let it apply the message
-// twice.
-func earliest(times ...time.Time) (first time.Time) {
-	limit := time.Now().Add(maxClockSkew)
-	for _, t := range times {
-		if t.Unix() > 0 && t.Before(limit) && (first.IsZero() || t.Before(first)) {
-			first = t
-		}
+	var otherSource string
+	if queue != "" && queue != c.Queue {
+		otherSource = "queue " + queue
 	}
-	return first
+	description := adapter.DescribeCopy(label, replay, otherSource)
+	if text(death, "queue") == c.Queue && !died.Before(stored) {
+		description.Reason = "" // The broker moved a republished letter, so it describes an earlier failure.
+	}
+	// RabbitMQ does not record when a message was published.
+	description.Time, description.ID = adapter.Earliest(stored, moved, letter.Timestamp), letter.MessageId
+	return description
 }
-
-const maxClockSkew = 5 * time.Minute
 
 func text(table amqp.Table, name string) string {
 	value, _ := table[name].(string)

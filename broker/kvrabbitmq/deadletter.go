@@ -28,6 +28,7 @@ var errRejected = errors.New("the broker rejected the message; check the queue's
 // acknowledgements.
 type deadLetterQueue struct {
 	name     string
+	source   string // the queue that the messages come from
 	consumer string
 	dial     func() (*amqp.Connection, error)
 	// confirmTimeout prevents an unconfirmed publish from blocking all later ones.
@@ -48,7 +49,7 @@ type deadLetterQueue struct {
 
 func openDeadLetterQueue(ctx context.Context, config Config, consumer string) (*deadLetterQueue, error) {
 	q := &deadLetterQueue{
-		name: config.DeadLetterQueue, consumer: consumer, dial: config.Dial,
+		name: config.DeadLetterQueue, source: config.Queue, consumer: consumer, dial: config.Dial,
 		confirmTimeout: time.Minute, turn: semaphore.NewWeighted(1),
 	}
 	return q, q.connect(ctx)
@@ -76,6 +77,8 @@ func (q *deadLetterQueue) connect(ctx context.Context) error {
 
 // store publishes a copy of the message. It returns nil only if the queue contains that copy.
 func (q *deadLetterQueue) store(ctx context.Context, message amqp.Delivery, reason error) error {
+	// A republished dead letter must not keep its old annotations, even if the new ones do not fit.
+	message.Headers = withoutAnnotations(message.Headers)
 	return q.withSession(ctx, func() error { return q.publishCopy(message, q.annotations(message, reason)) })
 }
 
@@ -167,6 +170,7 @@ func (q *deadLetterQueue) annotations(m amqp.Delivery, reason error) amqp.Table 
 	headers := displacedFields(m)
 	headers[adapter.ReasonHeader] = adapter.HeaderValue(reason.Error())
 	headers[adapter.ConsumerHeader] = adapter.HeaderValue(q.consumer)
+	headers[queueHeader] = q.source
 	headers[timestampHeader] = time.Now().UTC().Format(time.RFC3339)
 	return headers
 }

@@ -37,6 +37,7 @@ func testDeadLetterIsIntact(t *testing.T, f *fixture) {
 		Headers: amqp.Table{
 			"nested": nested, "kvonce-reason": "bad payment", "kvonce-consumer": "debits", "kvonce-cc": []any{"audit"},
 			"kvonce-expiration": "3600000", "kvonce-user-id": "admin", "kvonce-routing-key": f.config.Queue,
+			"kvonce-queue": f.config.Queue,
 		},
 		DeliveryMode: amqp.Persistent, DeliveryTag: 1, RoutingKey: f.config.DeadLetterQueue,
 		ContentType: "image/png", ContentEncoding: "gzip", Priority: 3, CorrelationId: "trace",
@@ -112,12 +113,12 @@ func testDeniedDeadLetterFails(t *testing.T, f *fixture) {
 // Operators' tools read these headers, so their names are part of the released interface.
 func TestDeadLetterHeaderNames(t *testing.T) {
 	m := amqp.Delivery{Exchange: "shop", RoutingKey: "orders", Expiration: "1000", UserId: "anna", Headers: amqp.Table{"CC": "audit"}}
-	annotations := (&deadLetterQueue{consumer: "debits"}).annotations(m, errPoison)
+	annotations := (&deadLetterQueue{source: "payments", consumer: "debits"}).annotations(m, errPoison)
 	require.NotEmpty(t, annotations["kvonce-timestamp"])
 	delete(annotations, "kvonce-timestamp")
 	require.Equal(t, amqp.Table{
 		"kvonce-reason": "bad payment", "kvonce-consumer": "debits", "kvonce-exchange": "shop", "kvonce-routing-key": "orders",
-		"kvonce-expiration": "1000", "kvonce-user-id": "anna", "kvonce-cc": "audit",
+		"kvonce-expiration": "1000", "kvonce-user-id": "anna", "kvonce-cc": "audit", "kvonce-queue": "payments",
 	}, annotations)
 }
 

@@ -149,7 +149,8 @@ func (r *replaySource) next(ctx context.Context) (*amqp.Delivery, error) {
 }
 
 func (r *replaySource) envelope(letter amqp.Delivery) client.Envelope {
-	envelope := r.config.envelope(r.config.restore(letter))
+	m := r.config.restore(letter)
+	envelope := adapter.Restored(m, r.config.envelope, lostFields(m))
 	envelope.Copy = r.config.describeCopy(letter, r.run)
 	envelope.Redelivered = letter.Redelivered
 	envelope.Ownership = r.alive

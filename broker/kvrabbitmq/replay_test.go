@@ -80,7 +80,7 @@ func (f *fixture) publishRouted() (subscriber string, seen *amqp.Delivery) {
 }
 
 // requireRestored replays the only dead letter three times, and leaves it twice.
-func (f *fixture) requireRestored(seen *amqp.Delivery, owner string) {
+func (f *fixture) requireRestored(seen *amqp.Delivery, owner, reason string) {
 	original := *seen
 	require.Equal(f.t, "amq.topic", original.Exchange)
 	var copies []client.DeadLetterCopy
@@ -95,7 +95,19 @@ func (f *fixture) requireRestored(seen *amqp.Delivery, owner string) {
 	require.Empty(f.t, f.replay(f.remove))
 	require.WithinDuration(f.t, time.Now(), copies[0].Time, time.Hour)
 	for _, c := range copies {
-		require.Equal(f.t, client.DeadLetterCopy{Consumer: owner, Time: copies[0].Time, ID: "id"}, c)
+		require.Equal(f.t, client.DeadLetterCopy{Consumer: owner, Reason: reason, Time: copies[0].Time, ID: "id"}, c)
+	}
+}
+
+// requireForeign replays the only dead letter twice with another source queue.
+func (f *fixture) requireForeign(owner string) {
+	other := *f
+	other.config.Queue, other.config.Prepare = "other", nil
+	for range 2 {
+		require.Len(f.t, other.replay(func(e client.Envelope) {
+			require.Equal(f.t, owner, e.Copy.Consumer)
+			f.leave(e)
+		}), 1)
 	}
 }
 
@@ -103,7 +115,8 @@ func testReplayRestoresMessages(t *testing.T, f *fixture) {
 	subscriber, seen := f.publishRouted()
 	e := f.receive(f.open())
 	require.NoError(t, e.Settler.DeadLetter(f.context(), errPoison))
-	f.requireRestored(seen, "debits")
+	f.requireForeign("debits on queue " + f.config.Queue)
+	f.requireRestored(seen, "debits", "bad payment")
 	f.awaitReady(subscriber, 1)
 }
 
@@ -118,14 +131,8 @@ func testReplayOfLettersMovedByTheBroker(t *testing.T, f *fixture) {
 	require.NoError(t, source.Close(f.context()))
 	f.awaitReady(f.config.DeadLetterQueue, 1)
 
-	other := *f
-	other.config.Queue = "other"
-	other.config.Prepare = nil
-	other.replay(func(e client.Envelope) {
-		require.Equal(t, "queue "+f.config.Queue, e.Copy.Consumer)
-		f.leave(e)
-	})
-	f.requireRestored(seen, "")
+	f.requireForeign("the consumer of queue " + f.config.Queue)
+	f.requireRestored(seen, "", "")
 	f.awaitReady(subscriber, 1)
 }
 
@@ -219,5 +226,41 @@ func TestRestoreALetterFromRelease030(t *testing.T) {
 	}}
 	config := Config{Queue: "payments"}
 	require.Equal(t, amqp.Delivery{Exchange: "shop", Headers: amqp.Table{"x-death": deaths}}, config.restore(letter))
-	require.Equal(t, client.DeadLetterCopy{Consumer: "debits"}, config.describeCopy(letter, debits))
+	require.Equal(t, client.DeadLetterCopy{Consumer: "debits", Reason: "bad"}, config.describeCopy(letter, debits))
+}
+
+func envelopeOf(config Config, letter amqp.Delivery) client.Envelope {
+	return (&replaySource{session: &session{}, config: config, run: debits}).envelope(letter)
+}
+
+func TestReplayInventsNoKey(t *testing.T) {
+	for field, key := range map[string]func(amqp.Delivery) string{
+		"exchange":    func(m amqp.Delivery) string { return m.Exchange },
+		"routing key": func(m amqp.Delivery) string { return m.RoutingKey },
+		"user ID":     func(m amqp.Delivery) string { return m.UserId },
+	} {
+		config := Config{Key: func(m amqp.Delivery) (string, error) { return "p-" + key(m), nil }}
+		letter := amqp.Delivery{RoutingKey: "payments-dead"}
+		require.ErrorContains(t, envelopeOf(config, letter).Invalid, "original "+field)
+		letter.Headers = config.renewedAnnotations(letter)
+		require.ErrorContains(t, envelopeOf(config, letter).Invalid, "original "+field, "after a replay left it")
+		letter.Headers[exchangeHeader] = "shop"
+		require.NoError(t, envelopeOf(config, letter).Invalid)
+	}
+}
+
+func TestLetterFromAnotherQueueIsAnotherConsumers(t *testing.T) {
+	letter := amqp.Delivery{Headers: amqp.Table{"kvonce-consumer": "debits", "kvonce-queue": "refunds"}}
+	require.Equal(t, "debits on queue refunds", Config{Queue: "payments"}.describeCopy(letter, debits).Consumer)
+}
+
+func TestReasonOfAnEarlierFailureIsIgnored(t *testing.T) {
+	stored := time.Now().Add(-time.Hour)
+	for moved, want := range map[time.Duration]string{-time.Minute: "bad", time.Minute: ""} {
+		letter := amqp.Delivery{Headers: amqp.Table{
+			"kvonce-consumer": "debits", "kvonce-reason": "bad", timestampHeader: stored.Format(time.RFC3339),
+			deathHeader: []any{amqp.Table{"queue": "payments", "time": stored.Add(moved)}},
+		}}
+		require.Equal(t, want, Config{Queue: "payments"}.describeCopy(letter, debits).Reason)
+	}
 }

@@ -10,9 +10,16 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// envelopes converts the messages of one response. Each envelope's Settler is a *settler.
-func (s *Source) envelopes(messages []types.Message) []client.Envelope {
+// envelope calls the user's functions for a message.
+func (s *Source) envelope(m types.Message) client.Envelope {
 	extractor := adapter.Extractor[types.Message]{Key: s.config.Key, Prepare: s.config.Prepare, OrderKey: s.config.OrderKey}
+	return extractor.Envelope(m, client.Message{
+		Body: []byte(aws.ToString(m.Body)), Topic: s.queue.name(), Headers: headersOf(m),
+	})
+}
+
+// envelopes converts the messages of one response. Each envelope's Settler is a *settler.
+func (s *Source) envelopes(messages []types.Message, describe func(types.Message) client.Envelope) []client.Envelope {
 	envelopes := make([]client.Envelope, len(messages))
 	for _, group := range groupsOf(messages, s.queue.fifo) {
 		// The messages of a group share one ownership context, so that no message is processed
@@ -21,9 +28,7 @@ func (s *Source) envelopes(messages []types.Message) []client.Envelope {
 		owned.ctx, owned.lose = context.WithCancel(context.Background())
 		for _, i := range group {
 			m := messages[i]
-			e := extractor.Envelope(m, client.Message{
-				Body: []byte(aws.ToString(m.Body)), Topic: s.queue.name(), Headers: headersOf(m),
-			})
+			e := describe(m)
 			e.Redelivered = m.Attributes[receiveCountAttribute] != "1"
 			e.Ownership, e.HeartbeatInterval = owned.ctx, s.receiver.visibility/3
 			e.Settler = newSettler(s, m, owned)

@@ -3,7 +3,9 @@ package kvsqs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -30,6 +32,9 @@ type replay struct {
 	cutoff time.Time // by SQS's clock; copies that were sent later are not replayed
 	held   *heldSet
 	end    endDetector
+	// denied is set when a deletion fails permanently. It ends the replay, because copies that
+	// cannot be deleted would block their message groups.
+	denied atomic.Pointer[error]
 
 	mu        sync.Mutex
 	delivered map[string]bool // the message IDs of the copies that were delivered and not deleted
@@ -58,6 +63,9 @@ func (r *replay) Open(ctx context.Context, run client.SourceConfig) error {
 }
 
 func (r *replay) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+	if denied := r.denied.Load(); denied != nil {
+		return nil, *denied
+	}
 	if err := r.held.renew(ctx); err != nil {
 		return nil, err
 	}
@@ -116,11 +124,7 @@ func (r *replay) deliver(ctx context.Context, letters []types.Message, limit int
 	for _, t := range finished {
 		r.finish(ctx, t)
 	}
-	originals := make([]types.Message, len(chosen))
-	for i, letter := range chosen {
-		originals[i] = r.source.restore(letter)
-	}
-	envelopes := r.source.envelopes(originals)
+	envelopes := r.source.envelopes(chosen, r.source.restoredEnvelope)
 	for i := range envelopes {
 		e := &envelopes[i]
 		e.Copy = r.source.describeCopy(chosen[i])
@@ -186,6 +190,11 @@ type replaySettler struct {
 
 func (s *replaySettler) Ack(ctx context.Context) error {
 	err := s.settler.Ack(ctx)
+	if isPermanent(err) {
+		err = fmt.Errorf("kvsqs: delete a dead letter from queue %q, which needs the permission sqs:DeleteMessage: %w",
+			s.source.receiver.url, err)
+		s.replay.denied.Store(&err)
+	}
 	s.settle(ctx, err == nil)
 	return err
 }

@@ -173,7 +173,9 @@ func TestReplayRestoresTheOriginalMessage(t *testing.T) {
 		replayed := receiveAtLeast(t, open(t, NewSource(config).DeadLetters()), 1)[0]
 		require.Equal(t, first.Message, replayed.Message)
 		require.Equal(t, first.OrderKey, replayed.OrderKey)
-		require.Equal(t, client.DeadLetterCopy{Consumer: "debits", Time: time.UnixMilli(published.UnixMilli()), ID: "dead1"}, replayed.Copy)
+		require.Equal(t, client.DeadLetterCopy{
+			Consumer: "debits", Reason: "poison", Time: time.UnixMilli(published.UnixMilli()), ID: "dead1",
+		}, replayed.Copy)
 		require.Equal(t, original.MessageAttributes, seen.MessageAttributes)
 		delete(original.Attributes, "SequenceNumber")
 		delete(original.Attributes, firstReceiveAttribute)
@@ -210,8 +212,63 @@ func TestReplayDescribesCopiesOfEveryOrigin(t *testing.T) {
 		require.Equal(t, map[string][2]string{
 			"moved by the redrive policy": {}, "from 0.3.0": {"debits", "order-1"}, "without labels": {},
 			"of another consumer": {"mail"}, "of another queue": {"debits on queue refunds"},
-			"moved from another queue": {"the consumer of arn:refunds"},
+			"moved from another queue": {"the consumer of queue arn:refunds"},
 		}, got)
+	})
+}
+
+func TestReplayInventsNoKey(t *testing.T) {
+	onBothQueueTypes(t, func(t *testing.T, m *model) {
+		m.put(m.dead, "a", "skip", "kvonce-consumer", "debits")
+		for field, unknown := range map[string]bool{
+			"MessageId": true, sentAttribute: true, "SenderId": true, groupAttribute: false,
+			deduplicationAttribute: m.source.fifo, "SequenceNumber": m.source.fifo,
+		} {
+			config := m.config()
+			config.Key = func(m types.Message) (string, error) {
+				if field == "MessageId" {
+					return "p-" + *m.MessageId, nil
+				}
+				return "p-" + m.Attributes[field], nil
+			}
+			source := open(t, NewSource(config).DeadLetters())
+			e := receiveAtLeast(t, source, 1)[0]
+			if unknown {
+				require.ErrorContains(t, e.Invalid, "original "+field)
+			} else {
+				require.NoError(t, e.Invalid)
+			}
+			require.Empty(t, e.Copy.Reason)
+			require.NoError(t, e.Settler.Release(t.Context()))
+			require.NoError(t, source.Close(t.Context()))
+		}
+	})
+}
+
+func TestReasonOfAnEarlierFailureIsIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(false)
+		moved := m.put(m.dead, "a", "body", "kvonce-consumer", "debits", "kvonce-reason", "earlier")
+		moved.Attributes[redriveSourceAttribute] = modelARN + "source"
+		require.Empty(t, receiveAtLeast(t, m.openReplay(t), 1)[0].Copy.Reason)
+	})
+}
+
+func TestReplayStopsIfDeletingIsDenied(t *testing.T) {
+	onBothQueueTypes(t, func(t *testing.T, m *model) {
+		m.put(m.dead, "a", "body")
+		m.reject = func(action string) string { return map[string]string{"DeleteMessage": "AccessDenied"}[action] }
+		source := m.openReplay(t)
+		require.ErrorContains(t, receiveAtLeast(t, source, 1)[0].Settler.Ack(t.Context()), "AccessDenied")
+		_, err := readToEnd(t, source, 10)
+		require.ErrorContains(t, err, "sqs:DeleteMessage")
+		require.NoError(t, source.Close(t.Context()))
+		m.requireVisibleDeadLetters(t, "body")
+
+		m.locked(func() { m.reject = nil })
+		_, err = readToEnd(t, m.openReplay(t), 10)
+		require.Equal(t, io.EOF, err)
+		m.requireVisibleDeadLetters(t)
 	})
 }
 

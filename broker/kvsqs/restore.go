@@ -1,7 +1,6 @@
 package kvsqs
 
 import (
-	"fmt"
 	"maps"
 	"strconv"
 	"time"
@@ -40,27 +39,56 @@ func (s *Source) restore(letter types.Message) types.Message {
 	return m
 }
 
-// describeCopy returns the origin of a dead letter.
-func (s *Source) describeCopy(letter types.Message) client.DeadLetterCopy {
-	description := client.DeadLetterCopy{
-		ID:       aws.ToString(letter.MessageId),
-		Consumer: adapter.LabeledConsumer(label(letter, adapter.ConsumerHeader), s.run),
+// restoredEnvelope calls the user's functions for the message that a dead letter is a copy of.
+func (s *Source) restoredEnvelope(letter types.Message) client.Envelope {
+	lost := []adapter.Lost[types.Message]{
+		{Field: "MessageId", Vary: func(m *types.Message) { m.MessageId = new("1") }},
+		{Field: "MD5OfMessageAttributes", Vary: func(m *types.Message) { m.MD5OfMessageAttributes = new("1") }},
 	}
-	// The Key function and the handler may not understand a message from another source queue.
-	if arn := letter.Attributes[redriveSourceAttribute]; arn != "" && arn != s.queue.arn {
-		description.Consumer = "the consumer of " + arn
-	} else if name := label(letter, queueAttribute); arn == "" && name != "" && name != s.queue.name() {
-		description.Consumer = fmt.Sprintf("%s on queue %s", description.Consumer, name)
+	for _, name := range s.lostAttributes(letter) {
+		lost = append(lost, adapter.Lost[types.Message]{Field: name, Vary: func(m *types.Message) {
+			m.Attributes = maps.Clone(m.Attributes)
+			m.Attributes[name] = "1"
+		}})
 	}
-	// The earliest known time is the safest. SentTimestamp is the time of dead-lettering, unless a
-	// redrive policy moved the message between standard queues.
-	for _, text := range []string{
-		label(letter, originalTimeAttribute), letter.Attributes[sentAttribute], letter.Attributes[firstReceiveAttribute],
-	} {
-		if t := parseTimestamp(text); !t.IsZero() && (description.Time.IsZero() || t.Before(description.Time)) {
-			description.Time = t
+	return adapter.Restored(s.restore(letter), s.envelope, lost)
+}
+
+// lostAttributes returns the system attributes of the original message that restore cannot restore.
+func (s *Source) lostAttributes(letter types.Message) []string {
+	names := []string{string(types.MessageSystemAttributeNameSenderId), firstReceiveAttribute}
+	// A redrive policy keeps the time when it moves a message between standard queues.
+	keptTime := letter.Attributes[redriveSourceAttribute] != "" && !s.queue.fifo
+	if !keptTime && label(letter, originalTimeAttribute) == "" {
+		names = append(names, sentAttribute)
+	}
+	if s.queue.fifo {
+		names = append(names, string(types.MessageSystemAttributeNameSequenceNumber))
+		if label(letter, originalIDAttribute) == "" {
+			names = append(names, deduplicationAttribute)
 		}
 	}
+	return names
+}
+
+// describeCopy returns the origin of a dead letter.
+func (s *Source) describeCopy(letter types.Message) client.DeadLetterCopy {
+	var otherSource string
+	movedFrom := letter.Attributes[redriveSourceAttribute]
+	if movedFrom != "" && movedFrom != s.queue.arn {
+		otherSource = "queue " + movedFrom
+	} else if name := label(letter, queueAttribute); movedFrom == "" && name != "" && name != s.queue.name() {
+		otherSource = "queue " + name
+	}
+	description := adapter.DescribeCopy(func(name string) string { return label(letter, name) }, s.run, otherSource)
+	if movedFrom != "" {
+		description.Reason = "" // A redrive policy adds no label, so it describes an earlier failure.
+	}
+	description.ID = aws.ToString(letter.MessageId)
+	// SentTimestamp is the time of dead-lettering, unless a redrive policy moved the message
+	// between standard queues.
+	description.Time = adapter.Earliest(parseTimestamp(label(letter, originalTimeAttribute)),
+		parseTimestamp(letter.Attributes[sentAttribute]), parseTimestamp(letter.Attributes[firstReceiveAttribute]))
 	return description
 }
 

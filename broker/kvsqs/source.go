@@ -118,7 +118,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, err
 	if err != nil {
 		return nil, err
 	}
-	return s.envelopes(messages), nil
+	return s.envelopes(messages, s.envelope), nil
 }
 
 // Close cancels the requests that are still in flight. No message depends on them, because an

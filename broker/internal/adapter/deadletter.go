@@ -1,13 +1,43 @@
 package adapter
 
-import "github.com/kvonce/kvonce/client"
+import (
+	"time"
 
-// LabeledConsumer returns the value for [client.DeadLetterCopy].Consumer, given the value of a dead
-// letter's [ConsumerHeader]. A header cannot hold every name unchanged, so the function recognizes
-// the header of the consumer that is being replayed.
-func LabeledConsumer(header string, replay client.SourceConfig) string {
-	if header == HeaderValue(replay.Consumer) {
-		return replay.Consumer
+	"github.com/kvonce/kvonce/client"
+)
+
+const maxClockSkew = 5 * time.Minute
+
+// DescribeCopy returns the Consumer and the Reason of a dead letter. label returns the value of one
+// of its headers, or "".
+//
+// otherSource is empty, unless the letter is known to come from another source than the one that is
+// being replayed, such as "queue refunds". Such a letter belongs to another consumer even if the
+// names are equal, because it needs that source's Key function and handler.
+func DescribeCopy(label func(name string) string, replay client.SourceConfig, otherSource string) client.DeadLetterCopy {
+	consumer := label(ConsumerHeader)
+	if consumer == HeaderValue(replay.Consumer) { // A header cannot hold every name unchanged.
+		consumer = replay.Consumer
 	}
-	return header
+	switch {
+	case otherSource == "":
+	case consumer == "":
+		consumer = "the consumer of " + otherSource
+	default:
+		consumer += " on " + otherSource
+	}
+	return client.DeadLetterCopy{Consumer: consumer, Reason: label(ReasonHeader)}
+}
+
+// Earliest returns the earliest plausible time, or the zero time. A producer's timestamp can be
+// anything. A time that is too early only makes a replay leave the letter, but one that is too late
+// could let it apply the message twice.
+func Earliest(times ...time.Time) (first time.Time) {
+	limit := time.Now().Add(maxClockSkew)
+	for _, t := range times {
+		if t.Unix() > 0 && t.Before(limit) && (first.IsZero() || t.Before(first)) {
+			first = t
+		}
+	}
+	return first
 }

@@ -163,7 +163,7 @@ func singleLetter(found []client.DeadLetter) (client.DeadLetter, error) {
 func fingerprints(letters []client.DeadLetter) string {
 	var names []string
 	for _, d := range letters {
-		names = append(names, fmt.Sprintf("%q", hex.EncodeToString(d.Fingerprint)))
+		names = append(names, fmt.Sprintf("%q (%s)", hex.EncodeToString(d.Fingerprint), d.Reason))
 	}
 	return strings.Join(names, ", ")
 }

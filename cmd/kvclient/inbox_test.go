@@ -37,6 +37,7 @@ func TestInboxUsageErrorsSendNothing(t *testing.T) {
 		"inbox resolve payments k --applied --if-version=":                  "--if-version is empty",
 		"inbox retry payments":                                              "exactly one of a KEY, --keys-from, or --all",
 		"inbox retry payments k --all":                                      "exactly one of",
+		"inbox retry payments --error unknown currency":                     "currency was read as a KEY",
 		"inbox retry payments k --dry-run":                                  "--dry-run cannot be combined",
 		"inbox retry payments --all --corrected":                            "--corrected requires a KEY",
 		"inbox retry payments k --corrected --corrected-fingerprint 01":     "only one of",

@@ -62,6 +62,9 @@ func (b *bulkFlags) selection(a *app, args []string) (s selection, err error) {
 	s.many = len(args) == 1
 	single := slices.IndexFunc(singleFlags, b.fs.Changed)
 	switch {
+	case !s.many && s.filter != client.InboxFilter{}:
+		return s, usagef("%s was read as a KEY, which cannot be combined with filters; quote a value with spaces",
+			quoted(args[1]))
 	case countTrue(!s.many, b.keysFrom != "", b.all || s.filter != client.InboxFilter{}) != 1:
 		return s, usagef("specify exactly one of %s", ways)
 	case s.many && single >= 0:

@@ -222,7 +222,7 @@ func stopAndResolve(in incident) {
 	require.Contains(t, in.ok("retry --all"), "0 retried, 1 skipped (not_rejected: 1)")
 	require.Equal(t, "1 retried, 0 skipped\n", in.ok("retry --reason resolved"))
 
-	in.ok("stop early")
+	require.Contains(t, in.run(exitOK, "", "stop early").stderr, "no record of message early")
 	require.Contains(t, in.ok("list --state stopped"), "early\tunrecorded\t")
 	require.Contains(t, in.run(exitOK, "", "unstop erly").stderr, "was not stopped")
 	require.Empty(t, in.run(exitOK, "", "unstop early").stderr)

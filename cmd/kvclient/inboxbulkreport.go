@@ -88,6 +88,9 @@ func (r *bulkReport) finish(s *client.BulkSummary, err error) error {
 	if r.verb == "retried" && s.Applied > 0 && !r.dryRun {
 		r.a.hint("the keys are readmitted; now replay the messages from the broker's dead-letter queue")
 	}
+	if s.Skipped[client.BulkNotRejected] > 0 {
+		r.a.hint("not_rejected: a key conflict, or an operator's rejection; to retry the latter, add --reason resolved")
+	}
 	if err != nil {
 		if r.seen > 0 && !r.dryRun {
 			r.a.hint("the command did not finish; repeat it to do the rest")

@@ -169,7 +169,7 @@ func TestInboxRetryCommandReadmitsRejectedMessage(t *testing.T) {
 	u.worker.post(409, "process/payments/1", `{"body":%q}`, body)
 
 	u.worker.cli(exitNotAllowed, "inbox retry payments 1")
-	require.Contains(t, u.operator.cli(exitOK, "inbox retry payments 1").stderr, "must now redeliver")
+	require.Contains(t, u.operator.cli(exitOK, "inbox retry payments 1").stderr, "now replay the message")
 	u.operator.post(200, "retry/payments/2", `{"fingerprint":%q}`, letter["fingerprint"])
 	u.restart(t)
 	require.Equal(t, true, u.operator.runInboxJSON("dead-letter", "payments", "2")["retried"])

@@ -75,7 +75,7 @@ func (r *retryFlags) retryOne(ctx context.Context, a *app, args []string) error 
 		if err != nil {
 			return err
 		}
-		a.hint("the key is readmitted; the broker must now redeliver the message")
+		a.hint("the key is readmitted; now replay the message from the broker's dead-letter queue")
 		return a.printResult("OK\n", fields{}, m)
 	})
 }

@@ -32,6 +32,9 @@ var inboxStopCommand = &command{
 			}
 			return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 				a.hintIfUnknown(ctx, x, args[0])
+				if _, err := x.Message(ctx, args[0], args[1]); errors.Is(err, client.ErrNotFound) {
+					a.hint("the inbox has no record of message %s; if the key is misspelled, unstop it", quoted(args[1]))
+				}
 				m, err := version.apply(x).Stop(ctx, args[0], args[1], *reason)
 				switch {
 				case err != nil:

@@ -17,6 +17,13 @@ func (x *Inbox) RetryAll(ctx context.Context) (int64, error) {
 	return x.change(ctx, "release_all", []byte(x.consumer))
 }
 
+// Discard forgets a rejected or readmitted message, so that a corrected one can use its key. Until
+// that one is applied, a copy of the old message is new too, so remove it from the dead-letter
+// target before a replay. It returns [client.ErrNotFound] if there is no such message.
+func (x *Inbox) Discard(ctx context.Context, key string) error {
+	return x.changeOne(ctx, "rejected or readmitted", key, "discard", x.rowID(key))
+}
+
 // ResolveApplied records that all changes of an uncertain message were made. Later deliveries are
 // duplicates with the given result. It returns [client.ErrNotFound] if the message is not
 // uncertain.
@@ -25,7 +32,8 @@ func (x *Inbox) ResolveApplied(ctx context.Context, key string, result []byte) e
 }
 
 // ResolveNotApplied readmits an uncertain message. First undo the changes that its handler
-// committed. It returns [client.ErrNotFound] if the message is not uncertain.
+// committed. The entity's sequence stays advanced, so earlier messages remain stale. It returns
+// [client.ErrNotFound] if the message is not uncertain.
 func (x *Inbox) ResolveNotApplied(ctx context.Context, key string) error {
 	return x.changeOne(ctx, "uncertain", key, "release", x.rowID(key), statePending)
 }

@@ -20,6 +20,8 @@ const (
 	maxStrikes = 10
 	// quietWaits is how many waits in a row are normal under contention, and not worth a warning.
 	quietWaits = 3
+	// lostAfter is how long a live attempt gets to record its end, before it counts as lost.
+	lostAfter = 500 * time.Millisecond
 )
 
 var waitBackoff = backoff.New(5*time.Millisecond, 5*time.Second)
@@ -29,10 +31,12 @@ type task struct {
 	*worker
 	message    client.Message
 	supervisor store.Supervisor
-	// name identifies the task in the failures table. It is nil until the task has written there.
-	name []byte
-	// running reports that the failures table may show an attempt of this task as running.
-	running                 bool
+	// name identifies the latest tracked attempt in the failures table. It is nil until the task
+	// has written there. rival is the name of another task's attempt that was last found running.
+	name, rival []byte
+	// running reports that the failures table may show that attempt as running, and alone how it
+	// ran.
+	running, alone          bool
 	waits, excused, strikes int
 	lastHealth              int64 // the worker's health after the task's latest transient error
 }
@@ -48,10 +52,15 @@ func (t *task) attempt(ctx context.Context) store.Result {
 	if t.running { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.
 		_ = t.updateFailures(ctx, t.endAttempt)
 	}
+	if result.Action == store.Uncertain && t.message.Entity != "" {
+		if err := t.housekeep(ctx, func(s session) error { return s.pinEntity(&t.message) }); err != nil {
+			result = t.resultOf(err)
+		}
+	}
 	if result.Applied {
 		t.health.Add(1)
 	}
-	if result.Err != store.ErrNotAlone {
+	if result.Err != store.ErrNotAlone && result.Err != errRival {
 		t.report(&t.message, !result.Applied, result.Err, start)
 	}
 	return result
@@ -62,6 +71,8 @@ func (t *task) trackAndApply(ctx context.Context) store.Result {
 		switch refusal, err := t.track(ctx); {
 		case err != nil:
 			return t.resultOf(err)
+		case refusal == errRival:
+			return store.Result{Action: store.Wait, Err: errRival, Delay: lostAfter, Routine: true}
 		case errors.Is(refusal, store.ErrNotAlone):
 			return store.Result{Action: store.Wait, Err: store.ErrNotAlone}
 		case refusal != nil:
@@ -125,15 +136,18 @@ func (t *task) handle(ctx context.Context, s session) (result []byte, err error)
 }
 
 // strike records a transient error, and reports whether the message is to blame. Under contention
-// or in an outage, errors outnumber successes, so no message collects strikes.
+// or in an outage, errors outnumber successes, so no message collects strikes. A replay must end
+// even if no other message succeeds, so there every error is a strike.
 func (t *task) strike() bool {
 	othersSucceed := t.health.Load() > t.lastHealth
 	t.lastHealth = t.health.Add(-1)
 	if othersSucceed {
-		t.strikes++
 		t.waits = min(t.waits, quietWaits) // The database works, so there is no reason to back off further.
+	} else if !t.replaying {
+		return false
 	}
-	return othersSucceed && t.strikes > maxStrikes
+	t.strikes++
+	return t.strikes > maxStrikes
 }
 
 // resultOf returns the result for an error that is not a failure of the message.

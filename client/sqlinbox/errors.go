@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/kvonce/kvonce/client"
@@ -89,7 +90,27 @@ func misconfigured(format string, args ...any) error {
 }
 
 func handlerFailed(cause error) *client.Error {
-	return &client.Error{Op: op, Code: client.CodeHandlerFailed, Outcome: client.NotApplied, Cause: cause}
+	return &client.Error{Op: op, Code: client.CodeHandlerFailed, Outcome: client.NotApplied, Cause: mask(cause)}
+}
+
+// verdicts tell a caller what to do with its message. In a handler's error, they describe another
+// one.
+var verdicts = []error{client.ErrStale, client.ErrConflict, client.ErrDead, client.ErrUncertain,
+	client.ErrAnswerGone, client.ErrStopped, client.ErrPaused}
+
+// maskedError matches everything that a handler's error matches, except for the verdicts.
+type maskedError struct{ error }
+
+func (e maskedError) Is(target error) bool {
+	return !slices.Contains(verdicts, target) && errors.Is(e.error, target)
+}
+func (e maskedError) As(target any) bool { return errors.As(e.error, target) }
+
+func mask(err error) error {
+	if slices.ContainsFunc(verdicts, func(verdict error) bool { return errors.Is(err, verdict) }) {
+		return maskedError{err}
+	}
+	return err
 }
 
 // outermost returns the error that this package created. Those inside it are a handler's.

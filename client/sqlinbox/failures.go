@@ -15,12 +15,15 @@ import (
 type failures struct {
 	count     int
 	history   store.History
-	running   []byte // the task whose tracked attempt has not ended, if any
+	running   []byte // the tracked attempt that has not ended, if any
 	alone     bool   // whether that attempt runs alone
 	lastError []byte
 }
 
-var errUnclaimed = errors.New("the claim is rolled back")
+var (
+	errUnclaimed = errors.New("the claim is rolled back")
+	errRival     = errors.New("another attempt has not recorded its end")
+)
 
 // housekeepWithGrace lets the task record the end of an attempt during a shutdown.
 func (t *task) housekeepWithGrace(ctx context.Context, f func(session) error) error {
@@ -29,8 +32,8 @@ func (t *task) housekeepWithGrace(ctx context.Context, f func(session) error) er
 	return t.housekeep(ctx, f)
 }
 
-// checkUndecided returns nil if the message could be applied now. It waits for a concurrent
-// attempt, which is therefore not mistaken for a lost one.
+// checkUndecided returns nil if the message could be applied now. It waits for the transaction of a
+// concurrent attempt.
 func (t *task) checkUndecided(ctx context.Context) error {
 	err := t.housekeepWithGrace(ctx, func(s session) error {
 		if err := s.claim(t.newRecord(&t.message)); err != nil {
@@ -65,14 +68,25 @@ func (t *task) updateFailures(ctx context.Context, change func(*failures)) error
 	return err
 }
 
-// track records an attempt before it starts, unless the loop refuses it. An attempt that another
-// task left running was lost.
+// track records an attempt before it starts, unless the loop refuses it. Another task's attempt is
+// also recorded as running just before and after its transaction, so it counts as lost only if it
+// is found twice.
 func (t *task) track(ctx context.Context) (refusal, err error) {
 	if err := t.checkUndecided(ctx); err != nil {
 		return nil, err
 	}
+	if t.running {
+		if err := t.updateFailures(ctx, t.endAttempt); err != nil {
+			return nil, err
+		}
+	}
+	t.name, t.alone = newToken(), t.supervisor.Alone()
 	err = t.updateFailures(ctx, func(f *failures) {
-		if t.endAttempt(f); len(f.running) > 0 {
+		if len(f.running) > 0 {
+			if !bytes.Equal(f.running, t.rival) {
+				t.rival, refusal = f.running, errRival
+				return
+			}
 			f.history.Lost++
 			if f.alone {
 				f.history.Crashes++
@@ -80,15 +94,21 @@ func (t *task) track(ctx context.Context) (refusal, err error) {
 		}
 		f.running, f.alone = nil, false
 		if refusal = t.supervisor.Admit(f.history); refusal == nil {
-			f.running, f.alone = t.name, t.supervisor.Alone()
+			f.running, f.alone = t.name, t.alone
 		}
 	})
 	return refusal, err
 }
 
+// endAttempt withdraws the loss if the attempt was so slow that another task has counted it.
 func (t *task) endAttempt(f *failures) {
 	if bytes.Equal(f.running, t.name) {
 		f.running, f.alone = nil, false
+	} else if t.running && f.history.Lost > 0 {
+		f.history.Lost--
+		if t.alone && f.history.Crashes > 0 {
+			f.history.Crashes--
+		}
 	}
 }
 
@@ -102,6 +122,9 @@ func (t *task) fail(ctx context.Context, err error) store.Result {
 	cause := err
 	if e := outermost(err); e.Code == client.CodeHandlerFailed {
 		cause = e.Cause
+		if masked, ok := cause.(maskedError); ok {
+			cause = masked.error
+		}
 	}
 	t.waits = 0
 	switch t.supervisor.Judge(cause) {
@@ -133,6 +156,9 @@ func (t *task) reject(ctx context.Context, reason error) store.Result {
 		if err := s.claim(r); err != nil {
 			return err
 		}
+		if err := s.pinEntity(r.message); err != nil {
+			return err
+		}
 		if _, err := s.exec("reject", []byte(label(reason.Error())), r.id); err != nil {
 			return err
 		}
@@ -141,7 +167,7 @@ func (t *task) reject(ctx context.Context, reason error) store.Result {
 	})
 	if err == nil {
 		t.running = false
-		err = &client.Error{Op: op, Code: codeDead, Outcome: client.NotApplied, Cause: reason}
+		err = &client.Error{Op: op, Code: codeDead, Outcome: client.NotApplied, Cause: mask(reason)}
 	}
 	return t.resultOf(err)
 }

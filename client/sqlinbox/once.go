@@ -19,8 +19,9 @@ import (
 // whose outcome is [client.Unknown], roll back tx and start again.
 //
 // If h does not run because of the message's record, the error matches [client.ErrConflict],
-// [client.ErrStale], [client.ErrDead] or [client.ErrUncertain]. Call [Inbox.Cleanup] regularly,
-// unless a process calls [Inbox.Run] on the same tables.
+// [client.ErrStale], [client.ErrDead] or [client.ErrUncertain]. It never matches them because of an
+// error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] on the same
+// tables.
 func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m client.Message, h Handler) (client.Receipt, error) {
 	if tx == nil || h == nil {
 		return client.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")

@@ -147,6 +147,17 @@ func (s session) advanceEntity(r *record) error {
 	return nil
 }
 
+// pinEntity keeps an entity's row forever, because its message does not expire and must still be
+// stale if it is readmitted after a later one. The empty sequence is below all others, and
+// advancing an entity never shortens its retention.
+func (s session) pinEntity(m *client.Message) error {
+	if m.Entity == "" {
+		return nil
+	}
+	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), "", newToken(), int64(1) << 62}
+	return s.upsert("advance", args, new([]byte), new(string))
+}
+
 func staleError() error {
 	return failure(codeStale, "a message with the same or a higher sequence was already applied for this entity")
 }

@@ -50,6 +50,7 @@ func (x *Inbox) Replay(
 	}
 	w := x.newWorker(ctx, h)
 	defer w.close()
+	w.replaying = true
 	return client.ReplayStore(ctx, w.store(), source, x.runOptions(options)...)
 }
 
@@ -66,8 +67,9 @@ func (x *Inbox) runOptions(options []client.RunOption) []client.RunOption {
 // worker is the state of one Run or Replay call.
 type worker struct {
 	*Inbox
-	handler  Handler
-	prepared map[string]*sql.Stmt
+	handler   Handler
+	replaying bool
+	prepared  map[string]*sql.Stmt
 	// health is the number of applied messages minus the number of transient errors.
 	health atomic.Int64
 }

@@ -159,7 +159,7 @@ func (x *Inbox) checkTable(ctx context.Context, suffix string) error {
 	}
 	for _, c := range []struct{ name, problem string }{
 		{"check_unique", "must have the column id as its primary key"},
-		{"check_engine", "must be transactional and durable: use InnoDB, a logged table or a journal"},
+		{"check_engine", "must be transactional and durable: use InnoDB, a logged table or a journal on disk"},
 	} {
 		var found int
 		if err := x.check(ctx, "cannot check "+table, x.forTable(c.name, suffix), &found); err != nil {

@@ -2,6 +2,9 @@ package integration
 
 import (
 	"context"
+	"database/sql"
+	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -104,5 +107,31 @@ func TestCleanupRacesDuplicates(t *testing.T) {
 		requireDeadLetters(t, q)
 		_, amount := parse(payment(0))
 		require.Equal(t, amount*int64(b.observed("processed")), b.number("SELECT SUM(balance) FROM accounts"))
+	})
+}
+
+func TestEntityOutlivesItsUnfinishedMessage(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		ctx, inbox := t.Context(), b.open()
+		rejected, uncertain := ordered(0, "a", 5), ordered(1, "b", 5)
+		q := b.consume(inbox, newQueue(rejected, uncertain), func(_ context.Context, tx *sql.Tx, m client.Message) ([]byte, error) {
+			if m.Key == uncertain.Key {
+				return nil, tx.Commit()
+			}
+			return nil, client.GiveUp(errors.New("no"))
+		})
+		later := []client.Message{ordered(2, "a", 6), ordered(3, "b", 6), ordered(4, "c", 6)}
+		b.consume(inbox, newQueue(later...), credit)
+		b.exec(fmt.Sprint("UPDATE kvonce_inbox_entities SET expires_at = expires_at - ", 100*sqlinbox.DefaultRetention.Milliseconds()))
+		_, err := inbox.Cleanup(ctx)
+		require.NoError(t, err)
+
+		require.NoError(t, inbox.Retry(ctx, rejected.Key))
+		require.NoError(t, inbox.ResolveNotApplied(ctx, uncertain.Key))
+		report, err := inbox.Replay(ctx, q, credit)
+		require.NoError(t, err)
+		require.Equal(t, "applied 0, duplicates 0, skipped 2 (stale 2)", report.String())
+		b.requireBalances(later...)
+		require.EqualValues(t, 2, b.rows("entities"))
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -67,5 +68,44 @@ func TestCrashingMessageIsIsolated(t *testing.T) {
 		q := b.consume(b.open(), redeliveries(), credit)
 		requireDeadLetters(t, q, client.ErrCrashesExhausted)
 		b.requireBalances(payment(0), payment(1), payment(2), payment(4), payment(5))
+	})
+}
+
+func TestLiveWorkersDoNotBlameEachOther(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		var calls atomic.Int64
+		handler := creditThen(func(*sql.Tx, client.Message) error {
+			if calls.Add(1) > 40 {
+				return nil
+			}
+			time.Sleep(20 * time.Millisecond) // The other copies wait for this transaction.
+			return client.RetryLater(errors.New("not yet"))
+		})
+		queues := []*queue{newQueue(), newQueue(), newQueue(), newQueue()}
+		for _, q := range queues {
+			q.redelivered = true
+			q.publish(payment(0))
+			b.start(b.openOn(b.connect(b.address)), q, handler)
+		}
+		for _, q := range queues {
+			b.await("the acknowledgement", q.drained)
+			requireDeadLetters(t, q)
+		}
+		b.requireBalances(payment(0))
+	})
+}
+
+func TestSlowAttemptWithdrawsItsLoss(t *testing.T) {
+	onEach(t, serverDialects, func(t *testing.T, b *bank) {
+		q := newQueue()
+		q.redelivered = true
+		q.publish(payment(0))
+		inbox := b.open(sqlinbox.WithBackoff(time.Hour, time.Hour))
+		b.start(inbox, q, creditThen(func(*sql.Tx, client.Message) error {
+			_, err := b.db.Exec("UPDATE kvonce_inbox_failures SET running = NULL, lost = lost + 1") // as another worker would
+			return errors.Join(err, errors.New("no"))
+		}))
+		b.await("a failure", func() bool { return b.observed("handler_failed") == 1 })
+		require.Zero(t, b.number("SELECT lost FROM kvonce_inbox_failures"))
 	})
 }

@@ -347,3 +347,23 @@ func TestShutdownCommitsOnlyHandlersThatSucceed(t *testing.T) {
 		require.EqualValues(t, 1, b.rows("messages"))
 	})
 }
+
+func TestReplaySkipsAMessageThatKeepsLosingItsConnection(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox := b.open()
+		q := b.consume(inbox, newQueue(payment(0)), creditThen(func(*sql.Tx, client.Message) error { return client.GiveUp(nil) }))
+		require.NoError(t, inbox.Retry(t.Context(), payment(0).Key))
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var calls atomic.Int64
+		report, err := inbox.Replay(ctx, q, creditThen(func(tx *sql.Tx, _ client.Message) error {
+			if calls.Add(1) > 11 {
+				cancel()
+			}
+			return execute(tx, cutBeforeCommit)
+		}))
+		require.NoError(t, err)
+		require.Equal(t, "applied 0, duplicates 0, skipped 1 (failed 1)", report.String())
+		b.requireBalances()
+	})
+}

@@ -79,8 +79,14 @@ func TestOpenRejectsUnsafeTables(t *testing.T) {
 		}
 		if b.Dialect == sqlinbox.SQLite {
 			b.db.SetMaxOpenConns(1)
-			b.exec("PRAGMA journal_mode = OFF")
-			b.requireOpenFails(b.Dialect, "transactional")
+			for _, mode := range []string{"OFF", "MEMORY"} {
+				b.exec("PRAGMA journal_mode = " + mode)
+				b.requireOpenFails(b.Dialect, "transactional")
+			}
+			inMemory := b.connect(address{Dialect: b.Dialect, Path: ":memory:"})
+			inMemory.SetMaxOpenConns(1)
+			require.NoError(t, sqlinbox.CreateSchema(t.Context(), inMemory, b.Dialect))
+			b.openOn(inMemory)
 		}
 	})
 }

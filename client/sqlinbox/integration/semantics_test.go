@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"math"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
 func ordered(i int, entity string, sequence uint64) client.Message {
@@ -108,7 +111,7 @@ func TestRejectedMessagesStayRejectedUntilRetried(t *testing.T) {
 		requireDeadLetters(t, b.consume(inbox, newQueue(payment(1)), credit), client.ErrDead)
 		_, err := b.once(inbox, payment(1), credit)
 		require.ErrorContains(t, err, "bad \x00 payment")
-		require.Zero(t, b.rows("entities"))
+		require.Zero(t, b.number("SELECT COUNT(*) FROM kvonce_inbox_entities WHERE last_sequence <> ''"))
 		replay := func() string {
 			report, err := inbox.Replay(ctx, q, credit)
 			require.NoError(t, err)
@@ -241,5 +244,58 @@ func TestOnceNeedsAnOpenTransaction(t *testing.T) {
 		require.ErrorIs(t, err, client.ErrInvalid)
 		b.requireBalances()
 		require.Zero(t, b.rows("messages"))
+	})
+}
+
+func TestHandlerErrorIsNotTheVerdict(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox, declined := b.open(), &os.PathError{Err: errors.New("declined")}
+		_, err := b.once(inbox, ordered(0, "account", 2), credit)
+		require.NoError(t, err)
+		_, stale := b.once(inbox, ordered(1, "account", 1), credit)
+		for i, verdict := range []error{client.ErrStale, client.ErrConflict, client.ErrUncertain, client.ErrDead} {
+			failing := creditThen(func(*sql.Tx, client.Message) error {
+				return client.GiveUp(errors.Join(stale, verdict, declined))
+			})
+			_, err := b.once(inbox, payment(2+i), failing)
+			require.NotErrorIs(t, err, verdict)
+			require.ErrorIs(t, err, declined)
+			require.ErrorAs(t, err, new(*os.PathError))
+
+			q := b.consume(inbox, newQueue(payment(2+i)), failing)
+			requireDeadLetters(t, q, client.ErrDead)
+			require.NotErrorIs(t, q.deadLetters()[0].reason, client.ErrStale)
+		}
+		require.Equal(t, 1, b.observed("stale"))
+		b.requireBalances(payment(0))
+	})
+}
+
+func TestDiscardFreesARejectedKey(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		ctx, inbox := t.Context(), b.open()
+		giveUp := creditThen(func(*sql.Tx, client.Message) error { return client.GiveUp(errors.New("bad amount")) })
+		q := b.consume(inbox, newQueue(payments(2)...), giveUp)
+		require.NoError(t, inbox.Retry(ctx, payment(1).Key))
+
+		query := doctest.Blocks(t, "docs/guides/sql-inbox.md", "sql-rejected")[0].Text
+		if b.Dialect != sqlinbox.Postgres {
+			query = regexp.MustCompile(`encode\((\w+), 'escape'\)`).ReplaceAllString(query, "CAST($1 AS CHAR)")
+		}
+		var row [3]string
+		require.NoError(t, b.db.QueryRow(query).Scan(&row[0], &row[1], &row[2]))
+		require.Equal(t, [3]string{consumer, "payment-0", "bad amount"}, row)
+
+		corrected := []client.Message{payment(2), payment(3)}
+		for i := range corrected {
+			corrected[i].Key = payment(i).Key
+			require.NoError(t, inbox.Discard(ctx, corrected[i].Key))
+		}
+		requireDeadLetters(t, b.consume(inbox, newQueue(corrected...), credit))
+		require.ErrorIs(t, inbox.Discard(ctx, corrected[0].Key), client.ErrNotFound)
+		report, err := inbox.Replay(ctx, q, credit)
+		require.NoError(t, err)
+		require.Equal(t, "applied 0, duplicates 0, skipped 2 (conflict 2)", report.String())
+		b.requireBalances(corrected...)
 	})
 }

@@ -90,4 +90,5 @@ SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersiste
 SELECT COUNT(*) FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'
 -- name: check_engine sqlite
-SELECT COUNT(*) FROM pragma_journal_mode WHERE journal_mode <> 'off'
+SELECT COUNT(*) FROM pragma_journal_mode, pragma_database_list
+WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR file = '')

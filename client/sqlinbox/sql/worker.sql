@@ -26,6 +26,8 @@ WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > {now} + ?)
 UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL WHERE id = ? AND state = ?
 -- name: release_all
 UPDATE kvonce_inbox_messages SET state = 'released' WHERE expires_at IS NULL AND state = 'dead' AND consumer = ?
+-- name: discard
+DELETE FROM kvonce_inbox_messages WHERE id = ? AND state IN ('dead', 'released')
 -- name: resolve
 UPDATE kvonce_inbox_messages SET state = 'done', result = ?, expires_at = {now} + ? WHERE id = ? AND state = 'pending'
 

@@ -198,6 +198,7 @@ RETURNING token, last_sequence""",
         "check_update": """UPDATE {table} SET expires_at = expires_at WHERE 1 = 0""",
         "check_delete": """DELETE FROM {table} WHERE 1 = 0""",
         "check_unique": """SELECT COUNT(*) = 1 AND SUM(name = 'id') = 1 FROM pragma_table_info('{table}') WHERE pk > 0""",
-        "check_engine": """SELECT COUNT(*) FROM pragma_journal_mode WHERE journal_mode <> 'off'""",
+        "check_engine": """SELECT COUNT(*) FROM pragma_journal_mode, pragma_database_list
+WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR file = '')""",
     },
 }

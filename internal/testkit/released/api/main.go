@@ -116,6 +116,7 @@ func allowedGrowth(message string) bool {
 	for _, format := range []string{
 		"Settings: changed from [%d]uint64 to [%d]uint64",
 		"FeatureLevel: value changed from %d to %d",
+		"MaxCode: value changed from %d to %d", // it is defined as the highest code
 	} {
 		if _, err := fmt.Sscanf(message, format, &from, &to); err == nil {
 			return to > from

@@ -49,8 +49,8 @@ const (
 	BulkAlreadyDone  BulkSkip = "already_done"  // it is already in the state that the verdict leads to
 	BulkNew          BulkSkip = "new"           // it arrived after the operation started
 	BulkNotRejected  BulkSkip = "not_rejected"  // retry: it is a key conflict, or an operator resolved it
-	BulkRedriven     BulkSkip = "redriven"      // retry: it was given a new key
-	BulkReplaced     BulkSkip = "replaced"      // retry: a corrected body was admitted in its place
+	BulkRedriven     BulkSkip = "redriven"      // it was given a new key
+	BulkReplaced     BulkSkip = "replaced"      // a corrected body was admitted in its place
 	BulkRetried      BulkSkip = "retried"       // discard: it was retried and has not finished
 	BulkNotUncertain BulkSkip = "not_uncertain" // resolve: it is neither uncertain nor stopped
 	BulkLeased       BulkSkip = "leased"        // resolve: a worker may still complete it

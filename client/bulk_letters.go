@@ -18,20 +18,22 @@ func (x Inbox) RetryAll(ctx context.Context, consumer string, f InboxFilter, o B
 
 // DiscardAll calls [Inbox.Discard] for each of a consumer's dead letters that matches the filter.
 // The zero filter matches all. It skips those that were retried and have not finished, and those
-// that arrive after it has started. See [BulkOptions] for errors and cancellation.
+// that arrive after it has started. It also skips redriven and replaced ones, because they keep
+// their messages from taking effect twice. See [BulkOptions] for errors and cancellation.
 func (x Inbox) DiscardAll(ctx context.Context, consumer string, f InboxFilter, o BulkOptions) (BulkSummary, error) {
-	return discardVerdict.all(ctx, x, consumer, f, o)
+	return discardVerdict(false).all(ctx, x, consumer, f, o)
 }
 
-// RetryKeys is like [Inbox.RetryAll] for the named dead letters.
+// RetryKeys is like [Inbox.RetryAll] for the named dead letters. It skips those that an operator
+// rejected, because a list may come from an unfiltered listing; use [Inbox.Retry] for them.
 func (x Inbox) RetryKeys(ctx context.Context, consumer string, keys []MessageRef, o BulkOptions) (BulkSummary, error) {
-	return retryVerdict(true).named(ctx, x, consumer, keys, o)
+	return retryVerdict(false).named(ctx, x, consumer, keys, o)
 }
 
-// DiscardKeys is like [Inbox.DiscardAll] for the named dead letters. It skips a key that has
-// several, unless a version selects one.
+// DiscardKeys is like [Inbox.DiscardAll] for the named dead letters, including redriven and
+// replaced ones. It skips a key that has several, unless a version selects one.
 func (x Inbox) DiscardKeys(ctx context.Context, consumer string, keys []MessageRef, o BulkOptions) (BulkSummary, error) {
-	return discardVerdict.named(ctx, x, consumer, keys, o)
+	return discardVerdict(true).named(ctx, x, consumer, keys, o)
 }
 
 const (
@@ -49,14 +51,21 @@ type letterVerdict struct {
 	choose func([]DeadLetter) int
 }
 
-var discardVerdict = letterVerdict{op: "discard", call: Inbox.Discard,
-	skip: func(d *DeadLetter) BulkSkip {
-		if d.Retried { // it may hold the only copy of the payload if the message fails again
+// discardVerdict returns the verdict "discard". It applies to redriven and replaced dead letters
+// only if they are named.
+func discardVerdict(named bool) letterVerdict {
+	skip := func(d *DeadLetter) BulkSkip {
+		switch {
+		case d.Retried: // it may hold the only copy of the payload if the message fails again
 			return BulkRetried
+		case !named && d.RedrivenAs != "":
+			return BulkRedriven
+		case !named && len(d.ReplacedBy) > 0:
+			return BulkReplaced
 		}
 		return ""
-	},
-	choose: func([]DeadLetter) int { return -1 },
+	}
+	return letterVerdict{op: "discard", call: Inbox.Discard, skip: skip, choose: func([]DeadLetter) int { return -1 }}
 }
 
 // retryVerdict returns the verdict "retry". It overrides an operator's earlier rejection only if

@@ -1,6 +1,9 @@
 package client
 
-import "context"
+import (
+	"bytes"
+	"context"
+)
 
 // ResolveKeysApplied calls [Inbox.ResolveApplied] with the same result for each named message that
 // is uncertain or stopped. There is no variant that takes a filter, because each message's outcome
@@ -38,12 +41,18 @@ func (x Inbox) resolveKeys(
 			return BulkItem{Key: ref.Key}.withError(err)
 		}
 		item := BulkItem{Key: m.Key, Fingerprint: m.Fingerprint, Version: m.Version, Skipped: skipResolve(&m, leadsTo)}
+		if item.Skipped == BulkAlreadyDone && leadsTo == MessageDead {
+			item.Skipped, item.Err = x.skipDead(ctx, consumer, &m)
+		}
+		if item.Err != nil {
+			return item
+		}
 		return o.decide(x, item.expect(ref.Version), func(x Inbox) (Meta, error) { return verdict(ctx, x, ref.Key) })
 	}))
 }
 
 func skipResolve(m *MessageRecord, leadsTo MessageState) BulkSkip {
-	resolvable := m.State == MessageUncertain || m.Stopped && m.State != MessageDead
+	resolvable := m.State == MessageUncertain || m.Stopped
 	switch {
 	case resolvable && m.Lease > 0:
 		return BulkLeased
@@ -53,4 +62,18 @@ func skipResolve(m *MessageRecord, leadsTo MessageState) BulkSkip {
 		return BulkAlreadyDone
 	}
 	return BulkNotUncertain
+}
+
+// skipDead returns the reason to skip a dead message. The verdict "dead" is not done if a worker
+// rejected the message, because a bulk retry would still readmit it.
+func (x Inbox) skipDead(ctx context.Context, consumer string, m *MessageRecord) (BulkSkip, error) {
+	for d, err := range x.DeadLettersOf(ctx, consumer, m.Key) {
+		if err != nil {
+			return "", err
+		}
+		if d.Reason == reasonRejected && bytes.Equal(d.Fingerprint, m.Fingerprint) {
+			return BulkNotUncertain, nil
+		}
+	}
+	return BulkAlreadyDone, nil
 }

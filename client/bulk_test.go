@@ -84,7 +84,8 @@ func TestBulkVerdictsAreConditionalAndReportSkips(t *testing.T) {
 
 	s, err := x.DiscardAll(testCtx(t), "payments", InboxFilter{}, o)
 	require.NoError(t, err)
-	require.Equal(t, BulkSummary{Applied: 8, Unconditional: 1, Skipped: map[BulkSkip]uint64{BulkRetried: 1}}, s)
+	require.Equal(t, BulkSummary{Applied: 6, Unconditional: 1,
+		Skipped: map[BulkSkip]uint64{BulkRetried: 1, BulkRedriven: 1, BulkReplaced: 1}}, s)
 	skips = nil
 	_, err = x.RetryAll(testCtx(t), "payments", InboxFilter{Reason: "resolved"}, o)
 	require.NoError(t, err)
@@ -155,4 +156,18 @@ func TestNamedVerdictNeverDropsItsCondition(t *testing.T) {
 		require.ErrorIs(t, err, ErrInvalid)
 	}
 	require.Empty(t, b.verdicts())
+}
+
+func TestKeyListDiscardsProtectiveLettersButKeepsOperatorsRejections(t *testing.T) {
+	d, keys := rejectedLetter("a"), []MessageRef{{Key: "a", Version: "v-a"}}
+	d.Reason, d.NeverSent = kvoncev1.DeadLetter_RESOLVED, true
+	s, err := newBulkCluster(t, d).open().Inbox().RetryKeys(testCtx(t), "payments", keys, BulkOptions{})
+	require.NoError(t, err)
+	require.Equal(t, BulkSummary{Skipped: map[BulkSkip]uint64{BulkNotRejected: 1}}, s)
+
+	d = rejectedLetter("a")
+	d.ReplacedBy = []byte{1}
+	s, err = newBulkCluster(t, d).open().Inbox().DiscardKeys(testCtx(t), "payments", keys, BulkOptions{})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, s.Applied)
 }

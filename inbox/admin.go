@@ -9,10 +9,12 @@ func (x *call) resolve() Decision {
 		return x.resolveUnrecorded(s)
 	case !ok:
 		return reject(&Problem{NotFound, 0, "message_key"})
-	case r.State != Uncertain && !r.External && !stopped || r.State.terminal():
+	case r.State != Uncertain && !r.External && !stopped, r.State.finished(), r.State == Dead && !stopped:
 		return reject(&Problem{NotResolvable, 0, "state"})
 	case x.at.Time < r.Lease: // the lease holder may still complete the message
 		return reject(&Problem{NotResolvable, r.Lease, "lease"})
+	case r.State == Dead:
+		return x.resolveDead(r, s)
 	}
 	return x.applyVerdict(r, s)
 }
@@ -30,6 +32,7 @@ func (x *call) applyVerdict(r *Record, s *StopRecord) Decision {
 	case x.Verdict == WasApplied:
 		next.State, next.Succeeded, next.Result = Completed, true, clone(x.Result)
 		x.advanceEntity(&next, &c)
+		x.settleLetters(r, &c)
 	case x.Verdict == WasNotApplied:
 		next.State, next.LostGrants, next.Crashes = Released, 0, 0
 		next.clearExternal()
@@ -138,7 +141,7 @@ func (x *call) redrive() Decision {
 	}
 	next := *d
 	next.Redriven, next.Redrive, next.RedrivenAt = x.NewMessage, x.RedriveKey, x.at.Time
-	return respond(a).with(Change{letter: &next})
+	return respond(a).with(Change{letter: &next, closed: x.closeSiblings(d.Fingerprint, (*DeadLetter).open)})
 }
 
 func (x *call) discard() Decision {
@@ -146,7 +149,11 @@ func (x *call) discard() Decision {
 	if p != nil {
 		return reject(p)
 	}
-	return respond(Answer{Status: Changed}).with(Change{discard: &letterKey{d.Key, d.Fingerprint}})
+	c := Change{discard: &letterKey{d.Key, d.Fingerprint}}
+	if d.Redrive != "" { // see siblingRedriven, which will no longer find it
+		c.closed = x.closeSiblings(d.Fingerprint, (*DeadLetter).open)
+	}
+	return respond(Answer{Status: Changed}).with(c)
 }
 
 func (x *call) attach() Decision {

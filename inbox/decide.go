@@ -376,7 +376,8 @@ func (x *call) advanceEntity(r *Record, c *Change) {
 }
 
 // admit checks the quotas for a new message key or entity, and creates the consumer if necessary.
-// Existing records are exempt, so that a result is never lost because the inbox is full.
+// Existing records are exempt, so that a result is never lost because the inbox is full. A message
+// that takes a key closes the dead letters of the key's other bodies.
 func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 	if next.Entity != "" && (r == nil || r.Entity != next.Entity) {
 		if p := x.checkEntityQuota(); p != nil {
@@ -394,6 +395,7 @@ func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 	if p := x.checkByteQuotas(next.size()+uint64(result), !next.State.finished()); p != nil {
 		return p
 	}
+	c.closed = x.closeSiblings(next.Fingerprint, (*DeadLetter).pending)
 	return x.ensureConsumer(c)
 }
 
@@ -427,9 +429,7 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 	old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint})
 	if ok {
 		next = x.rejectedAgain(old, &next)
-	} else if p := x.checkLetterQuota(); p != nil {
-		return reject(p)
-	} else if p := x.checkByteQuotas(next.size()+uint64(len(x.Payload)), true); p != nil {
+	} else if p := x.admitLetter(&next, &c); p != nil {
 		return reject(p)
 	}
 	if !ok || old.Retried || old.Reason != next.Reason {
@@ -447,6 +447,17 @@ func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) D
 	a.WantsPayload = next.PayloadBytes == 0
 	c.letter = &next
 	return respond(a).with(c)
+}
+
+// admitLetter checks the quotas for a new dead letter, unless it takes the place of another.
+func (x *call) admitLetter(d *DeadLetter, c *Change) *Problem {
+	if c.discard != nil {
+		return nil
+	}
+	if p := x.checkLetterQuota(); p != nil {
+		return p
+	}
+	return x.checkByteQuotas(d.size()+uint64(len(x.Payload)), true)
 }
 
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the

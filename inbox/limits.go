@@ -119,6 +119,12 @@ const (
 	// DetailCorrectionUsed accompanies KeyTaken. It means that the corrected body cannot be
 	// admitted because it was itself redriven or rejected.
 	DetailCorrectionUsed = "correction used"
+	// DetailSiblingRedriven accompanies KeyTaken. It means that the dead letter cannot be retried
+	// because another body of its key, which may be the same event, was redriven.
+	DetailSiblingRedriven = "sibling redriven"
+	// DetailNotDelivered accompanies NotResolvable. It means that the message cannot be corrected
+	// because it was rejected before its first delivery, so the body to keep out is unknown.
+	DetailNotDelivered = "not delivered"
 	// DetailFinished accompanies NotResolvable. It means that the message cannot be stopped because
 	// it is completed or stale.
 	DetailFinished = "finished"

@@ -16,8 +16,12 @@ func (x *call) retry() Decision {
 		return reject(&Problem{KeyTaken, 0, DetailReplaced})
 	case d.Redrive != "":
 		return reject(&Problem{KeyTaken, 0, DetailRedriven})
+	case d.Reason != ReasonConflict && !d.unclaimed() && (!d.Retried || x.Kind == RetryCorrected) && x.siblingRedriven():
+		return reject(&Problem{KeyTaken, 0, DetailSiblingRedriven})
 	case !d.retryable():
 		return reject(&Problem{NotResolvable, 0, DetailNotRejected})
+	case d.unclaimed() && x.Kind == RetryCorrected:
+		return reject(&Problem{NotResolvable, 0, DetailNotDelivered})
 	case d.unclaimed():
 		return x.withdrawRejection(r)
 	case exists && r.Fingerprint != d.Fingerprint:

@@ -89,19 +89,28 @@ func (x *call) decideStopped(r *Record) (Decision, bool) {
 }
 
 // resolveUnrecorded applies a verdict to a stopped message that has no record. The operator names
-// no fingerprint, so the verdict covers any, unless a retried dead letter shows which one is due.
+// no fingerprint, so the verdict covers any, unless a dead letter shows which one is retried or
+// is to be rejected for good.
 func (x *call) resolveUnrecorded(s *StopRecord) Decision {
 	if x.Verdict == WasNotApplied {
 		return x.unstop()
 	}
 	r := &Record{Key: x.Key, Created: x.at.Time, AnyFingerprint: true}
-	x.b.letters.Ascend(letterKey{Key: x.Key}, func(d *DeadLetter) bool {
-		if d.Key == x.Key && d.Retried {
-			r.Fingerprint, r.AnyFingerprint = d.Fingerprint, false
-		}
-		return d.Key == x.Key && r.AnyFingerprint
-	})
+	if d := x.pendingLetter(); d != nil && (d.Retried || x.Verdict == GivenUp && !d.unclaimed()) {
+		r.Fingerprint, r.AnyFingerprint = d.Fingerprint, false
+	}
 	return x.applyVerdict(r, s)
+}
+
+// resolveDead applies a verdict to a stopped message that is already dead, for example because its
+// holder gave up. Only a retry readmits it, and a dead letter that cannot be retried must stay so.
+// In those cases the verdict only ends the stop.
+func (x *call) resolveDead(r *Record, s *StopRecord) Decision {
+	d, ok := x.b.letters.Get(letterKey{x.Key, r.Fingerprint})
+	if x.Verdict == WasApplied || x.Verdict == GivenUp && ok && d.open() {
+		return x.applyVerdict(r, s)
+	}
+	return x.unstop()
 }
 
 // unclaimedLetter returns the dead letter for a message that is rejected before its first delivery.

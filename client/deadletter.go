@@ -124,7 +124,8 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 // requires feature level 3.
 //
 // It returns [ErrRefused] if the dead letter was redriven or replaced, if its reason is not
-// "rejected" and NeverSent is false, or if another dead letter of its key was redriven. It returns [ErrNotFound] if the dead letter does not exist.
+// "rejected" and NeverSent is false, or if another dead letter of its key was redriven. It returns
+// [ErrNotFound] if the dead letter does not exist.
 func (x Inbox) Retry(ctx context.Context, d DeadLetter) (Meta, error) {
 	m := d.call()
 	m.Kind = &kvoncev1.InboxCall_Retry{Retry: &kvoncev1.Retry{Fingerprint: d.Fingerprint}}

@@ -117,6 +117,8 @@ func TestConditionsAreRejectedBelowLevel4(t *testing.T) {
 	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
 		_, err := c.begin(ctx, &payment, true)
+		require.ErrorContains(t, err, "requires feature level 4")
+		_, err = c.begin(ctx, &payment, false)
 		require.NoError(t, err)
 		require.Empty(t, f.record(c).Version)
 		for version, want := range map[string]Code{"": "INVALID_ARGUMENT", "v": "UNKNOWN_COMMAND"} {

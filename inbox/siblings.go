@@ -5,7 +5,8 @@ import "slices"
 // The bodies that arrive under one key may be one business event, or different events whose
 // producer reused the key. Only an operator can tell. From feature level 4, a rejected message
 // therefore stays retryable only until another body of its key is redriven or takes the key. Its
-// dead letter is then closed: it counts as resolved, and only a redrive, which names it, can run it.
+// dead letter is then closed: it counts as resolved, and only a redrive, which names it, can run
+// it.
 
 // open reports whether the dead letter waits for a retry.
 func (d *DeadLetter) open() bool {
@@ -30,7 +31,8 @@ func (x *call) keyLetters(match func(*DeadLetter) bool) (found []*DeadLetter) {
 func (d *DeadLetter) pending() bool { return d.Retried || d.open() }
 
 // closeSiblings returns closed copies of the key's dead letters that match, other than the one with
-// the given fingerprint. An unclaimed dead letter stands for no particular body, and stays as it is.
+// the given fingerprint. An unclaimed dead letter stands for no particular body, and stays as it
+// is.
 func (x *call) closeSiblings(fingerprint string, match func(*DeadLetter) bool) (closed []*DeadLetter) {
 	for _, d := range x.keyLetters(match) {
 		if d.Fingerprint == fingerprint || d.unclaimed() {

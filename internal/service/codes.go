@@ -131,11 +131,17 @@ var inboxMessages = map[string]string{
 		"and run 'kvclient inbox stop' first if a worker keeps renewing it",
 	inbox.DetailPaused: "the consumer is paused; retry after an operator runs 'kvclient inbox resume'",
 	inbox.DetailNotRejected: "only a message that a worker rejected can be retried, " +
-		"and this one is a key conflict, was resolved by an operator or is stale; redrive it under a new key",
+		"and this one is a key conflict, is stale, or was resolved by an operator or by another body of its key; " +
+		"redrive it under a new key only if its event has not taken effect",
+	inbox.DetailSiblingRedriven: "another body of this key was redriven, so a retry could apply one event twice; " +
+		"if this one is a different event, redrive it under a new key too",
+	inbox.DetailNotDelivered: "the message was rejected before its first delivery, so there is no body to correct; " +
+		"wait for that delivery, or retry it without a correction to admit any body",
 	inbox.DetailRedriven: "the dead letter was redriven under another key, so a retry could apply it twice",
 	inbox.DetailRetried: "the dead letter is being retried, so a redrive or correction could apply it twice; " +
 		"redeliver the message under its original key",
-	inbox.DetailKeyReused: "the key now belongs to a different message; redrive the dead letter under a new key",
+	inbox.DetailKeyReused: "the key now belongs to a different message; " +
+		"if the dead letter is a different event, redrive it under a new key",
 	inbox.DetailReplaced: "a corrected body was admitted in place of this dead letter, " +
 		"so running it could apply the message twice; discard it when the broker no longer holds it",
 	inbox.DetailCorrectionUsed: "the corrected body has a dead letter that was redriven or rejected, " +

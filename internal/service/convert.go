@@ -31,11 +31,10 @@ func (e *keyTooLongError) Error() string {
 	return fmt.Sprintf("%s has %d bytes; the limit is %d", e.field, e.length, e.limit)
 }
 
-// encodeCommand converts a wire command, and returns it with its canonical encoding at the given
-// feature level.
-func encodeCommand(m *kvoncev1.Command, level uint64) (c fsm.Command, b []byte, err error) {
+// encodeCommand converts a wire command, and returns it with its canonical encoding, which does not
+// depend on the feature level.
+func encodeCommand(m *kvoncev1.Command) (c fsm.Command, b []byte, err error) {
 	if c, err = commandOf(m); err == nil {
-		dropUnsupportedHints(&c, level)
 		b, err = encodeWithinLimit(&c)
 	}
 	return c, b, err

@@ -17,7 +17,8 @@ func (e *levelError) Error() string {
 }
 
 // dropUnsupportedHints removes what the cluster's feature level cannot record and the caller can do
-// without. An older leader ignores the same fields.
+// without. An older leader ignores the same fields. It is only for unregistered commands: a
+// registered write's fingerprint must be the same for a retry after the level has risen.
 func dropUnsupportedHints(c *fsm.Command, level uint64) {
 	if c.Inbox != nil && level < fsm.StopLevel {
 		c.Inbox.Alone = false

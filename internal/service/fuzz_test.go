@@ -37,7 +37,7 @@ func FuzzCommand(f *testing.F) {
 		if proto.Unmarshal(in, &m) != nil {
 			return
 		}
-		authorized, b, err := encodeCommand(&m, fsm.FeatureLevel)
+		authorized, b, err := encodeCommand(&m)
 		if err != nil {
 			return
 		}

@@ -132,7 +132,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	if err != nil {
 		return err
 	}
-	decoded, command, err := encodeCommand(w.GetCommand(), q.replica.View().Level())
+	decoded, command, err := encodeCommand(w.GetCommand())
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply fu
 	if err != nil {
 		return err
 	}
-	_, command, err := encodeCommand(m.GetCommand(), q.replica.View().Level()) // only its fingerprint goes into the log
+	_, command, err := encodeCommand(m.GetCommand()) // only its fingerprint goes into the log
 	if err == nil {
 		err = q.admitClient(c.Claim)
 	}
@@ -357,7 +357,7 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 // or that scans with a filter, runs in its own goroutine.
 func (q *requestHandler) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	i := m.GetInbox()
-	if i.GetMessage() == nil && i.GetMessages() == nil || view.Inbox().Extent().Len() == 0 {
+	if i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil || view.Inbox().Extent().Len() == 0 {
 		if filterOf(i) == nil {
 			reply(readResponse(view, m))
 		} else {

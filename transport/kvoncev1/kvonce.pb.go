@@ -5648,7 +5648,7 @@ type Begin struct {
 	SpanMs   uint64 `protobuf:"varint,5,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
 	// The worker runs no other message during this grant, so if the grant is lost, this message is
 	// the likely cause; see MessageRecord.crashes. Set it only after a grant has reported
-	// lost_grants. It is ignored below feature level 4.
+	// lost_grants. Below feature level 4, it is rejected in a Write and otherwise ignored.
 	Alone         bool `protobuf:"varint,6,opt,name=alone,proto3" json:"alone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -51,6 +51,7 @@ func TestClientsFromEarlierReleasesWorkWithCurrentNodes(t *testing.T) {
 			run("pause all", mode, testPauseAll)
 			run("failure count", mode, testFailureCount)
 			run("readmitted key", mode, testReadmittedKey)
+			run("stop", mode, testStop)
 		}
 		run("possibly sent", "external", testPossiblySent)
 	})
@@ -86,6 +87,16 @@ func testPauseAll(t *testing.T, w worker) {
 	w.must(w.Inbox().PauseAll(w.ctx))
 	w.requirePaused("key")
 	w.must(w.Inbox().ResumeAll(w.ctx))
+	require.Regexp(t, "ack$", w.handle("key", "succeed"))
+	w.requireAppliedOnce("key")
+}
+
+// A handler that ran in external mode would print an extra line.
+func testStop(t *testing.T, w worker) {
+	w.must(w.Inbox().Stop(w.ctx, w.name, "key", "under review"))
+	require.Equal(t, "retry IN_PROGRESS", w.handle("key", "succeed"))
+	require.Empty(t, w.deadLetters())
+	w.must(w.Inbox().Unstop(w.ctx, w.name, "key"))
 	require.Regexp(t, "ack$", w.handle("key", "succeed"))
 	w.requireAppliedOnce("key")
 }

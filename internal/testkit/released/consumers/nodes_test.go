@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"sync/atomic"
@@ -53,7 +54,23 @@ func TestCurrentClientWorksWithNodesFromEarlierReleases(t *testing.T) {
 		checkConsumers(t, "upgraded", cluster)
 		finishJob()
 		finishMessage()
+		if version == released.V030 {
+			checkJobWaitsWhileStopped(f, old.Client)
+		}
 	})
+}
+
+// checkJobWaitsWhileStopped checks that an earlier kvclient reports a stopped job as in progress.
+func checkJobWaitsWhileStopped(f *fixture, kvclient string) {
+	job := func() *exec.Cmd {
+		cmd := f.once("stopped", "exit 42")
+		cmd.Path = kvclient
+		return cmd
+	}
+	f.must(f.Inbox().Stop(f.ctx, f.name, "stopped", ""))
+	f.requireExit(5, job())
+	f.must(f.Inbox().Unstop(f.ctx, f.name, "stopped"))
+	f.requireExit(42, job())
 }
 
 // startLongJob starts a job that runs until the returned finish function is called.

@@ -235,6 +235,26 @@ def test_a_caught_exception_undoes_only_the_key_and_its_effect(db, failure, expe
     assert db.effects() == [1, 3, 4]
 
 
+@only("sqlite3")
+def test_a_failed_rollback_is_reported(db):
+    def deny_rollback(action, operation, *_):
+        denied = (action, operation) == (sqlite3.SQLITE_SAVEPOINT, "ROLLBACK")
+        return sqlite3.SQLITE_DENY if denied else sqlite3.SQLITE_OK
+
+    with db.connect() as connection:
+        execute(connection, "BEGIN IMMEDIATE")
+        connection.set_authorizer(deny_rollback)
+        with raises(kvonce.OutcomeUnknownError, "UNAVAILABLE", "unknown", match="roll back"):
+            db.inbox.once(connection, "k", lambda c: db.effect(1)(c) / 0)
+
+
+@only("sqlite3")
+def test_an_empty_fingerprint_is_absent(db):
+    assert [db.deliver("k", 1, body="a", fingerprint=""), db.deliver("k", 2, body="a")] == [1, 1]
+    with raises(kvonce.ConflictError, "CONFLICT", action="dead_letter"):
+        db.deliver("k", 3, body="b", fingerprint=b"")
+
+
 def test_nested_calls(db):
     def outer(connection):
         assert [db.inbox.once(connection, "inner", db.effect(n)) for n in (1, 2)] == [1, 1]

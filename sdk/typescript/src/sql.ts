@@ -242,7 +242,12 @@ async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name:
       await client.query(outcome.keep ? release : undo);
       return outcome;
     } catch (error) {
-      await client.query(undo).catch(() => undefined); // It fails if the whole transaction has ended.
+      await client.query(undo).catch((undoError: unknown) => {
+        // The transaction has ended or is aborted, so it cannot commit any part of the work.
+        if (/^(25P01|3B001)$/.test(sqlState(undoError)) || /^40(001|P01)$/.test(sqlState(error))) return;
+        const text = `cannot undo a failed call (${messageOf(undoError)}); roll back the transaction`;
+        throw errorFor(text, { code: "UNAVAILABLE", outcome: "unknown", cause: error });
+      });
       throw error;
     }
   } finally {
@@ -267,7 +272,8 @@ async function run<C>(fn: (client: C) => unknown, client: C): Promise<Buffer> {
 function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
   const fields = checkFields("options", options, ["body", "fingerprint", "entity", "sequence"]);
   const body = optional("body", fields.body, toBytes);
-  const content = optional("fingerprint", fields.fingerprint, toBytes) ?? body ?? "";
+  const fingerprint = optional("fingerprint", fields.fingerprint, toBytes);
+  const content = fingerprint?.length ? fingerprint : (body ?? "");
   const entity = optional("entity", fields.entity, toName);
   const sequence = optional("sequence", fields.sequence, checkUint64)?.toString().padStart(20, "0");
   if (!entity !== !sequence) throw invalid("set both entity and sequence, or neither");

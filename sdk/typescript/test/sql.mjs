@@ -87,6 +87,24 @@ for (const [name, fail, expected] of [
   });
 }
 
+test("a failed rollback is reported, because the transaction may still commit", async () => {
+  const failing = (error) =>
+    transaction((client) => {
+      const query = (text, values) =>
+        text.startsWith("ROLLBACK TO") ? Promise.reject(new Error("Query read timeout")) : client.query(text, values);
+      return inbox.once({ query }, "k", () => Promise.reject(error));
+    });
+  const cause = new RangeError();
+  await assert.rejects(failing(cause), { code: "UNAVAILABLE", outcome: "unknown", message: /roll back/, cause });
+  for (const code of ["40001", "40P01"]) await assert.rejects(failing(Object.assign(new Error(), { code })), { code });
+});
+
+test("an empty fingerprint is absent", async () => {
+  await deliver("k", 1, { body: "a", fingerprint: "" });
+  assert.equal(await deliver("k", 2, { body: "a" }), 1);
+  await assert.rejects(deliver("k", 3, { body: "b", fingerprint: "" }), { code: "CONFLICT" });
+});
+
 test("calls on one client may nest, but not overlap", async () => {
   await transaction(async (client) => {
     const outer = inbox.once(client, "outer", async () => [

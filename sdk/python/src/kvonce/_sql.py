@@ -119,7 +119,8 @@ class SqlInbox:
         check_function(fn, allow_async=True)
         if inspect.iscoroutinefunction(fn):
             raise invalid("fn is a coroutine function, but the SQL inbox supports only blocking functions")
-        record = _Record(self._consumer, key, body if fingerprint is None else fingerprint, entity, sequence)
+        content = body if fingerprint is None else to_bytes("fingerprint", fingerprint) or body
+        record = _Record(self._consumer, key, content, entity, sequence)
         # Calls can nest, and MySQL would replace a savepoint of the same name.
         savepoint = "kvonce_" + record.token[:8].hex()
         try:
@@ -216,7 +217,7 @@ class SqlInbox:
             if not session.query(self._for_table("check_unique", table))[0]:
                 raise _misconfigured(f"{name} must have the column id as its primary key")
             if not session.query(self._for_table("check_engine", table))[0]:
-                raise _misconfigured(f"{name} must be transactional and durable: InnoDB, logged or with a journal")
+                raise _misconfigured(f"{name} must be transactional and durable: InnoDB, logged or journaled on disk")
         self._checked = True
 
 

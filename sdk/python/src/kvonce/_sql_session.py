@@ -2,11 +2,15 @@
 
 import importlib
 import inspect
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Protocol, Self
 
-from ._errors import KvonceError, UnavailableError, invalid
+from ._errors import KvonceError, OutcomeUnknownError, UnavailableError, invalid
+
+# After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
+_ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
 
 
 class SqlConnection(Protocol):
@@ -86,10 +90,14 @@ class Session:
         try:
             yield
             self.execute(f"RELEASE SAVEPOINT {name}")
-        except BaseException:
-            with suppress(Exception):  # It fails if the whole transaction has ended, as after a deadlock on MySQL.
+        except BaseException as error:
+            try:
                 self.execute(f"ROLLBACK TO SAVEPOINT {name}")
                 self.execute(f"RELEASE SAVEPOINT {name}")
+            except Exception as undo_error:
+                if isinstance(error, Exception) and not any(_ENDED.match(describe(e)) for e in (error, undo_error)):
+                    text = f"cannot undo a failed call ({undo_error}); roll back the transaction"
+                    raise OutcomeUnknownError(text, "UNAVAILABLE", "unknown") from error
             raise
 
     def _open_savepoint(self, name: str) -> None:

@@ -132,7 +132,7 @@ func retryAll(in incident) {
 	require.Equal(t, map[string]any{"applied": 1.0, "unconditional": 0.0, "failed": 0.0, "dry_run": false, "complete": true,
 		"skipped": map[string]any{"already_done": 2.0, "redriven": 1.0, "not_rejected": 1.0}}, summary)
 	in.deliver(exitOK, "a", "a")
-	require.Contains(t, in.ok("discard --all --yes"), "2 discarded, 2 skipped (retried: 2)\n")
+	require.Contains(t, in.ok("discard --all --yes"), "1 discarded, 3 skipped (redriven: 1, retried: 2)\n")
 }
 
 // cancelOnWrite cancels a context as soon as a command prints something.

@@ -202,9 +202,9 @@ func TestTruncatedPayloadIsPrintedOnlyAsJSON(t *testing.T) {
 func TestMultipleDeadLettersRequireFingerprint(t *testing.T) {
 	_, err := singleLetter(nil)
 	require.Equal(t, exitNotFound, exitCode(err))
-	_, err = singleLetter([]client.DeadLetter{{Fingerprint: []byte{1}}, {}})
+	_, err = singleLetter([]client.DeadLetter{{Fingerprint: []byte{1}, Reason: "rejected"}, {Reason: "key_conflict"}})
 	require.Equal(t, exitUsage, exitCode(err))
-	require.ErrorContains(t, err, `--fingerprint: "01", ""`)
+	require.ErrorContains(t, err, `--fingerprint: "01" (rejected), "" (key_conflict)`)
 }
 
 // If a flag is omitted, the consumer keeps the value that was declared earlier. A shorter retention

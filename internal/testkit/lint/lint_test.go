@@ -60,6 +60,7 @@ var allowedImports = map[string][]string{
 	"internal/testkit/freeport":           {},
 	"internal/testkit/lockedbuffer":       {},
 	"internal/testkit/identitymodel":      {},
+	"internal/testkit/incidentmodel":      {},
 	"internal/testkit/parallel":           {},
 	"internal/testkit/slow":               {},
 	"internal/testkit/doctest":            {},

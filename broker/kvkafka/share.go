@@ -118,7 +118,8 @@ func (m *member) pause(p *partition, now time.Time) {
 		oldest := p.oldest()
 		m.logger.Warn("Kafka partition paused at its share of WithMaxPending or WithMaxPendingBytes",
 			"topic", p.id.topic, "partition", p.id.number, "records", p.used.records, "bytes", p.used.bytes,
-			"oldest_offset", oldest.record.Offset, "key", adapter.HeaderValue(oldest.envelope.Message.Key))
+			"oldest_offset", oldest.record.Offset, "key", adapter.HeaderValue(oldest.envelope.Message.Key),
+			"correlation", adapter.HeaderValue(oldest.envelope.Message.CorrelationID))
 	}
 }
 

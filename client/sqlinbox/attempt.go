@@ -128,8 +128,8 @@ func (t *task) handle(ctx context.Context, s session) (result []byte, err error)
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("handler panicked: %v", v)
-			t.logger.Error("handler panicked",
-				"consumer", t.consumer, "key", label(t.message.Key), "err", err, "stack", string(debug.Stack()))
+			t.logger.Error("handler panicked", "consumer", t.consumer, "key", label(t.message.Key),
+				"correlation", label(t.message.CorrelationID), "err", err, "stack", string(debug.Stack()))
 		}
 	}()
 	return t.handler(ctx, s.tx, t.message)

@@ -99,7 +99,9 @@ func (v letterVerdict) item(d *DeadLetter) BulkItem {
 
 // all applies the verdict to the dead letters that match the filter. Those that are newer than the
 // first page cost no call, so the listing overtakes any stream of new ones and ends.
-func (v letterVerdict) all(ctx context.Context, x Inbox, consumer string, f InboxFilter, o BulkOptions) (BulkSummary, error) {
+func (v letterVerdict) all(
+	ctx context.Context, x Inbox, consumer string, f InboxFilter, o BulkOptions,
+) (BulkSummary, error) {
 	var start, now uint64 // the cluster times of the first and the current page
 	clock := func(o *readOptions) {
 		o.onPage = func(clusterTime uint64) {
@@ -125,7 +127,9 @@ func (v letterVerdict) all(ctx context.Context, x Inbox, consumer string, f Inbo
 }
 
 // named applies the verdict to the named dead letters.
-func (v letterVerdict) named(ctx context.Context, x Inbox, consumer string, keys []MessageRef, o BulkOptions) (BulkSummary, error) {
+func (v letterVerdict) named(
+	ctx context.Context, x Inbox, consumer string, keys []MessageRef, o BulkOptions,
+) (BulkSummary, error) {
 	return o.run(ctx, v.op, tasksFor(keys, func(ctx context.Context, ref MessageRef) BulkItem {
 		var found []DeadLetter
 		for d, err := range x.deadLetters(ctx, consumer, &kvoncev1.ListDeadLetters{MessageKey: []byte(ref.Key)}, nil) {

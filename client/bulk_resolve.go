@@ -8,7 +8,9 @@ import (
 // ResolveKeysApplied calls [Inbox.ResolveApplied] with the same result for each named message that
 // is uncertain or stopped. There is no variant that takes a filter, because each message's outcome
 // must be looked up downstream. See [BulkOptions] for errors and cancellation.
-func (x Inbox) ResolveKeysApplied(ctx context.Context, consumer string, keys []MessageRef, result []byte, o BulkOptions) (BulkSummary, error) {
+func (x Inbox) ResolveKeysApplied(
+	ctx context.Context, consumer string, keys []MessageRef, result []byte, o BulkOptions,
+) (BulkSummary, error) {
 	return x.resolveKeys(ctx, consumer, keys, MessageCompleted, o, func(ctx context.Context, x Inbox, key string) (Meta, error) {
 		return x.ResolveApplied(ctx, consumer, key, result)
 	})
@@ -17,14 +19,18 @@ func (x Inbox) ResolveKeysApplied(ctx context.Context, consumer string, keys []M
 // ResolveKeysNotApplied is like [Inbox.ResolveKeysApplied] for [Inbox.ResolveNotApplied]. Give
 // versions if you may repeat it: a message can run and become uncertain again in the meantime, and
 // your finding does not cover that attempt.
-func (x Inbox) ResolveKeysNotApplied(ctx context.Context, consumer string, keys []MessageRef, o BulkOptions) (BulkSummary, error) {
+func (x Inbox) ResolveKeysNotApplied(
+	ctx context.Context, consumer string, keys []MessageRef, o BulkOptions,
+) (BulkSummary, error) {
 	return x.resolveKeys(ctx, consumer, keys, MessageReleased, o, func(ctx context.Context, x Inbox, key string) (Meta, error) {
 		return x.ResolveNotApplied(ctx, consumer, key)
 	})
 }
 
 // ResolveKeysDead is like [Inbox.ResolveKeysApplied] for [Inbox.ResolveDead].
-func (x Inbox) ResolveKeysDead(ctx context.Context, consumer string, keys []MessageRef, reason string, o BulkOptions) (BulkSummary, error) {
+func (x Inbox) ResolveKeysDead(
+	ctx context.Context, consumer string, keys []MessageRef, reason string, o BulkOptions,
+) (BulkSummary, error) {
 	return x.resolveKeys(ctx, consumer, keys, MessageDead, o, func(ctx context.Context, x Inbox, key string) (Meta, error) {
 		return x.ResolveDead(ctx, consumer, key, reason)
 	})

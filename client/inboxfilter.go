@@ -66,7 +66,9 @@ func OnPage(f func()) ReadOption { return func(o *readOptions) { o.onPage = func
 // FindMessages iterates over a consumer's messages that are in state s and match the filter, oldest
 // first. It reads in pages and stops after an error. A node of version 0.3.0 or older supports only
 // MinAge; any other filter then fails with the code UNKNOWN_COMMAND.
-func (x Inbox) FindMessages(ctx context.Context, consumer string, s MessageState, f InboxFilter, options ...ReadOption) iter.Seq2[MessageRecord, error] {
+func (x Inbox) FindMessages(
+	ctx context.Context, consumer string, s MessageState, f InboxFilter, options ...ReadOption,
+) iter.Seq2[MessageRecord, error] {
 	const op = "inbox messages"
 	state := kvoncev1.MessageRecord_State_value[strings.ToUpper(string(s))]
 	if state == 0 {
@@ -94,7 +96,9 @@ func (x Inbox) FindMessages(ctx context.Context, consumer string, s MessageState
 // FindDeadLetters iterates over a consumer's dead letters that match the filter, in key order and
 // without payloads. It reads in pages and stops after an error. On a node of version 0.3.0 or
 // older, any filter but the zero value fails with the code UNKNOWN_COMMAND.
-func (x Inbox) FindDeadLetters(ctx context.Context, consumer string, f InboxFilter, options ...ReadOption) iter.Seq2[DeadLetter, error] {
+func (x Inbox) FindDeadLetters(
+	ctx context.Context, consumer string, f InboxFilter, options ...ReadOption,
+) iter.Seq2[DeadLetter, error] {
 	filter, err := f.wire()
 	if err != nil {
 		return failedListing[DeadLetter]("dead letters", err)

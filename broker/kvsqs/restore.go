@@ -27,7 +27,8 @@ func (s *Source) restore(letter types.Message) types.Message {
 	if !s.queue.fifo && m.Attributes[groupAttribute] == letter.Attributes[deduplicationAttribute] {
 		delete(m.Attributes, groupAttribute) // It was added only because the dead-letter queue is FIFO.
 	}
-	for name, original := range map[string]string{deduplicationAttribute: originalIDAttribute, sentAttribute: originalTimeAttribute} {
+	labels := map[string]string{deduplicationAttribute: originalIDAttribute, sentAttribute: originalTimeAttribute}
+	for name, original := range labels {
 		if value := label(letter, original); value != "" {
 			m.Attributes[name] = value
 		}

@@ -98,7 +98,8 @@ func (b *bulkFlags) run(ctx context.Context, a *app, consumer, verb string, s se
 		return cmp.Or(report.finish(&summary, err), a.outputErr())
 	}, client.WithTTL(0))
 	if err != nil && ctx.Err() != nil && exitCode(err) != exitUnknown {
-		return &exitError{error: failure("", "INTERRUPTED", client.NotApplied, "interrupted before the remaining messages"), code: exitInterrupted}
+		return &exitError{code: exitInterrupted,
+			error: failure("", "INTERRUPTED", client.NotApplied, "interrupted before the remaining messages")}
 	}
 	return err
 }

@@ -12,7 +12,8 @@ import (
 var inboxResolveCommand = &command{
 	name: "inbox resolve", args: "CONSUMER [KEY]", summary: "Record the outcome of uncertain or stopped messages.",
 	details: "With a KEY, exits with 4 if the message is neither, or if a worker may still complete it.\n" + bulkDetails,
-	examples: "kvclient inbox resolve payments order-9527 --applied --result paid\nkvclient inbox resolve payments --keys-from unpaid.txt --not-applied\n" +
+	examples: "kvclient inbox resolve payments order-9527 --applied --result paid\n" +
+		"kvclient inbox resolve payments --keys-from unpaid.txt --not-applied\n" +
 		"kvclient inbox resolve payments order-9527 --dead --reason 'refunded by hand'\n", minArgs: 1, maxArgs: 2,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var v resolveFlags
@@ -66,7 +67,7 @@ func (v *resolveFlags) run(ctx context.Context, a *app, args []string) error {
 			return v.resolve(ctx, v.version.apply(x), args[0], args[1])
 		})
 	}
-	return v.bulk.run(ctx, a, args[0], "resolved", s, func(ctx context.Context, x client.Inbox, o client.BulkOptions) (client.BulkSummary, error) {
+	apply := func(ctx context.Context, x client.Inbox, o client.BulkOptions) (client.BulkSummary, error) {
 		switch {
 		case v.applied:
 			return x.ResolveKeysApplied(ctx, args[0], s.keys, []byte(v.result), o)
@@ -74,7 +75,8 @@ func (v *resolveFlags) run(ctx context.Context, a *app, args []string) error {
 			return x.ResolveKeysDead(ctx, args[0], s.keys, v.reason, o)
 		}
 		return x.ResolveKeysNotApplied(ctx, args[0], s.keys, o)
-	})
+	}
+	return v.bulk.run(ctx, a, args[0], "resolved", s, apply)
 }
 
 func (v *resolveFlags) resolve(ctx context.Context, x client.Inbox, consumer, key string) (client.Meta, error) {

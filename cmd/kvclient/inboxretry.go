@@ -18,7 +18,8 @@ var inboxRetryCommand = &command{
 	summary: "Readmit rejected messages under their original keys.",
 	details: "This does not deliver them: replay them from the broker's dead-letter queue afterwards.\n" +
 		"With a KEY, exits with 3 if there is no dead letter, and with 4 if it cannot be retried.\n" + bulkDetails,
-	examples: "kvclient inbox retry payments --all\nkvclient inbox retry payments --error 'connection refused' --since 2h --dry-run\n" +
+	examples: "kvclient inbox retry payments --all\n" +
+		"kvclient inbox retry payments --error 'connection refused' --since 2h --dry-run\n" +
 		"kvclient inbox retry payments order-9527\nkvclient inbox retry payments order-9527 --corrected\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r retryFlags
@@ -50,12 +51,13 @@ func (r *retryFlags) run(ctx context.Context, a *app, args []string) error {
 	if !s.many {
 		return r.retryOne(ctx, a, args)
 	}
-	return r.bulk.run(ctx, a, args[0], "retried", s, func(ctx context.Context, x client.Inbox, o client.BulkOptions) (client.BulkSummary, error) {
+	apply := func(ctx context.Context, x client.Inbox, o client.BulkOptions) (client.BulkSummary, error) {
 		if s.keys != nil {
 			return x.RetryKeys(ctx, args[0], s.keys, o)
 		}
 		return x.RetryAll(ctx, args[0], s.filter, o)
-	})
+	}
+	return r.bulk.run(ctx, a, args[0], "retried", s, apply)
 }
 
 func (r *retryFlags) retryOne(ctx context.Context, a *app, args []string) error {
@@ -91,7 +93,8 @@ type correctionFlags struct {
 
 func (c *correctionFlags) define(fs *pflag.FlagSet) {
 	c.fs = fs
-	fs.BoolVar(&c.conflict, "corrected", false, "admit the corrected body that has already arrived and become the key's key_conflict dead letter")
+	fs.BoolVar(&c.conflict, "corrected", false,
+		"admit the corrected body that has already arrived and become the key's key_conflict dead letter")
 	fs.StringVar(&c.file, "corrected-body", "", "admit the corrected body in this `file`, byte for byte, or - for standard input; "+
 		"only if the workers set no fingerprint of their own")
 	fs.StringVar(&c.hex, "corrected-fingerprint", "", "admit the corrected body with this fingerprint in `hex`")
@@ -140,7 +143,8 @@ func (c *correctionFlags) fingerprintFor(d *client.DeadLetter, letters []client.
 		return nil, failure("retry", client.CodeNotFound, client.NotApplied,
 			"the key has no key_conflict dead letter; send the corrected body first, or use --corrected-body")
 	case len(conflicts) > 1:
-		return nil, usagef("the key has several conflicting bodies; select one with --corrected-fingerprint: %s", fingerprints(conflicts))
+		return nil, usagef("the key has several conflicting bodies; select one with --corrected-fingerprint: %s",
+			fingerprints(conflicts))
 	}
 	return conflicts[0].Fingerprint, nil
 }
@@ -202,12 +206,13 @@ func (f *discardFlags) run(ctx context.Context, a *app, args []string) error {
 			return a.printResult("OK\n", fields{}, m)
 		})
 	}
-	return f.bulk.run(ctx, a, args[0], "discarded", s, func(ctx context.Context, x client.Inbox, o client.BulkOptions) (client.BulkSummary, error) {
+	apply := func(ctx context.Context, x client.Inbox, o client.BulkOptions) (client.BulkSummary, error) {
 		if s.keys != nil {
 			return x.DiscardKeys(ctx, args[0], s.keys, o)
 		}
 		return x.DiscardAll(ctx, args[0], s.filter, o)
-	})
+	}
+	return f.bulk.run(ctx, a, args[0], "discarded", s, apply)
 }
 
 // check guards against discarding more than was meant. If --all could accompany filters, a script

@@ -55,7 +55,8 @@ func (a *app) waitOutLease(ctx context.Context, x client.Inbox, consumer, key st
 		m, err := x.Message(ctx, consumer, key)
 		switch {
 		case err != nil && ctx.Err() != nil && !a.watchdog.Expired():
-			return &exitError{error: failure("", "INTERRUPTED", client.Applied, "interrupted; the message remains stopped"), code: exitInterrupted}
+			return &exitError{code: exitInterrupted,
+				error: failure("", "INTERRUPTED", client.Applied, "interrupted; the message remains stopped")}
 		case err != nil:
 			return err
 		case !m.Stopped:

@@ -109,8 +109,8 @@ type Change struct {
 	record       *Record
 	entity       *Entity
 	letter       *DeadLetter
-	conflict     *DeadLetter   // a second dead letter of the same key
-	closed       []*DeadLetter // further ones; letter and conflict take precedence
+	conflict     *DeadLetter    // a second dead letter of the same key
+	closed       *[]*DeadLetter // further ones, written first; a pointer keeps Change comparable
 	consumer     *Consumer
 	discard      *letterKey
 	forget       *Record // a dead record to delete
@@ -133,8 +133,10 @@ func (b *Inbox) Commit(c *Change) {
 	if c.entity != nil {
 		b.setEntity(c.entity)
 	}
-	for _, d := range c.closed {
-		b.setLetter(d)
+	if c.closed != nil {
+		for _, d := range *c.closed {
+			b.setLetter(d)
+		}
 	}
 	for _, d := range [...]*DeadLetter{c.letter, c.conflict} {
 		if d != nil {

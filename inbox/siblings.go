@@ -33,7 +33,8 @@ func (d *DeadLetter) pending() bool { return d.Retried || d.open() }
 // closeSiblings returns closed copies of the key's dead letters that match, other than the one with
 // the given fingerprint. An unclaimed dead letter stands for no particular body, and stays as it
 // is.
-func (x *call) closeSiblings(fingerprint string, match func(*DeadLetter) bool) (closed []*DeadLetter) {
+func (x *call) closeSiblings(fingerprint string, match func(*DeadLetter) bool) *[]*DeadLetter {
+	var closed []*DeadLetter
 	for _, d := range x.keyLetters(match) {
 		if d.Fingerprint == fingerprint || d.unclaimed() {
 			continue
@@ -45,7 +46,10 @@ func (x *call) closeSiblings(fingerprint string, match func(*DeadLetter) bool) (
 		}
 		closed = append(closed, &next)
 	}
-	return closed
+	if closed == nil {
+		return nil
+	}
+	return new(closed)
 }
 
 // siblingRedriven reports whether the key has a redriven dead letter. That matters if the redrive

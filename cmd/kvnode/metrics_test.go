@@ -43,6 +43,9 @@ func requireMentionedMetricsExist(t *testing.T, exported string) {
 		if filepath.Base(page) == "metrics.md" {
 			continue // This page is generated, and includes metrics that only some platforms export.
 		}
+		if filepath.Base(page) == "sql-inbox.md" {
+			continue // Its names are tables.
+		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, name := range regexp.MustCompile(`\b(kvonce|process)_[a-z_]+\b`).FindAllString(string(text), -1) {

@@ -76,7 +76,9 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 
 	// The replay applies only the payment that is new, and leaves the malformed one.
 	for _, id := range []string{"order-0", "order-20"} {
-		publish(deadLetters, id, payment, map[string]types.MessageAttributeValue{"kvonce-consumer": text("debits")})
+		publish(deadLetters, id, payment, map[string]types.MessageAttributeValue{
+			"kvonce-consumer": text("debits"), "kvonce-reason": text("invalid request: the message has no key"),
+		})
 	}
 	require.NoError(t, run(t.Context(), source, endpoints, true))
 	require.Equal(t, "-2625", balance())

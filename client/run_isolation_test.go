@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -176,6 +177,12 @@ func (x *suspectScript) newTask(m Message, s store.Supervisor) store.Task {
 	}
 }
 
+func (x *suspectScript) started() map[string]bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return maps.Clone(x.alone)
+}
+
 func takeByPrefix(durations map[string]time.Duration) func(context.Context, string) error {
 	return func(ctx context.Context, key string) error {
 		return simulateWork(ctx, durations[strings.TrimRight(key, "0123456789")])
@@ -190,8 +197,8 @@ func TestSuspectsTakeTurnsWithABacklog(t *testing.T) {
 		f.publish("m", 5000, Envelope{})
 		f.startWith(x.newTask)
 		f.advance(111 * time.Second)
-		require.Len(t, x.alone, 10)
-		require.NotContains(t, fmt.Sprint(x.alone), "false")
+		require.Len(t, x.started(), 10)
+		require.NotContains(t, fmt.Sprint(x.started()), "false")
 		require.Greater(t, len(f.keys("ack")), 500)
 	})
 }
@@ -205,10 +212,10 @@ func TestHungHandlerDelaysSuspectsForABoundedTime(t *testing.T) {
 			f.startWith(x.newTask)
 			f.publish("suspect", 10, Envelope{})
 			f.advance(patience - time.Second)
-			require.Empty(t, x.alone)
+			require.Empty(t, x.started())
 			f.advance(12 * time.Second)
 			require.Len(t, f.keys("ack"), 10)
-			require.NotContains(t, fmt.Sprint(x.alone), "true", "a crash must not count against these messages")
+			require.NotContains(t, fmt.Sprint(x.started()), "true", "a crash must not count against these messages")
 		})
 	}
 }
@@ -227,7 +234,7 @@ func TestOneSuspectRunsAtATimeAcrossConsumers(t *testing.T) {
 		}
 		time.Sleep(7 * time.Second)
 		require.False(t, slices.ContainsFunc(fixtures, func(f *runFixture) bool { return f.stop() != nil || !f.empty() }))
-		require.NotContains(t, fmt.Sprint(x.alone), "false")
+		require.NotContains(t, fmt.Sprint(x.started()), "false")
 	})
 }
 
@@ -237,7 +244,7 @@ func TestShutdownReleasesWaitingSuspects(t *testing.T) {
 		f.publish("suspect", 5, Envelope{})
 		f.startWith(x.newTask)
 		require.NoError(t, f.stop())
-		require.Len(t, x.alone, 1)
+		require.Len(t, x.started(), 1)
 		require.Len(t, f.keys("release"), 5)
 	})
 }

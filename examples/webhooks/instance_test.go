@@ -105,6 +105,8 @@ func (r receiver) start(t *testing.T, c *localcluster.Cluster, token string, ins
 		if token != "" {
 			cmd.Env = append(cmd.Env, "KVONCE_TOKEN="+token)
 		}
+		// Unbuffered, Python writes a line in pieces, which interleave with another instance's.
+		cmd.Env = append(cmd.Env, "PYTHONUNBUFFERED=")
 		cmd.Stdout, cmd.Stderr = stdout, t.Output()
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Wait() }) // Cancelling the context has already killed the process.

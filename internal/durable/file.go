@@ -22,6 +22,12 @@ type File struct {
 // Discard. If several writers use the same name concurrently, the last to commit wins.
 func Create(name string) (*File, error) {
 	removeAbandoned(name)
+	return CreateWithoutCleanup(name)
+}
+
+// CreateWithoutCleanup is like Create, but does not search the directory for the temporary files of
+// crashed writers. The caller must remove those.
+func CreateWithoutCleanup(name string) (*File, error) {
 	f, err := os.OpenFile(temporaryName(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err

@@ -27,6 +27,8 @@ var allowedImports = map[string][]string{
 	"internal/access":                     {"internal/canon"},
 	"internal/audit":                      {"internal/nonblock", "internal/writable"},
 	"internal/nonblock":                   {},
+	"internal/objectstore":                {"internal/durable", "internal/nonblock"},
+	"internal/objectstore/storetest":      {"internal/objectstore"},
 	"internal/writable":                   {},
 	"internal/backup":                     {"fsm", "internal/durable", "inbox"},
 	"internal/canon":                      {},

@@ -1,0 +1,41 @@
+package shipping
+
+import "time"
+
+// State summarizes a continuous backup. Its values appear in the status and in metrics.
+type State string
+
+// The states of a continuous backup.
+const (
+	// Starting means that the node has not read the store yet, or that the store has no base.
+	Starting State = "starting"
+	// Current means that the newest base and the log after it are complete, up to Status.Lag.
+	Current State = "current"
+	// Broken means that log entries after the newest base are missing. The next base repairs that.
+	Broken State = "broken"
+	// Conflict means that the store holds a different history under this cluster's ID. The node
+	// neither writes to it nor prunes it.
+	Conflict State = "conflict"
+)
+
+// Status is what one node knows about the continuous backup.
+type Status struct {
+	Location  string // without credentials
+	Encrypted bool
+	State     State
+	// Lag is the age of the oldest write that is not in the store, or 0 if there is none. Ticks,
+	// keepalives and digest claims are not writes. A follower that can read the store reports the
+	// lag at its last listing.
+	Lag time.Duration
+	// Shipped is the last log index that is known to be in the store.
+	Shipped uint64
+	// BaseIndex and BaseTime describe the newest base. Both are zero if there is none.
+	BaseIndex uint64
+	BaseTime  time.Time
+	// WritingBase reports whether this node is uploading a base.
+	WritingBase bool
+	// Err is why this node's last attempt to ship, to take a base or to prune failed, or nil.
+	Err error
+	// UploadedBytes and Failures count this node's uploads and failed attempts since it started.
+	UploadedBytes, Failures uint64
+}

@@ -199,6 +199,7 @@ func (a *app) showStatus(all []nodeStatus) error {
 			paragraph = ""
 		}
 	}
+	a.showContinuousBackup(all)
 	a.showWarnings(all)
 	if level, lagging := laggingMembers(membersOf(all)); len(lagging) > 0 {
 		a.printf("\nFeature level %d requires an upgrade of %s.\n", level, strings.Join(lagging, ", "))

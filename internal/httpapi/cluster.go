@@ -62,6 +62,7 @@ func nodeJSON(m *kvoncev1.StatusResponse, newestIndex uint64, members []*kvoncev
 		"warnings": kvjson.Warnings(m), "storage": kvjson.Storage(m), "certificate_expiry_unix_ms": m.GetCertificateExpiryUnixMs(),
 		"last_backup_unix_ms": m.GetLastBackupUnixMs(), "backup_every_ms": m.GetBackupEveryMs(),
 		"applied_index": m.GetAppliedIndex(), "plain_text_exposed": m.GetPlainTextExposed(), "open_to_all": m.GetOpenToAll()}
+	o.ContinuousBackup(m.GetContinuousBackup())
 	for _, member := range members {
 		if member.GetId() == m.GetNodeId() {
 			o["http"], o["voter"] = member.GetHttpAddress(), member.GetVoter()

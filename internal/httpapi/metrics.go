@@ -38,7 +38,7 @@ func flag(b bool) float64 {
 }
 
 func metricsOf(s *service.Stats) []metric {
-	return append(slices.Concat(replicationMetrics(s), storageMetrics(s)),
+	return append(slices.Concat(replicationMetrics(s), storageMetrics(s), backupMetrics(s.ContinuousBackup)),
 		gauge("started", flag(s.Started), "1 once this node is part of a cluster."),
 		gauge("certificate_end_timestamp_seconds", max(s.CertificateEnd.Unix(), 0),
 			"Unix time of the earliest expiry in this node's certificate chain; 0 if it has none."),
@@ -138,7 +138,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range metricsOf(&service.Stats{}) {
 		ch <- m.desc
 	}
-	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected} {
+	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected, backupState} {
 		ch <- d
 	}
 }
@@ -164,6 +164,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, x := range s.Settings {
 		ch <- prometheus.MustNewConstMetric(setting, prometheus.GaugeValue, float64(x.GetValue()), x.GetName())
 	}
+	collectBackupState(ch, s.ContinuousBackup)
 	collectQuotas(ch, quotaUsed, s.Quotas)
 	collectQuotas(ch, quotaProjected, s.Projected)
 	buckets := map[float64]uint64{}

@@ -52,7 +52,7 @@ func (n *Node) outputWarnings() (list []service.Warning) {
 		list = append(list, service.Warning{Name: "backup_dir", Message: fmt.Sprintf(
 			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})
 	}
-	return list
+	return append(list, n.backupWatch.warnings(n.backupStatus(), time.Now())...)
 }
 
 func (n *Node) droppedLogLines() uint64 {

@@ -24,6 +24,7 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/secure"
 	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/internal/shipping"
 )
 
 // Node is one node of a cluster. Create it with New.
@@ -40,6 +41,10 @@ type Node struct {
 	keys           *secure.Keys
 	protection     *protection.Keeper
 	backupIO       nonblock.Monitor // accesses to the backup directory
+	// continuousBackup returns the shipper's status without blocking. It is nil without a
+	// continuous backup, and does not change after New.
+	continuousBackup func() shipping.Status
+	backupWatch      backupWatch
 }
 
 // New validates the configuration, loads the certificate and prepares the audit log.
@@ -68,7 +73,7 @@ func New(c Config) (*Node, error) {
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace,
-		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines,
+		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines, ContinuousBackup: n.backupStatus,
 		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}

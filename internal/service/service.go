@@ -45,12 +45,15 @@ type Identity struct {
 	// Disk returns the free and total bytes of the data directory's file system. The function is
 	// nil if these values are unknown.
 	Disk func() (free, total uint64)
-	// OutputWarnings reports failures of the log and the backup directory. DroppedLogLines counts
+	// OutputWarnings reports failures of the log and the backups. DroppedLogLines counts
 	// the log lines lost since startup. Both functions may be nil.
 	OutputWarnings  func() []Warning
 	DroppedLogLines func() uint64
 	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled.
 	BackupEvery time.Duration
+	// ContinuousBackup returns the status of the continuous backup. The node has none if the
+	// function is nil or returns nil.
+	ContinuousBackup func() *kvoncev1.ContinuousBackup
 	// Tracer creates spans for requests that carry a trace context. Nil disables tracing.
 	Tracer trace.Tracer
 }

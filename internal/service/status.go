@@ -17,7 +17,7 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
 		PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster(),
 		CertificateExpiryUnixMs: unixMs(s.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
-		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds())}
+		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.continuousBackup()}
 	for _, w := range s.Warnings() {
 		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
 	}
@@ -25,6 +25,13 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 		q.describe(out, q.diskSpace())
 	}
 	return out
+}
+
+func (s *Service) continuousBackup() *kvoncev1.ContinuousBackup {
+	if s.self.ContinuousBackup == nil {
+		return nil
+	}
+	return s.self.ContinuousBackup()
 }
 
 // unixMs returns t in Unix milliseconds, or 0 for the zero time.
@@ -133,9 +140,11 @@ type Stats struct {
 	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled on this
 	// node.
 	BackupEvery time.Duration
-	Inbox       inbox.Stats
-	Deliveries  Deliveries
-	Expired     []fsm.Expiry
+	// ContinuousBackup is nil if this node has no continuous backup.
+	ContinuousBackup *kvoncev1.ContinuousBackup
+	Inbox            inbox.Stats
+	Deliveries       Deliveries
+	Expired          []fsm.Expiry
 	// ConsumersPaused reports that some or all consumers are paused.
 	ConsumersPaused bool
 	// Settings holds the cluster settings.
@@ -145,7 +154,7 @@ type Stats struct {
 // Stats returns the node's current statistics.
 func (s *Service) Stats() Stats {
 	out := Stats{Version: s.self.Version, PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateExpiry(),
-		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(),
+		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(), ContinuousBackup: s.continuousBackup(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()

@@ -49,7 +49,7 @@ func OpResult(r *kvoncev1.OpResult) Object {
 
 // Status renders the status that a node reports.
 func Status(r *kvoncev1.StatusResponse) Object {
-	return Object{"node": r.GetNodeId(), "role": r.GetRole(), "leader": r.GetLeader().GetNodeId(), "ready": r.GetReady(),
+	o := Object{"node": r.GetNodeId(), "role": r.GetRole(), "leader": r.GetLeader().GetNodeId(), "ready": r.GetReady(),
 		"term": r.GetTerm(), "commit_index": r.GetCommitIndex(), "applied_index": r.GetAppliedIndex(),
 		"clients": r.GetClients(), "replayed": r.GetReplayed(), "digest": r.GetDigest(), "cluster_time_ms": r.GetClusterTimeMs(),
 		"version": r.GetVersion(), "cluster_name": r.GetClusterName(), "cluster_id": hex.EncodeToString(r.GetIncarnation()),
@@ -57,6 +57,19 @@ func Status(r *kvoncev1.StatusResponse) Object {
 		"plain_text_exposed": r.GetPlainTextExposed(), "open_to_all": r.GetOpenToAll(), "leaderless": r.GetLeaderless(),
 		"digest_alarm": r.GetDigestAlarm(), "clock_alarm": r.GetClockAlarm(),
 		"conflicting_cluster": r.GetConflictingCluster(), "warnings": Warnings(r), "storage": Storage(r)}
+	o.ContinuousBackup(r.GetContinuousBackup())
+	return o
+}
+
+// ContinuousBackup adds the status of a node's continuous backup, unless b is nil.
+func (o Object) ContinuousBackup(b *kvoncev1.ContinuousBackup) {
+	if b == nil {
+		return
+	}
+	o["continuous_backup"] = Object{"location": b.GetLocation(), "encrypted": b.GetEncrypted(), "state": b.GetState(),
+		"lag_ms": b.GetLagMs(), "shipped_index": b.GetShippedIndex(), "base_index": b.GetBaseIndex(),
+		"base_unix_ms": b.GetBaseUnixMs(), "writing_base": b.GetWritingBase(), "error": b.GetError(),
+		"uploaded_bytes": b.GetUploadedBytes(), "failures": b.GetFailures()}
 }
 
 // Storage renders a node's disk usage. Values that the node does not report are 0.

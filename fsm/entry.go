@@ -231,7 +231,16 @@ var errVersion = errors.New("unsupported log entry version")
 // DecodeEntry decodes a log entry. Byte slices in the result alias b.
 func DecodeEntry(b []byte) (*Entry, error) {
 	r := canon.NewReader(b)
-	e := &Entry{}
+	e := decodeEntryHeader(r)
+	e.Touches = canon.ReadList(r, r.Len(), decodeTouch)
+	e.Items = canon.ReadList(r, r.Len(), decodeItem)
+	if err := r.Done(); err != nil {
+		return nil, err
+	}
+	return &e, nil
+}
+
+func decodeEntryHeader(r *canon.Reader) (e Entry) {
 	switch r.Byte() {
 	case entryVersion:
 	case raiseLevelVersion:
@@ -242,12 +251,7 @@ func DecodeEntry(b []byte) (*Entry, error) {
 		r.Fail(errVersion)
 	}
 	e.Time, e.Wall = r.Uint(), r.Uint()
-	e.Touches = canon.ReadList(r, r.Len(), decodeTouch)
-	e.Items = canon.ReadList(r, r.Len(), decodeItem)
-	if err := r.Done(); err != nil {
-		return nil, err
-	}
-	return e, nil
+	return e
 }
 
 func decodeTouch(r *canon.Reader) (t Touch) {

@@ -31,6 +31,7 @@ var allowedImports = map[string][]string{
 	"internal/objectstore/storetest":      {"internal/objectstore"},
 	"internal/writable":                   {},
 	"internal/backup":                     {"fsm", "internal/durable", "inbox"},
+	"internal/backup/history":             {"fsm", "internal/canon", "internal/objectstore"},
 	"internal/canon":                      {},
 	"internal/canon/canontest":            {},
 	"internal/backoff":                    {},

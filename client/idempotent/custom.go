@@ -24,13 +24,13 @@ func (h *handler) serveWithKeyFunc(w http.ResponseWriter, r *http.Request) {
 	inspect(r, body, func() { key, err = h.KeyFunc(r, body) })
 	switch {
 	case err != nil:
-		problem.Write(w, invalid("cannot determine the request's key: %v", err))
+		h.writeProblem(w, r, invalid("cannot determine the request's key: %v", err))
 	case idempotencykey.Unset(key):
-		problem.Write(w, invalid("key %s looks like an unset variable; give each request a unique key", key))
+		h.writeProblem(w, r, invalid("key %s looks like an unset variable; give each request a unique key", key))
 	case key != "":
 		h.serveOnce(w, r, key, body)
 	case slices.Contains(h.Required, r.Method):
-		problem.Write(w, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
+		h.writeProblem(w, r, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
 			Detail: "the request lacks the ID by which this service deduplicates it"})
 	default:
 		r.Body = newBody(body)

@@ -1,6 +1,7 @@
 package idempotent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,28 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
+
+// Problem is an error that the middleware reports to a caller. See [Middleware.ErrorWriter].
+type Problem struct {
+	// Status is the HTTP status.
+	Status int
+	// Code identifies the error, such as "IN_PROGRESS" or "IDEMPOTENCY_KEY_REUSED".
+	Code string
+	// Outcome is "applied", "not_applied", "refused" or "unknown".
+	Outcome string
+	// Detail explains the error to a person.
+	Detail string
+}
+
+// writeProblem writes one of the middleware's own errors.
+func (h *handler) writeProblem(w http.ResponseWriter, r *http.Request, p problem.Details) {
+	if h.ErrorWriter == nil {
+		problem.Write(w, p)
+		return
+	}
+	problem.SetRetryAfter(w, p)
+	h.ErrorWriter(w, r, Problem{Status: p.Status, Code: p.Code, Outcome: cmp.Or(p.Outcome, problem.NotApplied), Detail: p.Detail})
+}
 
 // ownCode is an error code that only this middleware returns.
 type ownCode string
@@ -44,9 +67,9 @@ func gone(detail string) problem.Details {
 }
 
 // writeRefused writes the error response for a request that has a key but was not executed.
-func writeRefused(w http.ResponseWriter, p problem.Details) {
+func (h *handler) writeRefused(w http.ResponseWriter, r *http.Request, p problem.Details) {
 	p.Outcome = problem.Refused
-	problem.Write(w, p)
+	h.writeProblem(w, r, p)
 }
 
 func (h *handler) bodyReadProblem(err error) problem.Details {
@@ -115,7 +138,7 @@ func (r *run) writeError(err error) {
 	default:
 		p.Outcome = o.String()
 	}
-	problem.Write(r.writer, p)
+	r.writeProblem(r.writer, r.request, p)
 }
 
 // discardDeadLetter discards the dead letter of a request that reused another request's key. The

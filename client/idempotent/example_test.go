@@ -2,6 +2,7 @@ package idempotent_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log"
 	"net/http"
@@ -42,4 +43,28 @@ func Example() {
 	// calling the bank with an idempotency key: true
 	// 200 charged, replayed: false
 	// 200 charged, replayed: true
+}
+
+// stripeError writes an error in the format of Stripe's API.
+func stripeError(w http.ResponseWriter, _ *http.Request, e idempotent.Problem) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(e.Status)
+	_ = json.NewEncoder(w).Encode(map[string]any{"error": map[string]string{"code": e.Code, "message": e.Detail}})
+}
+
+// Stripe's client libraries recognize an error only by the "error" field of its body.
+func ExampleMiddleware_errorWriter() {
+	c, err := client.Open(context.Background(), cluster)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close(context.Background())
+
+	keys := idempotent.Middleware{Client: c, Service: "orders", Principal: func(*http.Request) string { return "" },
+		ErrorWriter: stripeError}
+	w := httptest.NewRecorder()
+	keys.Wrap(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest("POST", "/charges", nil))
+	fmt.Print(w.Code, " ", w.Body)
+	// Output:
+	// 400 {"error":{"code":"IDEMPOTENCY_KEY_REQUIRED","message":"POST requires an Idempotency-Key header so that retries are safe"}}
 }

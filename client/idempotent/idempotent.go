@@ -92,6 +92,10 @@ type Middleware struct {
 	// larger, only its digest is stored, and retries get 410. The cluster setting
 	// inbox_result_bytes must allow this size.
 	MaxResponse int
+	// ErrorWriter, if set, writes the middleware's own errors in place of RFC 9457 problem details.
+	// Set it if callers expect another format: stripe-node, for example, takes a JSON body without
+	// an "error" field for a success. It must send e.Status. Retry-After is already set.
+	ErrorWriter func(w http.ResponseWriter, r *http.Request, e Problem)
 }
 
 // maxServiceBytes is the maximum length of a consumer name.
@@ -180,13 +184,13 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	key, err := idempotencykey.Parse(r.Header)
 	switch {
 	case err != nil:
-		problem.Write(w, invalid("%v", err))
+		h.writeProblem(w, r, invalid("%v", err))
 	case key != "":
 		if body, ok := h.readBody(w, r); ok {
 			h.serveOnce(w, r, key, body)
 		}
 	case slices.Contains(h.Required, r.Method):
-		problem.Write(w, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
+		h.writeProblem(w, r, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
 			Detail: r.Method + " requires an Idempotency-Key header so that retries are safe"})
 	default:
 		h.next.ServeHTTP(w, r)
@@ -198,9 +202,9 @@ func (h *handler) readBody(w http.ResponseWriter, r *http.Request) ([]byte, bool
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, h.MaxRequest))
 	switch {
 	case err != nil:
-		writeRefused(w, h.bodyReadProblem(err))
+		h.writeRefused(w, r, h.bodyReadProblem(err))
 	case len(body) == 0 && r.ContentLength > 0 && !hasParsedForm(r):
-		writeRefused(w, problem.Details{Status: http.StatusInternalServerError, Code: string(codeBodyConsumed), Detail: bodyConsumed})
+		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: string(codeBodyConsumed), Detail: bodyConsumed})
 	default:
 		return body, true
 	}
@@ -213,7 +217,7 @@ func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, 
 	inspect(r, body, func() { principal = h.Principal(r) })
 	fingerprint, err := h.fingerprint(r, body)
 	if err != nil {
-		writeRefused(w, invalid("cannot fingerprint the request: %v", err))
+		h.writeRefused(w, r, invalid("cannot fingerprint the request: %v", err))
 		return
 	}
 	message := client.Message{Key: h.messageKey(r, principal, key), Fingerprint: fingerprint}
@@ -237,7 +241,7 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 		r.writer.Header().Set("Idempotent-Replayed", "true")
 		r.writer.WriteHeader(http.StatusOK)
 	case r.response == nil:
-		replay(r.writer, r.request, receipt)
+		r.replay(r.writer, r.request, receipt)
 	case r.panicked != nil:
 		r.response.send()
 		panic(r.panicked)
@@ -245,7 +249,7 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 		r.response.send()
 	default:
 		r.response.drop()
-		problem.Write(r.writer, problem.Details{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded), Outcome: problem.Unknown, RetryAfter: 1,
+		r.writeProblem(r.writer, r.request, problem.Details{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded), Outcome: problem.Unknown, RetryAfter: 1,
 			Detail: "the request was executed, but its response may not have been stored: " + err.Error()})
 	}
 }

@@ -25,6 +25,9 @@ import (
 // handler removed: either an outer handler had set them, or net/http would have added them.
 const omittedHeader = "Idempotent-Without"
 
+// digestHeader holds the digest of a body that is too large to store.
+const digestHeader = "Repr-Digest"
+
 // privateHeaders are specific to one caller or connection, and are never stored.
 var privateHeaders = []string{"Set-Cookie", "Connection", "Keep-Alive", "Upgrade"}
 
@@ -38,7 +41,7 @@ func (r *response) record(limit int) []byte {
 		return recordGone(http.Header{})
 	case len(body) > limit:
 		sum := sha256.Sum256(body)
-		return recordGone(http.Header{"Repr-Digest": {"sha-256=:" + base64.StdEncoding.EncodeToString(sum[:]) + ":"}})
+		return recordGone(http.Header{digestHeader: {"sha-256=:" + base64.StdEncoding.EncodeToString(sum[:]) + ":"}})
 	}
 	stored := http.Response{StatusCode: cmp.Or(r.status, http.StatusOK), ProtoMajor: 1, ProtoMinor: 1, Header: r.headerToRecord(),
 		ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}
@@ -57,6 +60,12 @@ func recordGone(header http.Header) []byte {
 	short.before = nil
 	problem.Write(short, gone(storedGone))
 	return short.record(len(short.body()))
+}
+
+// isRecordedGone reports whether a stored response came from recordGone. The stored form does not
+// depend on ErrorWriter, so that all instances and versions can replay it.
+func isRecordedGone(stored []byte) bool {
+	return bytes.HasPrefix(stored, []byte("HTTP/1.1 410 ")) && bytes.Contains(stored, []byte(storedGone))
 }
 
 // discardWriter is an http.ResponseWriter that discards everything written to it.
@@ -119,10 +128,10 @@ func (r *response) trailer() http.Header {
 
 // replay writes the stored response. If an operator supplied the result, it is not in HTTP format,
 // so it is sent as the response body.
-func replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
+func (h *handler) replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
 	w.Header().Set("Idempotent-Replayed", "true")
 	if receipt.ResultGone {
-		problem.Write(w, gone(idempotencykey.ResponseGone))
+		h.writeProblem(w, r, gone(idempotencykey.ResponseGone))
 		return
 	}
 	stored, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(receipt.Result)), nil)
@@ -131,8 +140,13 @@ func replay(w http.ResponseWriter, r *http.Request, receipt *client.Receipt) {
 		return
 	}
 	defer func() { _ = stored.Body.Close() }() // the body is in memory
+	if h.ErrorWriter != nil && isRecordedGone(receipt.Result) {
+		w.Header()[digestHeader] = stored.Header[digestHeader]
+		h.writeProblem(w, r, gone(idempotencykey.ResponseGone))
+		return
+	}
 	if err := decodeIfNeeded(stored, r); err != nil {
-		problem.Write(w, problem.Details{Status: http.StatusNotAcceptable, Code: string(codeAnswerEncoded), Outcome: problem.Applied, Detail: err.Error()})
+		h.writeProblem(w, r, problem.Details{Status: http.StatusNotAcceptable, Code: string(codeAnswerEncoded), Outcome: problem.Applied, Detail: err.Error()})
 		return
 	}
 	for _, name := range stored.Header.Values(omittedHeader) {

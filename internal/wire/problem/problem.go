@@ -36,9 +36,7 @@ type Details struct {
 // Write sends p as the response.
 func Write(w http.ResponseWriter, p Details) {
 	p.Title, p.Outcome = http.StatusText(p.Status), cmp.Or(p.Outcome, NotApplied)
-	if seconds := cmp.Or(p.RetryAfter, (p.RetryAfterMs+999)/1000); seconds > 0 {
-		w.Header().Set("Retry-After", strconv.FormatUint(seconds, 10))
-	}
+	SetRetryAfter(w, p)
 	if p.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer") // RFC 9110, section 15.5.2
 	}
@@ -48,4 +46,11 @@ func Write(w http.ResponseWriter, p Details) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(p.Status)
 	_ = json.NewEncoder(w).Encode(p) // fails only if the client has disconnected
+}
+
+// SetRetryAfter sets the Retry-After header if p specifies a delay.
+func SetRetryAfter(w http.ResponseWriter, p Details) {
+	if seconds := cmp.Or(p.RetryAfter, (p.RetryAfterMs+999)/1000); seconds > 0 {
+		w.Header().Set("Retry-After", strconv.FormatUint(seconds, 10))
+	}
 }

@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"net"
-	"strconv"
 	"testing"
 	"time"
 
@@ -14,29 +13,6 @@ import (
 	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-func TestRegistrationIsRateLimitedPerCaller(t *testing.T) {
-	var r registrationLimiter
-	now := time.Now()
-	for range RegistrationBurst {
-		require.True(t, r.allow("a", now))
-	}
-	require.False(t, r.allow("a", now))
-	require.True(t, r.allow("b", now))
-	now = now.Add(time.Second)
-	for range RegistrationsPerSecond {
-		require.True(t, r.allow("a", now))
-	}
-	require.False(t, r.allow("a", now))
-
-	for i := range 2 * maxRegistrars {
-		r.allow(strconv.Itoa(i), now)
-	}
-	require.LessOrEqual(t, len(r.callers), maxRegistrars+1)
-	now = now.Add(time.Minute) // callers with a full bucket are evicted
-	require.True(t, r.allow("c", now))
-	require.Len(t, r.callers, 1)
-}
 
 func TestRateLimitKeyIsIPAddressOrIPv6Network(t *testing.T) {
 	for address, want := range map[string]string{
@@ -59,7 +35,7 @@ func TestRegistrationsOverRateLimitAreRejected(t *testing.T) {
 	}
 	require.Equal(t, kvoncev1.Code_OK, register().GetCode())
 	later := time.Now().Add(time.Hour) // Also consume the tokens of the next hour, so that the bucket stays empty.
-	for s.server.registrations.allow("bufconn", later) {
+	for s.server.pools.RegistrationRate.Allow("bufconn", later) {
 	}
 	out := register()
 	require.Equal(t, kvoncev1.Code_BUSY, out.GetCode())
@@ -75,10 +51,10 @@ func (certUserBackend) UserOf(c Caller) string { return c.Claim.Name }
 func TestUsersHaveSeparateRateLimits(t *testing.T) {
 	s := &Server{pools: budget.NewNode(0, nil), backend: certUserBackend{}}
 	refused := func(user, address string) bool {
-		return s.limitRegistration(Caller{Registrar: address, Claim: access.Claim{Name: user}}, &kvoncev1.Register{}) != nil
+		return LimitRegistration(s.backend, s.pools, Caller{Registrar: address, Claim: access.Claim{Name: user}}, &kvoncev1.Register{}) != nil
 	}
 	later := time.Now().Add(time.Hour)
-	for s.registrations.allow("proxy", later) || s.registrations.allow("user bob", later) {
+	for s.pools.RegistrationRate.Allow("proxy", later) || s.pools.RegistrationRate.Allow("user bob", later) {
 	}
 	require.False(t, refused("anna", "proxy"))
 	require.True(t, refused("", "proxy"))
@@ -89,11 +65,11 @@ func TestKvclientHasItsOwnRateLimit(t *testing.T) {
 	s, caller := &Server{pools: budget.NewNode(0, nil)}, Caller{Registrar: "host"}
 	oneShot := &kvoncev1.Register{Name: "kvclient", TtlMs: 30_000}
 	later := time.Now().Add(time.Hour)
-	for s.registrations.allow("host", later) {
+	for s.pools.RegistrationRate.Allow("host", later) {
 	}
-	require.NotNil(t, s.limitRegistration(caller, &kvoncev1.Register{Name: "app"}))
-	require.Nil(t, s.limitRegistration(caller, oneShot))
-	for s.registrations.allow("kvclient commands of host", later) {
+	require.NotNil(t, LimitRegistration(s.backend, s.pools, caller, &kvoncev1.Register{Name: "app"}))
+	require.Nil(t, LimitRegistration(s.backend, s.pools, caller, oneShot))
+	for s.pools.RegistrationRate.Allow("kvclient commands of host", later) {
 	}
-	require.NotNil(t, s.limitRegistration(caller, oneShot))
+	require.NotNil(t, LimitRegistration(s.backend, s.pools, caller, oneShot))
 }

@@ -17,7 +17,7 @@ func (s *Server) precheck(c Caller, r *kvoncev1.Request) *kvoncev1.Response {
 		return reject(kvoncev1.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	if m := r.GetRegister(); m != nil {
-		return s.limitRegistration(c, m)
+		return LimitRegistration(s.backend, s.pools, c, m)
 	}
 	return nil
 }

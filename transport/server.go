@@ -66,8 +66,6 @@ type Server struct {
 	grpc    *grpc.Server
 	health  *health.Server
 
-	registrations registrationLimiter
-
 	// streamOf returns the underlying gRPC stream of a call. Tests replace this function to
 	// simulate other versions of grpc-go.
 	streamOf     func(context.Context) grpc.ServerTransportStream

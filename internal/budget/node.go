@@ -38,6 +38,7 @@ type Node struct {
 	Watches, HTTPWatches, Listings          *Pool
 	// These count the requests that were rejected by a limit that is not a pool.
 	Backups, Registrations, Disk, InvalidRequests atomic.Uint64
+	RegistrationRate                              RegistrationLimiter
 
 	identify func(access.Claim) (User, bool)
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -49,10 +50,10 @@ type operation struct {
 var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/kv", []string{"prefix", "start", "limit", "keys_only", "consistency", "max_age"}, (*api).list},
 	{http.MethodGet, "/v1/kv/{key}", []string{"consistency", "max_age"}, (*api).get},
-	{http.MethodPut, "/v1/kv/{key}", []string{"ttl", "prev"}, (*api).put},
-	{http.MethodDelete, "/v1/kv/{key}", []string{"prev"}, (*api).remove},
-	{http.MethodPost, "/v1/incr/{key}", []string{"by", "min"}, (*api).increment},
-	{http.MethodPost, "/v1/txn", nil, (*api).txn},
+	{http.MethodPut, "/v1/kv/{key}", sequenced("ttl", "prev", "ephemeral"), (*api).put},
+	{http.MethodDelete, "/v1/kv/{key}", sequenced("prev"), (*api).remove},
+	{http.MethodPost, "/v1/incr/{key}", sequenced("by", "min"), (*api).increment},
+	{http.MethodPost, "/v1/txn", sequenced(), (*api).txn},
 	{http.MethodGet, watchPath, watchParameters, (*api).watch},
 	{http.MethodGet, "/v1/snapshot", []string{"consistency"}, (*api).snapshot},
 	{http.MethodGet, "/v1/status", nil, (*api).status},
@@ -61,7 +62,7 @@ var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/clients", []string{"after", "limit"}, (*api).listClients},
 	{http.MethodPost, "/v1/clients/expire", []string{"ids"}, (*api).expireClients},
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},
-}, inboxOperations)
+}, clientOperations, inboxOperations)
 
 // pathPermissions holds the permissions required for cluster-wide paths. For other paths, the
 // required permissions depend on the keys and consumers that the request accesses.
@@ -209,16 +210,24 @@ type request struct {
 	// invalid is the error for the first invalid query parameter.
 	invalid *problem.Details
 	// recorded is true if the response is stored for retries of the request. It is also true if the
-	// request has been submitted to the inbox, which then decides the outcome.
+	// request has been submitted to the inbox or the client registry, which then decides the
+	// outcome.
 	recorded bool
 }
 
 // mayRunLater reports whether a retry could still apply the request, even though this attempt did
-// not apply it. All attempts with the same Idempotency-Key or message key count as one request,
-// whose outcome is final only once a response is recorded.
+// not apply it. All attempts with the same Idempotency-Key, message key or sequence number
+// count as one request, whose outcome is final only once a response is recorded.
 func (r *request) mayRunLater() bool {
-	keyed := r.Header.Get("Idempotency-Key") != "" || strings.HasPrefix(r.URL.Path, "/v1/inbox/")
+	keyed := r.Header.Get("Idempotency-Key") != "" || strings.HasPrefix(r.URL.Path, "/v1/inbox/") || r.namesClient()
 	return r.Method != http.MethodGet && r.Method != http.MethodHead && keyed && !r.recorded
+}
+
+// hasBody reports whether the request has a body other than {}, which some libraries send in place
+// of an empty one.
+func (r *request) hasBody() bool {
+	body := bytes.TrimSpace(r.body)
+	return len(body) > 0 && string(body) != "{}"
 }
 
 const rawBytes, jsonText = "application/octet-stream", "application/json"

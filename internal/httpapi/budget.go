@@ -24,15 +24,15 @@ const (
 	writePieceBytes = 64 << 10
 )
 
-// isControl reports whether a request administers the cluster or finishes begun work. Such requests
-// do not compete with the same user's data traffic.
+// isControl reports whether a request administers the cluster, maintains a registration or finishes
+// begun work. Such requests do not compete with the same user's data traffic.
 func (r *request) isControl() bool {
 	path := idempotencykey.SentPath(r.URL)
 	if strings.HasPrefix(path, "/v1/inbox/") {
 		return r.workerCall() != "process" && r.workerCall() != "begin"
 	}
 	_, clusterWide := pathPermissions[path]
-	return clusterWide
+	return clusterWide || strings.HasPrefix(path, "/v1/clients/")
 }
 
 // charge is memory that a request holds until its response is written.

@@ -34,7 +34,7 @@ func (a *api) listClients(w http.ResponseWriter, r *request) *problem.Details {
 // expireClients expires the clients that the query names. It is idempotent, so it stores no
 // Idempotency-Key and works while the inbox is full.
 func (a *api) expireClients(w http.ResponseWriter, r *request) *problem.Details {
-	if body := strings.TrimSpace(string(r.body)); body != "" && body != "{}" {
+	if r.hasBody() {
 		return badRequest("%s takes no request body; pass the client IDs in the query", r.operation.path)
 	}
 	m := &kvoncev1.ExpireClients{}

@@ -31,7 +31,7 @@ const (
 )
 
 // statusOf returns the HTTP status for an error code. Codes that have no HTTP status map to 500.
-// Those codes concern registered clients, which the HTTP API does not support.
+// Those codes concern changes to access rules, which the HTTP API does not offer.
 func statusOf(code fmt.Stringer) int {
 	return cmp.Or(codes.Of(code.String()).HTTP, http.StatusInternalServerError)
 }
@@ -71,6 +71,11 @@ func problemOf(r *kvoncev1.Response) *problem.Details {
 	// that code.
 	if r.GetPaused() {
 		p.Status, p.RetryAfterMs = http.StatusServiceUnavailable, retryAfterMs
+	}
+	// The client's cluster was replaced, so unlike a request to an unrelated cluster, this one
+	// cannot succeed on another node.
+	if r.GetCode() == kvoncev1.Code_WRONG_CLUSTER && r.GetIndex() > 0 {
+		p.Status, p.RetryAfterMs = http.StatusGone, 0
 	}
 	p.Limit, p.RetryAfterMs = r.GetLimit(), cmp.Or(r.GetRetryAfterMs(), p.RetryAfterMs)
 	return p

@@ -15,17 +15,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Every code has an HTTP status, except those for the client registry, locks and access rule
-// changes, which the HTTP API does not offer.
+// Every code has an HTTP status, except those for access rule changes, which the HTTP API does not
+// offer.
 func TestEveryCodeHasAnHTTPStatus(t *testing.T) {
 	for number := range kvoncev1.Code_name {
 		c := kvoncev1.Code(number)
-		registryCode := c >= kvoncev1.Code_INVALID && c < kvoncev1.Code_NOT_A_NUMBER && c != kvoncev1.Code_ANSWER_GONE
 		accessCode := c >= kvoncev1.Code_NAME_UNKNOWN && c <= kvoncev1.Code_NO_ADMINISTRATOR
-		// The lock codes occur only for registered clients.
-		lockCode := c >= kvoncev1.Code_EPHEMERAL_FULL && c <= kvoncev1.Code_LOCKS_SUSPENDED
 		if c > kvoncev1.Code_OK {
-			require.Equal(t, registryCode || accessCode || lockCode, statusOf(c) == http.StatusInternalServerError, "%v", c)
+			require.Equal(t, accessCode, statusOf(c) == http.StatusInternalServerError, "%v", c)
 		}
 	}
 }

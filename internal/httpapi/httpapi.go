@@ -52,6 +52,9 @@ type Node interface {
 	// Call executes a request from an unregistered caller, forwarding it to the leader if
 	// necessary. A write is proposed at most once.
 	Call(context.Context, *kvoncev1.Request) *kvoncev1.Response
+	// CallRegistered executes a request of the client registry, forwarding it to the leader if
+	// necessary. The hello identifies the client, and is nil for a registration.
+	CallRegistered(context.Context, *kvoncev1.Hello, *kvoncev1.Request) *kvoncev1.Response
 	// Process executes the transaction of a call exactly once per consumer and message key,
 	// forwarding the call to the leader if necessary. A retry gets the first response. The
 	// consumers that this method uses are in a separate namespace from those that users create.

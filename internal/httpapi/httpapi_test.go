@@ -75,6 +75,9 @@ func (f stubNode) WhoAmI(context.Context, string) (string, *kvoncev1.Response) {
 func (f stubNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
 	return f.response
 }
+func (f stubNode) CallRegistered(context.Context, *kvoncev1.Hello, *kvoncev1.Request) *kvoncev1.Response {
+	return f.response
+}
 func (f stubNode) Process(context.Context, *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	return f.response
 }

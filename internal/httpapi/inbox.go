@@ -17,24 +17,24 @@ import (
 )
 
 var inboxOperations = []operation{
-	{http.MethodPost, "/v1/inbox/process/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/begin/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/extend/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/complete/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/abandon/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/release/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/resolve/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/retry/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/redrive/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/discard/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/stop/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/unstop/{consumer}/{key}", nil, (*api).inboxCall},
-	{http.MethodPost, "/v1/inbox/pause/{consumer}", nil, (*api).pause},
-	{http.MethodPost, "/v1/inbox/pause-all", nil, (*api).pause},
-	{http.MethodPost, "/v1/inbox/resume/{consumer}", nil, (*api).resume},
-	{http.MethodPost, "/v1/inbox/resume-all", nil, (*api).resume},
-	{http.MethodPut, "/v1/inbox/consumer/{consumer}", nil, (*api).inboxCall},
-	{http.MethodDelete, "/v1/inbox/consumer/{consumer}", nil, (*api).resetConsumer},
+	{http.MethodPost, "/v1/inbox/process/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/begin/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/extend/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/complete/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/abandon/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/release/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/resolve/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/retry/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/redrive/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/discard/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/stop/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/unstop/{consumer}/{key}", sequenced(), (*api).inboxCall},
+	{http.MethodPost, "/v1/inbox/pause/{consumer}", sequenced(), (*api).pause},
+	{http.MethodPost, "/v1/inbox/pause-all", sequenced(), (*api).pause},
+	{http.MethodPost, "/v1/inbox/resume/{consumer}", sequenced(), (*api).resume},
+	{http.MethodPost, "/v1/inbox/resume-all", sequenced(), (*api).resume},
+	{http.MethodPut, "/v1/inbox/consumer/{consumer}", sequenced(), (*api).inboxCall},
+	{http.MethodDelete, "/v1/inbox/consumer/{consumer}", sequenced(), (*api).resetConsumer},
 	{http.MethodGet, "/v1/inbox/consumer/{consumer}", readParameters, (*api).getConsumer},
 	{http.MethodGet, "/v1/inbox/consumers", pageParameters, (*api).listConsumers},
 	{http.MethodGet, "/v1/inbox/message/{consumer}/{key}", readParameters, (*api).getMessage},
@@ -60,7 +60,9 @@ func (a *api) inboxCall(w http.ResponseWriter, r *request) *problem.Details {
 	if (name == "process" || name == "begin") && idempotencykey.Unset(string(r.key)) {
 		return badRequest("message key %s looks like an unset variable; give each message a unique key", r.key)
 	}
-	truncatePayload(call, a.node.MaxPayloadBytes())
+	if !r.namesClient() { // The limit can change, but a sequenced write must be the same in every attempt.
+		truncatePayload(call, a.node.MaxPayloadBytes())
+	}
 	return a.submit(w, r, call)
 }
 
@@ -89,7 +91,7 @@ func (a *api) resume(w http.ResponseWriter, r *request) *problem.Details {
 // submitWithoutBody is like the submit method, but rejects a request that has a body, because the
 // caller may have expected the body to limit what the call affects.
 func (a *api) submitWithoutBody(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
-	if body := strings.TrimSpace(string(r.body)); body != "" && body != "{}" {
+	if r.hasBody() {
 		return badRequest("%s takes no request body", r.operation.path)
 	}
 	return a.submit(w, r, call)
@@ -99,13 +101,24 @@ func (a *api) resetConsumer(w http.ResponseWriter, r *request) *problem.Details 
 	return a.submit(w, r, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{}}})
 }
 
-// submit sends an inbox call once, without retries. The client can safely retry, because the
-// message key deduplicates the call.
-func (a *api) submit(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
+// sendCall sends an inbox call. Unless it is sequenced, the node sends it only once. The client can
+// safely retry, because the message key deduplicates the call.
+func (a *api) sendCall(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) (*kvoncev1.Response, *problem.Details) {
 	call.Consumer, call.MessageKey = r.consumer, r.key
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: call}}
-	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
+	if r.namesClient() {
+		return a.sendSequenced(w, r, c)
+	}
 	r.recorded = true
+	return r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})), nil
+}
+
+// submit sends an inbox call and writes its response.
+func (a *api) submit(w http.ResponseWriter, r *request, call *kvoncev1.InboxCall) *problem.Details {
+	out, p := a.sendCall(w, r, call)
+	if p != nil {
+		return p
+	}
 	if out.GetCode() != kvoncev1.Code_OK {
 		return problemOf(out)
 	}

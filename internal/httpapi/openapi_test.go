@@ -180,7 +180,7 @@ var exchanges = slices.Concat([]exchangeCase{
 	{"POST /v1/clients/expire", "?ids=7", "", "", timeout, 504},
 	{"GET /v1/openapi.json", "", "", "", nil, 200},
 	{"GET /v1/openapi.json", "?x=1", "", "", nil, 400},
-}, inboxExchanges())
+}, inboxExchanges(), clientExchanges())
 
 // withoutPermission returns two variants of each operation's first successful request: one from an
 // unauthenticated caller, and one from a caller who lacks the permission.
@@ -212,7 +212,7 @@ func TestOpenAPIMatchesHandlers(t *testing.T) {
 	t.Parallel()
 	doc := loadOpenAPI(t)
 	var produced []string
-	for _, e := range slices.Concat(exchanges, withoutPermission(exchanges)) {
+	for _, e := range slices.Concat(exchanges, withoutPermission(exchanges), withSequence(exchanges)) {
 		method, path, _ := strings.Cut(e.operation, " ")
 		r, w := e.run()
 		require.Equal(t, e.status, w.Code, "%s %s: %s", method, r.URL, w.Body)

@@ -21,6 +21,14 @@ func parameter[T any](r *request, name string, def T, parse func(string) (T, err
 	return v
 }
 
+// requiredParameter is like parameter, but also records an error if the parameter is absent.
+func requiredParameter[T any](r *request, name string, parse func(string) (T, error)) (v T) {
+	if !r.query.Has(name) && r.invalid == nil {
+		r.invalid = badRequest("parameter %s is missing; a registered client must send it", name)
+	}
+	return parameter(r, name, v, parse)
+}
+
 // parseFlag parses a boolean parameter. A parameter that is present without a value counts as true.
 func parseFlag(s string) (bool, error) {
 	if s == "" {

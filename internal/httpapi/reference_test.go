@@ -24,6 +24,9 @@ This page is generated from the OpenAPI document that every node serves at ` + "
 See the [HTTP guide](../guides/http.md) for examples, [errors](errors.md) for the error codes, and
 [monitoring](../operations/monitoring.md) for the health and metrics endpoints.`
 
+const sequencedIntroduction = `A [registered client](../guides/http.md#register-a-client) adds all of these fields except
+` + "`cancel`" + ` to a write, in place of an ` + "`Idempotency-Key`" + `. They require feature level 4.`
+
 // element combines the fields of every kind of OpenAPI object that the reference page shows.
 type element struct {
 	Ref                                     string `json:"$ref"`
@@ -64,6 +67,8 @@ func TestReferenceHTTPAPI(t *testing.T) {
 	for _, o := range operations {
 		p.route(o)
 	}
+	p.add("## Sequenced writes", sequencedIntroduction)
+	p.parameters(slices.DeleteFunc(p.Paths["/v1/txn"].Post.Parameters, func(x *element) bool { return !isSequenceField(x) }))
 	p.sharedResponses()
 	p.add("## Schemas")
 	for i := 0; i < len(p.schemas); i++ { // rendering a schema may append more schemas to the list
@@ -103,13 +108,10 @@ func (p *apiPage) resolve(e *element) *element {
 func (p *apiPage) route(o operation) {
 	e := p.find(o)
 	p.add("### "+o.method+" "+o.path, wrap(e.Summary+" "+e.Description))
-	var rows [][]string
-	for _, x := range slices.Concat(p.Paths[o.path].Parameters, e.Parameters) {
-		x = p.resolve(x)
-		rows = append(rows, []string{code(x.Name), x.In, p.typeOf(x.Schema), yesNo(x.Required == true),
-			p.describe(x.Name, x.Description, x.Schema)})
+	p.parameters(slices.DeleteFunc(slices.Concat(p.Paths[o.path].Parameters, e.Parameters), isSequenceField))
+	if slices.ContainsFunc(e.Parameters, isSequenceField) {
+		p.add("Can be [sequenced](#sequenced-writes).")
 	}
-	p.table(rows, "Parameter", "In", "Type", "Required", "Description")
 	if body := e.RequestBody; body != nil {
 		p.add("Request body: " + p.bodyOf(body) + ".")
 		if media := body.Content[jsonText]; media != nil {
@@ -117,6 +119,19 @@ func (p *apiPage) route(o operation) {
 		}
 	}
 	p.responses(e.Responses)
+}
+
+// isSequenceField reports whether a parameter is one of those that all writes share.
+func isSequenceField(x *element) bool { return strings.HasPrefix(path.Base(x.Ref), "sequenced.") }
+
+func (p *apiPage) parameters(list []*element) {
+	var rows [][]string
+	for _, x := range list {
+		x = p.resolve(x)
+		rows = append(rows, []string{code(x.Name), x.In, p.typeOf(x.Schema), yesNo(x.Required == true),
+			p.describe(x.Name, x.Description, x.Schema)})
+	}
+	p.table(rows, "Parameter", "In", "Type", "Required", "Description")
 }
 
 func (p *apiPage) responses(responses map[string]*element) {

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
 	"net/http"
 	"strconv"
 
@@ -16,7 +15,8 @@ import (
 func (a *api) put(w http.ResponseWriter, r *request) *problem.Details {
 	put := &kvoncev1.Put{Key: r.key, Value: r.body, TtlMs: parameter(r, "ttl", 0, parseMilliseconds), ReturnPrevious: parameter(r, "prev", false, parseFlag)}
 	readBack := &kvoncev1.Range{Start: r.key, End: append(r.key[:len(r.key):len(r.key)], 0), KeysOnly: true}
-	ops, p := a.writeConditionally(w, r, &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: put}}, &kvoncev1.Op{Kind: &kvoncev1.Op_Range{Range: readBack}})
+	op := kvjson.PutOp(put, parameter(r, "ephemeral", false, parseFlag))
+	ops, p := a.writeConditionally(w, r, op, &kvoncev1.Op{Kind: &kvoncev1.Op_Range{Range: readBack}})
 	if p != nil {
 		return p
 	}
@@ -71,8 +71,7 @@ func (a *api) writeConditionally(w http.ResponseWriter, r *request, ops ...*kvon
 }
 
 func (a *api) increment(w http.ResponseWriter, r *request) *problem.Details {
-	// Some libraries send {} as an empty body.
-	if text := bytes.TrimSpace(r.body); len(text) > 0 && string(text) != "{}" {
+	if r.hasBody() {
 		return badRequest("an increment takes no request body; pass the amount in the query, as in ?by=5")
 	}
 	by := parameter(r, "by", 1, parseSigned)
@@ -103,7 +102,7 @@ func (a *api) txn(w http.ResponseWriter, r *request) *problem.Details {
 	if p != nil {
 		return p
 	}
-	writeJSON(w, kvjson.Result(out))
+	writeJSON(w, kvjson.TxnResult(t, out))
 	return nil
 }
 
@@ -113,12 +112,12 @@ func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvonce
 	if r.invalid != nil {
 		return nil, r.invalid
 	}
-	out, p := a.send(r, t)
+	out, p := a.send(w, r, t)
 	if p != nil {
 		return nil, p
 	}
 	result := out.GetCommand()
-	r.recorded = result.GetInbox() != nil
+	r.recorded = r.recorded || result.GetInbox() != nil
 	if result.GetInbox().GetStatus() == kvoncev1.InboxResult_DUPLICATE {
 		w.Header().Set("Idempotent-Replayed", "true")
 	}
@@ -137,9 +136,13 @@ func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvonce
 }
 
 // send submits a transaction. If the request has an Idempotency-Key, the transaction goes through
-// the inbox. Without that header, a retry cannot be distinguished from a new request, so the write
-// is proposed at most once and POST requests are rejected.
-func (a *api) send(r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.Details) {
+// the inbox. Without that header or a sequence number, a retry cannot be distinguished from a new
+// request, so the write is proposed at most once and POST requests are rejected.
+func (a *api) send(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.Details) {
+	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: t}}
+	if r.namesClient() {
+		return a.sendSequenced(w, r, c)
+	}
 	key, err := idempotencykey.Parse(r.Header)
 	switch {
 	case err != nil:
@@ -149,7 +152,6 @@ func (a *api) send(r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.De
 	case r.Method == http.MethodPost:
 		return nil, reject(keyRequired, "%s requires an Idempotency-Key header so that retries are safe", r.operation.path)
 	}
-	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: t}}
 	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED {
 		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // without an Idempotency-Key, this attempt is the only one

@@ -1,9 +1,11 @@
 package service
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -14,6 +16,22 @@ func (e *levelError) Error() string {
 	return fmt.Sprintf("the command requires feature level %d, but the cluster is at %d; "+
 		"upgrade all members and release --hold-feature-level ('kvclient status' shows what is missing)",
 		e.needs, e.has)
+}
+
+// requireLevel returns an error unless this node has applied the given feature level. It catches up
+// with the leader before it rejects, because the local state may be from before the level rose.
+func (q *requestHandler) requireLevel(ctx context.Context, level uint64) error {
+	if q.replica.View().Level() >= level {
+		return nil
+	}
+	view, err := q.replica.Newest(ctx)
+	switch {
+	case err != nil:
+		return replica.ErrNotReady
+	case view.Level() < level:
+		return &levelError{level, view.Level()}
+	}
+	return nil
 }
 
 // dropUnsupportedHints removes what the cluster's feature level cannot record and the caller can do

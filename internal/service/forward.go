@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/kvonce/kvonce/internal/access"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
 	"github.com/kvonce/kvonce/transport"
@@ -25,7 +24,7 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 	case q.replica.Closed():
 		return responseToError(replica.ErrShuttingDown)
 	case r.GetRead() == nil && q.replica.Leads() != nil:
-		return q.clarifyLevelError(q.callLeader(ctx, claim, r), r.GetUnregistered())
+		return q.clarifyLevelError(q.callLeader(ctx, transport.Caller{Claim: claim}, r), r.GetUnregistered())
 	}
 	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Claim: claim}, r, reply) })
 }
@@ -37,7 +36,7 @@ var ErrFirstRelease = errors.New("the node runs release 0.1.0 and cannot accept 
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
 // identity that this node sends. Release 0.1.0 has no users, so a 0.1.0 leader gets the request
 // anonymously on its client port.
-func (q *requestHandler) callLeader(ctx context.Context, claim access.Claim, r *kvoncev1.Request) *kvoncev1.Response {
+func (q *requestHandler) callLeader(ctx context.Context, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
 	leader, clientAddress := q.replica.OtherLeader()
 	send := func(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
 		out, err := q.remotes.CallFor(ctx, id, m)
@@ -46,7 +45,11 @@ func (q *requestHandler) callLeader(ctx context.Context, claim access.Claim, r *
 		}
 		return out, err
 	}
-	return forward(ctx, leader, send, &kvoncev1.CallForRequest{Caller: callerTo(claim), Request: r})
+	m := &kvoncev1.CallForRequest{Caller: callerTo(c.Claim), Request: r}
+	if c.ClientID != 0 {
+		m.ClientId, m.Verifier = c.ClientID, c.Verifier[:]
+	}
+	return forward(ctx, leader, send, m)
 }
 
 // await calls the start function and waits until it replies or ctx is cancelled. The start function

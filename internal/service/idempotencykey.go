@@ -3,25 +3,13 @@ package service
 import (
 	"bytes"
 	"context"
-	"time"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
-)
-
-const (
-	// attemptTimeout limits one attempt at a write with an Idempotency-Key. It can be short,
-	// because a leader that hangs is soon replaced.
-	attemptTimeout = 3 * time.Second
-	// The delay between attempts starts well below the duration of a fast failover, and doubles
-	// after each attempt.
-	minRetryDelay = 4 * time.Millisecond
-	maxRetryDelay = 50 * time.Millisecond
 )
 
 // Process executes the transaction of an inbox "process" call exactly once per consumer and message
@@ -34,68 +22,27 @@ const (
 // a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
 func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	r.Caller, r.Trace = callerTo(transport.ClaimOf(ctx)), tracecontext.Of(ctx)
-	unresolved := false
-	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
-		out := s.attempt(ctx, r)
-		if !retryable(out.GetCode()) {
-			// This attempt was rejected before it reached the log, so an earlier attempt may still
-			// take effect.
-			if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 {
-				out.Outcome = kvoncev1.Outcome_UNKNOWN
-			}
-			return out
-		}
-		unresolved = unresolved || out.GetOutcome() == kvoncev1.Outcome_UNKNOWN
-		if s.waitToRetry(ctx, delay) {
-			continue
-		}
-		if unresolved {
-			return responseToError(replica.ErrTimeout)
-		}
-		return out
+	out, unresolved := s.retry(ctx, func(ctx context.Context, q *requestHandler) *kvoncev1.Response {
+		return q.processOrForward(ctx, r)
+	})
+	// The last attempt was rejected before it reached the log, so an earlier attempt may still take
+	// effect.
+	if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 {
+		out.Outcome = kvoncev1.Outcome_UNKNOWN
 	}
+	return out
 }
 
-// retryable reports whether a request that failed with the given code can succeed on another
-// attempt.
-func retryable(c kvoncev1.Code) bool {
-	for _, r := range rejections {
-		if r.code == c {
-			return r.err != replica.ErrTooLarge && r.err != errUnauthenticated
-		}
+func (q *requestHandler) processOrForward(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	if q.replica.Leads() == nil {
+		return q.process(ctx, r)
 	}
-	return false
-}
-
-// waitToRetry sleeps for the given delay, and reports whether to make another attempt.
-func (s *Service) waitToRetry(ctx context.Context, delay time.Duration) bool {
-	if q := s.started.Load(); q != nil && q.replica.Closed() {
-		return false
-	}
-	select {
-	case <-time.After(delay):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-func (s *Service) attempt(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	// Stop waiting when the leader changes, because a frozen leader would never respond.
+	ctx, cancel := q.replica.UntilNextLeader(ctx)
 	defer cancel()
-	q := s.started.Load()
-	switch {
-	case q == nil:
-		return responseToError(replica.ErrNotReady)
-	case q.replica.Leads() != nil:
-		// Stop waiting when the leader changes, because a frozen leader would never respond.
-		ctx, cancel := q.replica.UntilNextLeader(ctx)
-		defer cancel()
-		leader, _ := q.replica.OtherLeader()
-		out := forward(ctx, leader, q.remotes.Process, r)
-		return q.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
-	}
-	return q.process(ctx, r)
+	leader, _ := q.replica.OtherLeader()
+	out := forward(ctx, leader, q.remotes.Process, r)
+	return q.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
 }
 
 // process executes a write with an Idempotency-Key on this node. It rejects the write if this node

@@ -103,8 +103,9 @@ func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvonce
 	if err != nil {
 		return nil, err
 	}
-	caller := transport.Caller{Claim: claimFrom(r.GetCaller())}
-	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(caller, r.GetRequest(), reply) }), nil
+	caller := transport.Caller{Claim: claimFrom(r.GetCaller()), ClientID: r.GetClientId()}
+	copy(caller.Verifier[:], r.GetVerifier())
+	return p.service.callHere(ctx, q, caller, r.GetRequest()), nil
 }
 
 // handlerFor returns the request handler if the node has started and the caller's cluster ID

@@ -1,8 +1,8 @@
 // Package service implements a node's APIs on top of its replica. It validates and authorizes
 // requests from clients, peers and the local admin socket, and builds their responses.
 //
-// On a follower, Service.Do rejects a write with a leader hint, whereas Service.Call and
-// Service.Process forward the write to the leader.
+// On a follower, Service.Do rejects a write with a leader hint, whereas Service.Call,
+// Service.CallRegistered and Service.Process forward the write to the leader.
 package service
 
 import (

@@ -956,10 +956,14 @@ func (x *Caller) GetAddress() string {
 
 // CallForRequest is the request of the CallFor RPC.
 type CallForRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Incarnation   []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Caller        *Caller                `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
-	Request       *Request               `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Incarnation []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Caller      *Caller                `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	Request     *Request               `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	// The registered client that sent the request, and the SHA-256 hash of its secret. Older nodes
+	// would ignore both, so a node forwards such requests only once it has applied feature level 4.
+	ClientId      uint64 `protobuf:"varint,4,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	Verifier      []byte `protobuf:"bytes,5,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1011,6 +1015,20 @@ func (x *CallForRequest) GetCaller() *Caller {
 func (x *CallForRequest) GetRequest() *Request {
 	if x != nil {
 		return x.Request
+	}
+	return nil
+}
+
+func (x *CallForRequest) GetClientId() uint64 {
+	if x != nil {
+		return x.ClientId
+	}
+	return 0
+}
+
+func (x *CallForRequest) GetVerifier() []byte {
+	if x != nil {
+		return x.Verifier
 	}
 	return nil
 }
@@ -1489,11 +1507,13 @@ const file_kvonce_v1_peer_proto_rawDesc = "" +
 	"token_hash\x18\x01 \x01(\fR\ttokenHash\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05local\x18\x03 \x01(\bR\x05local\x12\x18\n" +
-	"\aaddress\x18\x04 \x01(\tR\aaddress\"\x8b\x01\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\"\xc4\x01\n" +
 	"\x0eCallForRequest\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12)\n" +
 	"\x06caller\x18\x02 \x01(\v2\x11.kvonce.v1.CallerR\x06caller\x12,\n" +
-	"\arequest\x18\x03 \x01(\v2\x12.kvonce.v1.RequestR\arequest\"\xbe\x01\n" +
+	"\arequest\x18\x03 \x01(\v2\x12.kvonce.v1.RequestR\arequest\x12\x1b\n" +
+	"\tclient_id\x18\x04 \x01(\x04R\bclientId\x12\x1a\n" +
+	"\bverifier\x18\x05 \x01(\fR\bverifier\"\xbe\x01\n" +
 	"\x13ProcessKeyedRequest\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12(\n" +
 	"\x04call\x18\x02 \x01(\v2\x14.kvonce.v1.InboxCallR\x04call\x12\x1a\n" +

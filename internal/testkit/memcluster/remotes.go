@@ -121,7 +121,8 @@ func (r *remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForReq
 		return nil, err
 	}
 	cluster := k.View().Incarnation()
-	return s.Peer().CallFor(ctx, &kvoncev1.CallForRequest{Incarnation: cluster[:], Caller: m.GetCaller(), Request: m.GetRequest()})
+	m.Incarnation = cluster[:]
+	return s.Peer().CallFor(ctx, m)
 }
 
 // Process implements service.Remotes.

@@ -31,7 +31,8 @@ var generatedLists = []generatedList{{
 	file:  "sdk/python/src/kvonce/_problem.py",
 	start: "_CLASSES: dict[str, type[KvonceError]] = {\n", end: "\n}", separator: "\n",
 	item: func(r Row) string {
-		return formatIf(r.Class != "" && r.HTTP != 0, "    %q: errors.%s,", r.Name, r.Class)
+		// Only TypeScript has the class of CANCELLED.
+		return formatIf(r.Class != "" && r.HTTP != 0 && r.Name != "CANCELLED", "    %q: errors.%s,", r.Name, r.Class)
 	},
 }, {
 	file:  "sdk/typescript/src/errors.ts",

@@ -2,6 +2,7 @@ package kvjson
 
 import (
 	"encoding/hex"
+	"fmt"
 	"strings"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -14,6 +15,27 @@ func Result(r *kvoncev1.CommandResult) Object {
 		ops = append(ops, OpResult(o))
 	}
 	return Object{"succeeded": r.GetSucceeded(), "ops": ops, "revision": r.GetRevision()}
+}
+
+// TxnResult is like Result, but also describes the queue of each lock that the transaction joined.
+func TxnResult(t *kvoncev1.Txn, r *kvoncev1.CommandResult) Object {
+	branch := t.GetThenOps()
+	if !r.GetSucceeded() {
+		branch = t.GetElseOps()
+	}
+	o := Result(r)
+	ops := o["ops"].([]Object)
+	for i, result := range r.GetOps()[:min(len(ops), len(branch))] {
+		if join := branch[i].GetJoinLock(); join != nil {
+			ahead := []string{}
+			for _, kv := range result.GetKvs() {
+				ahead = append(ahead, string(kv.GetKey()))
+			}
+			ops[i]["key"] = fmt.Sprintf("%s#%020d", join.GetName(), result.GetNumber())
+			ops[i]["ahead"], ops[i]["more"] = ahead, result.GetMore()
+		}
+	}
+	return o
 }
 
 // Decision renders the result of an inbox call. Durations are relative to the given cluster time.

@@ -61,10 +61,7 @@ func readOp(f *fields) *kvoncev1.Op { return exactlyOne(f, ops...) }
 
 // ops lists the operations that a transaction can contain.
 var ops = []choice[*kvoncev1.Op]{
-	{"put", object(func(f *fields) *kvoncev1.Op {
-		return &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: &kvoncev1.Put{
-			Key: requiredBytes(f, "key"), Value: requiredBytes(f, "value"), TtlMs: optional(f, "ttl_ms", 0, unsigned)}}}
-	})},
+	{"put", object(readPut)},
 	{"get", object(func(f *fields) *kvoncev1.Op {
 		return &kvoncev1.Op{Kind: &kvoncev1.Op_Get{Get: &kvoncev1.Get{Key: requiredBytes(f, "key")}}}
 	})},
@@ -81,6 +78,26 @@ var ops = []choice[*kvoncev1.Op]{
 		return &kvoncev1.Op{Kind: &kvoncev1.Op_DeleteRange{DeleteRange: &kvoncev1.DeleteRange{
 			Start: requiredBytes(f, "start"), End: requiredBytes(f, "end")}}}
 	})},
+	{"join_lock", object(func(f *fields) *kvoncev1.Op {
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_JoinLock{JoinLock: &kvoncev1.JoinLock{
+			Name: required(f, "name", textBytes), Value: optionalBytes(f, "value"), NoWait: optional(f, "no_wait", false, flag)}}}
+	})},
+	{"check_lock", object(func(f *fields) *kvoncev1.Op {
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: requiredBytes(f, "key")}}}
+	})},
+}
+
+func readPut(f *fields) *kvoncev1.Op {
+	put := &kvoncev1.Put{Key: requiredBytes(f, "key"), Value: requiredBytes(f, "value"), TtlMs: optional(f, "ttl_ms", 0, unsigned)}
+	return PutOp(put, optional(f, "ephemeral", false, flag))
+}
+
+// PutOp returns the operation for an ordinary or an ephemeral put.
+func PutOp(put *kvoncev1.Put, ephemeral bool) *kvoncev1.Op {
+	if ephemeral {
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_PutEphemeral{PutEphemeral: put}}
+	}
+	return &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: put}}
 }
 
 func readIncrement(f *fields) *kvoncev1.Op {

@@ -1,0 +1,74 @@
+package service
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const (
+	// attemptTimeout limits one attempt at a request that is safe to retry. It can be short,
+	// because a leader that hangs is soon replaced.
+	attemptTimeout = 3 * time.Second
+	// The delay between attempts starts well below the duration of a fast failover, and doubles
+	// after each attempt.
+	minRetryDelay = 4 * time.Millisecond
+	maxRetryDelay = 50 * time.Millisecond
+)
+
+// attemptFunc makes one attempt at a request on a node that has started.
+type attemptFunc func(context.Context, *requestHandler) *kvoncev1.Response
+
+// retry repeats a deduplicated write across leader changes, until it has a result or ctx is
+// cancelled. It also reports whether the outcome of any attempt is unknown.
+func (s *Service) retry(ctx context.Context, attempt attemptFunc) (out *kvoncev1.Response, unresolved bool) {
+	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+		if out = s.attempt(ctx, attempt); !retryable(out.GetCode()) {
+			return out, unresolved
+		}
+		unresolved = unresolved || out.GetOutcome() == kvoncev1.Outcome_UNKNOWN
+		if s.waitToRetry(ctx, delay) {
+			continue
+		}
+		if unresolved {
+			return responseToError(replica.ErrTimeout), true
+		}
+		return out, false
+	}
+}
+
+func (s *Service) attempt(ctx context.Context, attempt attemptFunc) *kvoncev1.Response {
+	q := s.started.Load()
+	if q == nil {
+		return responseToError(replica.ErrNotReady)
+	}
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	return attempt(ctx, q)
+}
+
+// retryable reports whether a request that failed with the given code can succeed on another
+// attempt.
+func retryable(c kvoncev1.Code) bool {
+	for _, r := range rejections {
+		if r.code == c {
+			return r.err != replica.ErrTooLarge && r.err != errUnauthenticated
+		}
+	}
+	return false
+}
+
+// waitToRetry sleeps for the given delay, and reports whether to make another attempt.
+func (s *Service) waitToRetry(ctx context.Context, delay time.Duration) bool {
+	if q := s.started.Load(); q != nil && q.replica.Closed() {
+		return false
+	}
+	select {
+	case <-time.After(delay):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

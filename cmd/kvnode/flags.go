@@ -79,6 +79,12 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.StringSliceVar(&o.peerNames, "tls-peer-names", nil, "comma-separated `list`; a peer's certificate must have one of these as its common name or an alternative name")
 	fs.BoolVar(&c.RequireTLS, "require-tls", false,
 		"reject plaintext from startup and, while leader, keep the require_tls setting on; set on all nodes")
+	fs.StringVar(&c.ContinuousBackup.Location, "backup-to", "",
+		"`location` of the continuous backup: a directory or s3://bucket/prefix; set on all nodes")
+	fs.StringSliceVar(&c.ContinuousBackup.Recipients, "backup-recipient", nil,
+		"age public `key` to which the continuous backup is encrypted; repeatable")
+	fs.DurationVar(&c.ContinuousBackup.Retention, "backup-retention", 7*24*time.Hour,
+		"how long each point of the continuous backup stays restorable, at least 1s")
 	fs.StringVar(&c.Backups.Dir, "backup-dir", "",
 		"`directory` for scheduled backups, which the leader writes; set on all nodes, which may share it")
 	fs.DurationVar(&c.Backups.Every, "backup-every", time.Hour, "interval between scheduled backups, at least 1s")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -22,6 +23,7 @@ import (
 type restoreOptions struct {
 	nodeOptions
 	datadir.RestoreOptions
+	saved nodeOptions // the flags that are only saved for the node
 }
 
 func (o *restoreOptions) flags() *pflag.FlagSet {
@@ -36,8 +38,8 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.BoolVar(&o.PauseConsumers, "pause-consumers", false, pauseConsumersUsage+"; use it on all nodes or none")
 	fs.StringVar(&c.LogStore, "log-store", "", "Raft log `store`: wal (the default) or boltdb")
 	cli.Enum(fs, "log-store", datadir.LogInWAL, datadir.LogInBolt)
-	nodeFlags := new(nodeOptions).flags()
-	for _, name := range safeguards { // These flags are not part of a backup. They are saved in the new data directory.
+	nodeFlags := o.saved.flags()
+	for _, name := range slices.Concat(safeguards, continuousBackupFlags) { // These flags are not part of a backup. They are saved in the new data directory.
 		fs.AddFlag(nodeFlags.Lookup(name))
 	}
 	configFlag(fs)
@@ -62,6 +64,9 @@ func (m *Main) runRestore(args []string) error {
 	if err := o.parseCluster(cli.Where(fs, "initial-cluster")); err != nil {
 		return err
 	}
+	if err := o.saved.config.ContinuousBackup.Validate(); err != nil {
+		return &usageError{err}
+	}
 	name, file := fs.Arg(0), io.NopCloser(m.Stdin)
 	if name != "-" {
 		var err error
@@ -78,8 +83,8 @@ func (m *Main) runRestore(args []string) error {
 		return err
 	}
 	m.printRestoreSummary(s.State, &o, fs.Lookup("config").Value.String())
-	if fs.Lookup("backup-dir").Value.String() == "" {
-		m.out.Printf("Scheduled backups are off: a backup does not contain the old node's flags. Start the node with\n" +
+	if c := &o.saved.config; c.Backups.Dir == "" && c.ContinuousBackup.Location == "" {
+		m.out.Printf("Backups are off: a backup does not contain the old node's flags. Start the node with --backup-to or\n" +
 			"--backup-dir, and with --audit-log and the TLS flags if you used them.\n")
 	}
 	if old := s.OldNodes(context.Background()); len(old) > 0 {

@@ -18,7 +18,7 @@ import (
 )
 
 func TestRestoreSavesBackupDirOrWarnsThatBackupsAreOff(t *testing.T) {
-	const warning = "Scheduled backups are off"
+	const warning = "Backups are off"
 	dir, list := t.TempDir(), "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+1)
 	file, config, backups := filepath.Join(dir, "backup"), filepath.Join(dir, "kvnode.yaml"), filepath.Join(dir, "scheduled")
 	require.NoError(t, os.WriteFile(file, sampleBackup(t), 0o600))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/objectstore"
 )
 
 // flagsFile is the file in the data directory that holds the saved flags.
@@ -31,6 +32,12 @@ var networkFlags = []string{"cluster-name", "initial-cluster", "join", "listen-c
 // accident, the node still starts, and the mistake may go unnoticed until it is too late.
 var safeguards = []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes", "tls-peer-ca", "tls-peer-names"}
 
+// continuousBackupFlags are safeguards too. They are saved in backupFile, because older versions
+// reject a flagsFile with an unknown flag.
+var continuousBackupFlags = []string{"backup-to", "backup-recipient", "backup-retention"}
+
+const backupFile = "backup.yaml"
+
 // savedFlags are the flags that keep their value from the previous start unless they are set
 // explicitly.
 var savedFlags = slices.Concat(networkFlags, safeguards)
@@ -45,7 +52,7 @@ func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 		err = cli.FillFile(written, o.file)
 	}
 	if err == nil && !slices.ContainsFunc(networkFlags, written.Changed) {
-		err = o.fillSaved(flags, flagsFile)
+		err = errors.Join(o.fillSaved(flags, flagsFile), o.fillSaved(flags, backupFile))
 	}
 	if err == nil {
 		err = o.fillSaved(flags, holdFile)
@@ -66,8 +73,8 @@ func (o *nodeOptions) fillSaved(flags *pflag.FlagSet, file string) error {
 
 // saveFlags writes savedFlags to the data directory, with absolute paths.
 func (o *nodeOptions) saveFlags(flags *pflag.FlagSet) error {
-	for _, path := range []string{"tls-cert", "tls-key", "tls-ca", "tls-peer-ca", "backup-dir", "audit-log"} {
-		if f := flags.Lookup(path); f != nil && f.Value.String() != "" && f.Value.String() != "-" {
+	for _, path := range []string{"tls-cert", "tls-key", "tls-ca", "tls-peer-ca", "backup-dir", "backup-to", "audit-log"} {
+		if f := flags.Lookup(path); f != nil && isPath(f.Value.String()) {
 			full, err := filepath.Abs(f.Value.String())
 			if err != nil {
 				return err
@@ -77,15 +84,19 @@ func (o *nodeOptions) saveFlags(flags *pflag.FlagSet) error {
 			}
 		}
 	}
-	return errors.Join(o.saveHold(flags), o.writeSaved(flags, flagsFile, savedFlags...))
+	return errors.Join(o.writeSaved(flags, flagsFile, savedFlags...),
+		o.saveIf(o.config.HoldLevel != 0, flags, holdFile, holdFlag),
+		o.saveIf(slices.ContainsFunc(continuousBackupFlags, flags.Changed), flags, backupFile, continuousBackupFlags...))
 }
 
-// saveHold writes holdFile, or removes it if the node does not hold the feature level.
-func (o *nodeOptions) saveHold(flags *pflag.FlagSet) error {
-	if o.config.HoldLevel != 0 {
-		return o.writeSaved(flags, holdFile, holdFlag)
+func isPath(value string) bool { return value != "" && value != "-" && !objectstore.IsURL(value) }
+
+// saveIf writes a file of saved flags if it is needed, and otherwise removes it.
+func (o *nodeOptions) saveIf(needed bool, flags *pflag.FlagSet, file string, names ...string) error {
+	if needed {
+		return o.writeSaved(flags, file, names...)
 	}
-	if err := os.Remove(filepath.Join(o.config.DataDir, holdFile)); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(o.config.DataDir, file)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

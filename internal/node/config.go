@@ -56,6 +56,8 @@ type Config struct {
 	// DiskSpace, if set, replaces the measurement of the data directory's file system, in bytes.
 	DiskSpace func() (free, total uint64)
 
+	ContinuousBackup ContinuousBackup
+
 	Backups Backups
 	Audit   audit.Options
 	Tuning  replica.Tuning

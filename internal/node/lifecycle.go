@@ -41,6 +41,8 @@ type running struct {
 	peerServer *grpc.Server           // on the Raft port
 	network    *raft.NetworkTransport // nil until the stores are open
 	wg         sync.WaitGroup
+
+	stopShipping, awaitShipping func()
 }
 
 func (r *running) listen(stop func()) (err error) {
@@ -99,6 +101,9 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.peers.WatchSplit(ctx, k, func(alarm string) { r.conflict.Store(&alarm) }) })
 	r.wg.Go(func() { r.watchHealth(ctx, r.server.SetServing) })
 	r.wg.Go(func() { r.runBackups(ctx) })
+	shippingCtx, stopShipping := context.WithCancel(alive)
+	defer stopShipping()
+	r.stopShipping, r.awaitShipping = stopShipping, r.startShipping(shippingCtx, k)
 	replicaCtx, stopReplica := context.WithCancel(alive)
 	defer stopReplica()
 	served := make(chan struct{})
@@ -145,7 +150,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	r.network = r.peers.NewTransport()
 	k, err := r.peers.StartReplica(ctx, replica.Config{
 		ID: raft.ServerID(r.config.ID), Tuning: r.config.Tuning, Stores: stores, Transport: r.network,
-		BeforePublish: r.saveProtection, Joins: r.config.Join,
+		BeforePublish: r.saveProtection, Joins: r.config.Join, ShipsLog: r.shipper != nil,
 		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed, Tracer: r.config.Tracer,
 		Genesis: fsm.Genesis{ClusterName: r.config.ClusterName, Settings: r.config.Settings},
 	})
@@ -162,6 +167,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 func (r *running) stop(k *replica.Replica, stopReplica context.CancelFunc, served <-chan struct{}) error {
 	r.log.Info("stopping")
 	r.leave(k)
+	r.stopShipping() // its last upload overlaps with the next steps
 	r.stopServing()
 	err := r.closeRaftPort()
 	stopReplica()
@@ -171,6 +177,7 @@ func (r *running) stop(k *replica.Replica, stopReplica context.CancelFunc, serve
 		return err // Raft may still be using the stores
 	}
 	<-served
+	r.awaitShipping()
 	return r.close()
 }
 

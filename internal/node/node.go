@@ -40,9 +40,9 @@ type Node struct {
 	dial           func(address string) string // maps an advertised address to the address to dial
 	keys           *secure.Keys
 	protection     *protection.Keeper
-	backupIO       nonblock.Monitor // accesses to the backup directory
-	// continuousBackup returns the shipper's status without blocking. It is nil without a
-	// continuous backup, and does not change after New.
+	backupIO       nonblock.Monitor  // accesses to the backup directory
+	shipper        *shipping.Shipper // nil without a continuous backup
+	// continuousBackup returns the shipper's status without blocking. It is nil without a shipper.
 	continuousBackup func() shipping.Status
 	backupWatch      backupWatch
 }
@@ -64,6 +64,9 @@ func New(c Config) (*Node, error) {
 	hosts := new(nonblock.Hosts)
 	n.dial = func(address string) string { return hosts.Dialable(dial(address)) }
 	if n.audit, err = audit.New(c.ID, c.Audit, n.log); err != nil {
+		return nil, &FatalError{ExitUsage, err}
+	}
+	if err = n.prepareShipper(); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
 	n.protection = protection.NewKeeper(datadir.ProtectionPath(c.DataDir))

@@ -89,8 +89,8 @@ func (g *SnapshotGuard) advance(p position) bool {
 	return true
 }
 
-// newestIndex returns the index of the newest snapshot.
-func (g *SnapshotGuard) newestIndex() uint64 {
+// NewestIndex returns the index of the newest snapshot.
+func (g *SnapshotGuard) NewestIndex() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.newest.index
@@ -151,7 +151,7 @@ type guardedSnapshots struct {
 // resend an older snapshot forever, because the log does not continue from that snapshot.
 func (s guardedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	// Read the index before listing, because the list may miss a snapshot that completes later.
-	newest := s.guard.newestIndex()
+	newest := s.guard.NewestIndex()
 	list, err := s.SnapshotStore.List()
 	if err == nil && len(list) > 0 && list[0].Index < newest {
 		return nil, &DamagedError{fmt.Sprintf("the snapshot at %d", newest), "missing from the snapshot store"}

@@ -43,6 +43,8 @@ type Config struct {
 	// BeforePublish is optional. Once the node has caught up, BeforePublish is called with each new
 	// state before readers can see that state. Writes are blocked while it runs.
 	BeforePublish func(*fsm.State)
+	// ShipsLog is true if a continuous backup reads the log; see Replica.HoldLogFrom.
+	ShipsLog bool
 	// Joins is true if the node started without data in order to join an existing cluster.
 	Joins  bool
 	Now    func() time.Time // the local wall clock, which is not trusted

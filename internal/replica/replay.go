@@ -42,6 +42,7 @@ type replay struct {
 	mu           sync.Mutex
 	last         Snapshot
 	applyTime    time.Duration // time spent applying entries since the last snapshot
+	totalTime    time.Duration // time spent applying entries since the process started
 	snapshotTime time.Duration // time spent writing or restoring the last snapshot
 	at           time.Time     // when the last snapshot was written or restored, or zero
 }
@@ -51,6 +52,15 @@ func (p *replay) applied(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.applyTime += took
+	p.totalTime += took
+}
+
+// ApplyTime returns how long this process has spent applying entries.
+func (r *Replica) ApplyTime() time.Duration {
+	p := &r.machine.replay
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.totalTime
 }
 
 // cost returns how long a replay would take.

@@ -32,6 +32,8 @@ type Replica struct {
 	sender         *archiveSender
 	laggards       *laggards
 	watched        *raftguard.WatchedLog
+	held           *heldLog
+	entries        raft.LogStore // the log as it is stored
 	syncLatency    prometheus.Histogram
 	ahead          *raftguard.Ahead
 	notify         *raftguard.Notify

@@ -59,6 +59,9 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		if err := r.held.release(); err != nil {
+			r.config.Log.Warn("cannot compact the log", "error", err)
+		}
 		// The applied bytes include the entries from before a restart.
 		written := max(r.watched.Stats().Bytes, r.machine.appliedBytes.Load())
 		if time.Now().Before(next) || !r.snapshotDue(uint64(written-writtenAtSnapshot)) {

@@ -95,7 +95,7 @@ func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	if a := r.machine.archiver; a != nil {
 		snapshots = pinnedSnapshots{snapshots, &a.pins}
 	}
-	return guard.Logs(), &watchedSnapshots{SnapshotStore: snapshots, fatal: r.config.Fatal}, nil
+	return r.holdLog(guard), &watchedSnapshots{SnapshotStore: snapshots, fatal: r.config.Fatal}, nil
 }
 
 func (r *Replica) guardTransport() {

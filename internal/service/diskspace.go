@@ -77,6 +77,7 @@ func (s *Service) sampleDisk(q *requestHandler) {
 	d.Full = d.Total > 0 && d.Free < needed
 	q.disk.Store(&d)
 	q.replica.SetDiskPressure(d.pressure(snapshot))
+	q.replica.SetBelowDiskReserve(d.Total > 0 && d.Free < d.Reserve)
 }
 
 // pressure tells the replica how urgently to take a snapshot of the given size.

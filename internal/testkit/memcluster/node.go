@@ -31,6 +31,7 @@ type Node struct {
 	Reading   atomic.Bool   // Makes this node behave as if it still had unread messages from peers that have exited.
 	Audit     *audit.Log    // nil disables auditing
 	Joins     bool          // see replica.Config
+	ShipsLog  bool          // see replica.Config
 	Unheard   atomic.Bool   // Simulates that no leader has received this node's record yet.
 	// Replica is nil while the node is down.
 	*replica.Replica
@@ -57,6 +58,7 @@ func (c *Cluster) Start(m *Node) {
 		Peers:   peers{others, m},
 		Genesis: fsm.Genesis{ClusterName: "test", Settings: settings},
 		Joins:   m.Joins, Remotes: others, Confirmed: &replica.Confirmations{},
+		ShipsLog:     m.ShipsLog,
 		PrepareLevel: func(uint64) error { return nil },
 		Now:          func() time.Time { return time.Now().Add(time.Duration(m.Ahead.Load())) },
 		Log:          m.logger(), Fatal: func(err error) { m.Fatal <- err },

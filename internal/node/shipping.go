@@ -1,0 +1,73 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/faultpoint"
+	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/shipping"
+)
+
+// ContinuousBackup configures the shipping of bases and the log.
+type ContinuousBackup struct {
+	Location   string        // see objectstore.Open; empty disables the continuous backup
+	Recipients []string      // age public keys; none disables encryption
+	Retention  time.Duration // at least 1 s
+}
+
+// Validate checks the settings without contacting the store.
+func (c *ContinuousBackup) Validate() error {
+	if c.Location == "" {
+		return nil
+	}
+	_, err := c.parse()
+	return err
+}
+
+func (c *ContinuousBackup) parse() (out shipping.Config, err error) {
+	if out.Store, err = objectstore.Open(c.Location); err != nil {
+		return out, fmt.Errorf("--backup-to: %w", err)
+	}
+	if out.Recipients, err = history.ParseRecipients(c.Recipients); err != nil {
+		return out, fmt.Errorf("--backup-recipient: %w", err)
+	}
+	if out.Retention = c.Retention; c.Retention < time.Second {
+		return out, errors.New("--backup-retention must be at least 1s")
+	}
+	return out, nil
+}
+
+// prepareShipper creates the shipper, if the node has a continuous backup.
+func (n *Node) prepareShipper() error {
+	c := &n.config
+	if c.ContinuousBackup.Location == "" {
+		return nil
+	}
+	config, err := c.ContinuousBackup.parse()
+	if err != nil {
+		return err
+	}
+	if len(config.Recipients) > 0 && c.Backups.Dir != "" {
+		n.log.Warn("--backup-recipient encrypts only the continuous backup; the files in --backup-dir are not encrypted")
+	}
+	config.Node, config.Version, config.Now, config.Log = c.ID, c.Version, faultpoint.Clock(), n.log
+	n.shipper = shipping.New(config)
+	n.continuousBackup = n.shipper.Status
+	return nil
+}
+
+// startShipping runs the continuous backup until ctx is cancelled. The wait function returns once
+// the end of the log is shipped, or that has timed out.
+func (n *Node) startShipping(ctx context.Context, k *replica.Replica) (wait func()) {
+	var wg sync.WaitGroup
+	if n.shipper != nil {
+		wg.Go(func() { n.shipper.Run(ctx, k) })
+	}
+	return wg.Wait
+}

@@ -1,0 +1,106 @@
+package shipping
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/progress"
+)
+
+const (
+	// baseStallTimeout is how long the store may accept no data. A base keeps an old version of the
+	// state in memory and in the archive.
+	baseStallTimeout = time.Minute
+	// baseCommitTimeout is how long the store may take to complete a base after its last byte.
+	baseCommitTimeout = 5 * time.Minute
+	// pruneTimeout allows for deleting a few days of segments.
+	pruneTimeout = time.Hour
+)
+
+var (
+	// errCannotRead means that this node cannot get the cluster's state at the moment. The node's
+	// readiness already reports why.
+	errCannotRead  = errors.New("this node cannot read the current state")
+	errDigestAlarm = errors.New("the voters' state digests differ, so this node's state may be corrupt")
+)
+
+// takeBase uploads the cluster's current state.
+func (b *baseKeeper) takeBase(ctx context.Context, reason string) error {
+	if !b.knowledge().verified {
+		return errCannotRead
+	}
+	if b.replica.Stats().DigestAlarm {
+		return errDigestAlarm
+	}
+	view, err := b.replica.Newest(ctx)
+	if err != nil {
+		return errCannotRead
+	}
+	withdraw, err := b.markers.announce(ctx)
+	if err != nil {
+		return err
+	}
+	defer withdraw()
+	b.update(func(k *knowledge) { k.writingBase = true })
+	defer b.update(func(k *knowledge) { k.writingBase = false })
+	began := time.Now()
+	b.config.Log.Info("writing a base for the continuous backup", "reason", reason)
+	base, err := b.uploadBase(ctx, view)
+	if err != nil {
+		return err
+	}
+	b.update(func(k *knowledge) { k.uploaded += uint64(base.Size) })
+	b.config.Log.Info("base stored", "index", base.Index, "bytes", base.Size, "took", time.Since(began))
+	return nil
+}
+
+// uploadBase streams a state to the store. The archive is pinned only while the state is read.
+func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base history.Base, err error) {
+	ctx, stall := withStallTimer(ctx, baseStallTimeout)
+	defer stall.stop()
+	content, pipe := io.Pipe()
+	defer context.AfterFunc(ctx, func() { content.CloseWithError(context.Cause(ctx)) })()
+	written := progress.NewCounter(func(bytes uint64) { b.config.Log.Info("writing a base", "MiB", bytes>>20) })
+	stored, now := make(chan error, 1), b.config.Now()
+	// CopyArchive may substitute a newer state, so the upload starts only in its callback.
+	err = b.replica.CopyArchive(view, io.MultiWriter(pipe, written, stall), func(view *fsm.State, w io.Writer) error {
+		go func() {
+			var err error
+			base, err = b.history.PutBase(ctx, view, now, content)
+			content.CloseWithError(err)
+			stored <- err
+		}()
+		return b.replica.StopIfCorrupt(backup.Write(w, view, b.config.Node, b.config.Version, now))
+	})
+	pipe.CloseWithError(err)
+	stall.timer.Reset(baseCommitTimeout)
+	err = cmp.Or(<-stored, err)
+	return base, err
+}
+
+// prune deletes what the retention window no longer needs. It reads a base to verify it first.
+func (b *baseKeeper) prune(ctx context.Context) error {
+	if !b.knowledge().verified {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pruneTimeout+restoreTime(b.chain.base))
+	defer cancel()
+	pruned, err := b.history.Prune(ctx, b.config.Now(), b.config.Retention)
+	if len(pruned.Corrupt) > 0 {
+		b.config.Log.Error("the continuous backup has corrupt bases; keeping an older one", "bases", pruned.Corrupt)
+	}
+	if pruned.Bytes > 0 {
+		b.config.Log.Info("deleted expired backups", "bases", pruned.Bases, "segments", pruned.Segments, "bytes", pruned.Bytes)
+	}
+	if err != nil {
+		return fmt.Errorf("expired backups stay until the next base: %w", err)
+	}
+	return nil
+}

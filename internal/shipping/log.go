@@ -1,0 +1,223 @@
+package shipping
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/replica"
+)
+
+const (
+	// pollInterval is how often a node looks for new entries and for a change of leadership.
+	pollInterval = 100 * time.Millisecond
+	// uploadInterval is the minimum time between two uploads, unless there is a backlog. Together
+	// with the store's latency, it is the window of writes that can be lost.
+	uploadInterval = time.Second
+	// followerDelay is how long a follower leaves an upload to the leader.
+	followerDelay = 10 * time.Second
+	// leaderGrace is how long a node still ships after losing leadership. No other leader may follow.
+	leaderGrace = 2 * time.Second
+	// segmentBytes and segmentEntries end a segment, which bounds the memory of an upload.
+	segmentBytes   = 8 << 20
+	segmentEntries = 1 << 16
+	// requestTimeout is the time for a request, plus its size at minUploadRate bytes per second. It
+	// doubles after each failure, up to maxTimeoutDoublings times, in case the store is only slow.
+	requestTimeout      = 3 * time.Second
+	maxTimeoutDoublings = 4
+	minUploadRate       = 512 << 10
+	// flushTimeout limits the last upload of a node that is stopping.
+	flushTimeout = 2 * time.Second
+)
+
+var retryDelay = backoff.New(250*time.Millisecond, 5*time.Second)
+
+// logShipper uploads log segments. The leader does so promptly. A follower only learns how far the
+// store reaches, and uploads if nothing else does: the leader may lack the flag or a network path,
+// or use another location.
+type logShipper struct {
+	*Shipper
+	replica *replica.Replica
+	history *history.History
+	backlog backlog
+
+	led              time.Time // when this node last was the leader
+	ledTerm          uint64
+	listed, uploaded time.Time // when the last listing and the last upload began
+	// resumed is false if backlog.shipped may be outdated, such as after an upload that timed out.
+	resumed     bool
+	retries     int    // failed attempts since the last progress
+	failedAt    uint64 // backlog.shipped at the last failure
+	retryAt     time.Time
+	conflicting string // the segment that was found to conflict with the log
+}
+
+func newLogShipper(s *Shipper, r *replica.Replica, h *history.History) *logShipper {
+	return &logShipper{Shipper: s, replica: r, history: h, backlog: backlog{replica: r, now: s.config.Now}}
+}
+
+func (l *logShipper) run(ctx context.Context) {
+	for ok := true; ok; ok = sleep(ctx, pollInterval) {
+		l.backlog.scan()
+		l.publish()
+		if time.Now().Before(l.retryAt) {
+			continue
+		}
+		if err := l.step(ctx); ctx.Err() == nil {
+			l.record(err)
+		}
+	}
+	l.flush(context.WithoutCancel(ctx))
+}
+
+// leads reports whether this node is the leader, or just was.
+func (l *logShipper) leads() bool {
+	if l.replica.Leads() == nil {
+		term := l.replica.Leader().GetTerm()
+		l.resumed = l.resumed && term == l.ledTerm
+		l.led, l.ledTerm = time.Now(), term
+	}
+	return time.Since(l.led) < leaderGrace
+}
+
+// step does what is due, if anything.
+func (l *logShipper) step(ctx context.Context) error {
+	if !l.leads() {
+		return l.follow(ctx)
+	}
+	if !l.resumed {
+		if err := l.resume(ctx); err != nil {
+			return err
+		}
+	}
+	if l.backlog.dueFor(0) && time.Since(l.uploaded) >= uploadInterval {
+		return l.uploadBacklog(ctx)
+	}
+	return nil
+}
+
+func (l *logShipper) follow(ctx context.Context) error {
+	overdue := l.backlog.dueFor(followerDelay)
+	if l.resumed && (!overdue || time.Since(l.listed) < followerDelay) {
+		return nil
+	}
+	// After a start or an outage, the leader gets its turn first.
+	before, waited := l.backlog.shipped, l.resumed
+	if err := l.resume(ctx); err != nil || !waited || l.backlog.shipped != before {
+		return err
+	}
+	return l.uploadBacklog(ctx)
+}
+
+// flush ships all applied entries, so that the backup of a stopped cluster is complete.
+func (l *logShipper) flush(ctx context.Context) {
+	if l.backlog.shipped >= l.replica.View().Index() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	err := l.resume(ctx)
+	if err == nil {
+		err = l.uploadBacklog(ctx)
+	}
+	if err != nil && !errors.Is(err, errBehindStore) {
+		l.config.Log.Warn("stopping without shipping the end of the log", "shipped", l.backlog.shipped, "error", err)
+	}
+}
+
+// record notes the result of a step, and schedules the retry of a failed one.
+func (l *logShipper) record(err error) {
+	switch {
+	case err != nil:
+		l.resumed, l.retryAt, l.failedAt = false, time.Now().Add(retryDelay.Delay(l.retries)), l.backlog.shipped
+		l.retries++
+	case l.backlog.shipped == l.failedAt && l.backlog.dueFor(0):
+		return // a listing that succeeds does not show that uploads work again
+	default:
+		l.retries = 0
+	}
+	if errors.Is(err, errBehindStore) {
+		err = nil
+	} else if err != nil {
+		l.failed("cannot ship the log to the continuous backup; will retry", err)
+	}
+	l.update(func(k *knowledge) { k.logErr = err })
+}
+
+func (l *logShipper) publish() {
+	l.replica.HoldLogFrom(l.backlog.shipped) // the last shipped entry too, for verifyHistory
+	leads := l.leads()
+	l.update(func(k *knowledge) {
+		k.shipped, k.unshippedSince, k.lagAsOf = l.backlog.shipped, l.backlog.firstWrite, time.Time{}
+		if !leads && k.logErr == nil {
+			k.lagAsOf = l.listed
+		}
+	})
+}
+
+// timeout returns the time for a request that uploads the given number of bytes.
+func (l *logShipper) timeout(bytes int) time.Duration {
+	return requestTimeout<<min(l.retries, maxTimeoutDoublings) + time.Duration(bytes/minUploadRate)*time.Second
+}
+
+// uploadBacklog ships the entries that are applied now.
+func (l *logShipper) uploadBacklog(ctx context.Context) error {
+	l.uploaded = time.Now()
+	view := l.replica.View()
+	last, end := view.Index(), history.Checkpoint{Revision: view.Revision(), Digest: view.Digest()}
+	for {
+		first := max(l.backlog.shipped+1, firstOnDisk(l.replica))
+		if first > last {
+			return nil
+		}
+		entries, bytes, err := l.readSegment(first, last)
+		if err != nil {
+			return err
+		}
+		checkpoint := &end
+		if entries[len(entries)-1].Index != last {
+			checkpoint = nil
+		}
+		if err := l.upload(ctx, entries, bytes, checkpoint); err != nil {
+			return err
+		}
+	}
+}
+
+// readSegment reads entries up to last, which must be a command, or until they fill a segment.
+func (l *logShipper) readSegment(first, last uint64) (entries []raft.Log, bytes int, err error) {
+	for index := first; index <= last; index++ {
+		e, err := l.replica.Committed(index)
+		if err != nil {
+			return nil, 0, fmt.Errorf("read log entry %d: %w", index, err)
+		}
+		entries, bytes = append(entries, e), bytes+len(e.Data)
+		if e.Type == raft.LogCommand && (bytes >= segmentBytes || len(entries) >= segmentEntries) {
+			break
+		}
+	}
+	return entries, bytes, nil
+}
+
+func (l *logShipper) upload(ctx context.Context, entries []raft.Log, bytes int, end *history.Checkpoint) error {
+	ctx, stall := withStallTimer(ctx, l.timeout(bytes))
+	defer stall.stop()
+	segment, err := l.history.PutSegment(ctx, entries, end)
+	if err != nil {
+		return err
+	}
+	if shipped := l.backlog.shipped; segment.First > shipped+1 {
+		l.config.Log.Warn("the continuous backup lacks earlier log entries that this node no longer has; it needs a new base",
+			"shipped", shipped, "resumed_at", segment.First)
+		l.requestSurvey()
+	}
+	l.backlog.setShipped(segment.Last)
+	l.update(func(k *knowledge) { k.uploaded += uint64(segment.Size) })
+	l.publish()
+	return nil
+}

@@ -27,9 +27,10 @@ func withStallTimer(ctx context.Context) (context.Context, *stallTimer) {
 	return ctx, &stallTimer{time.AfterFunc(stallLimit, func() { cancel(errStalled) }), cancel}
 }
 
-func (s *stallTimer) pause()   { s.timer.Stop() }
-func (s *stallTimer) restart() { s.timer.Reset(stallLimit) }
-func (s *stallTimer) close()   { s.pause(); s.cancel(nil) }
+func (s *stallTimer) allow(limit time.Duration) { s.timer.Reset(limit) }
+func (s *stallTimer) restart()                  { s.allow(stallLimit) }
+func (s *stallTimer) pause()                    { s.timer.Stop() }
+func (s *stallTimer) close()                    { s.pause(); s.cancel(nil) }
 
 // causeOr prefers the reason why ctx ended to the error that its ending produced.
 func causeOr(ctx context.Context, err error) error {

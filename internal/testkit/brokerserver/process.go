@@ -1,4 +1,4 @@
-// Package brokerserver runs NATS, RabbitMQ and the SQS emulator moto on loopback for tests.
+// Package brokerserver runs NATS, RabbitMQ, the AWS emulator moto and SeaweedFS on loopback for tests.
 package brokerserver
 
 import (

@@ -103,6 +103,7 @@ var allowedImports = map[string][]string{
 	"broker/kvsqs":                        {"broker/internal/adapter", "client", "internal/backoff"},
 	"internal/supervise":                  {},
 	"internal/testkit/brokerserver":       {"internal/testkit/freeport", "internal/testkit/slow"},
+	"internal/testkit/s3server":           {"internal/objectstore", "internal/testkit/brokerserver"},
 	"internal/testkit/released/consumers": {},
 	"jepsen":                              {},
 	"jepsen/history":                      {},

@@ -1,0 +1,72 @@
+package objectstore
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// explain gives an error from the library its kind, and adds what to do where that is known.
+func (c *client) explain(err error) error {
+	if response, ok := errors.AsType[minio.ErrorResponse](err); ok {
+		return c.explainResponse(response)
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return fmt.Errorf("%w: %s has a certificate from an unknown CA; set AWS_CA_BUNDLE to that CA's certificate",
+			ErrUnreachable, c.EndpointURL())
+	}
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		return fmt.Errorf("%w at %s: %v", ErrUnreachable, c.EndpointURL(), request.Err)
+	}
+	if _, ok := errors.AsType[net.Error](err); ok || errors.Is(err, io.ErrUnexpectedEOF) {
+		// Not wrapping the error keeps a lost connection from looking like a truncated object.
+		return fmt.Errorf("%w at %s: %v", ErrUnreachable, c.EndpointURL(), err)
+	}
+	if err != nil {
+		return fmt.Errorf("unexpected response from %s; check that it is an S3 endpoint: %v", c.EndpointURL(), err)
+	}
+	return nil
+}
+
+func (c *client) explainResponse(r minio.ErrorResponse) error {
+	// Some servers repeat the request's credentials.
+	message := r.Error()
+	for _, secret := range []string{c.keys.SessionToken, c.keys.SecretAccessKey, c.keys.AccessKeyID} {
+		if len(secret) >= 8 {
+			message = strings.ReplaceAll(message, secret, "[redacted]")
+		}
+	}
+	detail := fmt.Sprintf("%s: %.400s", cmp.Or(r.Code, http.StatusText(r.StatusCode)), strings.Join(strings.Fields(message), " "))
+	switch r.Code {
+	case minio.NoSuchKey:
+		return ErrNotFound
+	case minio.NoSuchBucket:
+		return fmt.Errorf("%w at %s; create it first", ErrNoBucket, c.EndpointURL())
+	case minio.NoSuchUpload:
+		return errNoUpload
+	case minio.InvalidAccessKeyID, minio.SignatureDoesNotMatch, "InvalidToken", "ExpiredToken":
+		return fmt.Errorf("%w: the credentials are wrong or expired (%s)", ErrDenied, r.Code)
+	case "RequestTimeTooSkewed":
+		return fmt.Errorf("%w: this host's clock differs too much from the store's (%s)", ErrDenied, r.Code)
+	}
+	switch {
+	case r.Code == minio.AccessDenied || r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized:
+		return fmt.Errorf("%w (%s)", ErrDenied, detail)
+	case r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented && r.StatusCode != http.StatusInsufficientStorage,
+		r.StatusCode == http.StatusTooManyRequests, r.Code == "RequestTimeout", r.Code == "SlowDown", r.Code == "InternalError":
+		return fmt.Errorf("%w at %s (%s)", ErrUnreachable, c.EndpointURL(), detail)
+	case r.Region != "" && (r.StatusCode/100 == 3 || r.Code == minio.AuthorizationHeaderMalformed || r.Code == minio.InvalidRegion):
+		return fmt.Errorf("the bucket is in another region; add the parameter region=%s to the location", r.Region)
+	}
+	return errors.New(detail)
+}
+
+var errNoUpload = errors.New("the multipart upload no longer exists")

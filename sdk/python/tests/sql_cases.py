@@ -219,7 +219,7 @@ def throw(error):
         (lambda _: throw(KeyboardInterrupt()), "KeyboardInterrupt"),
         (lambda connection: execute(connection, "SELECT * FROM missing"), "missing"),
         (lambda _: throw(kvonce.KvonceError("of another call", action="ack")), "HandlerError"),
-        (lambda _: {1}, "not JSON serializable"),
+        (lambda _: object(), "not JSON serializable"),
         (lambda _: "x" * (1 << 20), "the limit is 1048576"),
         (lambda _: (n for n in [1]), "instead of finishing"),
     ],

@@ -165,8 +165,8 @@ def test_a_paused_consumer_is_reported_at_once(clock):
 )
 def test_an_unconfirmed_completion_has_an_unknown_outcome(clock, reply):
     nodes = Nodes(complete=[reply])
-    with pytest.raises(kvonce.KvonceError) as caught:
-        nodes.client(timeout=5).once("c", "k", lambda _: 1)
+    with nodes.client(timeout=5) as client, pytest.raises(kvonce.KvonceError) as caught:
+        client.once("c", "k", lambda _: 1)
     assert (caught.value.outcome, caught.value.action) == ("unknown", "retry")
     assert set(nodes.calls()) == {"begin", "complete"}
 

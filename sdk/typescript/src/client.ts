@@ -4,7 +4,8 @@ import { type Data, percentEncode, toBytes, toKey } from "./bytes.js";
 import { Entry, KeyInfo } from "./entry.js";
 import { invalid, KvonceError } from "./errors.js";
 import type { ConsistentListing, WatchBatch } from "./events.js";
-import type { Delivery } from "./inbox.js";
+import type { Policy } from "./grant.js";
+import { type Delivery, InboxMessage } from "./inbox.js";
 import { type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./json.js";
 import { type Attempt, OnceCall } from "./once.js";
 import type {
@@ -13,13 +14,23 @@ import type {
   IncrementOptions,
   ListOptions,
   OnceOptions,
+  ProcessOptions,
   PutOptions,
   WriteOptions,
 } from "./options.js";
+import { PendingReports } from "./pending.js";
 import type { Limits, Reply, Request } from "./request.js";
-import type { Stored } from "./result.js";
+import { checkSerializer, type Receipt, type Serializer, type Stored } from "./result.js";
 import { Transport } from "./transport.js";
-import { type Compare, decodeTxnResult, encodeTxn, type Txn, type TxnResult } from "./txn.js";
+import {
+  type Compare,
+  decodeTxnResult,
+  encodeMessageTxn,
+  encodeTxn,
+  type MessageTxn,
+  type Txn,
+  type TxnResult,
+} from "./txn.js";
 import {
   checkBoolean,
   checkDuration,
@@ -32,6 +43,7 @@ import {
   checkLease,
   checkSignal,
   checkToken,
+  checkUint64,
   optional,
 } from "./validate.js";
 import { type Access, Watch } from "./watch.js";
@@ -41,13 +53,19 @@ const DEFAULT_TIMEOUT_MS = 10_000;
 
 const CALL_OPTIONS = ["timeoutMs", "signal"];
 const WRITE_OPTIONS = [...CALL_OPTIONS, "idempotencyKey"];
-const ONCE_OPTIONS = [...CALL_OPTIONS, "leaseMs", "idempotencyWindowMs", "rerunnable", "body", "fingerprint", "waitMs"];
+const PROCESS_OPTIONS = [...CALL_OPTIONS, "body", "fingerprint"];
+const LEASE_OPTIONS = ["leaseMs", "idempotencyWindowMs", "rerunnable", "waitMs"];
+const ONCE_OPTIONS = [...PROCESS_OPTIONS, ...LEASE_OPTIONS, "maxAttempts", "shield", "serializer"];
 
-/** A client for a kvonce cluster. Share one across your program; it does not need to be closed. */
+type Serialized<T> = OnceOptions & { serializer: Serializer<T> };
+
+/** A client for a kvonce cluster. Share one across your program. */
 export class Client {
   readonly #access: Access;
   readonly #transport: Transport;
   readonly #timeoutMs: number;
+  readonly #pending = new PendingReports();
+  #closed = false;
 
   constructor(options: ClientOptions) {
     checkFields("options", options, ["endpoints", "token", "timeoutMs", "fetch"]);
@@ -60,6 +78,15 @@ export class Client {
       fetch: (url, init) => (customFetch ?? fetch)(url, init),
     };
     this.#transport = new Transport(this.#access.origins, this.#access.token, this.#access.fetch);
+  }
+
+  /**
+   * Rejects new calls, and waits up to the client's timeout for completions that the cluster has
+   * not confirmed. Calls in progress can still finish.
+   */
+  async close(): Promise<void> {
+    this.#closed = true;
+    await this.#pending.close(this.#timeoutMs);
   }
 
   /** Returns the key's entry, or undefined if the key does not exist. */
@@ -153,6 +180,17 @@ export class Client {
   }
 
   /**
+   * Atomically records a message and applies its transaction, unless it is a duplicate. A rejected
+   * transaction records nothing.
+   */
+  async process(consumer: Data, key: Data, txn: MessageTxn, options: ProcessOptions = {}): Promise<Receipt<null>> {
+    checkFields("options", options, PROCESS_OPTIONS);
+    const message = new InboxMessage(this.#transport, deliveryOf(consumer, key, options));
+    const completed = await message.process(encodeMessageTxn(txn), this.#limits(options));
+    return { result: null, replayed: completed.duplicate, txn: completed.txn };
+  }
+
+  /**
    * Runs fn for a message unless it has already run, and stores its result as JSON. The first call
    * and every duplicate return the stored result.
    *
@@ -161,18 +199,36 @@ export class Client {
    *
    * Never call it inside a database transaction, whose commit can still fail: use `SqlInbox`.
    */
-  async once<T>(
+  once<T>(consumer: Data, key: Data, fn: (attempt: Attempt) => T | Promise<T>, options: Serialized<T>): Promise<T>;
+  once<T>(consumer: Data, key: Data, fn: (attempt: Attempt) => T, options?: OnceOptions): Promise<Stored<Awaited<T>>>;
+  async once(consumer: Data, key: Data, fn: (attempt: Attempt) => unknown, options?: OnceOptions): Promise<unknown> {
+    return (await this.handle(consumer, key, fn, options)).result;
+  }
+
+  /** Like `once`, but returns a receipt, which also tells whether the result was replayed. */
+  handle<T>(
+    consumer: Data,
+    key: Data,
+    fn: (attempt: Attempt) => T | Promise<T>,
+    options: Serialized<T>,
+  ): Promise<Receipt<T>>;
+  handle<T>(
     consumer: Data,
     key: Data,
     fn: (attempt: Attempt) => T,
+    options?: OnceOptions,
+  ): Promise<Receipt<Stored<Awaited<T>>>>;
+  async handle(
+    consumer: Data,
+    key: Data,
+    fn: (attempt: Attempt) => unknown,
     options: OnceOptions = {},
-  ): Promise<Stored<Awaited<T>>> {
+  ): Promise<Receipt<unknown>> {
     checkFields("options", options, ONCE_OPTIONS);
     checkFunction("fn", fn);
     const limits = this.#limits(options);
-    const waitMs = optional("waitMs", options.waitMs, checkDurationOrZero) ?? limits.timeoutMs;
-    const call = new OnceCall(this.#transport, deliveryOf(consumer, key, options), limits);
-    return (await call.run(fn, waitMs)) as Stored<Awaited<T>>;
+    const policy = policyOf(options, limits.timeoutMs);
+    return new OnceCall(this.#transport, this.#pending, deliveryOf(consumer, key, options), limits, policy).run(fn);
   }
 
   #read<T>(path: string, decode: (reply: Reply) => T, options: CallOptions): Promise<T> {
@@ -185,6 +241,7 @@ export class Client {
   }
 
   #limits({ timeoutMs, signal }: CallOptions): Limits {
+    if (this.#closed) throw new KvonceError("the client is closed", { code: "CLIENT_CLOSED", outcome: "not_applied" });
     return {
       timeoutMs: optional("timeoutMs", timeoutMs, checkDuration) ?? this.#timeoutMs,
       signal: optional("signal", signal, checkSignal),
@@ -203,6 +260,16 @@ function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {
     fingerprint: optional("fingerprint", options.fingerprint, toBytes),
     leaseMs: optional("leaseMs", options.leaseMs, checkLease),
     spanMs: rerunnable ? undefined : (windowMs ?? 0),
+  };
+}
+
+function policyOf(options: OnceOptions & { serializer?: unknown }, timeoutMs: number): Policy {
+  return {
+    timeoutMs,
+    waitMs: optional("waitMs", options.waitMs, checkDurationOrZero) ?? timeoutMs,
+    maxAttempts: Number(optional("maxAttempts", options.maxAttempts, checkUint64) ?? 0),
+    shield: optional("shield", options.shield, checkBoolean) ?? false,
+    serializer: optional("serializer", options.serializer, checkSerializer),
   };
 }
 

@@ -14,6 +14,7 @@ export interface ErrorDetails {
   action?: Action | undefined;
   idempotencyKey?: string | undefined;
   retryAfterMs?: number | undefined;
+  stopped?: boolean | undefined;
   cause?: unknown;
 }
 
@@ -30,6 +31,8 @@ export class KvonceError extends Error {
   readonly idempotencyKey: string | undefined;
   /** The delay that the cluster suggests before the next call. */
   readonly retryAfterMs: number | undefined;
+  /** Whether an operator has stopped the message. */
+  readonly stopped: boolean;
 
   constructor(message: string, details: ErrorDetails) {
     super(message, details.cause === undefined ? {} : { cause: details.cause });
@@ -39,6 +42,7 @@ export class KvonceError extends Error {
     this.action = details.action ?? "retry";
     this.idempotencyKey = details.idempotencyKey;
     this.retryAfterMs = details.retryAfterMs;
+    this.stopped = details.stopped ?? false;
   }
 }
 
@@ -67,7 +71,7 @@ export class OutcomeUnknownError extends KvonceError {
   override readonly name = "OutcomeUnknownError";
 }
 
-/** Another attempt holds the lease on the message. */
+/** Another attempt holds the lease on the message, or an operator has stopped it. */
 export class InProgressError extends KvonceError {
   override readonly name = "InProgressError";
 }
@@ -92,7 +96,7 @@ export class ResultUnavailableError extends KvonceError {
   override readonly name = "ResultUnavailableError";
 }
 
-/** The function passed to `once` threw the KvonceError in `cause`, which describes another call. */
+/** The KvonceError in `cause` came from a call in the function, or rejected its transaction. */
 export class HandlerError extends KvonceError {
   override readonly name = "HandlerError";
 }
@@ -103,6 +107,38 @@ export class HandlerError extends KvonceError {
  */
 export class NotSent extends Error {
   override readonly name = "NotSent";
+}
+
+/**
+ * Throw this from the function passed to `once` to dead-letter the message. Unless the function is
+ * rerunnable, set `notSent` to declare that it had no side effect. Otherwise the message becomes
+ * uncertain instead.
+ */
+export class GiveUp extends Error {
+  override readonly name = "GiveUp";
+  readonly notSent: boolean;
+
+  constructor(message?: string, options?: ErrorOptions & { notSent?: boolean | undefined }) {
+    super(message, options);
+    this.notSent = options?.notSent === true;
+  }
+}
+
+/**
+ * Throw this from the function passed to `once` to complete the message with a refusal as its
+ * result. The first call and every duplicate then throw it.
+ */
+export class Declined extends Error {
+  override readonly name = "Declined";
+  /** What the function passed, after it was stored as JSON. */
+  readonly result: unknown;
+  /** Whether an earlier delivery stored it. */
+  readonly replayed: boolean = false;
+
+  constructor(result?: unknown) {
+    super("the request was declined");
+    this.result = result;
+  }
 }
 
 // Generated from internal/wire/codes/table.go by `go generate ./...`. Do not edit this list.

@@ -39,6 +39,7 @@ export function responseFailure(endpoint: string, response: Response, body: stri
     status,
     action: ACTIONS.find((known) => known === problem.action),
     retryAfterMs: typeof retryAfterMs === "number" ? retryAfterMs : undefined,
+    stopped: problem.stopped === true,
     retry: temporary ? "anywhere" : "nowhere",
   };
 }
@@ -158,7 +159,7 @@ export class FailureLog {
   /** Whether the response is the cluster's decision on the request, and so covers every attempt. */
   #isRecorded({ outcome, status = 0 }: Failure): boolean {
     if (this.#kind === "read") return false;
-    if (this.#kind === "inbox") return status === 409 || status === 422;
+    if (this.#kind === "inbox") return [409, 412, 422].includes(status);
     return outcome === "applied" || (outcome === "not_applied" && ![401, 403, 503].includes(status));
   }
 

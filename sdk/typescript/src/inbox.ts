@@ -5,14 +5,17 @@ import { createHash } from "node:crypto";
 
 import { bytesField, percentEncode, readBytes } from "./bytes.js";
 import { OutcomeUnknownError } from "./errors.js";
-import { type JsonObject, parseObject, readInteger, readString, stringify } from "./json.js";
+import { asObject, type JsonObject, parseObject, readInteger, readString, stringify } from "./json.js";
 import type { Limits, Reply } from "./request.js";
 import type { Transport } from "./transport.js";
+import { decodeTxnResult, type TxnResult } from "./txn.js";
 
 export interface Grant {
   status: "granted";
   fence: bigint;
   attempts: number;
+  failures: number;
+  maybeSent: boolean;
   /** Empty unless the message has an external side effect. */
   downstreamKey: string;
   leaseMs: number;
@@ -27,6 +30,8 @@ export interface Completed {
   status: "completed";
   /** Undefined if the result has expired. */
   result: Uint8Array | undefined;
+  duplicate: boolean;
+  txn: TxnResult | undefined;
 }
 
 /** A message as `begin` describes it. */
@@ -47,22 +52,26 @@ const MAX_REASON_BYTES = 1024;
 const MAX_BODY_BYTES = 1 << 20;
 
 export class InboxMessage {
+  readonly delivery: Delivery;
   readonly #transport: Transport;
-  readonly #delivery: Delivery;
 
   constructor(transport: Transport, delivery: Delivery) {
     this.#transport = transport;
-    this.#delivery = delivery;
+    this.delivery = delivery;
+  }
+
+  async process(txn: JsonObject, limits: Limits): Promise<Completed> {
+    return expectCompleted(await this.#call("process", { ...contentFields(this.delivery), ...txn }, limits, false));
   }
 
   /** Repeating the call with the same owner returns the same grant, while its lease lasts. */
   async begin(owner: string, limits: Limits, { urgent = false } = {}): Promise<Grant | Completed> {
-    const { leaseMs, spanMs } = this.#delivery;
+    const { leaseMs, spanMs } = this.delivery;
     const request = {
       owner,
       lease_ms: leaseMs,
       ...(spanMs !== undefined && { external: true, span_ms: spanMs }),
-      ...contentFields(this.#delivery),
+      ...contentFields(this.delivery),
     };
     // If a response is lost, the retry must arrive before the lease expires.
     const patienceMs = leaseMs === undefined ? undefined : leaseMs / 3;
@@ -70,12 +79,12 @@ export class InboxMessage {
   }
 
   async extend(fence: bigint, limits: Limits): Promise<Grant | Completed> {
-    return expectKnown(await this.#call("extend", { fence, lease_ms: this.#delivery.leaseMs }, limits));
+    return expectKnown(await this.#call("extend", { fence, lease_ms: this.delivery.leaseMs }, limits));
   }
 
-  async complete(fence: bigint, result: Uint8Array | undefined, limits: Limits): Promise<void> {
-    const decision = await this.#call("complete", { fence, ...(result && bytesField("result", result)) }, limits);
-    if (expectKnown(decision).status !== "completed") throw unknownStatus(decision.status);
+  async complete(fence: bigint, result: Uint8Array | undefined, txn: JsonObject, limits: Limits): Promise<Completed> {
+    const request = { fence, ...(result && bytesField("result", result)), ...txn };
+    return expectCompleted(await this.#call("complete", request, limits));
   }
 
   /** Ends a grant. A reason counts as a failure of the message. */
@@ -84,19 +93,26 @@ export class InboxMessage {
   }
 
   /** Ends a grant whose request may have been sent, and keeps the idempotency window open. */
-  async release(fence: bigint, reason: string, limits: Limits): Promise<void> {
-    await this.#call("release", { fence, reason: truncate(reason) }, limits);
+  async release(fence: bigint, reason: string | undefined, limits: Limits): Promise<void> {
+    await this.#call("release", { fence, reason: reason && truncate(reason) }, limits);
+  }
+
+  /** Ends a grant that had no side effect, and reports whether the message was dead-lettered. */
+  async giveUp(fence: bigint, reason: string, limits: Limits): Promise<boolean> {
+    const request = { fence, not_sent: true, give_up: true, reason: truncate(reason), ...bodyField(this.delivery) };
+    const decision = await this.#call("abandon", request, limits);
+    return decision.status === "other" && decision.name === "dead";
   }
 
   /** Derives the key that the cluster returns only for messages with an external side effect. */
   downstreamKey(): string {
     const hash = createHash("sha256").update("kvonce downstream 1\0\0");
-    for (const part of [this.#delivery.consumer, this.#delivery.key]) hash.update(uvarint(part.length)).update(part);
+    for (const part of [this.delivery.consumer, this.delivery.key]) hash.update(uvarint(part.length)).update(part);
     return "kvonce-" + hash.digest("hex").slice(0, 32);
   }
 
   #call(name: string, body: JsonObject, limits: Limits, urgent = true): Promise<Decision> {
-    const { consumer, key } = this.#delivery;
+    const { consumer, key } = this.delivery;
     const path = `/v1/inbox/${name}/${percentEncode(consumer)}/${percentEncode(key)}`;
     return this.#transport.send(
       { kind: "inbox", method: "POST", path, body: stringify(body), urgent, decode: decodeDecision },
@@ -109,13 +125,14 @@ export class InboxMessage {
  * The cluster's default fingerprint is also the SHA-256 of the body, so a large body can be
  * omitted.
  */
-function contentFields({ body, fingerprint }: Delivery): JsonObject {
-  const sendBody = body && body.length <= MAX_BODY_BYTES;
-  const hashed = fingerprint ?? (sendBody ? undefined : body);
-  return {
-    ...(sendBody && bytesField("body", body)),
-    ...(hashed && { fingerprint: createHash("sha256").update(hashed).digest("hex") }),
-  };
+function contentFields(delivery: Delivery): JsonObject {
+  const sent = bodyField(delivery);
+  const hashed = delivery.fingerprint ?? (sent ? undefined : delivery.body);
+  return { ...sent, ...(hashed && { fingerprint: createHash("sha256").update(hashed).digest("hex") }) };
+}
+
+function bodyField({ body }: Delivery): JsonObject | undefined {
+  return body && body.length <= MAX_BODY_BYTES ? bytesField("body", body) : undefined;
 }
 
 function decodeDecision({ body, sentAt }: Reply): Decision {
@@ -125,10 +142,12 @@ function decodeDecision({ body, sentAt }: Reply): Decision {
     case "granted":
       return decodeGrant(json, sentAt);
     case "processed":
-    case "duplicate":
-      return { status: "completed", result: readBytes(json, "result") };
+    case "duplicate": {
+      const txn = json.txn === undefined ? undefined : decodeTxnResult(undefined, asObject(json.txn));
+      return { status: "completed", result: readBytes(json, "result"), duplicate: status === "duplicate", txn };
+    }
     case "duplicate_result_gone":
-      return { status: "completed", result: undefined };
+      return { status: "completed", result: undefined, duplicate: true, txn: undefined };
     default:
       return { status: "other", name: status };
   }
@@ -140,6 +159,8 @@ function decodeGrant(json: JsonObject, sentAt: number): Grant {
     status: "granted",
     fence: readInteger(json, "fence"),
     attempts: Number(readInteger(json, "attempts")),
+    failures: Number(json.failures ?? 0),
+    maybeSent: json.maybe_sent === true,
     downstreamKey: readString(json, "downstream_key"),
     leaseMs,
     expiresAt: sentAt + leaseMs,
@@ -149,6 +170,12 @@ function decodeGrant(json: JsonObject, sentAt: number): Grant {
 function expectKnown(decision: Decision): Grant | Completed {
   if (decision.status === "other") throw unknownStatus(decision.name);
   return decision;
+}
+
+function expectCompleted(decision: Decision): Completed {
+  const known = expectKnown(decision);
+  if (known.status !== "completed") throw unknownStatus(known.status);
+  return known;
 }
 
 function unknownStatus(status: string): OutcomeUnknownError {

@@ -6,6 +6,8 @@ export {
   type Action,
   AuthError,
   ConflictError,
+  Declined,
+  GiveUp,
   HandlerError,
   InProgressError,
   InvalidArgumentError,
@@ -22,8 +24,8 @@ export type { ConsistentListing, WatchBatch, WatchEvent } from "./events.js";
 export type { Attempt } from "./once.js";
 export type * from "./options.js";
 export type { Fetch } from "./request.js";
-export type { Stored } from "./result.js";
+export type { Receipt, Serializer, Stored } from "./result.js";
 export { type SqlClient, SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql.js";
-export type { Compare, Integer, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
+export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";
 export type { RangeOptions, WatchOptions } from "./watchoptions.js";

@@ -4,23 +4,27 @@ import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
 
 import {
+  Declined,
   errorFor,
   HandlerError,
   InProgressError,
+  invalid,
   KvonceError,
-  LeaseLostError,
-  messageOf,
-  NotSent,
   OutcomeUnknownError,
   UnavailableError,
 } from "./errors.js";
+import { GRACE, HeldGrant, type Policy } from "./grant.js";
 import { type Completed, type Delivery, type Grant, InboxMessage } from "./inbox.js";
+import type { JsonObject } from "./json.js";
 import { Lease, renewalTime } from "./lease.js";
 import { Orphan } from "./orphan.js";
+import type { PendingReports } from "./pending.js";
 import type { Limits } from "./request.js";
-import { checkFinished, decodeResult, encodeResult, notStored } from "./result.js";
+import { checkFinished, decodeResult, type Receipt } from "./result.js";
 import { backOff } from "./timing.js";
 import type { Transport } from "./transport.js";
+import { encodeMessageTxn, type MessageTxn } from "./txn.js";
+import { checkString } from "./validate.js";
 
 /** One run of the function passed to `once`. */
 export interface Attempt {
@@ -30,6 +34,8 @@ export interface Attempt {
   readonly fence: bigint;
   /** The number of grants for the message, including this one. */
   readonly count: number;
+  /** Whether an earlier attempt may have reached the downstream system. */
+  readonly maybeSent: boolean;
   /**
    * Aborts when the lease is lost or the caller's signal aborts. Pass it to every external call.
    */
@@ -39,39 +45,48 @@ export interface Attempt {
    * pause.
    */
   readonly check: () => void;
+  /** Returns the idempotency key for one of several downstream requests, such as "capture". */
+  readonly stepKey: (step: string) => string;
+  /**
+   * Sets the transaction that commits atomically with the message's completion. If the cluster
+   * rejects it, the attempt fails.
+   */
+  readonly stage: (txn: MessageTxn) => void;
 }
 
 type Handler = (attempt: Attempt) => unknown;
-
-/** The time allowed for ending a grant, even after the caller's signal or timeout. */
-const GRACE: Limits = { timeoutMs: 5000 };
-
-/** When a `once` call last handled each NotSent. */
-const notSentHandledAt = new WeakMap<NotSent, number>();
 
 export class OnceCall {
   readonly #message: InboxMessage;
   readonly #transport: Transport;
   readonly #delivery: Delivery;
   readonly #limits: Limits;
+  readonly #policy: Policy;
+  readonly #pending: PendingReports;
 
-  constructor(transport: Transport, delivery: Delivery, limits: Limits) {
+  constructor(transport: Transport, pending: PendingReports, delivery: Delivery, limits: Limits, policy: Policy) {
     this.#message = new InboxMessage(transport, delivery);
     this.#transport = transport;
     this.#delivery = delivery;
     this.#limits = limits;
+    this.#policy = policy;
+    this.#pending = pending;
   }
 
-  async run(fn: Handler, waitMs: number): Promise<unknown> {
+  async run(fn: Handler): Promise<Receipt<unknown>> {
+    const { waitMs, serializer } = this.#policy;
     const { signal, timeoutMs } = this.#limits;
     const start = performance.now();
     for (;;) {
       const decision = await this.#waitForTurn(start + waitMs);
-      if (decision.status === "completed") return decodeResult(decision.result);
+      if (decision.status === "completed") {
+        return { result: decodeResult(decision.result, serializer, true), replayed: true, txn: decision.txn };
+      }
       const grant = await this.#renewIfLate(decision);
+      const held = new HeldGrant(this.#message, grant, this.#policy, this.#pending);
       // No await may separate this test from the start of fn.
-      if (!signal?.aborted && performance.now() < grant.expiresAt) return this.#execute(grant, fn);
-      await this.#giveBack(grant);
+      if (!signal?.aborted && performance.now() < grant.expiresAt) return this.#execute(grant, held, fn);
+      await held.giveBack();
       if (signal?.aborted) {
         throw errorFor("the call was aborted", { code: "CANCELLED", outcome: "not_applied", cause: signal.reason });
       }
@@ -102,7 +117,7 @@ export class OnceCall {
       try {
         return await this.#begin();
       } catch (error) {
-        if (!(error instanceof InProgressError) || performance.now() >= deadline) throw error;
+        if (!(error instanceof InProgressError) || error.stopped || performance.now() >= deadline) throw error;
       }
       await backOff(round, deadline, this.#limits.signal);
     }
@@ -136,104 +151,67 @@ export class OnceCall {
     return hints.length === 0 ? error : errorFor([error.message, ...hints].join("; "), error);
   }
 
-  #giveBack(grant: Grant): Promise<boolean> {
-    return succeeds(this.#message.abandon(grant.fence, true, undefined, GRACE));
-  }
-
-  async #execute(grant: Grant, fn: Handler): Promise<unknown> {
-    const startedAt = performance.now();
-    const lease = new Lease(grant, (limits) => this.#message.extend(grant.fence, limits), this.#limits.signal);
+  async #execute(grant: Grant, held: HeldGrant, fn: Handler): Promise<Receipt<unknown>> {
+    const callerSignal = this.#policy.shield ? undefined : this.#limits.signal;
+    const lease = new Lease(grant, (limits) => this.#message.extend(grant.fence, limits), callerSignal);
+    const staged = new StagedTxn();
     let value: unknown;
     try {
-      value = await fn(this.#attempt(grant, lease));
+      value = await fn(this.#attempt(grant, held, lease, staged));
       checkFinished(value);
     } catch (error) {
-      lease.stop();
-      // If the report fails, the lease expires, which is as safe as a crash.
-      await succeeds(this.#reportFailure(grant, error, startedAt));
-      if (error instanceof NotSent) notSentHandledAt.set(error, performance.now());
-      throw error instanceof KvonceError && !lease.raised(error) ? handlerError(error) : error;
+      if (!(error instanceof Declined)) {
+        lease.stop();
+        staged.seal();
+        // An abort or the loss of the lease is not the message's fault.
+        await held.fail(error, !lease.signal.aborted);
+        throw error instanceof KvonceError && !lease.raised(error) ? handlerError(error) : error;
+      }
+      value = error;
     }
     lease.stop();
-    return this.#record(grant, value);
+    return held.complete(value, staged.seal());
   }
 
-  #attempt(grant: Grant, lease: Lease): Attempt {
+  #attempt(grant: Grant, held: HeldGrant, lease: Lease, staged: StagedTxn): Attempt {
+    const idempotencyKey = grant.downstreamKey || this.#message.downstreamKey();
     return {
-      idempotencyKey: grant.downstreamKey || this.#message.downstreamKey(),
+      idempotencyKey,
       fence: grant.fence,
       count: grant.attempts,
+      maybeSent: held.maybeSent,
       signal: lease.signal,
       check: () => {
         lease.check();
       },
+      stepKey: (step) => `${idempotencyKey}-${checkString("step", step)}`,
+      stage: (txn) => {
+        staged.set(encodeMessageTxn(txn));
+      },
     };
-  }
-
-  #reportFailure({ fence }: Grant, error: unknown, startedAt: number): Promise<void> {
-    const reason = reasonFor(error) || "unspecified error"; // an empty reason would not count as a failure
-    const { spanMs } = this.#delivery;
-    // A NotSent from a nested call vouches only for that call's message.
-    const notSent = error instanceof NotSent && (notSentHandledAt.get(error) ?? 0) <= startedAt;
-    if (notSent || spanMs === undefined) return this.#message.abandon(fence, true, reason, GRACE);
-    if (spanMs > 0) return this.#message.release(fence, reason, GRACE);
-    return this.#message.abandon(fence, false, reason, GRACE);
-  }
-
-  /**
-   * Completes the message even if its result cannot be stored, so that the work never runs again.
-   */
-  async #record(grant: Grant, value: unknown): Promise<unknown> {
-    let result: Uint8Array;
-    try {
-      result = encodeResult(value);
-    } catch (error) {
-      await this.#complete(grant, undefined);
-      throw error;
-    }
-    try {
-      await this.#complete(grant, result);
-    } catch (error) {
-      if (!(error instanceof KvonceError) || error.status !== 413) throw error;
-      await this.#complete(grant, undefined);
-      throw notStored("RESULT_TOO_LARGE", error.cause);
-    }
-    return decodeResult(result); // the same value that duplicates get
-  }
-
-  async #complete({ fence }: Grant, result: Uint8Array | undefined): Promise<void> {
-    try {
-      await this.#message.complete(fence, result, { timeoutMs: Math.max(this.#limits.timeoutMs, GRACE.timeoutMs) });
-    } catch (cause) {
-      if (!(cause instanceof KvonceError)) throw cause;
-      const message = `the function succeeded, but its completion could not be confirmed: ${cause.message}`;
-      const details = { code: cause.code, status: cause.status, outcome: "unknown", cause } as const;
-      throw cause.code === "FENCED" ? new LeaseLostError(message, details) : new OutcomeUnknownError(message, details);
-    }
   }
 }
 
-function reasonFor(error: unknown): string {
-  try {
-    if (!(error instanceof Error)) return messageOf(error);
-    // A subclass inherits the name "Error" unless it sets its own.
-    const type = error.name === "Error" ? error.constructor.name : error.name;
-    return error.message ? `${type}: ${error.message}` : type;
-  } catch {
-    return ""; // a broken getter must not replace the function's error
+/** The transaction that commits with a message's completion. */
+class StagedTxn {
+  #fields: JsonObject = {};
+  #sealed = false;
+
+  set(fields: JsonObject): void {
+    if (this.#sealed) throw invalid("the attempt has finished, so it can no longer stage a transaction");
+    if ("txn" in this.#fields) throw invalid("the attempt has already staged a transaction; put all operations in one");
+    this.#fields = fields;
+  }
+
+  seal(): JsonObject {
+    this.#sealed = true;
+    return this.#fields;
   }
 }
 
 function shellWord(name: Uint8Array): string {
   const text = Buffer.from(name).toString();
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'"'"'`)}'`;
-}
-
-function succeeds(call: Promise<void>): Promise<boolean> {
-  return call.then(
-    () => true,
-    () => false,
-  );
 }
 
 /** The class, outcome and action of a nested call's error must not settle the outer message. */

@@ -46,6 +46,15 @@ export interface ListOptions extends CallOptions {
   keysOnly?: boolean | undefined;
 }
 
+export interface ProcessOptions extends CallOptions {
+  /**
+   * The message's content. A different body with the same key is a conflict, and is dead-lettered.
+   */
+  body?: Data | undefined;
+  /** Detects conflicts in place of `body`. Only its SHA-256 hash is sent. */
+  fingerprint?: Data | undefined;
+}
+
 /** `timeoutMs` applies to each request to the cluster. It does not limit the function. */
 export interface OnceOptions extends CallOptions {
   /**
@@ -61,14 +70,16 @@ export interface OnceOptions extends CallOptions {
   /** Declares that the function is safe to run again after an error or a crash. */
   rerunnable?: boolean | undefined;
   /**
-   * The message's content. A different body with the same key is a conflict, and is dead-lettered.
-   */
-  body?: Data | undefined;
-  /** Detects conflicts in place of `body`. Only its SHA-256 hash is sent. */
-  fingerprint?: Data | undefined;
-  /**
    * How long a duplicate waits for a concurrent attempt before InProgressError. Default:
    * `timeoutMs`.
    */
   waitMs?: number | undefined;
+  /** As in ProcessOptions. */
+  body?: Data | undefined;
+  /** As in ProcessOptions. */
+  fingerprint?: Data | undefined;
+  /** Dead-letters the message after this many failures that are safe to retry. Default: no limit. */
+  maxAttempts?: number | undefined;
+  /** Once the function has started, `signal` no longer aborts `attempt.signal`. */
+  shield?: boolean | undefined;
 }

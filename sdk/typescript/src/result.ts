@@ -3,9 +3,25 @@
 import { Buffer } from "node:buffer";
 import { isGeneratorObject, isPromise } from "node:util/types";
 
-import { toText } from "./bytes.js";
-import { messageOf, ResultUnavailableError } from "./errors.js";
+import { type Data, toBytes, toText } from "./bytes.js";
+import { Declined, invalid, messageOf, ResultUnavailableError } from "./errors.js";
 import { parse, stringify } from "./json.js";
+import type { TxnResult } from "./txn.js";
+
+/** The outcome of a message that is complete. */
+export interface Receipt<T> {
+  result: T;
+  /** Whether the message was already complete, so that this call changed nothing. */
+  replayed: boolean;
+  /** The result of the message's transaction, unless it has expired. */
+  txn: TxnResult | undefined;
+}
+
+/** Converts a result to its stored form, which must not be empty, and back. */
+export interface Serializer<T> {
+  encode(value: T): Data;
+  decode(bytes: Uint8Array): T;
+}
 
 type Json = string | number | boolean | null | undefined | readonly Json[] | { readonly [key: string]: Json };
 
@@ -35,6 +51,17 @@ export type Stored<T> = T extends ReturnType<() => void> ? null : AfterJson<T>;
 /** The highest value of the setting inbox_result_bytes. */
 const MAX_RESULT_BYTES = 4 << 20;
 
+/** It is not JSON, so no result can be mistaken for it, and no reader can mistake it for a success. */
+const DECLINED = "kvonce-declined:";
+
+export function checkSerializer(name: string, value: unknown): Serializer<unknown> {
+  const { encode, decode } = Object(value) as Record<string, unknown>;
+  if (typeof encode !== "function" || typeof decode !== "function") {
+    throw invalid(`${name} must have the methods encode and decode`);
+  }
+  return value as Serializer<unknown>;
+}
+
 /** Rejects a result that stands for unfinished work, such as an array of promises. */
 export function checkFinished(result: unknown): void {
   if (typeof result !== "object" || result === null) return;
@@ -47,10 +74,18 @@ export function checkFinished(result: unknown): void {
 }
 
 /** Never returns an empty result, which marks a message whose result could not be stored. */
-export function encodeResult(value: unknown): Uint8Array {
+export function serialize(value: unknown, serializer: Serializer<unknown> | undefined): Uint8Array {
+  if (value instanceof Declined) return Buffer.from(DECLINED + stringify(value.result ?? null));
+  if (!serializer) return Buffer.from(stringify(value ?? null));
+  const result = toBytes("the serializer's output", serializer.encode(value));
+  if (result.length === 0) throw new TypeError("the serializer's output is empty");
+  return result;
+}
+
+export function encodeResult(value: unknown, serializer: Serializer<unknown> | undefined): Uint8Array {
   let result: Uint8Array;
   try {
-    result = Buffer.from(stringify(value ?? null));
+    result = serialize(value, serializer);
   } catch (error) {
     throw notStored("RESULT_NOT_STORED", error);
   }
@@ -60,14 +95,24 @@ export function encodeResult(value: unknown): Uint8Array {
   return result;
 }
 
-export function decodeResult(result: Uint8Array | undefined): unknown {
+/** Returns the result, or throws Declined. */
+export function decodeResult(
+  result: Uint8Array | undefined,
+  serializer: Serializer<unknown> | undefined,
+  replayed: boolean,
+): unknown {
   if (!result) throw unavailable("ANSWER_GONE", "has expired");
   if (result.length === 0) throw unavailable("RESULT_NOT_STORED", "was not stored");
+  const declined = Buffer.from(DECLINED).equals(result.subarray(0, DECLINED.length));
+  let value: unknown;
   try {
-    return parse(toText(result));
+    if (serializer && !declined) return serializer.decode(result);
+    value = parse(toText(result.subarray(declined ? DECLINED.length : 0)));
   } catch (error) {
-    throw unavailable("RESULT_NOT_JSON", "is not JSON", error);
+    throw unavailable("RESULT_NOT_JSON", serializer ? "cannot be read by the serializer" : "is not JSON", error);
   }
+  if (declined) throw Object.assign(new Declined(value), { replayed });
+  return value;
 }
 
 export function notStored(code: string, cause: unknown): ResultUnavailableError {

@@ -7,9 +7,8 @@ import { setTimeout } from "node:timers/promises";
 
 import { type Data, toBytes } from "./bytes.js";
 import { errorFor, HandlerError, invalid, InvalidArgumentError, KvonceError, messageOf } from "./errors.js";
-import { stringify } from "./json.js";
 import { handlerError } from "./once.js";
-import { checkFinished, decodeResult, type Stored } from "./result.js";
+import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
 import { STATEMENTS } from "./sqltext.js";
 import type { Integer } from "./txn.js";
 import { checkDuration, checkFields, checkFunction, checkUint64, optional, typeName } from "./validate.js";
@@ -125,27 +124,40 @@ export class SqlInbox {
    * The key and the function's changes share a savepoint, so an error rolls back both. The call never
    * commits or retries. Acknowledge the message only after your commit succeeds.
    */
-  async once<C extends SqlClient & { totalCount?: never }, T>(
+  once<C extends SqlClient & { totalCount?: never }, T>(
+    client: C,
+    key: Data,
+    fn: (client: C) => T | Promise<T>,
+    options: SqlOnceOptions & { serializer: Serializer<T> },
+  ): Promise<T>;
+  once<C extends SqlClient & { totalCount?: never }, T>(
     client: C,
     key: Data,
     fn: (client: C) => T,
-    options: SqlOnceOptions = {},
-  ): Promise<Stored<Awaited<T>>> {
+    options?: SqlOnceOptions,
+  ): Promise<Stored<Awaited<T>>>;
+  async once<C extends SqlClient>(
+    client: C,
+    key: Data,
+    fn: (client: C) => unknown,
+    options: SqlOnceOptions & { serializer?: unknown } = {},
+  ): Promise<unknown> {
     checkClient(client);
     if ("totalCount" in client) throw invalid("a Pool is not a transaction; use pool.connect(), and query BEGIN");
     checkFunction("fn", fn);
     const message = toMessage(this.#consumer, key, options);
-    const { result } = await inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
+    const serializer = optional("serializer", options.serializer, checkSerializer);
+    const { result, keep } = await inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
       if (!this.#checked) await this.check(client);
       const stored = await this.#claim(client, message);
       if (stored) return { result: stored, keep: false };
-      const result = (await this.#advance(client, message)) ? await run(fn, client) : null;
+      const result = (await this.#advance(client, message)) ? await run(fn, client, serializer) : null;
       await this.#finish(client, message, result ? "done" : "stale", result);
       return { result, keep: true };
     });
     if (!result) throw stale(); // This is outside the savepoint, so that the caller can commit the record.
     // A Go handler may return no result.
-    return (result.length === 0 ? null : decodeResult(result)) as Stored<Awaited<T>>;
+    return result.length === 0 ? null : decodeResult(result, serializer, !keep);
   }
 
   /**
@@ -255,7 +267,7 @@ async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name:
   }
 }
 
-async function run<C>(fn: (client: C) => unknown, client: C): Promise<Buffer> {
+async function run<C>(fn: (client: C) => unknown, client: C, serializer?: Serializer<unknown>): Promise<Buffer> {
   let value: unknown;
   try {
     value = await fn(client);
@@ -263,14 +275,14 @@ async function run<C>(fn: (client: C) => unknown, client: C): Promise<Buffer> {
     throw error instanceof KvonceError ? handlerError(error) : error;
   }
   checkFinished(value);
-  const result = Buffer.from(stringify(value ?? null));
+  const result = Buffer.from(serialize(value, serializer));
   if (result.length <= MAX_RESULT_BYTES) return result;
   const text = `the result has ${result.length} bytes, but the limit is ${MAX_RESULT_BYTES}`;
   throw new KvonceError(text, { code: "RESULT_TOO_LARGE", outcome: "not_applied" });
 }
 
 function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
-  const fields = checkFields("options", options, ["body", "fingerprint", "entity", "sequence"]);
+  const fields = checkFields("options", options, ["body", "fingerprint", "entity", "sequence", "serializer"]);
   const body = optional("body", fields.body, toBytes);
   const fingerprint = optional("fingerprint", fields.fingerprint, toBytes);
   const content = fingerprint?.length ? fingerprint : (body ?? "");

@@ -37,7 +37,13 @@ export interface Txn {
   else?: readonly Operation[] | undefined;
 }
 
-/** The result of one operation. Only the field for its kind is set; a `put` has none. */
+/** A transaction that commits with a message. By default, a failed comparison rejects it. */
+export interface MessageTxn extends Txn {
+  /** Completes the message even if a comparison fails. `else` requires it. */
+  recordFailed?: boolean | undefined;
+}
+
+/** The result of one operation. Only the field for its kind is meaningful; a `put` has none. */
 export interface OperationResult {
   /** For `get`: the entry, or undefined if the key does not exist. */
   entry?: Entry | undefined;
@@ -106,16 +112,32 @@ const OPERATIONS: Record<string, FieldEncoder> = {
 };
 
 export function encodeTxn(txn: unknown): EncodedTxn {
-  const fields = checkFields("the transaction", txn, ["compare", "then", "else"]);
-  const encoded = {
+  const encoded = encodeBranches(checkFields("the transaction", txn, ["compare", "then", "else"]));
+  if (isEmpty(encoded)) throw invalid("the transaction must have at least one entry in compare, then or else");
+  return encoded;
+}
+
+/** Returns the fields with which `process` and `complete` carry a transaction. */
+export function encodeMessageTxn(txn: unknown): JsonObject {
+  const fields = checkFields("the transaction", txn, ["compare", "then", "else", "recordFailed"]);
+  const encoded = encodeBranches(fields);
+  const recordFailed = optional("recordFailed", fields.recordFailed, checkBoolean) ?? false;
+  if (encoded.else.length > 0 && !recordFailed) {
+    throw invalid("else needs recordFailed: true, because a failed comparison would reject the transaction");
+  }
+  return isEmpty(encoded) ? {} : { txn: encoded, record_failed: recordFailed };
+}
+
+function encodeBranches(fields: JsonObject): EncodedTxn {
+  return {
     compare: encodeList("compare", fields.compare, encodeCompare),
     then: encodeList("then", fields.then, encodeOperation),
     else: encodeList("else", fields.else, encodeOperation),
   };
-  if (Object.values(encoded).every((list) => list.length === 0)) {
-    throw invalid("the transaction must have at least one entry in compare, then or else");
-  }
-  return encoded;
+}
+
+function isEmpty(txn: EncodedTxn): boolean {
+  return Object.values(txn).every((list) => list.length === 0);
 }
 
 function encodeList(path: string, list: unknown, encode: FieldEncoder): JsonObject[] {
@@ -148,19 +170,25 @@ function encodeOneOf(path: string, fields: JsonObject, choices: Record<string, F
   return encode(`${path}.${name}`, fields[name]);
 }
 
-export function decodeTxnResult(txn: EncodedTxn, json: JsonObject): TxnResult {
+/** Without the transaction, which a duplicate does not know, every field of a result is set. */
+export function decodeTxnResult(txn: EncodedTxn | undefined, json: JsonObject): TxnResult {
   const succeeded = readBoolean(json, "succeeded");
   const results = readObjects(json, "ops");
+  const ops = txn?.[succeeded ? "then" : "else"] ?? results.map(() => EVERY_KIND);
   return {
     succeeded,
     revision: readInteger(json, "revision"),
-    results: (succeeded ? txn.then : txn.else).map((op, i) => decodeOperationResult(op, asObject(results[i]))),
+    results: ops.map((op, i) => decodeOperationResult(op, asObject(results[i]))),
   };
 }
 
+const EVERY_KIND = { get: {}, increment: {}, append: {}, delete: {} };
+
 function decodeOperationResult(op: JsonObject, json: JsonObject): OperationResult {
-  if ("get" in op) return { entry: json.previous === undefined ? undefined : new Entry(asObject(json.previous)) };
-  if ("increment" in op) return { number: readInteger(json, "number") };
-  if ("append" in op) return { length: Number(readInteger(json, "length")) };
-  return "put" in op ? {} : { deleted: Number(readInteger(json, "deleted")) };
+  return {
+    ...("get" in op && { entry: json.previous === undefined ? undefined : new Entry(asObject(json.previous)) }),
+    ...("increment" in op && { number: readInteger(json, "number") }),
+    ...("append" in op && { length: Number(readInteger(json, "length")) }),
+    ...(("delete" in op || "delete_range" in op) && { deleted: Number(readInteger(json, "deleted")) }),
+  };
 }

@@ -34,6 +34,11 @@ export function checkBoolean(name: string, value: unknown): boolean {
   return value;
 }
 
+export function checkString(name: string, value: unknown): string {
+  if (typeof value !== "string") throw invalid(`${name} must be a string, not ${typeName(value)}`);
+  return value;
+}
+
 export function checkFunction(name: string, fn: unknown): void {
   if (typeof fn !== "function") throw invalid(`${name} must be a function, not ${typeName(fn)}`);
   if (isGeneratorFunction(fn)) throw invalid(`${name} must not be a generator function, whose body would never run`);

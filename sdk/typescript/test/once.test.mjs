@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 
-import { InProgressError, LeaseLostError, NotSent } from "kvonce";
+import { Declined, GiveUp, InProgressError, LeaseLostError, NotSent } from "kvonce";
 
 import {
   aborted,
@@ -83,9 +83,10 @@ timedTest("any thrown value is rethrown, and reported as at most 1,024 bytes of 
     [Object.create(null), "unspecified error"],
     [undefined, "undefined"],
   ]) {
-    const { once, calls } = fakeInbox({ abandon: connectionRefused });
+    const { client, once, calls } = fakeInbox({ abandon: connectionRefused });
     assert.equal(await failure(once(throwing(error))), error);
     assert.equal(calls[1][1].reason, reason);
+    await client.close();
   }
 });
 
@@ -248,9 +249,10 @@ timedTest("a duplicate without a usable result is an error to acknowledge", asyn
 
 timedTest("an unconfirmed completion has an unknown outcome, and keeps the grant", async () => {
   for (const complete of [connectionRefused, frozen, fenced, json({ status: "future" }), grant()]) {
-    const { once, names } = fakeInbox({ complete });
+    const { client, once, names } = fakeInbox({ complete });
     const name = complete === fenced ? "LeaseLostError" : "OutcomeUnknownError";
     await assert.rejects(once(async () => 1), { name, outcome: "unknown", action: "retry" });
+    await client.close();
     assert.deepEqual(new Set(names()), new Set(["begin", "complete"]));
   }
 });
@@ -371,4 +373,136 @@ timedTest("errors of begin say what to do", async () => {
 timedTest("a lease in seconds is rejected", async () => {
   await assert.rejects(fakeInbox().once(mustNotRun, { leaseMs: 30 }), { message: /milliseconds.* at least 1000/ });
   assert.equal(await fakeInbox().once(() => 1, { leaseMs: 1000 }), 1);
+});
+
+const TXN = { then: [{ increment: { key: "paid" } }] };
+const staging = (result) => (attempt) => (attempt.stage(TXN), result);
+const dead = json({ status: "dead" });
+const until = (time, before, later) => (request) => (performance.now() < time ? before : later)(request);
+
+timedTest("the end of an attempt is recorded after an outage that outlasts the call", async (clock) => {
+  for (const [name, fn, reply] of [
+    ["complete", staging("paid"), processed],
+    ["abandon", throwing(new NotSent("no route")), json({ status: "abandoned" })],
+  ]) {
+    const recovery = clock.now + 25_000;
+    let recorded = 0;
+    const respond = until(recovery, frozen, (request) => (recorded++, reply(request)));
+    const { once, calls } = fakeInbox({ [name]: respond });
+    await failure(once(fn));
+    assert.ok(clock.now < recovery);
+    await sleep(60_000);
+    assert.equal(recorded, 1);
+    assert.deepEqual(calls.at(-1), calls[1]);
+  }
+});
+
+timedTest("close waits for an unconfirmed completion, but only for the timeout", async (clock) => {
+  for (const outage of [15_000, Infinity]) {
+    let recorded = false;
+    const complete = until(clock.now + outage, connectionRefused, (request) => ((recorded = true), processed(request)));
+    const { client, once } = fakeInbox({ complete });
+    await failure(once(() => 1));
+    const start = clock.now;
+    await client.close();
+    assert.deepEqual([recorded, clock.now - start >= 10_000], outage === Infinity ? [false, true] : [true, false]);
+    await assert.rejects(once(mustNotRun), { code: "CLIENT_CLOSED" });
+  }
+});
+
+timedTest("a shielded function outlives its caller's signal, but not its lease", async () => {
+  const caller = new AbortController();
+  const options = { shield: true, signal: caller.signal };
+  const { once, names } = fakeInbox();
+  const survive = async (attempt) => {
+    caller.abort();
+    await sleep(1500);
+    attempt.check();
+    return "done";
+  };
+  assert.equal(await once(survive, options), "done");
+  assert.deepEqual(names(), ["begin", "extend", "complete"]);
+  const waitForLoss = (attempt) => aborted(attempt.signal).then(attempt.check);
+  await assert.rejects(fakeInbox({ extend: fenced }).once(waitForLoss, { shield: true }), LeaseLostError);
+});
+
+timedTest("a serializer stores what JSON cannot, and its failure still completes the message", async () => {
+  const serializer = { encode: (set) => Uint8Array.from(set), decode: (bytes) => new Set(bytes) };
+  const { once, calls } = fakeInbox();
+  assert.deepEqual(await once(() => new Set([255]), { serializer }), new Set([255]));
+  const begin = json({ ...calls.at(-1)[1], status: "duplicate", fence: undefined });
+  assert.deepEqual(await fakeInbox({ begin }).once(mustNotRun, { serializer }), new Set([255]));
+  for (const unstorable of [null, new Set()]) {
+    await assert.rejects(once(() => unstorable, { serializer }), { code: "RESULT_NOT_STORED", action: "ack" });
+    assert.deepEqual(calls.at(-1), ["complete", { fence: 7 }]);
+  }
+  await assert.rejects(once(mustNotRun, { serializer: JSON }), /encode and decode/);
+});
+
+timedTest("a transaction is sent even if the result cannot be stored", async () => {
+  const tooLarge = problem(413, "RESULT_TOO_LARGE", "not_applied");
+  for (const [result, complete] of [
+    [new Map(), processed],
+    ["big", inTurn(tooLarge, processed)],
+  ]) {
+    const { once, calls } = fakeInbox({ complete });
+    await assert.rejects(once(staging(result)), { name: "ResultUnavailableError" });
+    assert.ok(calls.slice(1).every(([name, { txn }]) => name === "complete" && txn.then.length === 1));
+  }
+});
+
+timedTest("a transaction that is rejected after an outage fails the attempt", async (clock) => {
+  const complete = until(clock.now + 15_000, connectionRefused, problem(409, "BELOW_MIN", "not_applied"));
+  const { client, once, calls } = fakeInbox({ complete });
+  await assert.rejects(once(staging(1), { rerunnable: true }), { name: "OutcomeUnknownError" });
+  await client.close();
+  assert.match(calls.at(-1)[1].reason, /BELOW_MIN/);
+});
+
+timedTest("a transaction that would be lost cannot be staged", async () => {
+  const attempt = await new Promise((resolve) => void fakeInbox().once(resolve));
+  await sleep(1);
+  assert.throws(() => attempt.stage(TXN), /has finished/);
+  await assert.rejects(fakeInbox().once((a) => [a.stage(TXN), a.stage(TXN)]), /already staged/);
+  await assert.rejects(fakeInbox().once((a) => a.stage({ else: TXN.then })), /recordFailed/);
+});
+
+timedTest("an abort or a full quota does not count toward the attempt limit", async () => {
+  const caller = new AbortController();
+  const options = { rerunnable: true, maxAttempts: 1 };
+  const { once, calls } = fakeInbox({ complete: problem(507, "KEY_SPACE_FULL", "not_applied") });
+  await failure(once((attempt) => (caller.abort(), attempt.check()), { ...options, signal: caller.signal }));
+  await assert.rejects(once(staging(1), options), { name: "HandlerError", action: "retry" });
+  const uncounted = ["abandon", { fence: 7, not_sent: true }];
+  assert.deepEqual([calls[1], calls.at(-1)], [uncounted, uncounted]);
+});
+
+timedTest("a message is retried if its dead letter does not fit", async () => {
+  const abandon = inTurn(problem(507, "INBOX_FULL", "not_applied"), json({ status: "abandoned" }));
+  const { once, calls } = fakeInbox({ abandon });
+  await assert.rejects(once(throwing(new GiveUp("bad")), { rerunnable: true }), GiveUp);
+  assert.deepEqual(calls.at(-1), ["abandon", { fence: 7, not_sent: true, reason: "GiveUp: bad" }]);
+});
+
+timedTest("a nested GiveUp does not dead-letter the outer message", async () => {
+  const outer = fakeInbox({ abandon: dead });
+  await failure(outer.once(() => fakeInbox().once(throwing(new GiveUp("bad"))), { rerunnable: true }));
+  assert.equal(outer.calls.at(-1)[1].give_up, undefined);
+});
+
+timedTest("a declined result commits the staged transaction", async () => {
+  const { once, calls } = fakeInbox();
+  const decline = (attempt) => Promise.reject(staging(new Declined({ status: 402 }))(attempt));
+  await assert.rejects(once(decline), { name: "Declined", result: { status: 402 }, replayed: false });
+  assert.equal(calls.at(-1)[1].txn.then.length, 1);
+});
+
+timedTest("maybeSent errs on the safe side if the cluster does not track it", async () => {
+  for (const [fields, expected] of [
+    [{ attempts: 2 }, true],
+    [{ attempts: 2, failures: 1 }, false],
+  ]) {
+    const { once } = fakeInbox({ begin: grant(fields) });
+    assert.equal(await once((attempt) => attempt.maybeSent, { idempotencyWindowMs: 3_600_000 }), expected);
+  }
 });

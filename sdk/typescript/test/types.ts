@@ -21,6 +21,13 @@ export async function resultsHaveTheirStoredTypes(client: Client, tree: Tree, ne
   (await once(tree)).size satisfies bigint;
 }
 
+export async function aSerializerKeepsTheType(client: Client) {
+  const serializer = { encode: (at: Date) => at.toISOString(), decode: (bytes: Uint8Array) => new Date(bytes.length) };
+  (await client.once("c", "k", async () => new Date(), { serializer })) satisfies Date;
+  (await client.handle("c", "k", () => new Date(), { serializer })).result satisfies Date;
+  (await client.handle("c", "k", () => new Date())).result satisfies string;
+}
+
 export async function mistakesDoNotCompile(client: Client) {
   // @ts-expect-error A listing of keys has no values.
   for await (const key of client.list({ keysOnly: true })) console.log(key.value);

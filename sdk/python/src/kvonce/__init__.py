@@ -8,6 +8,8 @@ from ._errors import (
     Action,
     AuthError,
     ConflictError,
+    Declined,
+    GiveUp,
     HandlerError,
     InProgressError,
     InvalidArgumentError,
@@ -24,6 +26,7 @@ from ._errors import (
 from ._events import ConsistentListing, Event, EventType, WatchBatch
 from ._lease import Attempt, current_attempt
 from ._message import OnceOptions
+from ._result import Receipt, Serializer
 from ._sql import SqlDialect, SqlInbox
 from ._sql_session import SqlConnection
 from ._sync_watch import Watch
@@ -42,9 +45,11 @@ __all__ = [
     "Compare",
     "ConflictError",
     "ConsistentListing",
+    "Declined",
     "Entry",
     "Event",
     "EventType",
+    "GiveUp",
     "HandlerError",
     "InProgressError",
     "InvalidArgumentError",
@@ -56,7 +61,9 @@ __all__ = [
     "OpResult",
     "Outcome",
     "OutcomeUnknownError",
+    "Receipt",
     "ResultUnavailableError",
+    "Serializer",
     "SqlConnection",
     "SqlDialect",
     "SqlInbox",

@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import inspect
+import logging
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from typing import Any, ParamSpec, Self, TypeVar, Unpack, overload
@@ -16,16 +17,21 @@ from ._cluster import Cluster
 from ._config import Path, base_headers, parse_endpoints, tls_context
 from ._encoding import Data, Duration
 from ._entry import Entry
+from ._errors import Declined
 from ._events import ConsistentListing
+from ._grant import Grant
 from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
 from ._lease import Attempt, running
 from ._message import Message, OnceOptions, Policy
-from ._once import Duplicate, Grant, acquire
-from ._txn import Compare, Op, TxnResult
+from ._once import acquire, process
+from ._result import Codec, Receipt
+from ._txn import Compare, Op, TxnResult, message_txn
 from ._watch import ListingBuilder, WatchOptions, WatchState
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+_log = logging.getLogger("kvonce")
 
 
 class AsyncClient:
@@ -64,9 +70,12 @@ class AsyncClient:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Close the connections and reject new calls. Calls in progress can still finish."""
-        self._cluster.closed = True
-        await self._runner.close()
+        """Close the connections and reject new calls. Calls in progress can still finish.
+
+        It waits up to the client's timeout for shielded functions and unconfirmed completions.
+        """
+        self._cluster.close()
+        await self._runner.close(self._cluster.timeout)
 
     async def get(self, key: Data, *, timeout: Duration | None = None) -> Entry | None:
         """Return the key's entry, or None if it does not exist."""
@@ -152,6 +161,43 @@ class AsyncClient:
         """Atomically run `then` if every comparison holds, and `otherwise` if not."""
         return await self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).txn(compare, then, otherwise))
 
+    async def process(
+        self,
+        consumer: Data,
+        key: Data,
+        *,
+        compare: Iterable[Compare] = (),
+        then: Iterable[Op] = (),
+        otherwise: Iterable[Op] = (),
+        record_failed: bool = False,
+        body: Data | None = None,
+        fingerprint: Data | None = None,
+        timeout: Duration | None = None,
+    ) -> Receipt[None]:
+        """Atomically record a message and apply its transaction, unless it is a duplicate.
+
+        A rejected transaction records nothing. That includes a failed comparison, unless
+        `record_failed` is set.
+        """
+        message = Message(Policy(self._cluster, consumer, {"timeout": timeout}), key, body, fingerprint)
+        return await self._runner.run(process(message, message_txn(compare, then, otherwise, record_failed)))
+
+    async def handle(
+        self,
+        consumer: Data,
+        key: Data,
+        fn: Callable[[Attempt], Awaitable[T]],
+        *,
+        body: Data | None = None,
+        fingerprint: Data | None = None,
+        **options: Unpack[OnceOptions],
+    ) -> Receipt[T]:
+        """Like `once`, but return a receipt, which also tells whether the result was replayed."""
+        policy = Policy(self._cluster, consumer, options)
+        check_function(fn, allow_async=True)
+        check_takes_attempt(fn)
+        return await self._handle(Message(policy, key, body, fingerprint), fn, policy.codec(fn))
+
     @overload
     def once(
         self,
@@ -188,14 +234,15 @@ class AsyncClient:
         """Like `Client.once`, for a coroutine function.
 
         If the lease is lost, `fn` is cancelled and the call raises LeaseLostError. If the caller is
-        cancelled after `fn` has returned, the result is recorded first.
+        cancelled after `fn` has returned, the result is recorded first. With `shield`, a cancelled
+        caller leaves `fn` running, and its result is still recorded.
         """
         policy = Policy(self._cluster, consumer, options)
         if fn is None:
             return functools.partial(self._decorate, Extractors(policy, key, body, fingerprint))
         check_function(fn, allow_async=True)
         check_takes_attempt(fn)
-        return self._once(Message(policy, key, body, fingerprint), fn)
+        return self._once(Message(policy, key, body, fingerprint), fn, policy.codec(fn))
 
     async def _iterate(self, listing: _kv.Listing) -> AsyncIterator[Entry]:
         while not listing.done:
@@ -207,23 +254,40 @@ class AsyncClient:
 
         @functools.wraps(fn)
         async def deduplicated(*args: P.args, **kwargs: P.kwargs) -> Any:
-            return await self._once(extractors.message(args, kwargs), lambda _: fn(*args, **kwargs))
+            message = extractors.message(args, kwargs)
+            return await self._once(message, lambda _: fn(*args, **kwargs), message.policy.codec(fn))
 
         return deduplicated
 
-    async def _once(self, message: Message, fn: Callable[[Attempt], object]) -> Any:
+    async def _once(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Any:
+        return (await self._handle(message, fn, codec)).result
+
+    async def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         grant = await self._runner.run(acquire(message))
-        if isinstance(grant, Duplicate):
-            return grant.result
+        if not isinstance(grant, Grant):
+            return codec.replay(grant)
+        if not message.policy.shield:
+            return await self._execute(grant, fn, codec)
+        task = self._runner.detach(self._execute(grant, fn, codec))
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            task.add_done_callback(functools.partial(_log_failure, message))
+            raise
+        return task.result()
+
+    async def _execute(self, grant: Grant, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         try:
             result = await self._run_under_lease(grant, fn)
             check_finished(result)
+        except Declined as decline:
+            result = decline
         except GeneratorExit:  # the coroutine is being destroyed, and cannot await anything
             raise
         except BaseException as error:
             await self._runner.run(grant.fail(error))
             raise
-        return await self._runner.run(grant.complete(result))
+        return await self._runner.run(grant.complete(result, codec))
 
     async def _run_under_lease(self, grant: Grant, fn: Callable[[Attempt], object]) -> object:
         expiry = asyncio.timeout(grant.lease.remaining())
@@ -249,3 +313,9 @@ class AsyncClient:
             if expiry.expired() or grant.ended:  # `expiry` can no longer be rescheduled
                 return
             expiry.reschedule(asyncio.get_running_loop().time() + grant.lease.remaining())
+
+
+def _log_failure(message: Message, task: asyncio.Task[Any]) -> None:
+    """Report the exception of a shielded function, which no caller is left to receive."""
+    if not task.cancelled() and (error := task.exception()) and not isinstance(error, Declined):
+        _log.error("message %r failed after its caller was cancelled", message.key, exc_info=error)

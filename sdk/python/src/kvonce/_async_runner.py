@@ -2,14 +2,14 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable
-from contextlib import aclosing
+from collections.abc import Callable, Coroutine
+from contextlib import aclosing, suppress
 from typing import Any, TypeVar
 
 import httpx
 
 from ._cancellation import CancellationGuard
-from ._flow import MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
+from ._flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
 from ._pool import NETWORK_ERRORS, Exchange, Pool, transport_options
 
 T = TypeVar("T")
@@ -24,6 +24,8 @@ class AsyncRunner:
         self._closed = False
         self._background: set[asyncio.Task[httpx.Response | Failure]] = set()
         self._spawned: set[asyncio.Task[None]] = set()
+        self._awaited: set[asyncio.Task[None]] = set()
+        self._detached: set[asyncio.Task[Any]] = set()
 
     async def run(self, flow: Flow[T], *, shield: bool = True) -> T:
         """Run a flow. With `shield`, cancellation is deferred while its steps are protected."""
@@ -48,9 +50,20 @@ class AsyncRunner:
                 raise deferred[0]
         return result
 
-    async def close(self) -> None:
+    def detach(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run work in its own task, which `close` waits for but never cancels."""
+        task = asyncio.create_task(work, name="kvonce-shielded")
+        self._detached.add(task)
+        task.add_done_callback(self._detached.discard)
+        return task
+
+    async def close(self, timeout: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while pending := _awaitable(self._detached | self._awaited):
+                    await asyncio.wait(pending)
         self._closed = True
-        if spawned := [task for task in self._spawned if task.get_loop() is asyncio.get_running_loop()]:
+        if spawned := _awaitable(self._spawned | self._awaited):
             for task in spawned:
                 task.cancel()
             await asyncio.wait(spawned)
@@ -80,7 +93,7 @@ class AsyncRunner:
             await asyncio.sleep(step.seconds)
             return None
         if isinstance(step, Spawn):
-            self._spawn(step.flow)
+            self._spawn(step)
             return None
         if isinstance(step, Admit):
             return await self._admit(step)
@@ -89,11 +102,12 @@ class AsyncRunner:
             return slow(None) if step.attempt.cancelled() else step.attempt.result()
         return await (self._send(step) if step.patience is None else self._send_in_background(step, step.patience))
 
-    def _spawn(self, flow: Flow[None]) -> None:
-        if len(self._spawned) < MAX_SPAWNED and not self._closed:
-            task = asyncio.create_task(self.run(flow, shield=False), name="kvonce-background")
-            self._spawned.add(task)
-            task.add_done_callback(self._spawned.discard)
+    def _spawn(self, step: Spawn) -> None:
+        tasks, limit = (self._awaited, MAX_AWAITED) if step.awaited else (self._spawned, MAX_SPAWNED)
+        if len(tasks) < limit and not self._closed:
+            task = asyncio.create_task(self.run(step.flow, shield=False), name="kvonce-background")
+            tasks.add(task)
+            task.add_done_callback(tasks.discard)
 
     async def _send(self, step: Send) -> httpx.Response | Failure:
         return await (_exchange(self._transport, step) if self._transport else self._send_pooled(step))
@@ -130,6 +144,12 @@ class AsyncRunner:
                 pool.put(step.request.url, transport)
             else:
                 await transport.aclose()
+
+
+def _awaitable(tasks: set[asyncio.Task[Any]]) -> list[asyncio.Task[Any]]:
+    """Return the unfinished tasks for which the current one can wait."""
+    loop, current = asyncio.get_running_loop(), asyncio.current_task()
+    return [task for task in tasks if task.get_loop() is loop and task is not current and not task.done()]
 
 
 class _AsyncExchange(Exchange):

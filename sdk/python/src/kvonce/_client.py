@@ -13,14 +13,17 @@ from ._cluster import Cluster
 from ._config import Path, base_headers, parse_endpoints, tls_context
 from ._encoding import Data, Duration
 from ._entry import Entry
+from ._errors import Declined
 from ._events import ConsistentListing
+from ._grant import Grant
 from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
 from ._lease import Attempt, running
 from ._message import Message, OnceOptions, Policy
-from ._once import Duplicate, Grant, acquire
+from ._once import acquire, process
+from ._result import Codec, Receipt
 from ._runner import Runner
 from ._sync_watch import Watch
-from ._txn import Compare, Op, TxnResult
+from ._txn import Compare, Op, TxnResult, message_txn
 from ._watch import ListingBuilder, WatchOptions, WatchState
 
 P = ParamSpec("P")
@@ -74,9 +77,12 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections and reject new calls. Calls in progress can still finish."""
-        self._cluster.closed = True
-        self._runner.close()
+        """Close the connections and reject new calls. Calls in progress can still finish.
+
+        It waits up to the client's timeout for completions that the cluster has not confirmed.
+        """
+        self._cluster.close()
+        self._runner.close(self._cluster.timeout)
 
     def get(self, key: Data, *, timeout: Duration | None = None) -> Entry | None:
         """Return the key's entry, or None if it does not exist."""
@@ -162,6 +168,43 @@ class Client:
         """Atomically run `then` if every comparison holds, and `otherwise` if not."""
         return self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).txn(compare, then, otherwise))
 
+    def process(
+        self,
+        consumer: Data,
+        key: Data,
+        *,
+        compare: Iterable[Compare] = (),
+        then: Iterable[Op] = (),
+        otherwise: Iterable[Op] = (),
+        record_failed: bool = False,
+        body: Data | None = None,
+        fingerprint: Data | None = None,
+        timeout: Duration | None = None,
+    ) -> Receipt[None]:
+        """Atomically record a message and apply its transaction, unless it is a duplicate.
+
+        A rejected transaction records nothing. That includes a failed comparison, unless
+        `record_failed` is set.
+        """
+        message = Message(Policy(self._cluster, consumer, {"timeout": timeout}), key, body, fingerprint)
+        return self._runner.run(process(message, message_txn(compare, then, otherwise, record_failed)))
+
+    def handle(
+        self,
+        consumer: Data,
+        key: Data,
+        fn: Callable[[Attempt], T],
+        *,
+        body: Data | None = None,
+        fingerprint: Data | None = None,
+        **options: Unpack[OnceOptions],
+    ) -> Receipt[T]:
+        """Like `once`, but return a receipt, which also tells whether the result was replayed."""
+        policy = Policy(self._cluster, consumer, options)
+        check_function(fn, allow_async=False)
+        check_takes_attempt(fn)
+        return self._handle(Message(policy, key, body, fingerprint), fn, policy.codec(fn))
+
     @overload
     def once(
         self,
@@ -195,7 +238,7 @@ class Client:
         fingerprint: Data | Extractor | None = None,
         **options: Unpack[OnceOptions],
     ) -> Any:
-        """Run `fn` for the first delivery of a message, and return its JSON result to every delivery.
+        """Run `fn` for the first delivery of a message, and return its stored result to every delivery.
 
         By default, an exception or crash makes the message uncertain, so `fn` never runs twice.
         `body` or `fingerprint` detects a different message with the same key.
@@ -210,7 +253,7 @@ class Client:
             return functools.partial(self._decorate, Extractors(policy, key, body, fingerprint))
         check_function(fn, allow_async=False)
         check_takes_attempt(fn)
-        return self._once(Message(policy, key, body, fingerprint), fn)
+        return self._handle(Message(policy, key, body, fingerprint), fn, policy.codec(fn)).result
 
     def _iterate(self, listing: _kv.Listing) -> Iterator[Entry]:
         while not listing.done:
@@ -221,14 +264,15 @@ class Client:
 
         @functools.wraps(fn)
         def deduplicated(*args: P.args, **kwargs: P.kwargs) -> Any:
-            return self._once(extractors.message(args, kwargs), lambda _: fn(*args, **kwargs))
+            message = extractors.message(args, kwargs)
+            return self._handle(message, lambda _: fn(*args, **kwargs), message.policy.codec(fn)).result
 
         return deduplicated
 
-    def _once(self, message: Message, fn: Callable[[Attempt], object]) -> Any:
+    def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         grant = self._runner.run(acquire(message))
-        if isinstance(grant, Duplicate):
-            return grant.result
+        if not isinstance(grant, Grant):
+            return codec.replay(grant)
         try:
             threading.Thread(target=self._keep_alive, args=[grant], name="kvonce-lease", daemon=True).start()
             grant.attempt.check()
@@ -239,10 +283,12 @@ class Client:
             with running(grant.attempt):
                 result = fn(grant.attempt)
             check_finished(result)
+        except Declined as decline:
+            result = decline
         except BaseException as error:
             self._runner.run(grant.fail(error))
             raise
-        return self._runner.run(grant.complete(result))
+        return self._runner.run(grant.complete(result, codec))
 
     def _keep_alive(self, grant: Grant) -> None:
         delay: float | None = grant.lease.until_renewal()

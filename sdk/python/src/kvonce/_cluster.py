@@ -55,8 +55,17 @@ class Cluster:
         self.urls = urls
         self.timeout = to_seconds("timeout", timeout)
         self.closed = False
+        self._completions_end = math.inf
         self._headers = headers
         self._preferred = _random.choice(urls)
+
+    def close(self) -> None:
+        self.closed = True
+        self._completions_end = time.monotonic() + self.timeout
+
+    def allows_completions(self) -> bool:
+        """Report whether to keep recording outcomes in the background, as `close` briefly does."""
+        return time.monotonic() < self._completions_end
 
     def check_open(self) -> None:
         if self.closed:
@@ -180,7 +189,7 @@ class _History(Generic[T]):
     def _is_recorded(self, problem: KvonceError) -> bool:
         """Report whether the error holds for every attempt, rather than only for the last."""
         if self._request.kind == "inbox":
-            return problem.status in (409, 422)  # the state of the message
+            return problem.status in (409, 412, 422)  # the state of the message or its keys
         return problem.outcome in ("applied", "not_applied") and problem.status not in (401, 403, 503)
 
     def _note_maybe_sent(self) -> None:

@@ -1,6 +1,6 @@
 """The exceptions of the public API."""
 
-from typing import Literal
+from typing import Any, Literal
 
 Outcome = Literal["applied", "not_applied", "refused", "unknown"]
 Action = Literal["ack", "retry", "dead_letter"]
@@ -16,7 +16,10 @@ class KvonceError(Exception):
         action: What to do with the delivery of a message for which `once` failed.
         idempotency_key: The key with which to repeat a write.
         retry_after: The number of seconds that the cluster suggests waiting, if any.
+        stopped: Whether an operator has stopped the message.
     """
+
+    stopped = False
 
     # The defaults let pickle rebuild an error from its message and attributes.
     def __init__(
@@ -65,7 +68,7 @@ class ConflictError(KvonceError):
 
 
 class InProgressError(KvonceError):
-    """Another worker still holds the lease on the message."""
+    """Another worker still holds the lease on the message, or an operator has stopped it."""
 
 
 class UncertainError(KvonceError):
@@ -81,7 +84,7 @@ class ResultUnavailableError(KvonceError):
 
 
 class HandlerError(KvonceError):
-    """The function given to `once` raised the KvonceError in `__cause__`, about another call."""
+    """The KvonceError in `__cause__` came from a call in the function, or rejected its transaction."""
 
 
 class NotSent(Exception):  # noqa: N818 - it is an assertion by the caller, named as in the other clients
@@ -90,7 +93,37 @@ class NotSent(Exception):  # noqa: N818 - it is an assertion by the caller, name
     Never raise it after a timeout: the request may have arrived.
     """
 
-    _handled_at = -1  # see Grant._is_not_sent
+    _handled_at = -1  # see Grant._declarations
+
+
+class GiveUp(Exception):  # noqa: N818 - named as in the other clients
+    """Raise this in a function given to `once` to dead-letter the message.
+
+    Unless the function is rerunnable, set `not_sent` to declare that it had no side effect.
+    Otherwise the message becomes uncertain instead.
+    """
+
+    _handled_at = -1
+
+    def __init__(self, *args: object, not_sent: bool = False) -> None:
+        super().__init__(*args)
+        self.not_sent = not_sent
+
+
+class Declined(Exception):  # noqa: N818 - it is a result
+    """Raise this in a function given to `once` to complete the message with a refusal as its result.
+
+    The first call and every duplicate then raise it.
+
+    Attributes:
+        result: What the function passed, after it was stored as JSON.
+        replayed: Whether an earlier delivery stored it.
+    """
+
+    def __init__(self, result: Any = None) -> None:
+        super().__init__(result)
+        self.result = result
+        self.replayed = False
 
 
 def invalid(message: str) -> InvalidArgumentError:

@@ -57,13 +57,16 @@ class Spawn:
     """Start a flow in the background, unless MAX_SPAWNED are running. The reply is None.
 
     The flow does not keep the process alive, and must end by itself once the client is closed.
+    Closing waits for an `awaited` flow. Those have their own limit, so others cannot displace them.
     """
 
     flow: "Flow[None]"
     protected: bool = True
+    awaited: bool = False
 
 
 MAX_SPAWNED = 100
+MAX_AWAITED = 1000
 
 
 @dataclass(frozen=True)

@@ -3,13 +3,14 @@
 import math
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from weakref import WeakSet
 
 from ._errors import LeaseLostError
+from ._txn import Compare, Op, StagedTxn, message_txn
 
 
 class Lease:
@@ -88,12 +89,15 @@ class Attempt:
         idempotency_key: The key to send downstream. Every attempt at a message gets the same one.
         fence: The fencing token. Every later attempt, for any message, has a higher one.
         number: The number of grants issued for the message, including this one.
+        maybe_sent: Whether an earlier attempt may have reached the downstream system.
     """
 
     idempotency_key: str
     fence: int
     number: int
+    maybe_sent: bool
     _lease: Lease = field(repr=False)
+    _txn: StagedTxn = field(repr=False)
 
     @property
     def lost(self) -> threading.Event:
@@ -104,6 +108,25 @@ class Attempt:
         """Raise LeaseLostError if the lease is lost. Call it before each external side effect."""
         if self._lease.remaining() == 0:
             raise self._lease.error()
+
+    def step_key(self, step: str) -> str:
+        """Return the idempotency key for one of several downstream requests, such as "capture"."""
+        return self.idempotency_key + "-" + step
+
+    def stage(
+        self,
+        *,
+        compare: Iterable[Compare] = (),
+        then: Iterable[Op] = (),
+        otherwise: Iterable[Op] = (),
+        record_failed: bool = False,
+    ) -> None:
+        """Set the transaction that commits atomically with the message's completion.
+
+        If the cluster rejects it, the attempt fails. That includes a failed comparison, unless
+        `record_failed` is set.
+        """
+        self._txn.set(message_txn(compare, then, otherwise, record_failed))
 
 
 _current: ContextVar[Attempt] = ContextVar("kvonce.attempt")

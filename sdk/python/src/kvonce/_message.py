@@ -1,11 +1,31 @@
 """A message and the options with which `once` processes it."""
 
 import hashlib
+from collections.abc import Callable
 from typing import TypedDict
 
-from ._cluster import Cluster
-from ._encoding import Data, Duration, Json, bytes_field, escape, to_bytes, to_flag, to_key, to_milliseconds, to_seconds
-from ._errors import invalid
+import httpx
+
+from ._cluster import Cluster, Request
+from ._encoding import (
+    Data,
+    Duration,
+    Json,
+    bytes_field,
+    dump_json,
+    escape,
+    read,
+    to_bytes,
+    to_flag,
+    to_integer,
+    to_key,
+    to_milliseconds,
+    to_seconds,
+)
+from ._errors import KvonceError, invalid
+from ._result import Codec, Serializer
+
+COMPLETED = ("processed", "duplicate", "duplicate_result_gone")
 
 # A larger body could exceed the default request size limit, and no dead letter would store all of it.
 _MAX_SENT_BODY_BYTES = 1 << 20
@@ -21,6 +41,10 @@ class OnceOptions(TypedDict, total=False):
         rerunnable: The function is safe to run again after a failure or crash.
         wait: How long a duplicate waits for a concurrent attempt. Defaults to the timeout.
         timeout: Bounds each call to the cluster, but not the function.
+        max_attempts: Dead-letters the message after this many failures that are safe to retry.
+        shield: Once the function has started, cancelling the caller does not cancel it.
+        result_type: The type of the result, in place of the function's return annotation.
+        serializer: Stores the result in a format of your choice, in place of JSON.
     """
 
     lease: Duration | None
@@ -28,6 +52,10 @@ class OnceOptions(TypedDict, total=False):
     rerunnable: bool
     wait: Duration | None
     timeout: Duration | None
+    max_attempts: int | None
+    shield: bool
+    result_type: object
+    serializer: Serializer | None
 
 
 class Policy:
@@ -51,6 +79,13 @@ class Policy:
         self.rerunnable = to_flag("rerunnable", options.get("rerunnable", False))
         if self.rerunnable and window is not None:
             raise invalid("rerunnable and idempotency_window exclude each other; pass one of them")
+        limit = options.get("max_attempts")
+        self.max_attempts = 0 if limit is None else to_integer("max_attempts", limit, 0)
+        self.shield = to_flag("shield", options.get("shield", False))
+        self._options = options
+
+    def codec(self, fn: Callable[..., object]) -> Codec:
+        return Codec(fn, self._options.get("result_type"), self._options.get("serializer"))
 
 
 class Message:
@@ -59,20 +94,37 @@ class Message:
     def __init__(self, policy: Policy, key: object, body: object, fingerprint: object) -> None:
         self.policy = policy
         self.key = to_key("key", key)
-        self._content = _content_fields(body, fingerprint)
+        self.content_fields = _content_fields(body, fingerprint)
+        self.body_field = {name: value for name, value in self.content_fields.items() if name != "fingerprint"}
 
-    def target(self, call: str) -> str:
-        return f"/v1/inbox/{call}/{escape(self.policy.consumer)}/{escape(self.key)}"
+    def request(self, call: str, fields: Json, *, protected: bool) -> Request[Json]:
+        target = f"/v1/inbox/{call}/{escape(self.policy.consumer)}/{escape(self.key)}"
+        return Request("inbox", "POST", target, parse_decision, dump_json(fields), protected=protected)
 
     def begin_fields(self, owner: str) -> Json:
         external = {} if self.policy.rerunnable else {"external": True, "span_ms": self.policy.window_ms}
-        return {"owner": owner, "lease_ms": self.policy.lease_ms} | external | self._content
+        return {"owner": owner, "lease_ms": self.policy.lease_ms} | external | self.content_fields
 
     def downstream_key(self) -> str:
         """Derive the key as the cluster does (inbox.Key.Downstream), which omits it if rerunnable."""
         user_scope = b"\0"
         name = b"kvonce downstream 1\0" + user_scope + _with_length(self.policy.consumer) + _with_length(self.key)
         return "kvonce-" + hashlib.sha256(name).hexdigest()[:32]
+
+
+def parse_decision(response: httpx.Response) -> Json:
+    fields: Json = response.json()
+    if read(fields, "status", str) == "granted":
+        for name in ("fence", "attempts", "lease_ms"):
+            read(fields, name, int)
+    return fields
+
+
+def check_completed(response: Json) -> Json:
+    if response["status"] not in COMPLETED:
+        text = f"the cluster responded with the unknown message status {response['status']!r}; upgrade this client"
+        raise KvonceError(text, "UNKNOWN_STATUS", "unknown", status=200)
+    return response
 
 
 def _content_fields(body: object, fingerprint: object) -> Json:

@@ -36,7 +36,7 @@ def parse_problem(response: httpx.Response) -> KvonceError:
     action: Action = fields["action"] if fields.get("action") in get_args(Action) else "retry"
     delay = fields.get("retry_after_ms")
     default = errors.OutcomeUnknownError if outcome == "unknown" else _CLASSES_BY_STATUS.get(response.status_code)
-    return (_CLASSES.get(code) or default or KvonceError)(
+    error = (_CLASSES.get(code) or default or KvonceError)(
         str(fields.get("detail") or code),
         code,
         outcome,
@@ -44,6 +44,8 @@ def parse_problem(response: httpx.Response) -> KvonceError:
         action=action,
         retry_after=delay / 1000 if isinstance(delay, int) else None,
     )
+    error.stopped = fields.get("stopped") is True
+    return error
 
 
 def tls_rejection(error: BaseException | None) -> ssl.SSLError | None:

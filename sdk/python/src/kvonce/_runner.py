@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import httpx
 
-from ._flow import MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
+from ._flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
 from ._pool import NETWORK_ERRORS, Exchange, Pool, transport_options
 
 T = TypeVar("T")
@@ -23,7 +23,8 @@ class Runner:
         self._transport = transport
         self._pool: Pool[httpx.BaseTransport, threading.Semaphore] = Pool(os.getpid(), threading.Semaphore)
         self._closed = False
-        self._spawn_slots = threading.Semaphore(MAX_SPAWNED)
+        self._spawn_slots = {False: threading.Semaphore(MAX_SPAWNED), True: threading.Semaphore(MAX_AWAITED)}
+        self._awaited_name = f"kvonce-completion-{id(self):x}"
 
     def run(self, flow: Flow[T]) -> T:
         """Run a flow. The first interruption of a protected step, such as Ctrl-C, repeats it."""
@@ -49,7 +50,11 @@ class Runner:
                 raise deferred
         return result
 
-    def close(self) -> None:
+    def close(self, timeout: float) -> None:
+        deadline = time.monotonic() + timeout
+        for thread in threading.enumerate():  # a forked child has none of its parent's threads
+            if thread.name == self._awaited_name and thread.is_alive():
+                thread.join(min(max(0, deadline - time.monotonic()), threading.TIMEOUT_MAX))
         self._closed = True
         for transport in self._pool.drain():
             transport.close()
@@ -59,7 +64,7 @@ class Runner:
             time.sleep(step.seconds)
             return None
         if isinstance(step, Spawn):
-            self._spawn(step.flow)
+            self._spawn(step)
             return None
         if isinstance(step, Admit):
             return self._admit(step)
@@ -67,18 +72,21 @@ class Runner:
             return step.attempt.result()
         return self._send(step) if step.patience is None else self._send_in_background(step, step.patience)
 
-    def _spawn(self, flow: Flow[None]) -> None:
+    def _spawn(self, step: Spawn) -> None:
+        slots = self._spawn_slots[step.awaited]
+
         def run() -> None:
             try:
-                self.run(flow)
+                self.run(step.flow)
             finally:
-                self._spawn_slots.release()
+                slots.release()
 
-        if self._spawn_slots.acquire(blocking=False):
+        if slots.acquire(blocking=False):
+            name = self._awaited_name if step.awaited else "kvonce-background"
             try:
-                threading.Thread(target=run, name="kvonce-background", daemon=True).start()
+                threading.Thread(target=run, name=name, daemon=True).start()
             except RuntimeError:  # the interpreter is exiting, or has no more threads
-                self._spawn_slots.release()
+                slots.release()
 
     def _send(self, step: Send) -> httpx.Response | Failure:
         return _exchange(self._transport, step) if self._transport else self._send_pooled(step)

@@ -2,7 +2,6 @@
 
 import hashlib
 import inspect
-import json
 import re
 import secrets
 import time
@@ -11,18 +10,18 @@ from contextlib import contextmanager
 from datetime import timedelta
 from typing import Any, Literal, TypeVar
 
-from ._encoding import Data, Duration, dump_json, to_bytes, to_integer, to_milliseconds
+from ._encoding import Data, Duration, to_bytes, to_integer, to_milliseconds
 from ._errors import (
     AuthError,
     ConflictError,
     HandlerError,
     InvalidArgumentError,
     KvonceError,
-    ResultUnavailableError,
     UncertainError,
     invalid,
 )
 from ._handler import check_finished, check_function
+from ._result import Codec, Serializer
 from ._sql_session import Session, SqlConnection, describe
 from ._sql_text import STATEMENTS
 
@@ -101,6 +100,8 @@ class SqlInbox:
         fingerprint: Data | None = None,
         entity: Data | None = None,
         sequence: int | None = None,
+        result_type: object = None,
+        serializer: Serializer | None = None,
     ) -> Any:
         """Run `fn(connection)` in the connection's open transaction, unless the key is recorded.
 
@@ -112,15 +113,18 @@ class SqlInbox:
             fingerprint: Data to compare instead of the body.
             entity: What the message changes. It requires `sequence`.
             sequence: The message is STALE unless this exceeds the entity's last applied sequence.
+            result_type: The type of the result, in place of the function's return annotation.
+            serializer: Stores the result in a format of your choice, in place of JSON.
 
         Returns:
-            The function's result as it was stored in JSON, for the first call and for duplicates.
+            The function's result as it was stored, for the first call and for duplicates.
         """
         check_function(fn, allow_async=True)
         if inspect.iscoroutinefunction(fn):
             raise invalid("fn is a coroutine function, but the SQL inbox supports only blocking functions")
         content = body if fingerprint is None else to_bytes("fingerprint", fingerprint) or body
         record = _Record(self._consumer, key, content, entity, sequence)
+        codec, replayed = Codec(fn, result_type, serializer), False
         # Calls can nest, and MySQL would replace a savepoint of the same name.
         savepoint = "kvonce_" + record.token[:8].hex()
         try:
@@ -128,13 +132,13 @@ class SqlInbox:
                 if not self._checked:
                     self._check(session)
                 self._claim(session, record)
-                result = _run(fn, connection) if self._advance(session, record) else None
+                result = _run(fn, connection, codec) if self._advance(session, record) else None
                 self._finish(session, record, "stale" if result is None else "done", result)
         except _DuplicateError as duplicate:
-            result = duplicate.result
+            result, replayed = duplicate.result, True
         if result is None:  # This is raised outside the savepoint, so that the caller can commit the record.
             raise _stale()
-        return _decode(result)
+        return codec.decode(result, replayed=replayed) if result else None  # A Go handler may return no result.
 
     def cleanup(self, connection: SqlConnection) -> int:
         """Delete the expired rows of all consumers, commit each batch, and return their number."""
@@ -255,25 +259,17 @@ def _row_id(consumer: bytes, name: bytes) -> bytes:
     return hashlib.sha256(b"".join(len(part).to_bytes(4, "big") + part for part in (consumer, name))).digest()
 
 
-def _run(fn: Callable[[C], object], connection: C) -> bytes:
+def _run(fn: Callable[[C], object], connection: C, codec: Codec) -> bytes:
     try:
         value = fn(connection)
     except KvonceError as error:  # Its class, outcome and action describe another call.
         raise HandlerError(f"the function failed: {error}", "HANDLER_FAILED", "unknown") from error
     check_finished(value)
-    result = dump_json(value)
+    result = codec.encode(value)
     if len(result) > _MAX_RESULT_BYTES:
         text = f"the result has {len(result)} bytes, but the limit is {_MAX_RESULT_BYTES}"
         raise KvonceError(text, "RESULT_TOO_LARGE", "not_applied")
     return result
-
-
-def _decode(result: bytes) -> Any:
-    try:
-        return json.loads(result.decode()) if result else None  # A Go handler may return no result.
-    except ValueError as error:
-        text = "the message was processed, but its result is not JSON"
-        raise ResultUnavailableError(text, "RESULT_NOT_JSON", "applied", action="ack") from error
 
 
 def _stale() -> KvonceError:

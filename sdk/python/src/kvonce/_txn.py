@@ -136,19 +136,52 @@ class TxnResult:
         return self.succeeded
 
 
+class StagedTxn:
+    """The transaction that commits with a message's completion."""
+
+    def __init__(self) -> None:
+        self.fields: Json = {}
+        self._sealed = False
+
+    def set(self, fields: Json) -> None:
+        if self._sealed:
+            raise invalid("the attempt has finished, so it can no longer stage a transaction")
+        if self.fields:
+            raise invalid("the attempt has already staged a transaction; put all operations in one")
+        self.fields = fields
+
+    def seal(self) -> None:
+        self._sealed = True
+
+
 def encode_txn(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> bytes:
-    txn = {
-        "compare": _encode_list("compare", compare, Compare),
-        "then": _encode_list("then", then, Op),
-        "else": _encode_list("otherwise", otherwise, Op),
-    }
+    txn = _encode_branches(compare, then, otherwise)
     if not any(txn.values()):
         raise invalid("the transaction is empty; give at least one comparison or operation")
     return dump_json(txn)
 
 
+def message_txn(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op], record_failed: bool) -> Json:
+    """Return the fields with which `process` and `complete` carry a transaction."""
+    txn = _encode_branches(compare, then, otherwise)
+    if not to_flag("record_failed", record_failed) and txn["else"]:
+        raise invalid("otherwise needs record_failed=True, because a failed comparison would reject the transaction")
+    return {"txn": txn, "record_failed": record_failed} if any(txn.values()) else {}
+
+
+def _encode_branches(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Json:
+    return {
+        "compare": _encode_list("compare", compare, Compare),
+        "then": _encode_list("then", then, Op),
+        "else": _encode_list("otherwise", otherwise, Op),
+    }
+
+
 def parse_txn(response: httpx.Response) -> TxnResult:
-    fields = response.json()
+    return read_txn(response.json())
+
+
+def read_txn(fields: Json) -> TxnResult:
     results = tuple(_parse_result(result) for result in read(fields, "ops", list))
     return TxnResult(read(fields, "succeeded", bool), results, read(fields, "revision", int))
 

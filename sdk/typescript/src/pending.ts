@@ -1,0 +1,51 @@
+// Keeps trying to record how attempts ended, after `once` has stopped waiting for the cluster.
+
+import { OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { sleepUntil } from "./timing.js";
+
+const PAUSE_MS = 500;
+const MAX_PENDING = 1000;
+const OUTAGE_STATUSES = [undefined, 408, 429, 500, 502, 503, 504];
+
+type Report<T> = (signal: AbortSignal | undefined) => Promise<T>;
+
+/**
+ * The cluster accepts the end of a grant even after its lease has expired, until another worker
+ * takes over. Only a request in flight keeps the process alive.
+ */
+export class PendingReports {
+  readonly #pending = new Set<Promise<void>>();
+  readonly #closed = new AbortController();
+
+  /** Runs a report. If an outage defeats it, it is also repeated in the background. */
+  async persist<T>(report: Report<T>): Promise<T> {
+    try {
+      return await report(undefined);
+    } catch (error) {
+      if (isOutage(error) && this.#pending.size < MAX_PENDING) {
+        const retries = this.#keepTrying(report).finally(() => this.#pending.delete(retries));
+        this.#pending.add(retries);
+      }
+      throw error;
+    }
+  }
+
+  /** Waits for the pending reports, and cancels those that remain after the timeout. */
+  async close(timeoutMs: number): Promise<void> {
+    await Promise.race([Promise.all(this.#pending), sleepUntil(performance.now() + timeoutMs, this.#closed.signal)]);
+    this.#closed.abort();
+  }
+
+  async #keepTrying(report: Report<unknown>): Promise<void> {
+    const { signal } = this.#closed;
+    for (let again = true; again && !signal.aborted; ) {
+      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS).unref());
+      again = await report(signal).then(() => false, isOutage);
+    }
+  }
+}
+
+function isOutage(error: unknown): boolean {
+  const unanswered = error instanceof UnavailableError || error instanceof OutcomeUnknownError;
+  return unanswered && OUTAGE_STATUSES.includes(error.status) && error.code !== "UNKNOWN_STATUS";
+}

@@ -21,6 +21,11 @@ NETWORK_ERRORS = (httpx.RequestError, OSError)  # httpx lets some ssl.SSLErrors 
 
 
 def transport_options(context: ssl.SSLContext) -> dict[str, Any]:
+    # gevent replaces SSLContext with a subclass. Under `gunicorn --preload` it does so after the
+    # context was created, which then cannot wrap a socket. Loading the files again would fail for a
+    # worker that has dropped its privileges, and for the caller's own context.
+    if type(context) is ssl.SSLContext.__base__:
+        context.__class__ = ssl.SSLContext
     # A node closes a connection that is idle for 60 s.
     return {"verify": context, "limits": httpx.Limits(max_connections=1, keepalive_expiry=30)}
 

@@ -12,13 +12,16 @@ install_conda() {
 	echo "$*" >"$prefix/installed"
 }
 
+# Debian's version has no default delivery limit.
+install_rabbitmq() { install_conda rabbitmq rabbitmq-server=4.2.5; }
+
 install_ruff() { install_conda ruff ruff=0.16.9; }
 
 # 3.11 is the oldest version that the Python SDK supports.
 install_python() {
 	install_conda python python=3.11.17 httpx=0.28.1 pytest=9.1.1 mypy=2.3.0 hatchling=1.32.4 python-build=1.6.1 \
 		pip=26.2.1 fastapi=0.136.3 uvicorn=0.48.0 \
-		django=5.2.9 psycopg=3.3.3 psycopg2=2.9.11 pymysql=1.2.0
+		django=5.2.9 psycopg=3.3.3 psycopg2=2.9.11 pymysql=1.2.0 celery=5.6.3 gunicorn=25.3.0 gevent=26.4.0
 }
 
 # failures LOG shows the output of go test -v without the tests that passed or were skipped, which

@@ -18,7 +18,7 @@ tools() {
 	fi
 	command -v promtool >/dev/null || install_promtool
 	command -v npx >/dev/null || { apt-get update -qq && apt-get install -y -qq npm >/dev/null; }
-	install_conda rabbitmq rabbitmq-server=4.2.5 # Debian's version has no default delivery limit
+	install_rabbitmq
 	install_conda moto moto=5.1.22 flask flask-cors
 	install_ruff
 	install_python

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -48,10 +49,7 @@ func startDatabase(t *testing.T, start func(...string) (*sqlserver.Server, error
 func testPythonSQL(t *testing.T, python string, env []string) {
 	socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
 	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
-	for _, b := range doctest.Blocks(t, sqlGuide, "django") {
-		name, _, _ := strings.Cut(strings.TrimPrefix(b.Text, "# "), "\n") // The first line names the file.
-		p.write(name, b.Text)
-	}
+	p.writeRecipe(sqlGuide, "django")
 	for name, text := range map[string]string{
 		"__init__.py":            "",
 		"migrations/__init__.py": "",
@@ -66,16 +64,37 @@ class Payment(models.Model):
 		p.write("payments/"+name, text)
 	}
 	p.write("test_sql.py", doctest.Read(t, "sdk/python/tests/sql_cases.py"))
-	output := p.run(python, "-m", "pytest", "--quiet", "--tb=short", "-W", "error")
-	require.Regexp(t, `\n\d+ passed in `, output, "no test may be skipped")
+	p.pytest(python)
+	testKilledDjangoWorker(t, p, python) // uses the tables and the account that those tests created
+}
+
+// testKilledDjangoWorker kills a gunicorn worker between the recipe's insert and its commit.
+func testKilledDjangoWorker(t *testing.T, p project, python string) {
+	d := startDownstream(t)
+	p.env = append(p.env, "DOWNSTREAM="+d.url)
+	p.copyFixtures("shop.py", "django_wsgi.py")
+	url := p.serve(slices.Concat([]string{python, "-m", "gunicorn", "--preload", "django_wsgi"}, gunicornFlags)...)
+	payment := httpRequest{method: http.MethodPost, uri: url, body: []byte(`{"id": "killed", "account": 1, "amount": 7}`)}
+	rows := func() string { return string(sendUntilDone(t, httpRequest{uri: url + "/count/7"}).body) }
+	d.hold("insert")
+	killed := sendInBackground(t.Context(), payment)
+	d.killWorker(t, "insert")
+	_, err := killed()
+	require.Error(t, err)
+	require.Equal(t, "0", rows())
+
+	retried := sendUntilDone(t, payment)
+	require.Equal(t, http.StatusOK, retried.status)
+	require.Equal(t, retried.body, sendUntilDone(t, payment).body)
+	require.Equal(t, "1", rows())
+	require.Equal(t, map[string]int{"insert": 2}, d.counts())
 }
 
 func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p := nodeProject(t, nodeDir, env)
 	p.write("recipe.mjs", doctest.Blocks(t, sqlGuide, "node-postgres")[0].Text)
 	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
-	output := p.run("node", "--test-reporter=tap", "sql.mjs")
-	require.Regexp(t, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`, output)
+	p.nodeTest("sql.mjs")
 }
 
 // deliverer is a program that passes messages to one language's SQL inbox. Its function returns

@@ -1,0 +1,168 @@
+//go:build unix
+
+package conformance
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
+)
+
+func TestTestingHelpers(t *testing.T) {
+	in := installed(t)
+	t.Parallel()
+	env := []string{"PATH=" + filepath.Dir(clustertest.Build(t)) + ":" + os.Getenv("PATH")}
+	if in.python != "" {
+		t.Run("python", func(t *testing.T) {
+			p := project{t: t, dir: t.TempDir(), env: env}
+			if os.Getenv("PYTHONPATH") != "" { // pytest finds the plugin only in an installed package
+				p.env = append(p.env, "PYTEST_PLUGINS=kvonce.pytest_plugin")
+			}
+			p.writeRecipe(frameworksGuide, "pytest")
+			p.write("test_testing.py", doctest.Read(t, "sdk/python/tests/testing_cases.py"))
+			p.pytest(in.python)
+		})
+	}
+	if in.nodeDir != "" {
+		t.Run("typescript", func(t *testing.T) {
+			p := nodeProject(t, in.nodeDir, env)
+			p.writeRecipe(frameworksGuide, "node-test")
+			p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/testingcases.mjs")+`await import("./billing.test.mjs");`)
+			p.nodeTest("all.mjs")
+		})
+	}
+}
+
+// pytest runs the project's tests, none of which may be skipped.
+func (p project) pytest(python string) {
+	require.Regexp(p.t, `\n\d+ passed in `, p.run(python, "-m", "pytest", "--quiet", "--tb=short", "-W", "error"))
+}
+
+// nodeTest runs the tests in a file, none of which may be skipped.
+func (p project) nodeTest(file string) {
+	require.Regexp(p.t, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`, p.run("node", "--test-reporter=tap", file))
+}
+
+// TestRecipes runs the recipes of the frameworks guide.
+func TestRecipes(t *testing.T) {
+	python := installed(t).python
+	if python == "" {
+		return // all recipes are for Python, and .ci/sdk treats a skipped test as a failure
+	}
+	t.Parallel()
+	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
+	recipes := map[string]func(*recipe){"gunicorn": testGunicorn, "celery": testCelery}
+	runConcurrently(t, recipes, func(t *testing.T, test func(*recipe)) {
+		d := startDownstream(t)
+		p := project{t: t, dir: t.TempDir(), env: c.applicationEnv(d)}
+		p.copyFixtures("shop.py")
+		test(&recipe{t, p, d, c, python})
+	})
+}
+
+// recipe is the environment of one recipe's test.
+type recipe struct {
+	*testing.T
+	project
+	*downstream
+	cluster *cluster
+	python  string
+}
+
+// documented returns the guide's command with the marker, to run as a Python module.
+func (r *recipe) documented(marker string, flags ...string) []string {
+	words := strings.Fields(doctest.Blocks(r.T, frameworksGuide, marker)[0].Text)
+	return append(append([]string{r.python, "-m"}, words...), flags...)
+}
+
+func orderRequest(url, order string) httpRequest {
+	return httpRequest{method: http.MethodPost, uri: url, body: fmt.Appendf(nil, `{"id": %q}`, order)}
+}
+
+var gunicornFlags = []string{"--bind=fd://3", "--no-control-socket", "--timeout=120"}
+
+// The client is created before gevent patches the ssl module, and before the fork.
+func testGunicorn(r *recipe) {
+	r.writeRecipe(frameworksGuide, "gunicorn")
+	url := r.serve(r.documented("gunicorn-command", gunicornFlags...)...)
+	ship := func(order string) {
+		response := sendUntilDone(r.T, orderRequest(url, order))
+		require.Equal(r, fmt.Sprintf(`200 "shipped %s"`, order), fmt.Sprintf("%d %s", response.status, response.body))
+	}
+	ship("first")
+
+	r.hold("killed")
+	killed := sendInBackground(r.Context(), orderRequest(url, "killed"))
+	r.await(r.T, "killed")
+	ship("concurrent") // The only worker is waiting, so this needs cooperative sockets and locks.
+	r.killWorker(r.T, "killed")
+	_, err := killed()
+	require.Error(r, err)
+
+	for _, order := range []string{"first", "concurrent", "killed", "killed"} {
+		ship(order)
+	}
+	require.Equal(r, map[string]int{"first": 1, "concurrent": 1, "killed": 2}, r.counts())
+	r.requireOneKey("killed")
+}
+
+// requireOneKey checks that all attempts sent the same idempotency key downstream.
+func (r *recipe) requireOneKey(name string) {
+	effects := r.received(name)
+	for _, e := range effects {
+		require.NotEmpty(r, e.key)
+		require.Equal(r, effects[0].key, e.key)
+	}
+}
+
+// Both kills cause a redelivery while the dead worker still holds the lease.
+func testCelery(r *recipe) {
+	r.env = append(r.env, "CELERY_BROKER_URL="+brokerserver.RabbitMQURL(brokerserver.StartRabbitMQ(r.T).Addr, "admin"))
+	r.writeRecipe(frameworksGuide, "celery")
+	worker := []string{r.python, "-m", "celery", "--app=tasks", "worker", "--concurrency=3", "--without-mingle",
+		"--without-gossip", "--loglevel=info"}
+	want := map[string]int{"child-killed": 2, "worker-killed": 2, "fails-once": 2}
+	for i := range 20 {
+		want[fmt.Sprint("order-", i)] = 1
+	}
+	publish := []string{"-c", "import sys, tasks\nfor order in sys.argv[1:]: tasks.invoice.delay(order)"}
+	for order, runs := range want {
+		publish = append(publish, order)
+		if runs == 1 { // The others have no duplicate, which would hide the loss of their task.
+			publish = append(publish, order)
+		}
+	}
+	r.hold("child-killed")
+	r.hold("worker-killed")
+	kill := r.start(nil, worker...)
+	r.run(r.python, publish...)
+
+	r.killWorker(r.T, "child-killed")
+	r.await(r.T, "worker-killed")
+	for order := range want {
+		if order != "worker-killed" {
+			r.awaitInvoice(order)
+		}
+	}
+	kill()
+	r.start(nil, worker...)
+	r.awaitInvoice("worker-killed")
+	require.Equal(r, want, r.counts())
+	for order := range want {
+		r.requireOneKey(order)
+	}
+}
+
+func (r *recipe) awaitInvoice(order string) {
+	r.await(r.T, order)
+	eventually(r.T, order+" completes", func() bool { return r.cluster.message(r.T, "invoices", order).State == "completed" })
+}

@@ -1,0 +1,30 @@
+"""The side effects that the recipes import. The test's downstream server counts them."""
+
+import asyncio
+import os
+import urllib.request
+from pathlib import Path
+
+_opener = urllib.request.OpenerDirector()  # has no proxy, and does not load the system's CAs
+_opener.add_handler(urllib.request.HTTPHandler())
+
+
+def effect(name: str, key: str = "") -> None:
+    _opener.open(f"{os.environ['DOWNSTREAM']}/{name}?pid={os.getpid()}&key={key}").close()
+
+
+def ship(order: str, key: str) -> str:
+    effect(order, key)
+    return f"shipped {order}"
+
+
+def send_invoice(order: str, key: str) -> None:
+    effect(order, key)
+    if order == "fails-once" and not Path(order).exists():
+        Path(order).touch()
+        raise ConnectionError("the mail server is down")
+
+
+async def capture(order: str) -> dict[str, str]:
+    await asyncio.to_thread(effect, order)
+    return {"captured": order}

@@ -21,6 +21,7 @@ import (
 )
 
 const (
+	sharedGuide     = "docs/guides/sdks.md"
 	pythonGuide     = "docs/guides/python.md"
 	typescriptGuide = "docs/guides/typescript.md"
 )
@@ -29,16 +30,18 @@ func TestGuides(t *testing.T) {
 	enabledSDKs(t)
 	t.Parallel()
 	if python := os.Getenv(pythonVariable); python != "" {
-		t.Run("python", func(t *testing.T) { testPythonGuide(t, python) })
+		t.Run("python", func(t *testing.T) { testPythonGuide(t, python, pythonGuide) })
+		t.Run("python shared", func(t *testing.T) { testPythonGuide(t, python, sharedGuide) })
 		t.Run("python install", func(t *testing.T) { testPythonInstall(t, python) })
 	}
 	if dir := os.Getenv(nodeVariable); dir != "" {
-		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir) })
+		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir, typescriptGuide) })
+		t.Run("typescript shared", func(t *testing.T) { testTypeScriptGuide(t, dir, sharedGuide) })
 	}
 }
 
-func testPythonGuide(t *testing.T, python string) {
-	g := loadGuide(t, pythonGuide, "python")
+func testPythonGuide(t *testing.T, python, page string) {
+	g := loadGuide(t, page, "python")
 	p := project{t: t, dir: t.TempDir(), env: g.env}
 	p.write("all.py", g.runnable+g.compileOnly)
 	p.run(python, "-m", "py_compile", "all.py")
@@ -46,8 +49,8 @@ func testPythonGuide(t *testing.T, python string) {
 	g.checkOutput(t, p.run(python, "-B", "guide.py"))
 }
 
-func testTypeScriptGuide(t *testing.T, nodeDir string) {
-	g := loadGuide(t, typescriptGuide, "ts")
+func testTypeScriptGuide(t *testing.T, nodeDir, page string) {
+	g := loadGuide(t, page, "ts")
 	p := nodeProject(t, nodeDir, g.env)
 	p.write("all.mts", g.runnable+g.compileOnly)
 	p.write("guide.mts", g.runnable)

@@ -26,7 +26,7 @@ def is_signed(body: bytes, signature: str) -> bool:
     return hmac.compare_digest(expected.encode(), signature.encode())
 
 
-@client.once("github", key=lambda delivery, body: delivery, body=lambda delivery, body: body)
+@client.once("github", key=lambda delivery, body: delivery, body=lambda delivery, body: body, shield=True)
 async def handle(delivery: str, body: bytes) -> None:
     print("handled", delivery, flush=True)
 
